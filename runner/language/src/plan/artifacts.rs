@@ -1,93 +1,95 @@
-//! Where a plan gets the hashes of files from.
+//! The interface through which plan compilation gets the hashes of files, kernels and packages.
 
 use std::path::Path;
 
 use super::kernel::DebianKernel;
 use super::model::Artifact;
 
-/// Why a file has no hash.
+/// The reason why an artifact could not be hashed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ArtifactLookupError {
-    /// It is not there or can't be read.
+    /// The artifact does not exist or is unreadable.
     #[error("{0}")]
     Missing(String),
-    /// It is something else than was wanted.
+    /// The path exists but has the wrong type, such as a directory instead of a file.
     #[error("{0}")]
     Wrong(String),
 }
 
-/// A cargo package.
+/// A cargo package that a guest is built from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CargoPackage {
-    /// Its name.
+    /// The package name.
     pub name: String,
-    /// The binary that is meant if none is named.
+    /// The default binary target.
     pub bin: String,
-    /// Its sources, with those of the crates beside it that it depends on.
+    /// The hash of the package's sources, including its path dependencies.
     pub source: Artifact,
 }
 
-/// Tells what files and kernels are. Plans are tested without any.
+/// Resolves the paths and names in a scenario to hashed artifacts. Tests use [`NameOnlyResolver`],
+/// which needs no files.
 pub trait ArtifactResolver {
-    /// A kernel that chaosrun knows by name; others of Debian's as [`DebianKernel::name`] has them.
+    /// Resolves a built-in kernel, or a Debian kernel named as by [`DebianKernel::name`].
     ///
     /// # Errors
     /// The name is unknown.
     fn kernel(&self, name: &str) -> Result<Artifact, ArtifactLookupError>;
 
-    /// A file.
+    /// Hashes a regular file.
     ///
     /// # Errors
-    /// It can't be read.
+    /// The file can't be read.
     fn file(&self, path: &Path) -> Result<Artifact, ArtifactLookupError>;
 
-    /// A disk image, which may be far larger than other files.
+    /// Hashes a disk image, which may be far larger than other files.
     ///
     /// # Errors
-    /// It can't be read.
+    /// The image can't be read.
     fn disk(&self, path: &Path) -> Result<Artifact, ArtifactLookupError> {
         self.file(path)
     }
 
-    /// A directory tree.
+    /// Hashes a directory tree.
     ///
     /// # Errors
-    /// It can't be read.
+    /// The tree can't be read.
     fn tree(&self, path: &Path) -> Result<Artifact, ArtifactLookupError>;
 
-    /// A directory tree that a command is given, without what tools have written there.
+    /// Hashes the input directory of a `build` command, skipping the output directories of tools.
     ///
     /// # Errors
-    /// It can't be read.
+    /// The tree can't be read.
     fn sources(&self, path: &Path) -> Result<Artifact, ArtifactLookupError> {
         self.tree(path)
     }
 
-    /// The tree of Debian packages, which are sorted and well-formed names.
+    /// Resolves the file tree of a set of Debian packages. `names` is sorted and already validated.
     ///
     /// # Errors
-    /// What is known of it can't be read.
+    /// The cached record of the tree can't be read.
     fn packages(&self, names: &[String]) -> Result<Artifact, ArtifactLookupError>;
 
-    /// A cargo crate.
+    /// Hashes the cargo package at `path`.
     ///
     /// # Errors
-    /// It can't be read, or is none.
+    /// The path can't be read or is not a cargo package.
     fn package(&self, path: &Path) -> Result<CargoPackage, ArtifactLookupError>;
 
-    /// The messages of the SDK assertions of a guest, if it has been built and they are known.
+    /// Returns the messages of a guest crate's SDK assertions, or `None` if the crate has not been
+    /// built yet.
     fn assertions(&self, _package: &Path) -> Option<Vec<String>> {
         None
     }
 }
 
-/// Kernels that chaosrun knows by name.
+/// The names of the built-in kernels.
 pub const KERNELS: &[&str] = &["debian", "tiny", "tiny-kcov", "tiny-kvm"];
 
-/// A named kernel that has not been fetched: named by how it is made, if anybody knows that.
+/// Identifies a kernel that has not been fetched or built yet by the hash of its recipe.
 ///
 /// # Errors
-/// The name is unknown, or there is no recipe.
+/// The name is unknown, or `recipe` is `None`.
 pub fn unbuilt_kernel(name: &str, recipe: Option<String>) -> Result<Artifact, ArtifactLookupError> {
     match recipe {
         Some(blake3) if KERNELS.contains(&name) || is_debian_kernel(name) => Ok(Artifact::Recipe {
@@ -95,24 +97,25 @@ pub fn unbuilt_kernel(name: &str, recipe: Option<String>) -> Result<Artifact, Ar
             blake3,
         }),
         _ => Err(ArtifactLookupError::Missing(format!(
-            "there is no kernel of the name `{name}`"
+            "unknown kernel `{name}`"
         ))),
     }
 }
 
-/// Whether a name is one of Debian's kernels, current or not.
+/// Whether `name` selects a Debian kernel, either the default or a specific one.
 fn is_debian_kernel(name: &str) -> bool {
     matches!(DebianKernel::parse(name), Some(Ok(_)))
 }
 
-/// No files at all: every path exists, and its hash is that of its name. For tests and for texts
-/// whose files are elsewhere.
+/// A resolver that reads no files: every path exists, and its hash is the hash of the path itself.
+/// For tests, and for scenarios whose files are not available.
 #[derive(Debug, Default)]
 pub struct NameOnlyResolver;
 
 impl ArtifactResolver for NameOnlyResolver {
     fn kernel(&self, name: &str) -> Result<Artifact, ArtifactLookupError> {
-        // Not the recipe, so that plans that are compared do not change with it.
+        // Hash the name instead of the real recipe, so that golden plans do not change with the
+        // recipe.
         let recipe = blake3::hash(format!("chaosrun kernel 1\0{name}").as_bytes());
         unbuilt_kernel(name, Some(recipe.to_hex().to_string()))
     }

@@ -1,14 +1,15 @@
-//! Canonical JSON: keys sorted, no blanks, integers only.
+//! Canonical JSON for plans: sorted keys, no whitespace, no floats. A plan's hash is taken over
+//! this form.
 
 use serde::Serialize;
 
 use super::model::Plan;
 
-/// Writes a value as canonical JSON: objects with their keys in the order of their bytes, no blanks,
-/// and strings escaped as little as JSON allows.
+/// Serializes a value as canonical JSON: object keys in byte order, no whitespace, and minimal
+/// string escapes.
 ///
 /// # Errors
-/// The value has a floating-point number or can't be written as JSON at all.
+/// The value contains a floating-point number or fails to serialize.
 pub fn to_string(value: &impl Serialize) -> Result<String, serde_json::Error> {
     let text = serde_json::to_string(value)?;
     let mut sorter = KeySorter {
@@ -20,14 +21,14 @@ pub fn to_string(value: &impl Serialize) -> Result<String, serde_json::Error> {
     sorter.value();
     if sorter.float {
         return Err(serde::ser::Error::custom(
-            "a plan has no floating-point numbers",
+            "a plan can't contain floating-point numbers",
         ));
     }
     Ok(sorter.out)
 }
 
-/// Sorts the keys of compact JSON as serde_json writes it, which is known to be well-formed. Going
-/// through a tree of values would cost ten times as much.
+/// Sorts the object keys in serde_json's compact output, which is known to be well-formed. Going
+/// through `serde_json::TreeValue` would be ten times slower.
 struct KeySorter<'a> {
     text: &'a str,
     at: usize,
@@ -40,7 +41,7 @@ impl KeySorter<'_> {
         self.text.as_bytes().get(self.at).copied().unwrap_or(b'}')
     }
 
-    /// Copies one value, with the objects in it sorted.
+    /// Copies one value to the output, sorting the keys of any objects in it.
     fn value(&mut self) {
         match self.peek() {
             b'{' => self.object(),
@@ -67,7 +68,7 @@ impl KeySorter<'_> {
         self.at = end;
     }
 
-    /// The end of the string that begins here.
+    /// Returns the offset just past the string that starts at the cursor.
     fn string_end(&self) -> usize {
         let bytes = self.text.as_bytes();
         let mut at = self.at + 1;
@@ -94,7 +95,7 @@ impl KeySorter<'_> {
 
     fn object(&mut self) {
         let start = self.out.len();
-        // Each entry: its key in the text, and its place in what has been written.
+        // Each entry is a key and the range of its `key:value` pair in `out`.
         let mut entries: Vec<(&str, std::ops::Range<usize>)> = Vec::new();
         let text = self.text;
         self.at += 1;
@@ -126,15 +127,15 @@ impl KeySorter<'_> {
 }
 
 impl Plan {
-    /// The plan as canonical JSON.
+    /// Serializes the plan as canonical JSON.
     #[must_use]
     pub fn to_canonical_json(&self) -> String {
-        // No type of the plan has floats or maps with other keys than strings, so that this can't
-        // fail; the tests go through all of them.
+        // This can't fail: no plan type has floats or non-string map keys, and the tests cover
+        // every type.
         to_string(self).unwrap_or_default()
     }
 
-    /// The BLAKE3 hash of the canonical JSON, in hexadecimal: the plan's name.
+    /// Returns the plan's identity: the BLAKE3 hash of its canonical JSON, in hexadecimal.
     #[must_use]
     pub fn hash(&self) -> String {
         blake3::hash(self.to_canonical_json().as_bytes())

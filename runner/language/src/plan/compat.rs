@@ -1,5 +1,5 @@
-//! What plans mean that were stored before a field existed or changed its shape, and how plans
-//! differ between machine models.
+//! Backward compatibility of plans: serde defaults for fields that older plans lack, and the rules
+//! that differ between machine models.
 
 use serde::{Deserialize, Deserializer};
 
@@ -9,17 +9,18 @@ pub(super) const fn first_model() -> u32 {
     1
 }
 
-/// Model 1 is not written, so that a stored plan keeps its hash.
+/// Model 1 is not serialized, so that stored plans keep their hashes.
 pub(super) const fn is_first_model(model: &u32) -> bool {
     *model == first_model()
 }
 
-/// Whether a file that is executable on the host is executable in the guest. Model 1 always gives 0644.
+/// Whether a file that is executable on the host is executable in the guest. Model 1 always uses
+/// 0644.
 pub(super) const fn keeps_executable_bit(model: u32) -> bool {
     !is_first_model(&model)
 }
 
-/// Whether CRLF line ends in a TOML file's multi-line strings become LF. Model 1 keeps them.
+/// Whether CRLF line endings in TOML multi-line strings become LF. Model 1 preserves them.
 pub(super) const fn normalizes_line_ends(model: u32) -> bool {
     !is_first_model(&model)
 }
@@ -44,7 +45,7 @@ pub(super) fn signal() -> String {
     "TERM".to_owned()
 }
 
-/// Reads one kind of coverage, or the list that release a544e72 wrote.
+/// Deserializes a single coverage source, or the list that release a544e72 wrote.
 pub(super) fn coverage<'de, D: Deserializer<'de>>(input: D) -> Result<CoverageSource, D::Error> {
     #[derive(Deserialize)]
     #[serde(untagged)]
@@ -58,8 +59,8 @@ pub(super) fn coverage<'de, D: Deserializer<'de>>(input: D) -> Result<CoverageSo
     })
 }
 
-/// The narrowest kind of coverage that includes all of `kinds`. The processor sees every edge that
-/// instrumentation reports, and `sancov` and `kcov` share one channel.
+/// Returns the narrowest coverage source that includes all of `kinds`. CPU coverage includes every
+/// edge that instrumentation reports, and `sancov` and `kcov` share one channel.
 pub(super) fn union(kinds: &[CoverageSource]) -> CoverageSource {
     let has = |kind| kinds.contains(&kind);
     if has(CoverageSource::Kernel) || has(CoverageSource::Cpu) && has(CoverageSource::Kcov) {

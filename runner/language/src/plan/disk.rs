@@ -1,24 +1,24 @@
-//! Disks: what is on them at first, and where nodes have them.
+//! Disks in a plan: their size, initial content and mount point.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::model::Artifact;
 
-/// A file system that a disk begins with.
+/// The file system that a disk is formatted with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Filesystem {
-    /// ext4, which is made on the host.
+    /// ext4, created on the host.
     Ext4,
-    /// XFS, which the node makes when it finds the disk blank.
+    /// XFS, created by the node when it finds the disk blank.
     Xfs,
-    /// Btrfs, which the node makes when it finds the disk blank.
+    /// Btrfs, created by the node when it finds the disk blank.
     Btrfs,
 }
 
 impl Filesystem {
-    /// The kernel's name for it, which is that of its module, too.
+    /// The kernel's name for the file system, which is also its module name.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -28,7 +28,7 @@ impl Filesystem {
         }
     }
 
-    /// The package with the program that nodes make it with, if they do.
+    /// The Debian package that provides `mkfs`, if the node formats the disk itself.
     #[must_use]
     pub const fn package(self) -> Option<&'static str> {
         match self {
@@ -39,7 +39,7 @@ impl Filesystem {
     }
 }
 
-/// Where a disk's first content comes from.
+/// The initial content of a disk.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
 pub enum DiskSource {
@@ -47,53 +47,53 @@ pub enum DiskSource {
     Blank,
     /// An empty file system.
     Formatted {
-        /// Which one.
+        /// The file system type.
         filesystem: Filesystem,
     },
-    /// An image of its own.
+    /// An image used by this disk only.
     Image {
-        /// The file.
+        /// The image file.
         file: Artifact,
     },
-    /// An image shared with other disks, over which writes are kept.
+    /// A base image shared with other disks; writes go to a copy-on-write overlay.
     Base {
-        /// The file.
+        /// The image file.
         file: Artifact,
     },
 }
 
-/// A disk.
+/// A virtio block device of a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Disk")]
 pub struct DiskSpec {
-    /// Its name, which is also the virtio serial number.
+    /// The disk name, which is also its virtio serial number.
     pub name: String,
-    /// Its size, a multiple of 512.
+    /// The size, a multiple of 512.
     pub size_bytes: u64,
-    /// Its first content.
+    /// The initial content.
     pub source: DiskSource,
-    /// Whether writes are refused.
+    /// Whether the device rejects writes.
     pub read_only: bool,
-    /// Whether writes wait in a volatile cache for a flush.
+    /// Whether writes stay in a volatile cache until the next flush.
     pub writeback: bool,
-    /// How long each read, write and flush takes at least.
-    #[serde(default = "fast")]
+    /// The minimum latency of each read, write and flush.
+    #[serde(default = "default_latency_ns")]
     pub latency_ns: u64,
-    /// Where init mounts it.
+    /// The path at which init mounts the disk.
     pub mount: Option<String>,
 }
 
-/// Where the disk is mounted that keeps what a node writes to its root file system.
+/// The mount point of a disk that persists the node's writes to its root file system.
 pub const ROOT: &str = "/";
 
 impl DiskSpec {
-    /// Whether the disk keeps what the node writes to its root file system.
+    /// Whether the disk persists the node's writes to its root file system.
     #[must_use]
     pub fn is_root_overlay(&self) -> bool {
         self.mount.as_deref() == Some(ROOT)
     }
 
-    /// The file system that nodes mount: the one that it begins with, or ext4 if it is an image.
+    /// The file system type to mount. Images are assumed to be ext4.
     #[must_use]
     pub const fn filesystem(&self) -> Filesystem {
         match self.source {
@@ -105,7 +105,7 @@ impl DiskSpec {
     }
 }
 
-/// What an operation takes on a disk of which nothing else is said.
-fn fast() -> u64 {
+/// The default latency of a disk operation, in nanoseconds.
+fn default_latency_ns() -> u64 {
     100_000
 }

@@ -1,6 +1,7 @@
-//! Faults as the plan has them: what, to whom, when, and how much at once.
+//! Faults in a plan: triggers, targets, random generators and the fault budget.
 //!
-//! Each family of faults has a file: what its kinds are in a plan, and how they come from the language.
+//! Each fault family (network, disk, node and so on) has a submodule with its actions and the code
+//! that lowers them from a scenario.
 
 mod action;
 mod clock;
@@ -27,172 +28,173 @@ pub use network::{FrameFilter, NetworkAction, PartitionLayout};
 pub use node::NodeAction;
 pub use process::ProcessAction;
 
-/// What goes wrong in a run.
+/// All faults of a plan.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Faults")]
 pub struct FaultPlan {
-    /// Faults with a trigger, sorted by their first possible moment and name.
+    /// Faults with an explicit trigger, sorted by earliest possible time and then by name.
     pub schedule: Vec<ScheduledFaults>,
-    /// Faults that are drawn, sorted by name.
+    /// Generators of random faults, sorted by name.
     pub random: Vec<FaultGenerator>,
-    /// How much at once.
+    /// Limits on concurrent faults.
     pub budget: FaultBudget,
-    /// The moment from which on everything is healed and nothing more goes wrong.
+    /// The start of the quiet period: all faults are healed and no new ones begin.
     pub quiet_from_ns: u64,
 }
 
-/// Faults that happen together.
+/// A trigger with the faults that it injects together.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Scheduled")]
 pub struct ScheduledFaults {
-    /// A name that no other trigger has, made from the trigger and its faults. Random choices of the
-    /// trigger come from a stream of this name.
+    /// A unique name derived from the trigger and its faults. It also names the trigger's random
+    /// stream.
     pub name: String,
-    /// When.
+    /// When the faults are injected.
     pub trigger: FaultTrigger,
-    /// What, in order.
+    /// The faults, in injection order.
     pub faults: Vec<FaultSpec>,
 }
 
-/// When faults happen.
+/// The condition on which scheduled faults are injected.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
 #[schemars(rename = "Trigger")]
 pub enum FaultTrigger {
-    /// At a moment.
+    /// Once, at a fixed time.
     At {
-        /// The moment.
+        /// The time.
         at_ns: u64,
     },
-    /// Over and over.
+    /// Periodically.
     Every {
-        /// How far apart.
+        /// The interval between occurrences.
         period_ns: u64,
-        /// How much later each time may be.
+        /// The maximum random delay of each occurrence.
         jitter_ns: u64,
-        /// The first time.
+        /// The time of the first occurrence.
         start_ns: u64,
-        /// None at or behind this moment.
+        /// The exclusive end of the occurrences.
         until_ns: u64,
-        /// How often at most.
+        /// The maximum number of occurrences.
         times: Option<u64>,
     },
-    /// At drawn moments.
+    /// At random times within an interval.
     Between {
-        /// The first that can be drawn.
+        /// The inclusive start of the interval.
         start_ns: u64,
-        /// The end, which can't be drawn.
+        /// The exclusive end of the interval.
         end_ns: u64,
-        /// How many are drawn.
+        /// The number of occurrences.
         times: u64,
     },
-    /// When something happens in a guest.
+    /// After an event on a node.
     After {
-        /// What must happen.
+        /// The event to wait for.
         signal: TriggerSignal,
-        /// Where: a node set.
+        /// The name of the node set to watch.
         on: String,
-        /// How long after it.
+        /// The delay between the event and the faults.
         delay: DurationRange,
-        /// How often at most.
+        /// The maximum number of occurrences.
         times: u64,
     },
 }
 
-/// Something that happens in a guest.
+/// The event that an `after` trigger waits for.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
 #[schemars(rename = "Signal")]
 pub enum TriggerSignal {
-    /// It sends an SDK event.
+    /// A guest sends an SDK event.
     Event {
-        /// Its name.
+        /// The event name.
         name: String,
     },
-    /// Its console shows a pattern.
+    /// A console line matches a pattern.
     Console {
-        /// The pattern.
+        /// The pattern to match.
         pattern: ConsolePattern,
     },
-    /// A fault of one of these kinds has ended.
+    /// A fault of one of the given kinds ends.
     FaultEnded {
-        /// The kinds.
+        /// The fault kinds.
         #[schemars(with = "Vec<String>")]
         kinds: Vec<FaultKind>,
     },
 }
 
-/// One fault.
+/// A single scheduled fault.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Fault")]
 pub struct FaultSpec {
-    /// A name that no other fault has; its random choices come from a stream of this name.
+    /// A unique name, which also names the fault's random stream.
     pub name: String,
-    /// What.
+    /// The effect of the fault.
     pub action: FaultEffect,
-    /// How long it lasts. Without it: until healed, or for a moment, as the action is.
+    /// How long the fault lasts. If absent, it is instantaneous or lasts until healed, depending on
+    /// the action.
     pub duration: Option<DurationRange>,
 }
 
-/// How many of a set of nodes are hit.
+/// How many nodes of a set a fault affects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
 #[schemars(rename = "Pick")]
 pub enum NodePick {
-    /// All.
+    /// Every node.
     All,
-    /// So many, drawn each time.
+    /// A fixed number of nodes, chosen at random each time.
     Any {
-        /// How many.
+        /// The number of nodes.
         count: u64,
     },
-    /// From one up to fewer than half, drawn each time.
+    /// At least one node and fewer than half, chosen at random each time.
     Minority,
-    /// More than half, drawn each time.
+    /// More than half of the nodes, chosen at random each time.
     Majority,
 }
 
-/// Whom a fault hits.
+/// The nodes that a fault affects.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Target")]
 pub struct FaultTarget {
-    /// From whom: a node set.
+    /// The name of the node set to choose from.
     pub from: String,
-    /// How many of them.
+    /// How many of its nodes are chosen.
     pub pick: NodePick,
 }
 
-/// Faults whose kinds, targets and moments are drawn.
+/// A source of faults with random kinds, targets and times (a `random` block).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Generator")]
 pub struct FaultGenerator {
-    /// A name that no other generator has; its choices come from a stream of this name.
+    /// A unique name, which also names the generator's random stream.
     pub name: String,
-    /// How often, on average.
+    /// The average fault rate.
     pub rate: EventRate,
-    /// Which kinds, as the names of [`FaultEffect`]s, in the order of the language.
+    /// The fault kinds to choose from, in vocabulary order.
     #[schemars(with = "Vec<String>")]
     pub kinds: Vec<FaultKind>,
-    /// Whom they may hit.
+    /// The nodes that may be affected.
     pub target: FaultTarget,
-    /// From when on.
+    /// The time at which the generator starts.
     pub start_ns: u64,
-    /// Up to when.
+    /// The time at which the generator stops.
     pub until_ns: u64,
-    /// How long each lasts.
+    /// The range of each fault's duration.
     pub duration: DurationRange,
 }
 
-/// How much may go wrong at once. A fault that would exceed it waits for the next occasion.
+/// Limits on concurrent faults. A fault that would exceed them is postponed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Budget")]
 pub struct FaultBudget {
-    /// Nodes that may be down, paused or cut off at once.
+    /// The maximum number of nodes that are down, paused or isolated at once.
     pub nodes: Option<u64>,
-    /// Nodes whose disks may be damaged over the whole run.
+    /// The maximum number of nodes whose disks are damaged over the whole run.
     pub disks: Option<u64>,
-    /// Faults that may be active at once.
+    /// The maximum number of faults that are active at once.
     pub faults: Option<u64>,
-    /// How long it stays calm after each fault.
+    /// The minimum pause after each fault.
     pub gap_ns: u64,
 }

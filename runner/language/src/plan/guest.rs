@@ -1,4 +1,5 @@
-//! Guests: programs with what comes with them.
+//! Guests in a plan: the programs that nodes run, with their files, environment and readiness
+//! probes.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::model::{AddedFile, Artifact};
 
-/// What a guest is made of.
+/// The source that a guest is built from.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
 #[schemars(rename = "Program")]
@@ -16,139 +17,141 @@ pub enum GuestSource {
     Crate {
         /// The package's sources.
         source: Artifact,
-        /// Which binary.
+        /// The binary target.
         bin: String,
         /// Cargo features, sorted.
         features: Vec<String>,
-        /// Whether it is built with SanitizerCoverage.
+        /// Whether the crate is built with SanitizerCoverage.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         sancov: bool,
     },
     /// A static executable.
     Binary {
-        /// The file.
+        /// The executable file.
         file: Artifact,
     },
-    /// A whole initial RAM disk.
+    /// A complete initial RAM disk.
     Initrd {
-        /// The file.
+        /// The initrd file.
         file: Artifact,
     },
     /// A directory tree.
     Directory {
-        /// The tree.
+        /// The hashed directory.
         tree: Artifact,
     },
-    /// Debian packages with what they depend on, as a directory tree.
+    /// Debian packages and their dependencies, unpacked into a directory tree.
     Packages {
-        /// Their names, some with a version behind `=`, and with a `-` in front those that are left out;
-        /// sorted.
+        /// The sorted package list. An entry is `name`, `name=version`, `-name` for an exclusion,
+        /// or `@suite`.
         packages: Vec<String>,
-        /// The tree.
+        /// The unpacked tree.
         tree: Artifact,
     },
-    /// The image of a container.
+    /// A container image.
     Image {
-        /// The archive that it is saved in.
+        /// The image archive.
         file: Artifact,
     },
 }
 
 impl GuestSource {
-    /// Whether it is all of a node's file system, of which there can be only one.
+    /// Whether the guest provides a node's entire root file system, of which a node can have only
+    /// one.
     #[must_use]
     pub fn is_root_filesystem(&self) -> bool {
         !matches!(self, Self::Crate { .. } | Self::Binary { .. })
     }
 }
 
-/// Where a node has its guest's file system.
+/// Where a node stores its guest's root file system.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 #[schemars(rename = "Root")]
 pub enum RootStorage {
-    /// On a disk if it is large, or an image, and the kernel can have it there; else in memory.
+    /// On a disk for container images and large trees, if the kernel supports it; otherwise in
+    /// memory.
     #[default]
     Auto,
-    /// In its memory.
+    /// In the node's memory.
     Memory,
-    /// On a disk that is shared, with what the node writes in its memory.
+    /// On a shared read-only disk, with the node's writes held in its memory.
     Disk,
 }
 
 impl RootStorage {
-    /// Whether it is what guests have unless they say otherwise.
+    /// Whether this is the default, which plans omit.
     #[must_use]
     pub fn is_usual(&self) -> bool {
         *self == Self::Auto
     }
 }
 
-/// A program with what comes with it.
+/// A program that nodes run, with its files and settings.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Guest")]
 pub struct GuestSpec {
-    /// What it is made of.
+    /// The source of the program.
     pub program: GuestSource,
-    /// The program inside of a tree or initrd, with arguments; empty for the default.
+    /// The command to run inside a tree or initrd, with its arguments; empty for the default.
     pub command: Vec<String>,
-    /// Arguments.
+    /// Additional arguments.
     pub args: Vec<String>,
-    /// Environment.
+    /// Environment variables.
     pub env: BTreeMap<String, String>,
-    /// Files to add.
+    /// Files to add to the file system.
     pub files: Vec<AddedFile>,
-    /// What init does when it exits.
+    /// Whether init restarts the program when it exits.
     pub restart: RestartPolicy,
-    /// Who runs it: a name, or two numbers as in `1000:1000`; none is root.
+    /// The user to run as: a name, or IDs such as `1000:1000`. Root if absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
-    /// The directory that it starts in; none is `/`.
+    /// The working directory; `/` if absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cwd: Option<String>,
-    /// How the node's init finds out that it is ready; none if it says so itself.
+    /// The probe with which init detects readiness. If absent, the guest reports readiness itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ready: Option<ReadinessProbe>,
-    /// The guests on its node that have to be ready before it starts.
+    /// The guests on the same node that must be ready before this one starts.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub needs: Vec<String>,
-    /// Where its file system is.
+    /// Where the root file system is stored.
     #[serde(default, skip_serializing_if = "RootStorage::is_usual")]
     pub root: RootStorage,
-    /// The directory in it with the test commands that its nodes run.
+    /// The guest directory that contains test commands.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tests: Option<String>,
-    /// Paths and patterns of its nodes' files that are in the reports.
+    /// Paths and glob patterns of files to copy from the node into the reports.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub collect: Vec<String>,
-    /// Whether it is one of the guests to which the coverage `cpu` is confined.
+    /// Whether `cpu` coverage is restricted to this guest and the others that set this flag.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub covered: bool,
 }
 
-/// How to find out that a guest is ready.
+/// How init detects that a guest is ready.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 #[schemars(rename = "GuestReady")]
 pub enum ReadinessProbe {
-    /// Something listens at this TCP port.
+    /// A process listens on this TCP port.
     Port(u16),
-    /// This command, with its arguments, ends with code 0.
+    /// This command exits with code 0.
     Command(Vec<String>),
-    /// Something listens at this TCP port, and then this command ends with code 0.
+    /// A process listens on this TCP port, and then this command exits with code 0.
     PortThenCommand(u16, Vec<String>),
-    /// It tells so as to systemd: `READY=1` to the socket that `NOTIFY_SOCKET` names.
+    /// The program sends `READY=1` to `NOTIFY_SOCKET`, as it would under systemd.
     Notify,
 }
 
-/// What init does when a program exits.
+/// Whether init restarts a program that exits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum RestartPolicy {
-    /// Nothing.
+    /// Never restart.
     Never,
-    /// Starts it again if the exit code is not 0.
+    /// Restart if the exit code is not 0.
     OnFailure,
-    /// Starts it again.
+    /// Always restart.
     Always,
 }

@@ -1,38 +1,39 @@
-//! Which of Debian's kernels is meant.
+//! Kernel selection: the built-in kernel names, and the syntax that selects a Debian kernel by
+//! package, version or suite.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::plan::name_problem;
 
-/// The kernel that `debian` alone stands for.
+/// The name of Debian's default kernel.
 pub const DEBIAN: &str = "debian";
 
-/// Which kernel a node boots.
+/// The kernel that a node boots.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum KernelName {
-    /// One of Debian's.
+    /// A Debian kernel.
     Debian,
-    /// The small one that chaosrun builds.
+    /// The minimal kernel that chaosrun builds.
     Tiny,
-    /// The same with coverage.
+    /// The minimal kernel with KCOV coverage.
     TinyKcov,
-    /// The same for the host's KVM.
+    /// The minimal kernel for the KVM engine.
     TinyKvm,
-    /// A file of the scenario's author.
+    /// A kernel file that the scenario provides.
     File,
 }
 
 impl KernelName {
-    /// The kernel that chaosrun knows by this name.
+    /// Looks up a built-in kernel by name.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         let named = [Self::Debian, Self::Tiny, Self::TinyKcov, Self::TinyKvm];
         named.into_iter().find(|kernel| kernel.name() == name)
     }
 
-    /// Its word in plans and, unless it is a file, on the command line.
+    /// The name used in plans and, except for `File`, on the command line.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -45,44 +46,46 @@ impl KernelName {
     }
 }
 
-/// One of Debian's kernels other than the current one: of a certain package, version or suite. What is
-/// not said is as for the current one.
+/// A Debian kernel selected by package, version or suite. Absent fields have the values of the
+/// default kernel.
 #[derive(
     Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]
 #[schemars(rename = "KernelChoice")]
 pub struct DebianKernel {
-    /// The package that is the kernel or depends on it, e.g. `linux-image-rt-amd64`.
+    /// The kernel package, or a metapackage that depends on it, e.g. `linux-image-rt-amd64`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub package: Option<String>,
-    /// The package's version, in which `*` stands for anything, e.g. `6.12*`.
+    /// The package version, with `*` as a wildcard, e.g. `6.12*`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
-    /// The suite of the archive, e.g. `trixie` or `bookworm-backports`.
+    /// The Debian suite, e.g. `trixie` or `bookworm-backports`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub suite: Option<String>,
 }
 
-/// The keys of a choice, in the order in which its name has them.
+/// The keys that select a Debian kernel, in the order used by [`DebianKernel::name`].
 pub const KEYS: [&str; 3] = ["package", "version", "suite"];
 
 impl DebianKernel {
-    /// Whether nothing is chosen, so that the current kernel is meant.
+    /// Whether no field is set, which selects the default kernel.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
-    /// Sets one of the [`KEYS`].
+    /// Sets the field for one of the [`KEYS`].
     ///
     /// # Errors
-    /// The key is another, or the value is not possible; the text says why.
+    /// Returns a message if the key is unknown or the value is invalid.
     pub fn set(&mut self, key: &str, value: &str) -> Result<(), &'static str> {
         let (slot, problem) = match key {
             "package" => (&mut self.package, package_problem(value)),
             "version" => (&mut self.version, version_problem(value)),
             "suite" => (&mut self.suite, suite_problem(value)),
-            _ => return Err("a kernel is chosen by `package`, `version` and `suite`"),
+            _ => {
+                return Err("a Debian kernel is selected by `package`, `version` and `suite` only");
+            }
         };
         match problem {
             Some(why) => Err(why),
@@ -93,7 +96,7 @@ impl DebianKernel {
         }
     }
 
-    /// What the kernel is called on the command line and in the cache: `debian`, or for instance
+    /// The kernel's name on the command line and in the cache, such as `debian` or
     /// `debian:version=6.12*,suite=trixie`.
     #[must_use]
     pub fn name(&self) -> String {
@@ -109,10 +112,10 @@ impl DebianKernel {
         format!("{DEBIAN}:{}", settings.join(","))
     }
 
-    /// Reads a [name](Self::name). None if it is none of Debian's kernels.
+    /// Parses a [name](Self::name). Returns `None` if it does not name a Debian kernel.
     ///
     /// # Errors
-    /// It begins like one, but is malformed.
+    /// The name starts with `debian:` but is malformed.
     pub fn parse(name: &str) -> Option<Result<Self, &'static str>> {
         let settings = match name.strip_prefix(DEBIAN)? {
             "" => return Some(Ok(Self::default())),
@@ -131,10 +134,10 @@ impl DebianKernel {
 
 fn package_problem(package: &str) -> Option<&'static str> {
     if package.contains('=') {
-        return Some("the version is a key of its own");
+        return Some("put the version in the `version` key");
     }
     if !package.starts_with("linux-image-") {
-        return Some("a kernel's package is called `linux-image-...`");
+        return Some("the name of a kernel package starts with `linux-image-`");
     }
     name_problem(package).or(too_long(package))
 }
@@ -143,29 +146,29 @@ fn version_problem(version: &str) -> Option<&'static str> {
     let possible = |c: char| c.is_ascii_alphanumeric() || "+-.~:*".contains(c);
     if !version.starts_with(|c: char| c.is_ascii_digit()) || !version.chars().all(possible) {
         return Some(
-            "a version begins with a digit and is made of letters, digits, `+`, `-`, `.`, `~`, `:` \
-             and, for anything, `*`",
+            "a version starts with a digit and contains only letters, digits, `+`, `-`, `.`, \
+             `~`, `:` and the wildcard `*`",
         );
     }
     too_long(version)
 }
 
-/// Why a text is no suite of an archive, or nothing if it is one. Behind an `@` there may be a day, as in
-/// `bookworm@2026-12-23`: then it is meant as it was when that day began, in UTC.
+/// Returns the reason why `suite` is not a valid Debian suite, or `None` if it is valid. A date
+/// suffix, as in `bookworm@2026-12-23`, selects the suite as of 00:00 UTC on that day.
 #[must_use]
 pub fn suite_problem(suite: &str) -> Option<&'static str> {
     let (name, day) = suite.split_once('@').unwrap_or((suite, "2000-01-01"));
     let possible = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "-.".contains(c);
     if !name.starts_with(|c: char| c.is_ascii_lowercase()) || !name.chars().all(possible) {
-        return Some("a suite is called like `trixie`, `sid` or `bookworm-backports`");
+        return Some("expected a suite name such as `trixie`, `sid` or `bookworm-backports`");
     }
     if !is_day(day) {
-        return Some("behind `@` stands a day, as in `bookworm@2026-12-23`");
+        return Some("expected a date after `@`, as in `bookworm@2026-12-23`");
     }
     too_long(suite)
 }
 
-/// Whether a text is a day as ISO 8601 has it.
+/// Whether `text` has the form of an ISO 8601 date.
 fn is_day(text: &str) -> bool {
     let parts: Vec<&str> = text.split('-').collect();
     let [year, month, day] = parts[..] else {
@@ -181,9 +184,9 @@ fn is_day(text: &str) -> bool {
     within(year, 4, 9999) && within(month, 2, 12) && within(day, 2, 31)
 }
 
-/// The name of a choice is that of a file.
+/// Limits the length, because the kernel's name becomes a file name in the cache.
 fn too_long(value: &str) -> Option<&'static str> {
-    (value.len() > 64).then_some("it has more than 64 characters")
+    (value.len() > 64).then_some("longer than 64 characters")
 }
 
 #[cfg(test)]
@@ -197,7 +200,7 @@ mod tests {
     #[test]
     fn kernel_names_match_their_json_form() {
         for name in crate::plan::artifacts::KERNELS {
-            let kernel = KernelName::from_name(name).expect("it is known by this name");
+            let kernel = KernelName::from_name(name).expect("a built-in kernel");
             assert_eq!(serde_json::json!(kernel), serde_json::json!(name));
         }
         assert_eq!(KernelName::from_name(KernelName::File.name()), None);
@@ -232,7 +235,7 @@ mod tests {
             assert_eq!(parsed(name).name(), name);
         }
         assert!(parsed("debian").is_empty());
-        // One choice has one name, in whatever order it is written.
+        // The name is canonical, whatever the order of the keys.
         assert_eq!(
             parsed("debian:suite=sid,version=7*").name(),
             "debian:version=7*,suite=sid"

@@ -1,4 +1,5 @@
-//! Plans: a [`crate::scenario::Scenario`] with names resolved, files hashed and defaults explicit.
+//! Plans and their compilation. A plan is a [`crate::scenario::Scenario`] with names resolved,
+//! files hashed and defaults explicit.
 
 pub mod artifacts;
 pub mod canonical;
@@ -30,45 +31,47 @@ pub use lower::default_explore;
 pub use model::Plan;
 pub use package_name::{entry_problem, name_problem};
 
-/// Where something was written.
+/// A position in a scenario file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScenarioLocation {
-    /// The file, as the user named it.
+    /// The file name, as the user gave it.
     pub file: String,
-    /// The line, from 1.
+    /// The 1-based line.
     pub line: usize,
-    /// The column in characters, from 1.
+    /// The 1-based column, in characters.
     pub column: usize,
 }
 
-/// What belongs to a plan, but not into it: it depends on the machine or on the language.
+/// Source information about a plan. It is kept out of the plan because it depends on the host and
+/// on the scenario's syntax.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlanOrigins {
-    /// Where each property was written, by name. Built-in ones are not there.
+    /// The location of each property, by name. Default properties have none.
     pub properties: BTreeMap<String, ScenarioLocation>,
-    /// Where each trigger and generator was written, by name.
+    /// The location of each trigger and generator, by name.
     pub faults: BTreeMap<String, ScenarioLocation>,
-    /// Where each Debian package was written first, with its version if that was.
+    /// The location of the first mention of each Debian package, keyed by the entry as written.
     #[serde(default)]
     pub packages: BTreeMap<String, ScenarioLocation>,
-    /// Where each artifact of a file is on this host, by hash.
+    /// The host path of each file artifact, by hash.
     pub files: BTreeMap<String, PathBuf>,
-    /// The text of the scenario's file and of those that it includes, by the names that locations have.
+    /// The text of the scenario file and of its includes, keyed by the file names that locations
+    /// use.
     #[serde(default)]
     pub texts: BTreeMap<String, String>,
 }
 
-/// A plan with its origins.
+/// A plan together with its source information.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CompiledPlan {
     /// The plan.
     pub plan: Plan,
-    /// Where its parts come from.
+    /// Where the parts of the plan were defined.
     pub origins: PlanOrigins,
 }
 
-/// Makes a plan of one scenario. What is wrong is added to `diags`; the plan of a scenario with
-/// errors has holes and must not be run.
+/// Compiles one scenario into a plan and adds any problems to `diags`. If there are errors, the
+/// plan is incomplete and must not be run.
 #[must_use]
 pub fn compile(
     scenario: &Scenario,
@@ -79,8 +82,8 @@ pub fn compile(
     compile_with_model(scenario, sources, files, diags, NEWEST_MODEL)
 }
 
-/// As [`compile`], with the machine model to use if the scenario names none. A scenario that is compared
-/// with a stored plan needs that plan's model, because models lower some keys differently.
+/// Like [`compile`], with the machine model to use if the scenario pins none. To compare a scenario
+/// with a stored plan, pass that plan's model, because models lower some keys differently.
 #[must_use]
 pub fn compile_with_model(
     scenario: &Scenario,
@@ -92,7 +95,8 @@ pub fn compile_with_model(
     lower::lower(scenario, sources, files, diags, default_model)
 }
 
-/// Makes the plans of all scenarios of a file, if it has no errors.
+/// Compiles every scenario of a loaded file. Returns no plans if `loaded.diags` has errors
+/// afterwards.
 #[must_use]
 pub fn compile_all(loaded: &mut LoadedFile, files: &dyn ArtifactResolver) -> Vec<CompiledPlan> {
     let plans: Vec<CompiledPlan> = loaded

@@ -1,9 +1,9 @@
-//! The plan: a scenario with every name resolved, every default explicit, and every file named by
-//! the hash of its content. It has no floats and no unordered maps, so that its canonical JSON, and
-//! with it its hash, is the same on every machine and from either language.
+//! The data model of a plan: a scenario with every name resolved, every default explicit, and every
+//! file identified by its content hash. It has no floats and no unordered maps, so its canonical
+//! JSON and its hash are the same on every host and for both KDL and TOML.
 //!
-//! Units are in the names: `_ns` is virtual nanoseconds, `_bytes` bytes, `_bps` bits per second.
-//! All moments count from when all nodes are ready.
+//! Field names carry units: `_ns` is virtual nanoseconds, `_bytes` is bytes, and `_bps` is bits per
+//! second. Times count from the point at which all nodes are ready.
 
 use std::collections::BTreeMap;
 
@@ -19,18 +19,18 @@ use super::property::PropertySpec;
 pub use super::disk::{DiskSource, DiskSpec, Filesystem};
 pub use super::guest::{GuestSource, GuestSpec, ReadinessProbe, RestartPolicy, RootStorage};
 
-/// The version of the plan's form. A reader refuses others.
+/// The version of the plan format. Readers reject other versions.
 pub const FORMAT: u32 = 1;
 
 /// The date of a scenario that sets none, 2024-01-01T00:00:00Z, in nanoseconds since 1970.
 pub const DEFAULT_DATE_NS: i64 = 1_704_067_200_000_000_000;
 
-/// Everything that a run needs to know, apart from the seed and the tape.
+/// The complete input of a run, apart from the seed and the tape.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Plan {
-    /// The version of this form, [`FORMAT`].
+    /// The version of the plan format, [`FORMAT`].
     pub format: u32,
-    /// The machine model: the version of all behaviour that the plan does not describe. 1 if absent.
+    /// The machine model: the version of all behavior that the plan does not describe. 1 if absent.
     #[serde(
         default = "compat::first_model",
         skip_serializing_if = "compat::is_first_model"
@@ -39,58 +39,58 @@ pub struct Plan {
     pub model: u32,
     /// The scenario's name.
     pub name: String,
-    /// Which combination of the matrix this is, or empty.
+    /// The name of the matrix variant, or empty.
     pub variant: String,
-    /// What the scenario is about.
+    /// The scenario's description.
     pub description: String,
-    /// Labels of the scenario, sorted.
+    /// The scenario's tags, sorted.
     pub tags: Vec<String>,
-    /// Sets of nodes that faults, links and properties refer to, by the selector that made them.
-    /// The nodes are in the order of [`Plan::nodes`].
+    /// The node sets that faults, links and properties refer to, keyed by selector. Members are in
+    /// the order of [`Plan::nodes`].
     pub node_sets: BTreeMap<String, Vec<String>>,
-    /// The programs that nodes run.
+    /// The programs that nodes run, by name.
     pub guests: BTreeMap<String, GuestSpec>,
     /// The networks, sorted by name.
     pub networks: Vec<NetworkSpec>,
-    /// The machines, in the order of the scenario, which is the order of merging their effects.
+    /// The nodes, in scenario order. Their effects are merged in this order.
     pub nodes: Vec<NodeSpec>,
-    /// When a node counts as started.
+    /// The condition on which a node counts as ready.
     pub ready: ReadySpec,
-    /// What goes wrong.
+    /// The faults to inject.
     pub faults: FaultPlan,
-    /// What must hold, sorted by name.
+    /// The properties to check, sorted by name.
     pub properties: Vec<PropertySpec>,
-    /// How long, and with which seeds.
+    /// The duration and seeds of a run.
     pub run: RunSpec,
-    /// How to search for other timelines, if asked to.
+    /// The search settings, if the scenario has an `explore` block.
     pub explore: Option<ExploreSpec>,
-    /// How the work is parted.
+    /// How the runs are divided among CI jobs.
     pub shard: ShardSpec,
 }
 
-/// A file or tree of files, named by hash. Where it is on this machine is not part of the plan.
+/// A file or directory tree, identified by hash. Its path on the host is not part of the plan.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "by", rename_all = "kebab-case")]
 pub enum Artifact {
-    /// The content itself is known.
+    /// An artifact identified by its content.
     Content {
-        /// BLAKE3 of the content, in hexadecimal; of a tree, of its canonical listing; of a disk image,
-        /// of its length and of those of its blocks that are not all zeros.
+        /// The BLAKE3 hash in hexadecimal. It covers a file's content, a tree's canonical listing,
+        /// or a disk image's length and non-zero blocks.
         blake3: String,
-        /// How long it is.
+        /// The size of the content.
         size_bytes: u64,
     },
-    /// Only how to make it is known: it has not been fetched or built yet.
+    /// An artifact identified by its build inputs, because it has not been fetched or built yet.
     Recipe {
-        /// What it is called, e.g. `debian`, or a crate's package name.
+        /// A descriptive name, such as `debian` or a crate's package name.
         name: String,
-        /// BLAKE3 of everything that decides the result.
+        /// The BLAKE3 hash of all inputs that determine the result.
         blake3: String,
     },
 }
 
 impl Artifact {
-    /// The hash that names it.
+    /// The hash that identifies the artifact.
     #[must_use]
     pub fn hash(&self) -> &str {
         match self {
@@ -99,26 +99,26 @@ impl Artifact {
     }
 }
 
-/// A kernel.
+/// The kernel that a node boots, with its initrd and modules.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Kernel")]
 pub struct KernelSpec {
-    /// Which one.
+    /// The kind of kernel.
     pub name: KernelName,
-    /// Which of Debian's kernels, if it is not the current one.
+    /// The specific Debian kernel, if it is not the default one.
     #[serde(default, skip_serializing_if = "DebianKernel::is_empty")]
     pub choice: DebianKernel,
-    /// The image.
+    /// The kernel image.
     pub image: Artifact,
-    /// The initial RAM disk that comes with it.
+    /// The kernel's own initial RAM disk.
     pub initrd: Option<Artifact>,
-    /// Modules that are loaded besides the drivers of the node's devices.
+    /// Modules to load in addition to the drivers for the node's devices.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub modules: Vec<String>,
 }
 
 impl KernelSpec {
-    /// What the artifact is called in the cache and on the command line, unless it is a file.
+    /// The kernel's name in the cache and on the command line. Not meaningful for a kernel file.
     #[must_use]
     pub fn artifact(&self) -> String {
         match self.choice.is_empty() {
@@ -128,44 +128,44 @@ impl KernelSpec {
     }
 }
 
-/// A file to add.
+/// A file or directory to add to a guest's file system.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AddedFile {
-    /// Where the guest sees it.
+    /// The absolute path in the guest.
     pub path: String,
-    /// Its content.
+    /// The source of the content.
     pub content: FileContent,
-    /// Permission bits. What is in a directory keeps its own.
+    /// The permission bits. Files inside a directory keep their own.
     pub mode: u32,
 }
 
-/// A file's content.
+/// The source of an added file's content.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum FileContent {
-    /// Written in the scenario.
+    /// Text given inline in the scenario.
     Text(String),
-    /// A file of the host.
+    /// A host file.
     #[serde(alias = "artefact")]
     Artifact(Artifact),
-    /// A directory of the host, with all that is in it.
+    /// A host directory, copied recursively.
     Tree(Artifact),
-    /// A file or directory that a command makes.
+    /// The file or directory that a `build` command produces.
     Made(BuildStep),
 }
 
-/// What a command of the host makes.
+/// A host command that produces a file or directory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Made")]
 pub struct BuildStep {
-    /// The command, for the shell.
+    /// The shell command.
     pub command: String,
-    /// The file or directory that it is given.
+    /// The command's input file or directory.
     pub from: Option<Artifact>,
 }
 
 impl BuildStep {
-    /// The hash of what decides the result, in hexadecimal digits.
+    /// The hexadecimal hash of the command and its input, which identifies the output.
     #[must_use]
     pub fn recipe(&self) -> String {
         let from = self.from.as_ref().map_or("", Artifact::hash);
@@ -174,184 +174,186 @@ impl BuildStep {
     }
 }
 
-/// What executes instructions.
+/// The engine that a scenario requests to execute guest instructions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 #[schemars(rename = "Engine")]
 pub enum EngineSetting {
-    /// Whatever fits this host.
+    /// Chosen to suit the host.
     Auto,
-    /// The software CPU.
+    /// The software CPU (interpreter and JIT).
     Exact,
     /// The host's KVM.
     Kvm,
 }
 
-/// The level of x86-64 that a processor has.
+/// The x86-64 microarchitecture level of a vCPU.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum CpuLevel {
-    /// Up to SSE4.2.
+    /// x86-64-v2: up to SSE4.2.
     #[default]
     V2,
-    /// With AVX2, FMA, BMI2 and the like.
+    /// x86-64-v3: adds AVX2, FMA, BMI2 and related extensions.
     V3,
 }
 
 impl CpuLevel {
-    /// Whether it is what a plan means that says nothing of it.
+    /// Whether this is the level of a plan that omits the field.
     #[must_use]
     pub fn is_implied(&self) -> bool {
         *self == Self::V2
     }
 }
 
-/// A guest on a node.
+/// A process on a node: an instance of a guest, with its final arguments and environment.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Workload")]
 pub struct ProcessSpec {
-    /// Which guest; also the name of the process.
+    /// The guest's name, which is also the process name.
     pub guest: String,
-    /// Arguments, with those of the guest in front.
+    /// The guest's arguments, followed by those that the node adds.
     pub args: Vec<String>,
-    /// Environment: the guest's, the node's, this workload's; later ones have won.
+    /// The merged environment. The node overrides the guest, and the node's `guest` block overrides
+    /// both.
     pub env: BTreeMap<String, String>,
 }
 
-/// How vcpus take turns.
+/// The policy that schedules a node's vCPUs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "mode", rename_all = "kebab-case")]
 #[schemars(rename = "Interleave")]
 pub enum InterleaveSpec {
-    /// A fixed number of instructions each.
+    /// Round robin with fixed time slices.
     RoundRobin {
-        /// Instructions per turn.
+        /// The time slice, in instructions.
         quantum: u64,
     },
-    /// A number drawn for each turn.
+    /// Time slices of random length.
     Random {
-        /// The shortest turn.
+        /// The shortest time slice, in instructions.
         min: u64,
-        /// The longest turn.
+        /// The longest time slice, in instructions.
         max: u64,
     },
-    /// Turns that bring threads into each other's way: short ones, and ones of any length of which most
-    /// end in front of atomics, futex calls or shared stores.
+    /// Time slices that provoke data races: short ones, and longer ones that usually end just
+    /// before an atomic instruction, a futex call or a store to shared memory.
     Races {
-        /// The longest turn.
+        /// The longest time slice, in instructions.
         max: u64,
     },
-    /// By priorities that are drawn for an epoch, and change at a few points of it.
+    /// Probabilistic concurrency testing: vCPUs get random priorities for each epoch, which change
+    /// at a few random points.
     Pct {
-        /// There are fewer points than this.
+        /// The bug depth. An epoch has fewer priority change points than this.
         depth: u8,
-        /// The longest epoch.
+        /// The longest epoch, in instructions.
         max: u64,
     },
 }
 
-/// A node's place on a network.
+/// A network interface of a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Nic")]
 pub struct NicSpec {
-    /// The network.
+    /// The name of the network.
     pub network: String,
     /// IPv4 address, e.g. `10.1.0.1`.
     pub address: String,
-    /// Bits of the network part of the address.
+    /// The prefix length of the subnet.
     pub prefix_len: u8,
-    /// Ethernet address, e.g. `52:54:0a:01:00:01`.
+    /// MAC address, e.g. `52:54:0a:01:00:01`.
     pub mac: String,
 }
 
-/// A node's clock at power-on.
+/// The initial state of a node's real-time clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Clock")]
 pub struct ClockSpec {
-    /// True time at the first power-on, since 1970 in UTC. 2024-01-01 if absent.
+    /// The true date at the first power-on, in nanoseconds since 1970 UTC. 2024-01-01 if absent.
     #[serde(
         default = "compat::date",
         skip_serializing_if = "compat::is_default_date"
     )]
     pub date_ns: i64,
-    /// Ahead of true time by this; negative is behind.
+    /// The offset from true time; negative if the clock is behind.
     pub skew_ns: i64,
-    /// Faster than true time by so many billionths.
+    /// The rate error in parts per billion; positive if the clock is fast.
     pub drift_ppb: i64,
 }
 
-/// What is kept of a console.
+/// The capture settings of a node's serial console.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Console")]
 pub struct ConsoleSpec {
-    /// Whether it is written to a file.
+    /// Whether the console is written to a file.
     pub capture: bool,
-    /// At most this much is kept.
+    /// The maximum amount of output that is stored.
     pub limit_bytes: u64,
     /// The kernel's `loglevel=`.
     pub loglevel: u8,
 }
 
-/// A machine.
+/// A member of the cluster: one virtual machine and its configuration.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Node")]
 pub struct NodeSpec {
-    /// Its name, which is also its host name.
+    /// The node name, which is also its host name.
     pub name: String,
-    /// RAM, a multiple of 4096.
+    /// The RAM size, a multiple of 4096.
     pub memory_bytes: u64,
-    /// Processors.
+    /// The number of vCPUs.
     pub vcpus: u32,
-    /// What its processors are.
+    /// The x86-64 level of the vCPUs.
     #[serde(default, skip_serializing_if = "CpuLevel::is_implied")]
     pub cpu: CpuLevel,
-    /// How they take turns.
+    /// The vCPU scheduling policy.
     pub interleave: InterleaveSpec,
     /// Instructions per microsecond of virtual time.
     pub instructions_per_us: u64,
-    /// What executes them.
+    /// The engine that executes the node's instructions.
     pub engine: EngineSetting,
-    /// Cores of the host to bind to; no effect on the result.
+    /// The host cores to pin the node to. This does not affect results.
     pub pin: Vec<u32>,
-    /// The kernel.
+    /// The kernel to boot.
     pub kernel: KernelSpec,
-    /// Words to add to its command line.
+    /// Additional kernel command-line parameters.
     pub cmdline: Vec<String>,
-    /// Programs, in the order of starting them.
+    /// The processes, in start order.
     pub workloads: Vec<ProcessSpec>,
-    /// Files to add.
+    /// Files to add to the node's file system.
     pub files: Vec<AddedFile>,
     /// Disks, in the order of /dev/vda, /dev/vdb, ...
     pub disks: Vec<DiskSpec>,
-    /// Networks, in the order of eth0, eth1, ...
+    /// Network interfaces, in the order of eth0, eth1, ...
     pub nics: Vec<NicSpec>,
-    /// Its clock.
+    /// The initial clock settings.
     pub clock: ClockSpec,
-    /// Labels, sorted.
+    /// Tags, sorted.
     pub tags: Vec<String>,
     /// Roles, sorted.
     pub roles: Vec<String>,
-    /// Its console.
+    /// The console settings.
     pub console: ConsoleSpec,
 }
 
-/// So many events in a time.
+/// A rate: `count` events per `per_ns` nanoseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Rate")]
 pub struct EventRate {
-    /// How many.
+    /// The number of events.
     pub count: u64,
-    /// In this time.
+    /// The length of the interval.
     pub per_ns: u64,
 }
 
-/// A span of time from which one is drawn; both ends are equal for a fixed one.
+/// An inclusive range from which a duration is chosen at random. A fixed duration has equal bounds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Range")]
 pub struct DurationRange {
-    /// The shortest.
+    /// The shortest duration.
     pub min_ns: u64,
-    /// The longest, which can be drawn, too.
+    /// The longest duration, inclusive.
     pub max_ns: u64,
 }
 
@@ -361,288 +363,291 @@ impl From<(u64, u64)> for DurationRange {
     }
 }
 
-/// How a link treats frames.
+/// The latency, bandwidth and error rates of a link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "LinkShape")]
 pub struct LinkSpec {
-    /// How long a frame travels.
+    /// The one-way delay of a frame.
     pub latency_ns: u64,
-    /// How much longer it may travel.
+    /// The maximum random delay added to each frame.
     pub jitter_ns: u64,
-    /// Whether frames overtake each other by that.
+    /// Whether jitter may reorder frames.
     #[serde(default = "compat::overtake")]
     pub overtake: bool,
-    /// How much gets through.
+    /// The link's bandwidth.
     pub bandwidth_bps: u64,
-    /// How much may wait.
+    /// The size of the send queue.
     pub queue_bytes: u64,
-    /// How many frames are lost.
+    /// The probability that a frame is dropped.
     pub loss: Chance,
-    /// How many arrive twice.
+    /// The probability that a frame is delivered twice.
     pub duplicate: Chance,
-    /// How many are damaged.
+    /// The probability that a frame is corrupted.
     pub corrupt: Chance,
-    /// How many are overtaken.
+    /// The probability that a frame is held back, so that later frames overtake it.
     pub reorder: Chance,
-    /// How long those are held back at most.
+    /// The maximum time for which a reordered frame is held back.
     pub reorder_window_ns: u64,
 }
 
-/// Which nodes reach each other directly.
+/// Which nodes of a network have direct links.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
 #[schemars(rename = "Topology")]
 pub enum TopologySpec {
-    /// All.
+    /// Every pair of nodes is linked.
     Mesh,
-    /// All through one.
+    /// Every node is linked to the hub only.
     Star {
-        /// The node in the middle.
+        /// The name of the hub node.
         hub: String,
     },
-    /// Neighbours in the order of the members, and the last with the first.
+    /// Consecutive members are linked, and so are the last and the first.
     Ring,
-    /// Neighbours in the order of the members.
+    /// Consecutive members are linked.
     Line,
-    /// Those that a link rule names.
+    /// Only the pairs that a link rule names are linked.
     Links,
 }
 
-/// What is different from the network's shape in one direction between nodes. Rules are applied in
-/// order; a later one wins.
+/// An override of the network's link settings for one direction between two node sets. Later rules
+/// take precedence.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "LinkRule")]
 pub struct LinkOverride {
-    /// The senders: a node set.
+    /// The name of the sending node set.
     pub from: String,
-    /// The receivers: a node set.
+    /// The name of the receiving node set.
     pub to: String,
-    /// Whether nothing gets through.
+    /// Whether the link drops everything.
     pub down: bool,
-    /// The whole shape, with what the rule does not change filled in from the network.
+    /// The complete link settings, with unchanged values copied from the network.
     pub shape: LinkSpec,
 }
 
-/// What a network's losses and faults are about.
+/// The layer at which a network's losses and faults apply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 #[schemars(rename = "Layer")]
 pub enum FaultLayer {
-    /// Packets; what finds neighbours (ARP, IPv6 Neighbor Discovery) passes.
+    /// IP packets only; ARP and IPv6 Neighbor Discovery always pass.
     Ip,
-    /// All frames.
+    /// All Ethernet frames.
     Ethernet,
 }
 
-/// A network.
+/// A simulated Ethernet network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Network")]
 pub struct NetworkSpec {
-    /// Its name.
+    /// The network name.
     pub name: String,
-    /// Its first address, e.g. `10.1.0.0`.
+    /// The network address, e.g. `10.1.0.0`.
     pub subnet: String,
-    /// Bits of the network part.
+    /// The prefix length of the subnet.
     pub prefix_len: u8,
-    /// The largest packet.
+    /// The maximum packet size.
     pub mtu_bytes: u32,
-    /// Who reaches whom.
+    /// Which nodes have direct links.
     pub topology: TopologySpec,
-    /// How links treat frames.
+    /// The default link settings.
     pub shape: LinkSpec,
-    /// What losses and faults are about.
+    /// The layer at which losses and faults apply.
     #[serde(default = "compat::layer")]
     pub layer: FaultLayer,
-    /// Exceptions.
+    /// Overrides for specific links.
     pub links: Vec<LinkOverride>,
-    /// The nodes on it, in the order of the plan's.
+    /// The names of the member nodes, in plan order.
     pub members: Vec<String>,
-    /// Whether traffic is written to a file.
+    /// Whether traffic is captured to a pcapng file.
     pub pcap: bool,
 }
 
-/// What is looked for in a console.
+/// A pattern that is matched against console lines.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 #[schemars(rename = "Pattern")]
 pub enum ConsolePattern {
-    /// A piece of text.
+    /// A literal substring.
     Text(String),
     /// A regular expression.
     Regex(String),
 }
 
-/// By what a node shows that it has started.
+/// The condition on which a node counts as ready.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
 pub enum ReadySignal {
-    /// Its guests call `setup_complete`; a node without guests counts as ready when it powers on.
+    /// The node's guests call `setup_complete`. A node without guests is ready at power-on.
     SetupComplete,
-    /// Its console shows a pattern.
+    /// A console line matches a pattern.
     Console {
-        /// The pattern.
+        /// The pattern to match.
         pattern: ConsolePattern,
     },
     /// A guest sends an SDK event.
     Event {
-        /// Its name.
+        /// The event name.
         name: String,
     },
-    /// A time has passed since power-on.
+    /// A fixed time has passed since power-on.
     After {
-        /// How long.
+        /// The delay.
         after_ns: u64,
     },
 }
 
-/// When a node counts as started.
+/// How the startup of nodes is detected and bounded.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Ready")]
 pub struct ReadySpec {
-    /// How long it may take from power-on.
+    /// The startup timeout, from power-on.
     pub within_ns: u64,
-    /// How it is seen.
+    /// The readiness condition.
     pub signal: ReadySignal,
-    /// The seed that decides until then, if that is not the run's own.
+    /// The boot seed, used until all nodes are ready. If absent, the run's seed is used.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seed: Option<u64>,
 }
 
-/// How long, and with which seeds.
+/// The duration, seeds and limits of a run, and any overrides of its random choices.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Run")]
 pub struct RunSpec {
-    /// From when all nodes are ready.
+    /// The duration, counted from when all nodes are ready.
     pub duration_ns: u64,
     /// The first seed.
     pub seed_first: u64,
-    /// The last seed.
+    /// The last seed, inclusive.
     pub seed_last: u64,
-    /// How often the state is hashed.
+    /// The interval between state hashes.
     pub hash_every_ns: u64,
     /// Whether the first failure ends the run.
     pub stop_on_failure: bool,
-    /// How long it may take on the host's clock.
+    /// The limit on the run's wall-clock time on the host.
     pub wall_limit_ns: u64,
-    /// From when on other seeds decide, in order.
+    /// The points at which the run switches to other seeds, in time order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub forks: Vec<ForkSpec>,
-    /// Single decisions that no seed makes.
+    /// Individual random choices with fixed values.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub decisions: Vec<DecisionSpec>,
-    /// Decisions that other seeds make.
+    /// Ranges of random choices that come from other seeds.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub redraws: Vec<RedrawSpec>,
 }
 
-/// Random choices in a row that another seed makes.
+/// A range of consecutive choices in one random stream that come from another seed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Redraw")]
 pub struct RedrawSpec {
-    /// The name of the stream that they are drawn from, as in docs/DETERMINISM.md.
+    /// The stream name, as listed in docs/DETERMINISM.md.
     pub stream: String,
-    /// The number of the first one in the stream, from 0.
+    /// The 0-based index of the first choice in the stream.
     pub number: u64,
-    /// How many they are.
+    /// The number of choices.
     pub count: u64,
-    /// The seed.
+    /// The seed that they come from.
     pub seed: u64,
 }
 
-/// A single random choice that is made in advance.
+/// A fixed value for a single random choice.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Decision")]
 pub struct DecisionSpec {
-    /// The name of the stream that it is drawn from, as in docs/DETERMINISM.md.
+    /// The stream name, as listed in docs/DETERMINISM.md.
     pub stream: String,
-    /// Its number in the stream, from 0.
+    /// The 0-based index of the choice in the stream.
     pub number: u64,
-    /// What comes of it; a value that is not possible counts as the nearest one that is.
+    /// The value. One that is out of range is clamped.
     pub value: u64,
 }
 
-/// A moment from which on random choices are drawn from other seeds. Those without one go on as before.
+/// A point in time from which random choices come from other seeds. Absent fields keep their
+/// previous setting.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Fork")]
 pub struct ForkSpec {
-    /// The moment, from when all nodes are ready.
+    /// The time of the fork, counted from when all nodes are ready.
     pub at_ns: u64,
-    /// The seed of faults, and of what networks and disks do.
+    /// The seed for faults and for random network and disk behavior.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub faults: Option<u64>,
-    /// The seed of the guests' random numbers.
+    /// The seed for the guests' random numbers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub inputs: Option<u64>,
-    /// The seed of the turns of vCPUs.
+    /// The seed for vCPU scheduling.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schedule: Option<u64>,
-    /// The steps of the pass of PCT with which those turns begin; zero for the one that counts them.
+    /// Starts a PCT pass that expects this many synchronization steps. Zero starts the pass that
+    /// counts them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub steps: Option<u32>,
-    /// Whether faults that are drawn come in storms.
+    /// Whether random faults come in storms: bursts that mostly hit one node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub storms: Option<bool>,
-    /// Whether crashes whose moments are drawn wait for what nodes do.
+    /// Whether randomly timed crashes become ambushes, which wait for unflushed writes or rare
+    /// events on a node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ambushes: Option<bool>,
 }
 
-/// What exploration changes.
+/// What a search mutates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum ExploreMode {
-    /// All of the below in turn.
+    /// All of the other modes, weighted by how productive each has been.
     Hybrid,
     /// Fault schedules.
     Faults,
     /// The guests' random choices.
     Inputs,
-    /// The interleaving of vcpus.
+    /// The interleaving of vCPUs.
     Schedule,
-    /// The seed.
+    /// Only the seed.
     Random,
 }
 
-/// What of the executed code exploration looks at.
+/// The source of the code coverage that guides a search.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 #[schemars(rename = "Coverage")]
 pub enum CoverageSource {
-    /// Which ways the conditional branches of programs go, as the processor sees them.
+    /// Conditional branch edges in user programs, recorded by the emulated CPU.
     Cpu,
-    /// Those of kernels as well.
+    /// The same as `cpu`, including the kernel.
     Kernel,
-    /// What programs tell that were built with SanitizerCoverage.
+    /// Edges reported by programs built with SanitizerCoverage.
     Sancov,
-    /// What kernels with KCOV tell.
+    /// Edges reported by kernels built with KCOV.
     Kcov,
-    /// Nothing.
+    /// No coverage.
     None,
 }
 
-/// Where a published value is to go.
+/// A published value that a search maximizes or minimizes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Goal")]
 pub struct SearchGoal {
-    /// The value's name.
+    /// The name of the value.
     pub value: String,
-    /// The direction.
+    /// Whether to maximize or minimize it.
     pub way: GoalDirection,
 }
 
-/// A direction of values.
+/// Whether a search maximizes or minimizes a value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 #[schemars(rename = "Way")]
 pub enum GoalDirection {
-    /// As high as possible.
+    /// Maximize.
     Highest,
-    /// As low as possible.
+    /// Minimize.
     Lowest,
 }
 
 impl GoalDirection {
-    /// Whether a value lies further there than another one.
+    /// Whether `value` is strictly better than `than` in this direction.
     #[must_use]
     pub const fn is_better(self, value: i64, than: i64) -> bool {
         match self {
@@ -652,56 +657,56 @@ impl GoalDirection {
     }
 }
 
-/// The search for other timelines.
+/// The settings of a search.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Explore")]
 pub struct ExploreSpec {
-    /// What is changed.
+    /// What the search mutates.
     pub mode: ExploreMode,
-    /// How many rounds.
+    /// The number of rounds.
     pub rounds: u64,
-    /// How many branches per round.
+    /// The number of branches per round.
     pub branches: u64,
-    /// How many forks deep.
+    /// The maximum number of forks on the path to a branch.
     pub depth: u64,
-    /// What counts as new ground, besides what guests show of their state.
+    /// The coverage that guides the search, in addition to the state that guests publish.
     #[serde(deserialize_with = "compat::coverage")]
     pub coverage: CoverageSource,
-    /// The set of nodes whose coverage counts, if not that of all does.
+    /// The name of the node set whose coverage counts; all nodes if absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub coverage_on: Option<String>,
-    /// Values that are to be as high or as low as possible.
+    /// The values to maximize or minimize.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub goals: Vec<SearchGoal>,
-    /// Patterns of consoles whose last matches count as published values, by the names of these.
+    /// Console patterns by value name. The latest match counts as a published value.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub logs: BTreeMap<String, ConsolePattern>,
-    /// Stops after so many rounds in a row without anything new.
+    /// Stop after this many consecutive rounds that find nothing new.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub plateau: Option<u64>,
     /// The seed of the search.
     pub seed: u64,
-    /// How far apart checkpoints are.
+    /// The interval between the snapshots that branches start from.
     pub checkpoint_every_ns: u64,
-    /// Stops after so many findings; 0 never.
+    /// Stop after this many findings; 0 means no limit.
     pub stop_after: u64,
-    /// Whether findings are reduced.
+    /// Whether findings are minimized.
     pub minimize: bool,
-    /// How long it may take on the host's clock.
+    /// The limit on the search's wall-clock time on the host.
     pub wall_limit_ns: u64,
 }
 
-/// How the work is parted.
+/// How a scenario's runs are divided among CI jobs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Shard")]
 pub struct ShardSpec {
-    /// How many parts.
+    /// The number of shards.
     pub count: u64,
-    /// What is parted.
+    /// The unit that is divided.
     pub by: ShardBy,
 }
 
-/// What is parted among CI jobs.
+/// The unit that is divided among CI jobs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum ShardBy {

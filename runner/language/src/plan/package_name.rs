@@ -1,6 +1,7 @@
-//! The names of Debian packages.
+//! Validation of Debian package names and of the entries of a guest's package list.
 
-/// Why a word is not the name of a package, or nothing if it is one. A version may stand behind `=`.
+/// Returns the reason why `name` is not a valid `package` or `package=version`, or `None` if it is
+/// valid.
 #[must_use]
 pub fn name_problem(name: &str) -> Option<&'static str> {
     let (package, version) = match name.split_once('=') {
@@ -9,22 +10,22 @@ pub fn name_problem(name: &str) -> Option<&'static str> {
     };
     let plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
     if package.len() < 2 || !package.starts_with(plain) {
-        return Some("a package's name has at least two characters and begins with one of a-z0-9");
+        return Some("a package name has at least two characters and starts with a-z or 0-9");
     }
     if !package.chars().all(|c| plain(c) || "+-.".contains(c)) {
-        return Some("a package's name is made of a-z, 0-9, `+`, `-` and `.`");
+        return Some("a package name contains only a-z, 0-9, `+`, `-` and `.`");
     }
     let in_version = |c: char| c.is_ascii_alphanumeric() || "+-.~:".contains(c);
     match version {
         Some(v) if v.is_empty() || !v.chars().all(in_version) => {
-            Some("a version is made of letters, digits, `+`, `-`, `.`, `~` and `:`")
+            Some("a version contains only letters, digits, `+`, `-`, `.`, `~` and `:`")
         }
         _ => None,
     }
 }
 
-/// Why an entry of a guest's packages is wrong, or nothing if it is not: it is the name of a package or, with
-/// a `-` in front, what is left out: a package, or an absolute path.
+/// Returns the reason why an entry of a package list is invalid, or `None` if it is valid. An entry
+/// is a package name, or `-` followed by a package or an absolute path to exclude.
 #[must_use]
 pub fn entry_problem(entry: &str) -> Option<&'static str> {
     match entry.strip_prefix('-') {
@@ -34,7 +35,7 @@ pub fn entry_problem(entry: &str) -> Option<&'static str> {
                 .split('/')
                 .skip(1)
                 .any(|part| ["", ".", ".."].contains(&part));
-            bad.then_some("a path has names between its slashes, and none of them is `.` or `..`")
+            bad.then_some("a path can't have empty, `.` or `..` components")
         }
         Some(name) => name_problem(name),
     }

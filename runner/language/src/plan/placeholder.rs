@@ -1,52 +1,54 @@
-//! Names and addresses in the texts of guests: `{node}`, `{ip}`, `{peers '{ip}:2380' ','}`.
+//! Expansion of placeholders such as `{node}`, `{ip}` and `{peers '{ip}:2380' ','}` in commands,
+//! arguments, environment variables and file contents.
 //!
-//! A plan has these texts as they were written, so that nodes that are alike stay alike in it. What a node is
-//! told has what they stand for.
+//! A plan stores these texts unexpanded, so that replicas stay identical in it. They are expanded
+//! when a node's configuration is built.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
 use super::model::NodeSpec;
 
-/// All nodes, as far as texts can name them.
+/// Expands placeholders using the names and addresses of a plan's nodes.
 #[derive(Debug)]
 pub struct PlaceholderExpander<'a> {
     nodes: &'a [NodeSpec],
     by_name: BTreeMap<&'a str, usize>,
 }
 
-/// Why a placeholder stands for nothing.
+/// The reason why a placeholder can't be expanded.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PlaceholderError {
-    /// There is no node of this name.
+    /// No node has this name.
     NoNode(String),
-    /// The node of this name is on no network.
+    /// The node with this name is not on any network.
     NoAddress(String),
-    /// It is a list whose text is not closed, or that has something behind its texts.
+    /// A `{peers}` or `{others}` list has an unclosed quote or extra arguments.
     Open,
-    /// It is a list inside of a list's text.
+    /// A list appears inside the template of another list.
     Nested,
 }
 
 impl fmt::Display for PlaceholderError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NoNode(name) => write!(f, "there is no node `{}`", name.escape_debug()),
-            Self::NoAddress(name) => write!(f, "the node `{name}` is on no network"),
-            Self::Open => f.write_str("the list does not end"),
-            Self::Nested => f.write_str("a list can't stand in the text of a list"),
+            Self::NoNode(name) => write!(f, "unknown node `{}`", name.escape_debug()),
+            Self::NoAddress(name) => write!(f, "node `{name}` is not on any network"),
+            Self::Open => f.write_str("a `peers` or `others` list is not closed"),
+            Self::Nested => f.write_str("`peers` and `others` lists can't be nested"),
         }
     }
 }
 
-/// What one placeholder asks for.
+/// A parsed placeholder.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Placeholder<'t> {
     Node,
     Ip,
     IpOf(&'t str),
     Index,
-    /// A text for each node that runs the guest, and what stands between them.
+    /// The template `each`, expanded for every node that runs the guest and joined with `between`.
+    /// `own` includes the current node.
     List {
         own: bool,
         each: &'t str,
@@ -55,7 +57,7 @@ enum Placeholder<'t> {
 }
 
 impl<'a> PlaceholderExpander<'a> {
-    /// Of these nodes, which have their addresses.
+    /// Creates an expander for nodes whose addresses have been assigned.
     #[must_use]
     pub fn new(nodes: &'a [NodeSpec]) -> Self {
         let names = nodes.iter().enumerate();
@@ -65,11 +67,11 @@ impl<'a> PlaceholderExpander<'a> {
         }
     }
 
-    /// The text as the node with this number has it. Lists and `{index}` count the nodes that run the same
-    /// `guest`, or all nodes.
+    /// Expands `text` for the node with index `node`. Lists and `{index}` range over the nodes that
+    /// run `guest`, or over all nodes if it is `None`.
     ///
     /// # Errors
-    /// A placeholder stands for nothing.
+    /// A placeholder is malformed, or names a node or address that does not exist.
     pub fn expand(
         &self,
         text: &str,
@@ -91,7 +93,7 @@ impl<'a> PlaceholderExpander<'a> {
         while let Some(at) = rest.find('{') {
             let (before, from) = rest.split_at(at);
             expanded.push_str(before);
-            // `${node}` is a shell's.
+            // `${node}` is a shell variable.
             let found = match expanded.ends_with('$') {
                 true => None,
                 false => parse_placeholder(from)?,
@@ -143,7 +145,7 @@ impl<'a> PlaceholderExpander<'a> {
         }
     }
 
-    /// Whether a node runs the guest, or any node is meant.
+    /// Whether the node runs `guest`. Always true for `None`.
     pub(super) fn runs(&self, node: usize, guest: Option<&str>) -> bool {
         let workloads = &self.nodes[node].workloads;
         guest.is_none_or(|guest| workloads.iter().any(|workload| workload.guest == guest))
@@ -157,14 +159,15 @@ impl<'a> PlaceholderExpander<'a> {
     }
 }
 
-/// Whether a text has something to fill in, or something that is written like that.
+/// Whether `text` contains a placeholder, including an escaped or malformed one.
 #[must_use]
 pub fn has_placeholder(text: &str) -> bool {
     let mut braces = text.match_indices('{').map(|(at, _)| &text[at..]);
     braces.any(|from| !matches!(parse_placeholder(from), Ok(None)) || escaped_len(from).is_some())
 }
 
-/// The placeholder at the start of a text, and its length; none if a brace begins something else there.
+/// Parses the placeholder at the start of `text` and returns it with its length. Returns `None` if
+/// the brace starts something else.
 fn parse_placeholder(text: &str) -> Result<Option<(Placeholder<'_>, usize)>, PlaceholderError> {
     let Some(inner) = text.strip_prefix('{') else {
         return Ok(None);
@@ -195,7 +198,7 @@ fn in_name(c: char) -> bool {
     c.is_ascii_alphanumeric() || c == '-'
 }
 
-/// A list, from behind its word on.
+/// Parses the arguments of a list. `tail` is the part of `text` after `{peers` or `{others`.
 fn parse_list<'t>(
     text: &'t str,
     tail: &'t str,
@@ -215,13 +218,13 @@ fn parse_list<'t>(
     let placeholder = Placeholder::List { own, each, between };
     match rest.strip_prefix('}') {
         Some(tail) => Ok(Some((placeholder, text.len() - tail.len()))),
-        // `{peers: 3}` is somebody else's.
+        // Text such as `{peers: 3}` is not a placeholder.
         None if rest.len() == tail.len() => Ok(None),
         None => Err(PlaceholderError::Open),
     }
 }
 
-/// The length of `{{node}}`, which stands for `{node}`, if the text begins with such a thing.
+/// If `text` starts with an escaped placeholder such as `{{node}}`, returns its length.
 fn escaped_len(text: &str) -> Option<usize> {
     let inner = text.strip_prefix('{')?;
     let (_, length) = parse_placeholder(inner).ok()??;
@@ -236,7 +239,8 @@ mod tests {
     use crate::scenario::source::ScenarioSyntax;
     use std::path::Path;
 
-    /// What texts become on node n2 of three that run `db`, beside a client and a node without a network.
+    /// Expands `text` on n2, one of three nodes that run `db`. The cluster also has a client and a
+    /// node without a network.
     fn expanded(text: &str) -> Result<String, PlaceholderError> {
         let scenario = r#"scenario "cast" schema=1 {
             guest "db" binary="db"

@@ -1,83 +1,83 @@
-//! Properties as the plan has them.
+//! Properties in a plan: the conditions that checkers verify during a run.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::model::ConsolePattern;
 
-/// Something that must hold.
+/// A named condition that must hold.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Property")]
 pub struct PropertySpec {
-    /// A name that no other property has, the same in every run: the test case's name in reports.
+    /// A unique, stable name, which reports use as the name of the test case.
     pub name: String,
-    /// What must hold.
+    /// The condition to check.
     pub check: PropertyCheck,
 }
 
-/// What a property is about.
+/// What a property observes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
 #[schemars(rename = "Subject")]
 pub enum PropertySubject {
-    /// The SDK assertion with this message.
+    /// An SDK assertion.
     Assertion {
-        /// The message.
+        /// The assertion's message.
         message: String,
     },
     /// The consoles of a node set.
     Console {
-        /// What is looked for.
+        /// The pattern to match.
         pattern: ConsolePattern,
-        /// The nodes.
+        /// The name of the node set.
         on: String,
     },
 }
 
-/// From when on time is counted.
+/// The point from which a liveness deadline counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 #[schemars(rename = "Since")]
 pub enum DeadlineStart {
     /// When all nodes are ready.
     Start,
-    /// The quiet period begins.
+    /// When the quiet period begins.
     Quiet,
-    /// The last fault has ended.
+    /// When the last fault ends.
     LastFault,
 }
 
-/// What an object is, for linearizability.
+/// The sequential specification against which a history is checked for linearizability.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum HistoryModel {
-    /// Read and write.
+    /// A register with read and write.
     Register,
-    /// Read, write and compare-and-set.
+    /// A register with read, write and compare-and-set.
     CasRegister,
-    /// Add, remove and contains.
+    /// A set with add, remove and contains.
     Set,
-    /// Enqueue and dequeue.
+    /// A queue with enqueue and dequeue.
     Queue,
-    /// Get, put, delete and compare-and-set, per key.
+    /// A key-value store with get, put, delete and compare-and-set on each key.
     Kv,
 }
 
-/// How consistent transactions are.
+/// The isolation level that a history of transactions must satisfy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum ConsistencyLevel {
     /// No dirty reads.
     ReadCommitted,
-    /// Each transaction sees one moment.
+    /// Each transaction reads from one consistent snapshot.
     SnapshotIsolation,
-    /// Some order explains everything.
+    /// The transactions are equivalent to some serial order.
     Serializable,
-    /// Some order that agrees with real time explains everything.
+    /// The transactions are equivalent to a serial order that respects real time.
     StrictSerializable,
 }
 
-/// What must hold. `on` names a node set, `_ns` are virtual nanoseconds.
+/// The condition of a property. `on` names a node set, and `_ns` fields are virtual nanoseconds.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
 #[allow(
@@ -86,57 +86,57 @@ pub enum ConsistencyLevel {
 )]
 #[schemars(rename = "Check")]
 pub enum PropertyCheck {
-    /// SDK assertions count: only these if there are any, and not those.
+    /// Checks SDK assertions: those in `only` (all if it is empty), minus those in `except`.
     Assertions {
         only: Vec<String>,
         except: Vec<String>,
     },
-    /// Holds whenever it is looked at.
+    /// The subject holds every time it is evaluated.
     Always { subject: PropertySubject },
-    /// Never happens.
+    /// The subject never occurs.
     Never { subject: PropertySubject },
-    /// Happens at least once in all runs.
+    /// The subject holds at least once across all runs.
     Sometimes { subject: PropertySubject },
-    /// Comes to hold in time.
+    /// The subject holds before the deadline.
     Eventually {
         subject: PropertySubject,
         within_ns: u64,
         after: DeadlineStart,
     },
-    /// Is reached at least once in all runs.
+    /// The assertion is reached at least once across all runs.
     Reachable { message: String },
-    /// Programs end with one of these codes.
+    /// Programs exit with one of the given codes.
     Exit {
         on: String,
         process: Option<String>,
         codes: Vec<u32>,
         required: bool,
     },
-    /// Nothing panics or crashes.
+    /// No kernel or program panics or crashes.
     NoPanic { on: String },
-    /// Nothing hangs.
+    /// No node hangs.
     NoHang { on: String, within_ns: u64 },
-    /// A published value grows again.
+    /// A published value increases before the deadline.
     Progress {
         value: String,
         on: String,
         within_ns: u64,
         after: DeadlineStart,
     },
-    /// A published value becomes the same everywhere.
+    /// A published value becomes equal on all nodes before the deadline.
     Converge {
         value: String,
         on: String,
         within_ns: u64,
         after: DeadlineStart,
     },
-    /// At most one node publishes a value per value of another.
+    /// At most one node publishes `value` for each value of `per`, such as one leader per term.
     Unique {
         value: String,
         on: String,
         per: Option<String>,
     },
-    /// A published value never goes down.
+    /// A published value never decreases.
     Monotonic {
         value: String,
         on: String,
@@ -148,7 +148,7 @@ pub enum PropertyCheck {
         history: String,
         model: HistoryModel,
     },
-    /// A history of appends and reads is consistent.
+    /// A history of list-append transactions satisfies the isolation level.
     AppendList {
         history: String,
         level: ConsistencyLevel,

@@ -1,4 +1,4 @@
-//! Plans for people.
+//! The human-readable summary of a plan that `chaosrun plan` prints.
 
 use std::fmt::Write as _;
 
@@ -17,7 +17,7 @@ use crate::scenario::units::{bandwidth, date, duration, size};
 
 fn chance(r: Chance) -> String {
     let (num, den) = (r.num(), r.den());
-    // Shown as a percentage where that is exact in a few digits.
+    // Use a percentage if four decimal places represent it exactly.
     match (u128::from(num) * 1_000_000).checked_div(u128::from(den)) {
         Some(n) if n * u128::from(den) == u128::from(num) * 1_000_000 => {
             let text = format!("{}.{:04}", n / 10_000, n % 10_000);
@@ -27,7 +27,7 @@ fn chance(r: Chance) -> String {
     }
 }
 
-/// Free text with its line breaks as spaces, so that it can't pass for other lines of the output.
+/// Replaces line breaks with spaces, so that user text can't forge other lines of the output.
 fn one_line(text: &str) -> String {
     text.trim_end().replace(['\n', '\r'], " ")
 }
@@ -40,7 +40,8 @@ fn range(r: DurationRange) -> String {
     }
 }
 
-/// A target in a few words: `n1`, `any 1 of all`.
+/// Describes a target briefly, as in `n1` or `any 1 of all`. The text is part of default fault
+/// names, and so of the plan.
 pub(super) fn describe_target(target: &FaultTarget) -> String {
     match target.pick {
         NodePick::All => target.from.clone(),
@@ -50,11 +51,11 @@ pub(super) fn describe_target(target: &FaultTarget) -> String {
     }
 }
 
-/// How many nodes, networks and triggers are listed one by one.
+/// The maximum number of entries listed in each section.
 const MAX_LISTED: usize = 40;
 
 impl CompiledPlan {
-    /// The plan for people: what will run, what goes wrong when, what must hold.
+    /// Summarizes the plan for a terminal: nodes, networks, faults and properties.
     #[must_use]
     pub fn to_human(&self) -> String {
         let plan = &self.plan;
@@ -81,11 +82,11 @@ impl CompiledPlan {
         let quiet = if quiet == 0 {
             String::new()
         } else {
-            format!(", the last {} of it quiet", duration(quiet))
+            format!(" (the last {} quiet)", duration(quiet))
         };
         let _ = writeln!(
             out,
-            "  runs {}{quiet}, {seeds}; ready {} within {}",
+            "  runs for {}{quiet}, {seeds}; ready {} within {}",
             duration(plan.run.duration_ns),
             ready(plan),
             duration(plan.ready.within_ns)
@@ -97,7 +98,7 @@ impl CompiledPlan {
         if let Some(explore) = &plan.explore {
             let _ = writeln!(
                 out,
-                "  explores {} rounds of {} branches ({:?})",
+                "  explores {} rounds of {} branches (mode {:?})",
                 explore.rounds, explore.branches, explore.mode
             );
         }
@@ -113,7 +114,7 @@ impl CompiledPlan {
                 .chain(plan.faults.random.iter().map(|g| {
                     let kinds: Vec<&str> = g.kinds.iter().map(|kind| kind.name()).collect();
                     format!(
-                        "about {} in {} until {}: one of {}",
+                        "about {} per {} until {}: one of {}",
                         g.rate.count,
                         duration(g.rate.per_ns),
                         duration(g.until_ns),
@@ -146,10 +147,10 @@ fn section(out: &mut String, title: &str, lines: impl Iterator<Item = String>) {
 
 fn ready(plan: &Plan) -> &'static str {
     match plan.ready.signal {
-        ReadySignal::SetupComplete => "by setup_complete",
-        ReadySignal::Console { .. } => "by the console",
-        ReadySignal::Event { .. } => "by an event",
-        ReadySignal::After { .. } => "after a time",
+        ReadySignal::SetupComplete => "on setup_complete",
+        ReadySignal::Console { .. } => "on a console match",
+        ReadySignal::Event { .. } => "on an SDK event",
+        ReadySignal::After { .. } => "after a fixed delay",
     }
 }
 
@@ -177,14 +178,20 @@ fn node(node: &NodeSpec) -> String {
     ];
     if node.vcpus > 1 {
         let scheduling = match node.interleave {
-            InterleaveSpec::RoundRobin { quantum } => format!("turns of {quantum}"),
-            InterleaveSpec::Random { min, max } => format!("turns of {min}..{max}"),
-            InterleaveSpec::Pct { depth, max } => {
-                format!("PCT of depth {depth} in epochs of up to {max}")
+            InterleaveSpec::RoundRobin { quantum } => {
+                format!("time slices of {quantum} instructions")
             }
-            InterleaveSpec::Races { max } => format!("turns of up to {max} for races"),
+            InterleaveSpec::Random { min, max } => {
+                format!("time slices of {min}..{max} instructions")
+            }
+            InterleaveSpec::Pct { depth, max } => {
+                format!("PCT of depth {depth}, epochs of up to {max} instructions")
+            }
+            InterleaveSpec::Races { max } => {
+                format!("race-seeking time slices of up to {max} instructions")
+            }
         };
-        parts.push(format!("{} vcpus in {scheduling}", node.vcpus));
+        parts.push(format!("{} vCPUs with {scheduling}", node.vcpus));
     }
     parts.extend(node.workloads.iter().map(|w| format!("runs {}", w.guest)));
     for disk in &node.disks {
@@ -247,7 +254,7 @@ fn network(network: &super::model::NetworkSpec) -> String {
         }
     }
     if network.layer == FaultLayer::Ethernet {
-        out.push_str(", cut at the cable");
+        out.push_str(", faults at the Ethernet layer");
     }
     if !network.links.is_empty() {
         let _ = write!(out, ", {} link rules", network.links.len());
@@ -287,7 +294,7 @@ fn scheduled(scheduled: &ScheduledFaults) -> String {
             duration(*end_ns)
         ),
         FaultTrigger::After { on, delay, .. } => {
-            format!("{} after a signal on {on}", range(*delay))
+            format!("{} after an event on {on}", range(*delay))
         }
     };
     let what: Vec<String> = scheduled

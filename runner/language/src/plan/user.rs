@@ -1,16 +1,17 @@
-//! Who runs a guest.
+//! The Unix user that a guest program runs as.
 
-/// A user as scenarios write it.
+/// The value of a guest's `user` key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GuestUser<'a> {
-    /// By name.
+    /// A user name.
     Name(&'a str),
-    /// By the numbers of the user and the group.
+    /// A numeric user ID and group ID.
     Numbers(u32, u32),
 }
 
 impl<'a> GuestUser<'a> {
-    /// `postgres` or `1000:1000`; none if it is neither. Names are those that Debian gives to services.
+    /// Parses a name such as `postgres` or IDs such as `1000:1000`. Names follow Debian's rules for
+    /// service accounts. Returns `None` for anything else.
     #[must_use]
     pub fn parse(text: &'a str) -> Option<Self> {
         if let Some((user, group)) = text.split_once(':') {

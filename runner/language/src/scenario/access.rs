@@ -1,7 +1,8 @@
-//! What a scenario does on the host: the code that it runs, and the files that it reads from outside its
-//! folder.
+//! Analysis of a scenario's access to the host: the code that it runs there, and the files that it
+//! reads from outside its directory.
 //!
-//! Paths are found by their [`ValueType`], so a new key that names a host file is covered without a change here.
+//! Paths are recognized by their [`ValueType`], so a new key that names a host file is covered
+//! without a change here.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -14,43 +15,45 @@ use super::diag::Diag;
 use super::source::{SourceMap, Span, Spanned};
 use super::vocab::ValueType;
 
-/// How many symbolic links Linux follows in one path.
+/// The maximum number of symbolic links that Linux follows in one path.
 const MAX_LINKS: usize = 40;
 
-/// Something that a scenario makes the host do.
+/// One access to the host that a scenario requires.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum HostAccess {
     /// A `build` command runs in the shell.
     Command(String),
-    /// Cargo builds the crate in this folder, which runs its build scripts and macros.
+    /// Cargo builds the crate in this directory, which runs its build scripts and macros.
     Crate(PathBuf),
-    /// A file or folder outside the scenario's folder is read. The path has its links resolved.
+    /// A file or directory outside the scenario's directory is read. Symbolic links in the path are
+    /// resolved.
     Read(PathBuf),
 }
 
 impl fmt::Display for HostAccess {
-    /// One line, never shortened. Escapes keep control characters from hiding part of a command.
+    /// Writes one line, never truncated. Escaping prevents control characters from hiding part of a
+    /// command.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Command(command) => write!(f, "runs the command {command:?}"),
             Self::Crate(path) => write!(f, "builds the crate {path:?} with cargo"),
-            Self::Read(path) => write!(f, "reads {path:?} from outside its folder"),
+            Self::Read(path) => write!(f, "reads {path:?} from outside its directory"),
         }
     }
 }
 
 impl HostAccess {
-    /// The error for a scenario that may not do this.
+    /// The error to report when `--no-build` forbids this access.
     pub(super) fn to_error(&self, span: Option<Span>) -> Diag {
         Diag::error(codes::HOST_ACCESS, format!("the scenario {self}"))
-            .label_opt(span, "refused by `--no-build`")
-            .help("leave out `--no-build` if you trust the scenario")
+            .label_opt(span, "forbidden by `--no-build`")
+            .help("omit `--no-build` if you trust the scenario")
     }
 }
 
-/// Everything that any variant of a loaded scenario does on the host, in the order of the text. Nothing
-/// is run, and no file is opened.
+/// Lists the host accesses of all variants of a loaded scenario, in source order. Runs nothing and
+/// opens no file.
 #[must_use]
 pub fn host_access(loaded: &LoadedFile) -> Vec<Spanned<HostAccess>> {
     let (Some(main), Some(root)) = (loaded.sources.get(0), &loaded.root) else {
@@ -65,7 +68,7 @@ pub fn host_access(loaded: &LoadedFile) -> Vec<Spanned<HostAccess>> {
     if let Some(target) = finder.dir.resolve_if_outside(&main.path) {
         finder.add(HostAccess::Read(target), Span::default());
     }
-    // A fragment has no variants, but its includes are read all the same.
+    // A fragment has no variants, but its includes are still read.
     for include in root.blocks("include") {
         finder.block(include);
     }
@@ -81,9 +84,10 @@ pub fn host_access(loaded: &LoadedFile) -> Vec<Spanned<HostAccess>> {
 struct AccessFinder<'a> {
     sources: &'a SourceMap,
     dir: ScenarioDir,
-    /// Variants share most of their values, and each path is resolved once.
+    /// The paths resolved so far. Variants share most of their values, so each is resolved only
+    /// once.
     visited: BTreeSet<(Span, &'static str)>,
-    /// Each access with the first place that asks for it.
+    /// Each access, with the first span that requires it.
     found: BTreeMap<HostAccess, Span>,
 }
 
@@ -91,7 +95,7 @@ impl AccessFinder<'_> {
     fn block(&mut self, block: &ScenarioBlock) {
         for field in &block.fields {
             match &field.value.value {
-                // Its settings are in the variants that use them.
+                // Matrix settings are visited in the variants that use them.
                 FieldValue::Block(_) if field.key.name == "matrix" => {}
                 FieldValue::Block(inner) => self.block(inner),
                 FieldValue::Text(text) => self.value(field, text),
@@ -121,7 +125,7 @@ impl AccessFinder<'_> {
     }
 }
 
-/// The folder of a scenario's main file.
+/// The resolved directory of a scenario's main file.
 pub(super) struct ScenarioDir(PathBuf);
 
 impl ScenarioDir {
@@ -129,15 +133,16 @@ impl ScenarioDir {
         Self(real_path(file.parent().unwrap_or(Path::new(""))))
     }
 
-    /// Where `path` leads, if that is outside the folder.
+    /// Returns the resolved `path` if it is outside the directory.
     pub(super) fn resolve_if_outside(&self, path: &Path) -> Option<PathBuf> {
         let real = real_path(path);
         (!real.is_absolute() || !real.starts_with(&self.0)).then_some(real)
     }
 }
 
-/// The absolute path that `path` leads to. Unlike [`Path::canonicalize`] it also works for files that do
-/// not exist yet. If it can't be determined, the result is relative, which is inside no folder.
+/// Resolves `path` to an absolute path. Unlike [`Path::canonicalize`], this works for files that do
+/// not exist yet. If resolution fails, the result is relative, which callers treat as outside every
+/// directory.
 fn real_path(path: &Path) -> PathBuf {
     let mut links = MAX_LINKS;
     let absolute = std::path::absolute(Path::new(".").join(path)).ok();
@@ -157,7 +162,7 @@ fn follow(mut real: PathBuf, path: &Path, links: &mut usize) -> Option<PathBuf> 
                     *links = links.checked_sub(1)?;
                     real = follow(real, &target, links)?;
                 }
-                // The kernel can follow links to a place whose own path is too long to inspect.
+                // The kernel can follow links to a target whose own path is too long to inspect.
                 Err(e) if e.kind() == std::io::ErrorKind::InvalidFilename => return None,
                 Err(_) => real.push(name),
             },

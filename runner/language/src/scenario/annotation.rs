@@ -1,7 +1,7 @@
-//! File names in the annotations of CI systems.
+//! Normalization of file names for CI annotations.
 
-/// `file` without `.` and `..` components. GitHub compares annotation paths with the paths of the
-/// repository as text.
+/// Removes `.` and `..` components from `file`. GitHub compares annotation paths with repository
+/// paths as plain text.
 #[must_use]
 pub fn repository_path(file: &str) -> String {
     let mut parts: Vec<&str> = Vec::new();
@@ -21,7 +21,7 @@ mod tests {
     use super::repository_path;
 
     #[test]
-    fn annotation_paths_are_normalised() {
+    fn annotation_paths_are_normalized() {
         for (file, expected) in [
             ("./s.kdl", "s.kdl"),
             (".//tests/./s.kdl", "tests/s.kdl"),

@@ -1,5 +1,6 @@
-//! A checked document: every key known, every value parsed, every argument under its key's name.
-//! KDL and TOML can't be told apart any more.
+//! The validated form of a scenario document: every key is known, every value is parsed, and
+//! positional arguments are stored under their key names. KDL and TOML are indistinguishable from
+//! here on.
 
 use std::sync::Arc;
 
@@ -10,65 +11,66 @@ use super::source::{Span, Spanned};
 use super::tree::TreeValue;
 use super::vocab::{KeyDef, SectionDef, ValueType};
 
-/// A block of keys with their values.
+/// A validated block of keys and values.
 #[derive(Debug, Clone)]
 pub struct ScenarioBlock {
-    /// Which block of the language.
+    /// The block's definition in the vocabulary.
     pub section: &'static SectionDef,
-    /// Its name, if it is one of several that are told apart by names.
+    /// The block's name, for named blocks such as `node "n1"`.
     pub name: Option<Spanned<String>>,
-    /// Where its key (in KDL with its arguments and properties) stands.
+    /// The span of the block's key. In KDL it includes the arguments and properties.
     pub span: Span,
-    /// The keys that are written, in the order of the text.
+    /// The keys that are present, in source order.
     pub fields: Vec<BlockField>,
 }
 
-/// A key with its value.
+/// A key and its parsed value.
 #[derive(Debug, Clone)]
 pub struct BlockField {
-    /// The key.
+    /// The key's definition in the vocabulary.
     pub key: &'static KeyDef,
-    /// Where the key stands.
+    /// The span of the key.
     pub key_span: Span,
-    /// The value.
+    /// The parsed value.
     pub value: Spanned<FieldValue>,
 }
 
-/// A value, parsed as its key demands.
+/// A value, parsed according to the type of its key.
 #[derive(Debug, Clone)]
 pub enum FieldValue {
-    /// True or false.
+    /// A boolean.
     Bool(bool),
-    /// A number; also a signed duration or a date in nanoseconds, and a drift in parts per billion.
+    /// An integer. Also used for signed durations and dates (in nanoseconds) and for drift (in
+    /// parts per billion).
     Int(i64),
-    /// Numbers.
+    /// A list of integers.
     Ints(Vec<Spanned<i64>>),
-    /// Text, a name, a pattern, a path, or one of several words.
+    /// A string, name, pattern, path or keyword.
     Text(String),
-    /// Several of them.
+    /// A list of strings, names or keywords.
     Texts(Vec<Spanned<String>>),
     /// Nanoseconds, bytes, or bits per second.
     Amount(u64),
-    /// Nanoseconds, from the first to the second.
+    /// An inclusive range of nanoseconds or of seeds.
     Range(u64, u64),
     /// A probability.
     Ratio(Chance),
-    /// Events per time.
+    /// Events per unit of time.
     Rate(RateValue),
-    /// A number of nodes; `None` is a minority.
+    /// A number of nodes; `None` means `minority`.
     Count(Option<u64>),
-    /// Keys and texts.
+    /// String values under user-defined keys.
     Map(Vec<(Spanned<String>, String)>),
-    /// Not yet of any kind.
+    /// Untyped values, such as those of a matrix axis.
     Any(Vec<TreeValue>),
-    /// A block.
+    /// A nested block.
     Block(Arc<ScenarioBlock>),
-    /// Something wrong, which has been told.
+    /// An invalid value that has already been reported.
     Bad,
 }
 
 impl ScenarioBlock {
-    /// An empty block.
+    /// Creates a block with no fields.
     #[must_use]
     pub fn empty(section: &'static SectionDef, span: Span) -> Self {
         Self {
@@ -79,12 +81,12 @@ impl ScenarioBlock {
         }
     }
 
-    /// The fields of a key.
+    /// All fields with this key.
     pub fn all<'a>(&'a self, key: &'a str) -> impl Iterator<Item = &'a BlockField> + 'a {
         self.fields.iter().filter(move |f| f.key.name == key)
     }
 
-    /// The blocks under a key.
+    /// All nested blocks with this key.
     pub fn blocks<'a>(&'a self, key: &'a str) -> impl Iterator<Item = &'a Arc<ScenarioBlock>> + 'a {
         self.all(key).filter_map(|f| match &f.value.value {
             FieldValue::Block(b) => Some(b),
@@ -92,7 +94,7 @@ impl ScenarioBlock {
         })
     }
 
-    /// The one block under a key.
+    /// The last nested block with this key.
     #[must_use]
     pub fn block(&self, key: &str) -> Option<&Arc<ScenarioBlock>> {
         self.fields
@@ -105,7 +107,7 @@ impl ScenarioBlock {
             })
     }
 
-    /// The plain value under a key, if it is written.
+    /// The last field with this key that is not a block.
     #[must_use]
     pub fn field(&self, key: &str) -> Option<&BlockField> {
         self.fields
@@ -114,13 +116,13 @@ impl ScenarioBlock {
             .find(|f| f.key.name == key && !matches!(f.value.value, FieldValue::Block(_)))
     }
 
-    /// Whether the key is written.
+    /// Whether the key is present.
     #[must_use]
     pub fn has(&self, key: &str) -> bool {
         self.fields.iter().any(|f| f.key.name == key)
     }
 
-    /// Where a key's value stands, or else the block.
+    /// The span of the key's value, or of the whole block if the key is absent.
     #[must_use]
     pub fn span_of(&self, key: &str) -> Span {
         self.fields
@@ -137,7 +139,7 @@ impl ScenarioBlock {
             .filter(|d| !d.is_empty())
     }
 
-    /// A number of nanoseconds, bytes or bits: as written, or else the vocabulary's default.
+    /// The key's value or default, as nanoseconds, bytes or bits per second.
     #[must_use]
     pub fn amount(&self, key: &str) -> Option<u64> {
         match self.field(key).map(|f| &f.value.value) {
@@ -154,7 +156,7 @@ impl ScenarioBlock {
         }
     }
 
-    /// A whole number, a signed duration, a drift or a date: as written, or else the default.
+    /// The key's value or default, for integers, signed durations, drifts and dates.
     #[must_use]
     pub fn int(&self, key: &str) -> Option<i64> {
         match self.field(key).map(|f| &f.value.value) {
@@ -172,13 +174,13 @@ impl ScenarioBlock {
         }
     }
 
-    /// A whole number that its kind keeps from being negative.
+    /// Like [`Self::int`], for keys whose type excludes negative values.
     #[must_use]
     pub fn unsigned(&self, key: &str) -> Option<u64> {
         self.int(key).and_then(|n| u64::try_from(n).ok())
     }
 
-    /// True or false: as written, or else the default, or else false.
+    /// The key's value or default as a boolean; false if it has neither.
     #[must_use]
     pub fn bool(&self, key: &str) -> bool {
         match self.field(key).map(|f| &f.value.value) {
@@ -187,7 +189,7 @@ impl ScenarioBlock {
         }
     }
 
-    /// A text or word: as written, or else the default.
+    /// The key's value or default as a string.
     #[must_use]
     pub fn text<'a>(&'a self, key: &str) -> Option<&'a str> {
         match self.field(key).map(|f| &f.value.value) {
@@ -197,7 +199,7 @@ impl ScenarioBlock {
         }
     }
 
-    /// A text with its place, only if it is written.
+    /// The key's string value with its span. Ignores the default.
     #[must_use]
     pub fn spanned_text(&self, key: &str) -> Option<Spanned<&str>> {
         let field = self.field(key)?;
@@ -207,7 +209,7 @@ impl ScenarioBlock {
         }
     }
 
-    /// All texts under a key that may be written several times; or else the default's.
+    /// The strings of every occurrence of the key, or the default list if it is absent.
     #[must_use]
     pub fn texts(&self, key: &str) -> Vec<Spanned<String>> {
         let mut out = Vec::new();
@@ -229,7 +231,7 @@ impl ScenarioBlock {
         out
     }
 
-    /// Whole numbers under a key, or else the default.
+    /// The key's value or default as a list of integers.
     #[must_use]
     pub fn ints(&self, key: &str) -> Vec<i64> {
         match self.field(key).map(|f| &f.value.value) {
@@ -243,7 +245,7 @@ impl ScenarioBlock {
         }
     }
 
-    /// A span of time or a range of them, in nanoseconds: as written, or else the default.
+    /// The key's value or default as a range of durations, in nanoseconds.
     #[must_use]
     pub fn range(&self, key: &str) -> Option<(u64, u64)> {
         match self.field(key).map(|f| &f.value.value) {
@@ -255,7 +257,7 @@ impl ScenarioBlock {
         }
     }
 
-    /// A probability: as written, or else the default.
+    /// The key's value or default as a probability.
     #[must_use]
     pub fn ratio(&self, key: &str) -> Option<Chance> {
         match self.field(key).map(|f| &f.value.value) {
@@ -265,7 +267,7 @@ impl ScenarioBlock {
         }
     }
 
-    /// A rate: as written, or else the default.
+    /// The key's value or default as a rate.
     #[must_use]
     pub fn rate(&self, key: &str) -> Option<RateValue> {
         match self.field(key).map(|f| &f.value.value) {
@@ -275,7 +277,7 @@ impl ScenarioBlock {
         }
     }
 
-    /// Freely chosen keys and texts, of all places where the key is written.
+    /// The entries of every occurrence of a map key such as `env`.
     #[must_use]
     pub fn map(&self, key: &str) -> Vec<(Spanned<String>, String)> {
         let mut out = Vec::new();
@@ -288,7 +290,8 @@ impl ScenarioBlock {
     }
 }
 
-/// What a guest can be made of. Whoever names another one replaces it, with the keys that only it has.
+/// The keys that give a guest's source. When blocks are merged, a new source replaces the old one
+/// and its crate-specific keys.
 pub const GUEST_SOURCE_KEYS: &[&str] = &[
     "crate",
     "binary",
@@ -299,8 +302,8 @@ pub const GUEST_SOURCE_KEYS: &[&str] = &[
 ];
 const CRATE_ONLY_KEYS: &[&str] = &["bin", "features", "sancov"];
 
-/// Joins two blocks: what `over` says wins over `base`. Things with names are joined by name, other
-/// things of which there may be several are added, and the rest is replaced.
+/// Merges two blocks, with `over` taking precedence. Named blocks are merged by name, other
+/// repeatable keys are appended, and all remaining keys are replaced.
 #[must_use]
 pub fn merge(base: &ScenarioBlock, over: &ScenarioBlock) -> ScenarioBlock {
     let mut out = base.clone();
@@ -338,7 +341,8 @@ fn merge_field(out: &mut ScenarioBlock, field: &BlockField, cleared: &mut Vec<&'
             out.fields.push(field.clone());
             return;
         };
-        // A block with a leading argument is one value (`kernel "tiny"`); others are joined.
+        // A block with a leading argument (`kernel "tiny"`) is replaced as a whole; others are
+        // merged.
         let joined = match &out.fields[at].value.value {
             FieldValue::Block(b) if over.name.is_some() || over.section.args.is_empty() => {
                 Arc::new(merge(b, over))
@@ -351,7 +355,7 @@ fn merge_field(out: &mut ScenarioBlock, field: &BlockField, cleared: &mut Vec<&'
         };
         return;
     }
-    // A plain value replaces what the base said, but not what this same block said just before.
+    // A plain value replaces the value from `base`, but not an earlier one from `over` itself.
     if !field.key.many && !cleared.contains(&field.key.name) {
         out.fields.retain(|f| !same(f));
         cleared.push(field.key.name);
@@ -359,7 +363,7 @@ fn merge_field(out: &mut ScenarioBlock, field: &BlockField, cleared: &mut Vec<&'
     out.fields.push(field.clone());
 }
 
-/// By what a block is told apart from others under the same key.
+/// The name that distinguishes a block from others with the same key.
 fn identity(block: &ScenarioBlock) -> Option<&str> {
     if let Some(name) = &block.name {
         return Some(&name.value);

@@ -1,17 +1,17 @@
-//! Every diagnostic code, with the text that `chaosrun explain` shows.
+//! The diagnostic codes of scenarios and plans, with the text that `chaosrun explain` prints.
 
-/// A kind of mistake.
+/// A diagnostic code and its documentation.
 #[derive(Debug, PartialEq, Eq)]
 pub struct DiagCode {
-    /// The stable name, e.g. `chaosrun::scenario::unknown_key`.
+    /// The stable identifier, e.g. `chaosrun::scenario::unknown_key`.
     pub id: &'static str,
-    /// What it is, in a few words.
+    /// A one-line summary.
     pub title: &'static str,
-    /// What it means and what to do, in Markdown.
+    /// The cause and the fix, in Markdown.
     pub explain: &'static str,
 }
 
-/// The code of that name, with or without its prefix.
+/// Looks up a code by its identifier, with or without the prefix.
 #[must_use]
 pub fn find(id: &str) -> Option<&'static DiagCode> {
     ALL.iter().copied().find(|c| {
@@ -32,98 +32,95 @@ macro_rules! codes {
             };
         )*
 
-        /// All codes, in the order in which they are documented.
+        /// All codes, in documentation order.
         pub static ALL: &[&DiagCode] = &[$(&DiagCode {
             id: concat!("chaosrun::", $id),
             title: $title,
             explain: $explain,
         }),*];
 
-        /// The names of the constants of this module, for the test that each is used.
+        /// The names of this module's code constants, for the test that each is used.
         pub const CONSTANTS: &[&str] = &[$(stringify!($name)),*];
     };
 }
 
 codes! {
 UNREADABLE = "scenario::unreadable", "a file can't be read",
-"A scenario, or a file that it includes, can't be read: it is missing, a directory, \
- a loop of symbolic links, or its permissions forbid it.
+"A scenario or an included file can't be read. The path does not exist, is a directory, is a loop of symbolic links, or lacks read permission.
 
-The path on the command line is relative to the current directory; that of an \
- `include` is relative to the file that includes.";
+A path on the command line is relative to the current directory. The path of an `include` is relative to the including file.";
 
-UNKNOWN_LANGUAGE = "scenario::unknown_language", "the file's extension is neither .kdl nor .toml",
-"A scenario is written in KDL or in TOML, and its extension says which: `raft.kdl`, \
- `raft.toml`. Both mean the same.";
+UNKNOWN_LANGUAGE = "scenario::unknown_language", "the file extension is neither .kdl nor .toml",
+"chaosrun selects the syntax of a scenario by its file extension. Name the file like \
+ `raft.kdl` or `raft.toml`. Both syntaxes have the same features.";
 
 NOT_UTF8 = "scenario::not_utf8", "the file is not UTF-8",
-"Scenarios are text in UTF-8. The message names the first byte that is none. An \
- editor that saves as Latin-1, or a binary file given by mistake, leads here.";
+"Scenarios must be encoded in UTF-8, and the message gives the offset of the first invalid \
+ byte. Common causes are an editor that saves as Latin-1 or UTF-16, and a binary file passed \
+ by mistake.";
 
 NUL_BYTE = "scenario::nul_byte", "the file contains a NUL byte",
-"A text file has no NUL bytes. The path probably names another kind of file, or the \
- file was truncated by a crash and filled with zeros.";
+"Text files do not contain NUL bytes. The path probably names a binary file, or a crash left \
+ the file filled with zeros.";
 
 TOO_LARGE = "scenario::too_large", "the file is too large",
-"A scenario file may have at most 8 MiB, so that a wrong path can't use up memory \
- and time. Generated scenarios get short by `replicas`, templates, selectors \
- (`any=1`, `tag=\"db\"`) and `every`.";
+"A scenario file is limited to 8 MiB, so that a wrong path can't exhaust memory or time. To \
+ shorten a generated scenario, use `replicas`, templates, selectors (`any=1`, `tag=\"db\"`) \
+ and `every`.";
 
-TOO_DEEP = "scenario::too_deep", "blocks are nested too deep",
-"Blocks, tables or lists are nested more than 64 deep. The language itself needs \
- five. Mostly a closing brace or bracket is missing further up.";
+TOO_DEEP = "scenario::too_deep", "blocks are nested too deeply",
+"Blocks, tables or lists are nested more than 64 levels deep, while a scenario needs at most \
+ five. Usually a closing brace or bracket is missing earlier in the file.";
 
-KDL_SYNTAX = "scenario::kdl_syntax", "the text is not KDL 2",
-"The file can't be read as KDL 2.0 (<https://kdl.dev>). In short:
+KDL_SYNTAX = "scenario::kdl_syntax", "invalid KDL 2 syntax",
+"The file is not valid KDL 2.0 (<https://kdl.dev>). The basic syntax is:
 
 ```kdl
 key \"argument\" property=\"value\" {
     child \"a\" \"b\"       // a child has no `=`
-    flag                 // a key alone is switched on
+    flag                 // a key without a value is true
 }
 ```
 
-Text with other characters than letters, digits, `-`, `_` and `.` needs quotes; so \
- do values with a unit: `\"5s\"`. After a mistake the rest of its line is skipped \
- and reading goes on.";
+Quote any string that contains characters other than letters, digits, `-`, `_` and `.`, and any value with a unit, such as `\"5s\"`. After an error, chaosrun skips the rest of the line and continues.";
 
 KDL_BARE_KEYWORD = "scenario::kdl_bare_keyword", "a keyword needs a `#` in KDL 2",
-"KDL 2 writes `#true`, `#false` and `#null`; the bare words belong to KDL 1.
+"KDL 2 spells its keywords `#true`, `#false` and `#null`. The forms without `#` are KDL 1.
 
 ```kdl
 disk \"data\" size=\"1MiB\" read-only=#true
 ```";
 
 KDL_UNCLOSED = "scenario::kdl_unclosed", "a `{` is never closed",
-"The file ends before a block does. Only the innermost block is named; count the closing braces from there.";
+"The file ends inside a block. The message points at one unclosed block only; check the \
+ closing braces from there on.";
 
 PROPERTY_AFTER_CHILDREN = "scenario::property_after_children",
-"arguments and properties stand before the children",
-"In KDL a node's arguments and properties come first, then its children:
+"an argument or property follows the children",
+"In KDL, a node's arguments and properties must come before its children:
 
 ```kdl
 partition \"lan\" for=\"3s\" { side \"n1\"; side \"n2\" \"n3\" }    // right
 partition \"lan\" { side \"n1\"; side \"n2\" \"n3\" } for=\"3s\"    // wrong
 ```";
 
-OTHER_QUOTES = "scenario::other_quotes", "text in single, back or typographic quotes",
-"KDL quotes text with `\"` only. Any other quote is an ordinary character, so `'FATAL'` \
- is a word of seven characters, and `'disk error'` is two words.
+OTHER_QUOTES = "scenario::other_quotes", "text in single quotes, backticks or typographic quotes",
+"KDL uses only `\"` for quoting. Other quotes are ordinary characters, so `'FATAL'` is a word of seven characters and `'disk error'` is two words.
 
-In `properties` and in `console` patterns chaosrun removes such quotes, because the check \
- could never match otherwise. Everywhere else they stay in the value. Write `\"FATAL\"`, or \
- `\"'FATAL'\"` if the quotes belong to the text.";
+In `properties` and in `console` patterns chaosrun removes such quotes, because the check could never match otherwise. Everywhere else they remain part of the value. Write `\"FATAL\"`, or `\"'FATAL'\"` if the quotes belong to the text.";
 
-TOML_SYNTAX = "scenario::toml_syntax", "the text is not TOML",
-"The file can't be read as TOML (<https://toml.io>). Values with a unit are strings: `latency = \"1ms\"`. A table is written once; things of which there may be several are `[[arrays of tables]]`.";
+TOML_SYNTAX = "scenario::toml_syntax", "invalid TOML syntax",
+"The file is not valid TOML (<https://toml.io>). Values with a unit must be strings: \
+ `latency = \"1ms\"`. A table can be defined only once; use `[[arrays of tables]]` for \
+ repeated blocks.";
 
 TOML_1_1 = "scenario::toml_1_1", "the file needs TOML 1.1",
-"The file uses what only TOML 1.1 allows: a table in braces that spans lines or ends \
- with a comma, or the escapes `\\e` and `\\x`. chaosrun reads it, but Nix's \
- `fromTOML`, editors and older tools do not. Write a `[table]` instead of the braces.";
+"The file uses syntax that only TOML 1.1 allows: an inline table that spans lines or has a \
+ trailing comma, or the escapes `\\e` and `\\x`. chaosrun accepts it, but Nix's `fromTOML`, \
+ editors and older tools do not. Use a `[table]` instead of an inline table.";
 
 NO_SCENARIO = "scenario::no_scenario", "the file has no scenario",
-"A KDL file has one node `scenario` with everything in it:
+"A KDL file must have one top-level `scenario` node that contains everything else:
 
 ```kdl
 scenario \"first\" schema=1 {
@@ -131,230 +128,223 @@ scenario \"first\" schema=1 {
 }
 ```
 
-A TOML file is the scenario: `name = \"first\"` and `schema = 1` stand at its top.";
+A TOML file is itself the scenario, with `name = \"first\"` and `schema = 1` at the top.";
 
 SEVERAL_SCENARIOS = "scenario::several_scenarios", "the file has more than one scenario",
-"A file has one scenario. To have several that differ in a few settings use \
- `matrix`; to share settings among files use `include`.";
+"A file can define only one scenario. Use `matrix` for several scenarios that differ in a \
+ few settings, or `include` to share settings between files.";
 
-SCHEMA_TOO_NEW = "scenario::schema_too_new", "the file is written in a newer version of the language",
-"`schema` says in which version of the language the file is written. This chaosrun \
- knows version 1. Update chaosrun, or write the file in version 1 if it uses nothing \
- newer.";
+SCHEMA_TOO_NEW = "scenario::schema_too_new", "the file needs a newer version of the language",
+"`schema` gives the version of the scenario language that the file uses. This chaosrun \
+ supports version 1. Update chaosrun, or set `schema` to 1 if the file uses no newer \
+ features.";
 
-UNKNOWN_KEY = "scenario::unknown_key", "a key that the block does not have",
-"The block has no such key. Unknown keys are errors, because a fault or a property \
- that is silently left out would make a test pass that checks nothing.
+UNKNOWN_KEY = "scenario::unknown_key", "unknown key",
+"The block has no key of this name. Unknown keys are errors, because silently ignoring a fault or a property would let a test pass without checking anything.
 
-Keys that begin with `x-` are yours: they are ignored everywhere, e.g. to keep \
- notes for other tools.";
+Keys that begin with `x-` are ignored everywhere. Use them for your own data, such as notes for other tools.";
 
-DUPLICATE_KEY = "scenario::duplicate_key", "a key is written twice",
-"A key that has one value is written once. Which of two is meant can't be known, so that neither is taken.";
+DUPLICATE_KEY = "scenario::duplicate_key", "a key is set twice",
+"A key that takes one value can appear only once in a block. chaosrun does not guess which \
+ value you meant; remove one of them.";
 
-CONFLICTING_KEYS = "scenario::conflicting_keys", "keys that exclude each other",
-"These keys say the same thing in different ways, e.g. `crate` and `binary` of a \
- guest, or `groups` and `side` of a partition. Keep one of them.";
+CONFLICTING_KEYS = "scenario::conflicting_keys", "conflicting keys",
+"These keys can't be used together, such as `crate` and `binary` in a guest, or `groups` and \
+ `side` in a partition. Remove one of them.";
 
-MISSING_KEY = "scenario::missing_key", "a key is missing",
-"The block means nothing without this key, and there is no default that would be \
- right for all. The message shows an example.";
+MISSING_KEY = "scenario::missing_key", "a required key is missing",
+"The block requires this key, and the key has no default. The message shows an example.";
 
-WRONG_TYPE = "scenario::wrong_type", "a value of the wrong type",
-"The key wants another type of value. Durations, sizes, rates and probabilities are \
- strings with a unit: `\"5s\"`, `\"128MiB\"`, `\"1/s\"`, `\"0.1%\"`. Numbers have no \
- quotes. In KDL truth is `#true` and `#false`.";
+WRONG_TYPE = "scenario::wrong_type", "a value has the wrong type",
+"The key takes a different type of value. Durations, sizes, rates and probabilities are \
+ strings with a unit: `\"5s\"`, `\"128MiB\"`, `\"1/s\"`, `\"0.1%\"`. Integers have no quotes. \
+ KDL booleans are `#true` and `#false`.";
 
-MISSING_UNIT = "scenario::missing_unit", "a number without a unit",
-"A bare number could be seconds or milliseconds, bytes or mebibytes. Write the unit:
+MISSING_UNIT = "scenario::missing_unit", "a number has no unit",
+"A bare number could mean seconds or milliseconds, bytes or mebibytes. Add the unit:
 
-| what | units |
+| quantity | units |
 |---|---|
-| duration | `ns` `us` `ms` `s` `m` `h`, joined as in `1m30s` |
+| duration | `ns` `us` `ms` `s` `m` `h`, which combine as in `1m30s` |
 | size | `B` `KiB` `MiB` `GiB` `TiB` |
 | bandwidth | `bit` `kbit` `Mbit` `Gbit` (per second) |
 | rate | `1/s`, `5/100ms` |
 | probability | `0.1%`, `1/1000` |
 | drift | `ppm` `ppb` `%` |";
 
-AMBIGUOUS_UNIT = "scenario::ambiguous_unit", "a unit that people read in two ways",
-"`MB` is 1,000,000 bytes to some and 1,048,576 to others, `Mbps` is bits to some and \
- bytes to others. Write `MiB`, or `Mbit`.";
+AMBIGUOUS_UNIT = "scenario::ambiguous_unit", "ambiguous unit",
+"`MB` can mean 1,000,000 or 1,048,576 bytes, and `Mbps` is read as both bits and bytes per \
+ second. Write `MiB` for sizes and `Mbit` for bandwidths.";
 
-BAD_VALUE = "scenario::bad_value", "a value that can't be read",
-"The text has not the form that its key wants; the message says which part is wrong and shows an example.";
+BAD_VALUE = "scenario::bad_value", "malformed value",
+"The value does not have the format that its key requires. The message says which part is \
+ wrong and shows an example.";
 
-OUT_OF_RANGE = "scenario::out_of_range", "a value out of range",
-"The value is readable, but too large or too small for its key. The message tells the limits.";
+OUT_OF_RANGE = "scenario::out_of_range", "a value is out of range",
+"The value is well-formed, but too large or too small for its key. The message gives the limits.";
 
-PROBABILITY_ABOVE_ONE = "scenario::probability_above_one", "a probability of more than 100%",
-"Nothing happens more often than always. A probability is between `0%` and `100%`; \
- how often something happens per time is a rate, e.g. `5/s`.";
+PROBABILITY_ABOVE_ONE = "scenario::probability_above_one", "a probability is above 100%",
+"A probability must be between `0%` and `100%`. To say how often something happens per unit \
+ of time, use a key that takes a rate, such as `5/s`.";
 
-SEED_OUT_OF_RANGE = "scenario::seed_out_of_range", "a seed out of range",
-"A seed is a whole number from 0 to 9223372036854775807 (2^63 - 1): the range that \
- KDL, TOML and JSON tools all keep exact in a signed 64-bit integer.";
+SEED_OUT_OF_RANGE = "scenario::seed_out_of_range", "a seed is out of range",
+"A seed is an integer from 0 to 9223372036854775807 (2^63 - 1). KDL, TOML and JSON tools all \
+ represent this range exactly as a signed 64-bit integer.";
 
-NOT_ONE_OF = "scenario::not_one_of", "a word that the key does not know",
-"The key takes one of a few words; the message lists them, and names the one that is \
- nearest to what is written.";
+NOT_ONE_OF = "scenario::not_one_of", "a value is not one of the allowed choices",
+"The key takes one of a fixed set of values. The message lists them and suggests the closest match.";
 
-TOO_MANY_VALUES = "scenario::too_many_values", "more values than the key takes",
-"The key takes fewer values. To have several blocks of a kind, write the key once for each:
+TOO_MANY_VALUES = "scenario::too_many_values", "too many values for a key",
+"The key takes fewer values than were given. To define several blocks of one kind, repeat the key:
 
 ```kdl
 network \"lan\"
 network \"wan\"
 ```";
 
-EMPTY_LIST = "scenario::empty_list", "a list of nothing",
-"The list is empty. That would select nothing and so do nothing; leave the key out to have its default.";
+EMPTY_LIST = "scenario::empty_list", "empty list",
+"An empty list would select nothing and have no effect. Add an item, or remove the key to \
+ use its default.";
 
-BAD_NAME = "scenario::bad_name", "not a name",
-"Names become host names, file names and parts of reports. They have letters, digits \
- and `-` (except for nodes also `_`, `.` and blanks), begin and end with a letter or \
- digit, and have at most 63 characters. A node can't be called `all`, `any`, \
- `minority` or `majority`.";
+BAD_NAME = "scenario::bad_name", "invalid name",
+"Names are used as host names, as file names and in reports. They may contain letters, \
+ digits and `-`; names other than node names may also contain `_`, `.` and spaces. A name \
+ must begin and end with a letter or digit and have at most 63 characters. A node can't be \
+ named `all`, `any`, `minority` or `majority`.";
 
-INCLUDE_CYCLE = "scenario::include_cycle", "files include each other in a circle",
-"A file includes itself, perhaps through others. Move what both need into a third \
- file that includes neither.";
+INCLUDE_CYCLE = "scenario::include_cycle", "files include each other in a cycle",
+"A file includes itself, directly or through other files. Move the shared settings into a \
+ third file that includes neither. The same code reports a template that inherits from \
+ itself.";
 
 TOO_MANY_INCLUDES = "scenario::too_many_includes", "too many files are included",
-"Includes may be 16 deep, and 256 files in all, so that a chain of files ends in \
- bounded time. Join some of the files.";
+"Includes are limited to 16 levels and 256 files in total, so that loading always ends \
+ quickly. Combine some of the files.";
 
-HOST_ACCESS = "scenario::host_access", "`--no-build` forbids what the scenario does on the host",
-"A scenario's `build` commands and crates run code on the host with your permissions, \
- and its paths can name any of your files. `--no-build` refuses a scenario that has a \
- `build` command or a `crate`, or a path that leads out of its folder through `..`, an \
- absolute path or a symbolic link.
+HOST_ACCESS = "scenario::host_access", "`--no-build` forbids the scenario's access to the host",
+"A scenario's `build` commands and crates run code on the host with your permissions, and its paths can name any of your files. `--no-build` rejects a scenario that has a `build` command, a `crate`, or a path that leaves its directory through `..`, an absolute path or a symbolic link.
 
-`chaosrun check FILE` lists them without running anything. Leave out `--no-build` if you \
- trust all of them.";
+`chaosrun check FILE` lists these without running anything. Omit `--no-build` if you trust all of them.";
 
-BAD_AXIS = "scenario::bad_axis", "an axis names no setting",
-"An axis' path names a setting as keys and names parted by dots, from the scenario \
- inwards: `kernel`, `run.duration`, `network.lan.loss`, `node.n1.memory`. With `*` \
- in the place of a name all are set: `node.*.memory`. The path must lead to one \
- value, not to a block.";
+BAD_AXIS = "scenario::bad_axis", "a matrix axis does not name a setting",
+"The path of an axis names a setting by keys and names separated by dots, starting at the \
+ scenario: `kernel`, `run.duration`, `network.lan.loss`, `node.n1.memory`. A `*` in place of \
+ a name matches all names: `node.*.memory`. The path must end at a value, not at a block.";
 
 MATRIX_TOO_LARGE = "scenario::matrix_too_large", "the matrix has too many combinations",
-"The axes of a matrix are combined with each other. More than 1,000 combinations are \
- more than a person wants to read; use `run seeds=` for many runs of the same \
- scenario, or `exclude`.";
+"A matrix expands to every combination of its axes, and is limited to 1,000 combinations. \
+ Shorten the axes, or use `run seeds=` for many runs of the same scenario.";
 
-UNDEFINED_NAME = "plan::undefined_name", "a name that nothing has",
-"Something is referred to by a name that is not defined: a node, guest, network, \
- disk, template, tag or role. The second label shows where such things are defined.";
+UNDEFINED_NAME = "plan::undefined_name", "undefined name",
+"The scenario refers to a node, guest, network, disk, template, tag or role that is not \
+ defined. Check the spelling; the second label, if there is one, shows where names of that \
+ kind are defined.";
 
-DUPLICATE_NAME = "plan::duplicate_name", "two things have the same name",
-"Two nodes (networks, guests, faults, properties, ...) have the same name, so that a \
- reference to it could mean either. Replicas count: `node \"n\" replicas=3` makes \
- n1, n2 and n3.";
+DUPLICATE_NAME = "plan::duplicate_name", "a name is defined twice",
+"Two nodes, networks, guests, faults or properties have the same name, so references to it \
+ would be ambiguous. This includes replicas: `node \"n\" replicas=3` defines n1, n2 and n3.";
 
 NO_NODES = "plan::no_nodes", "the scenario has no nodes",
-"There is nothing to run. Add at least one node: `node \"n1\"`, or in TOML a table `[node.n1]`.";
+"There is nothing to run. Add at least one node: `node \"n1\"` in KDL, or a table \
+ `[node.n1]` in TOML.";
 
 TOO_MANY_NODES = "plan::too_many_nodes", "the scenario has too many nodes",
-"A scenario may have up to 4,096 nodes, replicas included. Clusters of that size are \
- far beyond what one machine simulates quickly.";
+"A scenario can have up to 4,096 nodes, including replicas. That is already far more than \
+ one host can simulate quickly.";
 
-MISSING_SOURCE = "plan::missing_source", "nothing says what to run",
-"A guest is made from a `crate`, a `binary`, an `initrd` or a `directory`; a kernel \
- has a name or a `path`; a disk has a `size`, an `image` or a `base`; a file has \
- `from` or `content`. One of them is needed.";
+MISSING_SOURCE = "plan::missing_source", "a guest, kernel, disk or file has no source",
+"A guest needs one of `crate`, `binary`, `initrd`, `directory`, `packages` and `image`. A \
+ kernel needs a name or a `path`. A disk needs a `size`, an `image` or a `base`. A file needs \
+ `from`, `build` or `content`. The same code reports other missing prerequisites, such as a \
+ readiness probe or the file system of a mounted disk.";
 
 MISSING_FILE = "plan::missing_file", "a file that the scenario needs is missing",
-"A kernel, initrd, image, binary, crate or other file can't be read. Paths are \
- relative to the file that has them. This is looked at after everything else, so \
- that a scenario can be written before its files exist.";
+"A kernel, initrd, image, binary, crate or other file can't be read. Paths are relative to \
+ the scenario file that contains them. All other errors are reported too, so you can check a \
+ scenario before its files exist.";
 
-BAD_FILE = "plan::bad_file", "a file is not what the key needs",
-"The path exists, but is something else: a folder where a file is needed, or a \
- folder without a Cargo.toml where a crate is.";
+BAD_FILE = "plan::bad_file", "a path has the wrong kind of content",
+"The path exists, but is not what the key needs: for example a directory instead of a file, \
+ or a `crate` directory without a Cargo.toml.";
 
-EMPTY_SELECTOR = "plan::empty_selector", "a selector selects nothing",
-"No node is selected, so that the fault would never happen or the property never be \
- judged. Tags and roles must both fit if both are given.";
+EMPTY_SELECTOR = "plan::empty_selector", "a selector matches nothing",
+"The selector matches no node, so the fault would never be injected or the property never \
+ checked. If both tags and roles are given, a node must match both.";
 
-TOO_FEW_NODES = "plan::too_few_nodes", "a selector wants more nodes than there are",
-"The selector wants more than there is: `any=5` of three nodes, a minority of one or two nodes, or five \
- groups of three nodes.";
+TOO_FEW_NODES = "plan::too_few_nodes", "a selector needs more nodes than exist",
+"There are not enough nodes for the selection. Examples are `any=5` of three nodes, a \
+ minority of one or two nodes, and five partition groups of three nodes.";
 
 OVERLAPPING_SIDES = "plan::overlapping_sides", "a node is on two sides of a partition",
-"A node can be on one side of a partition only. A node that is on no side keeps all its links.";
+"A node can be on only one side of a partition. A node that is on no side keeps all its links.";
 
 NOT_CONNECTED = "plan::not_connected", "a node is not on the network",
-"A fault, link or address refers to a network that the node isn't on. Add `network \"...\"` to the node.";
+"A fault, link or address refers to a network that the node is not on. Add `network \"...\"` \
+ to the node.";
 
 NO_SUCH_DISK = "plan::no_such_disk", "a node has no such disk",
-"A disk fault names a disk that none of the selected nodes has, or they have no disks at all.";
+"A disk fault names a disk that none of the selected nodes has, or those nodes have no disks \
+ at all.";
 
-BAD_ADDRESS = "plan::bad_address", "an address that can't be used",
-"Subnets are written `10.1.0.0/16`, addresses `10.1.0.7`, Ethernet addresses \
- `52:54:00:00:00:01`. An address must be inside its network's subnet, not its first \
- or last, and no two nodes can have the same; a subnet must have room for all nodes.";
+BAD_ADDRESS = "plan::bad_address", "invalid address",
+"Write subnets as `10.1.0.0/16`, IPv4 addresses as `10.1.0.7`, and MAC addresses as \
+ `52:54:00:00:00:01`. An address must be inside its network's subnet, must not be its first \
+ or last address, and must be unique. A subnet must be large enough for all its nodes.";
 
-BAD_PATTERN = "plan::bad_pattern", "a pattern that can't be read",
-"A pattern is a piece of text that is looked for as it is, or a regular expression \
- between slashes: `console=\"/panicked at .*raft/\"`. The expression has a syntax \
- error.";
+BAD_PATTERN = "plan::bad_pattern", "invalid pattern",
+"A pattern is either plain text, which is matched literally, or a regular expression between \
+ slashes: `console=\"/panicked at .*raft/\"`. This pattern is empty, or its regular \
+ expression is invalid.";
 
-MISLEADING_PATTERN = "plan::misleading_pattern", "a pattern that does not match what it seems to",
-"The pattern is valid, but probably matches no line or every line, so a property that uses \
- it can't fail.
+MISLEADING_PATTERN = "plan::misleading_pattern", "a pattern probably does not match what you intend",
+"The pattern is valid, but probably matches no line or every line, so a property that uses it can't fail.
 
-A pattern is plain text unless it begins and ends with a slash: `\"FATAL|PANIC\"` looks for \
- a `|`, and `\"/FATAL|PANIC/\"` for either word. Flags go inside, as in `\"/(?i)fatal/\"`. \
- Each line is matched on its own. In double quotes `\\b` is a backspace, so write backslashes \
- twice, or use a raw string: `#\"/\\bFATAL\\b/\"#` in KDL, `'/\\bFATAL\\b/'` in TOML.
+A pattern is plain text unless it begins and ends with a slash: `\"FATAL|PANIC\"` looks for a literal `|`, and `\"/FATAL|PANIC/\"` for either word. Flags go inside, as in `\"/(?i)fatal/\"`. Each line is matched separately. In double quotes `\\b` is a backspace, so double the backslashes or use a raw string: `#\"/\\bFATAL\\b/\"#` in KDL, `'/\\bFATAL\\b/'` in TOML.
 
-To look for such text as it is, write a regular expression with escapes: `#\"/a\\|b/\"#`.";
+To match such text literally, write a regular expression with escapes: `#\"/a\\|b/\"#`.";
 
-SINGLE_SEED = "plan::single_seed", "`seeds` is one number, not a range",
+SINGLE_SEED = "plan::single_seed", "`seeds` is a single number, not a range",
 "`seeds=20` is one run with the seed 20, not twenty runs. Write `seeds=\"1..20\"` for \
  twenty runs, or `seed=20` for that one.";
 
-OUTSIDE_RUN = "plan::outside_run", "a fault lies outside the run",
-"The run is over, or the quiet period has begun, before the fault's moment. Times \
- count from when all nodes are ready; faults happen before `duration - quiet`. \
- Faults that begin in time and would last longer are healed when the quiet period \
- begins.";
+OUTSIDE_RUN = "plan::outside_run", "a fault is scheduled too late",
+"The fault is scheduled after the end of the run or during the quiet period. Times count \
+ from when all nodes are ready, and faults must begin before `duration - quiet`. A fault that \
+ is still active when the quiet period begins is healed then.";
 
-CANCELLED_FAULT = "plan::cancelled_fault", "a fault has no effect because of another",
-"Two faults cancel each other: a node is killed while it is paused or already down, \
- paused while it is down, resumed while it runs. The later one does nothing, which \
- is seldom what was meant.";
+CANCELLED_FAULT = "plan::cancelled_fault", "a fault conflicts with an earlier one",
+"A node is killed while it is paused or already down, or paused while it is down or already \
+ paused. The later fault has no effect or cuts the earlier one short, which is rarely \
+ intended.";
 
 HEAL_WITHOUT_FAULT = "plan::heal_without_fault", "nothing to heal",
-"`heal`, `restart` or `resume` comes when no earlier fault can have left anything to \
- end. Maybe the moment is wrong, or the fault has a `for` and ends by itself.";
+"A `heal` or `resume` is scheduled when no fault can be active for it to end. Its time may \
+ be wrong, or the fault has a `for` and has already ended.";
 
-NO_QUIET = "plan::no_quiet", "liveness is judged after a quiet period that is missing",
-"A property is judged after the quiet period begins, but `faults` has none. While \
- faults go on a system may be unable to make progress through no fault of its own. \
- Add `quiet \"10s\"` to `faults`, or `after=\"start\"` to the property.";
+NO_QUIET = "plan::no_quiet", "a liveness property needs a quiet period",
+"The property is checked during the quiet period, but `faults` defines none. While faults \
+ continue, even a correct system may be unable to make progress. Add `quiet \"10s\"` to \
+ `faults`, or `after=\"start\"` to the property.";
 
 TOO_SHORT_QUIET = "plan::too_short_quiet", "the quiet period is too short for a property",
-"The property has more time than is left, so that it could not be decided and the \
- verdict would be inconclusive. Make `quiet` or the run longer, or `within` shorter.";
+"The property's deadline is after the end of the run, so its verdict may be inconclusive. \
+ Lengthen `quiet` or the run, or shorten `within`.";
 
-OVER_BUDGET = "plan::over_budget", "a fault that the budget never allows",
-"The fault needs more nodes at once than the budget allows, so that it would wait \
- for ever. Raise the budget or let the fault hit fewer nodes.";
+OVER_BUDGET = "plan::over_budget", "a fault always exceeds the budget",
+"The fault affects more nodes at once than the budget allows, so it would be postponed \
+ forever. Raise the budget, or target fewer nodes.";
 
-UNKNOWN_ASSERTION = "plan::unknown_assertion", "no guest has an assertion of this name",
-"The guests' catalogue of SDK assertions doesn't have this message, so that the \
- property could never be judged. The catalogue is known when the guests have been \
- built.";
+UNKNOWN_ASSERTION = "plan::unknown_assertion", "no guest has this assertion",
+"None of the guests' SDK assertions has this message, so the property could never be \
+ checked. chaosrun knows a guest's assertions once the guest has been built.";
 
-NO_PUBLISHER = "plan::no_sdk", "no guest can report what the property needs",
-"The property is about SDK assertions, published values or recorded operations, but no node runs a guest.";
+NO_PUBLISHER = "plan::no_sdk", "no guest can provide the property's data",
+"The property checks SDK assertions, published values or recorded operations, but no node \
+ runs a guest. Add a guest, or check the console instead.";
 
-UNUSED = "plan::unused", "something is defined and never used",
-"A guest, network or template is defined, but no node uses it; or no node heeds the `steps` of a fork. \
-Maybe a line is missing in a node.";
+UNUSED = "plan::unused", "a definition is never used",
+"No node uses this guest, network or template, or no node schedules its vCPUs in a way that \
+ uses the `steps` of a fork. A line may be missing from a node.";
 }
 
 #[cfg(test)]

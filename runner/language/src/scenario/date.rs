@@ -1,4 +1,4 @@
-//! The value of the `date` key.
+//! Parsing of the `date` key, which sets the guests' clocks at power-on.
 
 use std::ops::RangeInclusive;
 
@@ -14,7 +14,7 @@ const HELP: &str = "write a date such as \"2026-12-26\" or a time such as \"2026
 
 /// Parses a date (midnight UTC) or an RFC 3339 time into nanoseconds since 1970.
 pub(super) fn parse(text: &str) -> Result<i64, ScalarError> {
-    let wrong = |fault, why: &str, help: &str| ScalarError {
+    let invalid = |fault, why: &str, help: &str| ScalarError {
         fault,
         why: why.to_owned(),
         help: help.to_owned(),
@@ -26,24 +26,28 @@ pub(super) fn parse(text: &str) -> Result<i64, ScalarError> {
         Ok(time) => time.to_utc(),
         Err(_) if with("Z").is_ok() => {
             let help = format!("write \"{text}Z\" for UTC, or add an offset such as `+02:00`");
-            return Err(wrong(ScalarErrorKind::Ambiguous, "has no time zone", &help));
+            return Err(invalid(
+                ScalarErrorKind::Ambiguous,
+                "has no time zone",
+                &help,
+            ));
         }
         Err(_) if ["now", "today"].contains(&text.to_lowercase().as_str()) => {
             let why = "would make the run depend on the host's clock";
-            return Err(wrong(ScalarErrorKind::Malformed, why, HELP));
+            return Err(invalid(ScalarErrorKind::Malformed, why, HELP));
         }
         Err(e) if e.kind() == ParseErrorKind::OutOfRange => {
-            return Err(wrong(
+            return Err(invalid(
                 ScalarErrorKind::Range,
                 "does not exist in the calendar",
                 HELP,
             ));
         }
-        Err(_) => return Err(wrong(ScalarErrorKind::Malformed, "is not a date", HELP)),
+        Err(_) => return Err(invalid(ScalarErrorKind::Malformed, "is not a date", HELP)),
     };
     time.timestamp_nanos_opt()
         .filter(|_| YEARS.contains(&time.year()))
-        .ok_or_else(|| wrong(ScalarErrorKind::Range, "is not between 1970 and 2199", HELP))
+        .ok_or_else(|| invalid(ScalarErrorKind::Range, "is not between 1970 and 2199", HELP))
 }
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
-//! One vocabulary of diagnostics, and how they are shown.
+//! Diagnostics for scenarios, and their rendering for terminals, screen readers, JSON and GitHub
+//! annotations.
 //!
-//! Messages are lower-case fragments without a full stop. A diagnostic says what is wrong, where
-//! (and where the other half of the matter is), and what to write instead.
+//! Messages start in lower case and have no final period. A diagnostic says what is wrong, labels
+//! the relevant spans, and says what to write instead.
 
 use std::fmt;
 use std::io::Write as _;
@@ -14,41 +15,41 @@ use miette::{
 use super::codes::DiagCode;
 use super::source::{SourceMap, Span};
 
-/// How bad it is.
+/// The severity of a diagnostic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DiagSeverity {
-    /// The scenario can be run, but probably doesn't say what was meant.
+    /// The scenario can run, but probably does not do what its author intended.
     Warning,
-    /// The scenario can't be run.
+    /// The scenario can't run.
     Error,
 }
 
-/// A place that a diagnostic points at.
+/// A labeled span of a diagnostic.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DiagLabel {
-    /// The place.
+    /// The span to underline.
     pub span: Span,
-    /// What is to be seen there.
+    /// The text shown next to it.
     pub text: String,
 }
 
-/// One thing that is wrong with a scenario.
+/// An error or warning about a scenario.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Diag {
-    /// Which kind of mistake; `chaosrun explain` knows more.
+    /// The code that `chaosrun explain` documents.
     pub code: &'static DiagCode,
-    /// How bad it is.
+    /// Whether this is an error or a warning.
     pub severity: DiagSeverity,
-    /// What is wrong.
+    /// The main message.
     pub message: String,
-    /// The places; the first is the primary one.
+    /// The labeled spans, primary one first.
     pub labels: Vec<DiagLabel>,
-    /// What to do.
+    /// Advice on how to fix the problem.
     pub help: Option<String>,
 }
 
 impl Diag {
-    /// An error without a place yet.
+    /// Creates an error without labels.
     pub fn error(code: &'static DiagCode, message: impl Into<String>) -> Self {
         Self {
             code,
@@ -59,7 +60,7 @@ impl Diag {
         }
     }
 
-    /// A warning without a place yet.
+    /// Creates a warning without labels.
     pub fn warning(code: &'static DiagCode, message: impl Into<String>) -> Self {
         Self {
             severity: DiagSeverity::Warning,
@@ -67,7 +68,7 @@ impl Diag {
         }
     }
 
-    /// Adds a place; the first one added is the primary one.
+    /// Adds a label. The first one added is the primary one.
     #[must_use]
     pub fn label(mut self, span: Span, text: impl Into<String>) -> Self {
         self.labels.push(DiagLabel {
@@ -77,7 +78,7 @@ impl Diag {
         self
     }
 
-    /// Adds a place if there is one.
+    /// Adds a label if there is a span.
     #[must_use]
     pub fn label_opt(self, span: Option<Span>, text: impl Into<String>) -> Self {
         match span {
@@ -86,46 +87,46 @@ impl Diag {
         }
     }
 
-    /// Says what to do.
+    /// Sets the help text.
     #[must_use]
     pub fn help(mut self, help: impl Into<String>) -> Self {
         self.help = Some(help.into());
         self
     }
 
-    /// Says what to do, if that is known.
+    /// Sets the help text if `help` is `Some`.
     #[must_use]
     pub fn help_opt(mut self, help: Option<String>) -> Self {
         self.help = help.or(self.help);
         self
     }
 
-    /// The primary place.
+    /// The span of the primary label.
     #[must_use]
     pub fn span(&self) -> Option<Span> {
         self.labels.first().map(|l| l.span)
     }
 }
 
-/// What was found in one pass, in the order of the text.
+/// A collection of diagnostics.
 #[derive(Debug, Clone, Default)]
 pub struct Diags {
     list: Vec<Diag>,
 }
 
 impl Diags {
-    /// Adds one.
+    /// Adds a diagnostic.
     pub fn push(&mut self, diag: Diag) {
         self.list.push(diag);
     }
 
-    /// Adds all of another pass.
+    /// Adds all diagnostics of `other`.
     pub fn append(&mut self, mut other: Self) {
         self.list.append(&mut other.list);
     }
 
-    /// All of them, in the order of the text. The same complaint about the same place is kept once:
-    /// a template used by many nodes, or a file of many variants, is checked many times.
+    /// Returns the diagnostics in source order, without duplicates. Duplicates arise because a
+    /// template is checked once per node, and a file once per variant.
     #[must_use]
     pub fn into_sorted(mut self) -> Vec<Diag> {
         self.list.sort_by(|a, b| {
@@ -137,52 +138,52 @@ impl Diags {
         self.list
     }
 
-    /// Whether one of them is of a certain kind.
+    /// Whether any diagnostic satisfies `test`.
     #[must_use]
     pub fn any(&self, test: impl Fn(&Diag) -> bool) -> bool {
         self.list.iter().any(test)
     }
 
-    /// Whether there is an error among them.
+    /// Whether any diagnostic is an error.
     #[must_use]
     pub fn has_errors(&self) -> bool {
         self.list.iter().any(|d| d.severity == DiagSeverity::Error)
     }
 
-    /// Whether there is nothing at all.
+    /// Whether there are neither errors nor warnings.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.list.is_empty()
     }
 }
 
-/// How diagnostics are rendered.
+/// The output format of diagnostics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DiagFormat {
-    /// Drawn, for a terminal that has colours or not, `width` columns wide.
+    /// Source excerpts with underlines, for a terminal.
     Graphical {
-        /// Whether ANSI colours may be used.
+        /// Whether to use ANSI colors.
         color: bool,
-        /// Columns.
+        /// The terminal width in columns.
         width: usize,
     },
-    /// In sentences, for screen readers.
+    /// Plain sentences, for screen readers.
     Narrated,
-    /// One JSON object per line, in miette's shape.
+    /// One JSON object per line, in miette's format.
     Json,
-    /// GitHub's workflow commands, which become annotations of the lines.
+    /// GitHub workflow commands, which annotate the source lines.
     Github,
 }
 
-/// How many diagnostics are shown before only their number is told.
+/// The number of diagnostics that are shown in full; the rest are only counted.
 pub const MAX_SHOWN: usize = 50;
 
-/// Renders diagnostics as text. What is shown is bounded: at most [`MAX_SHOWN`], and no line of the
-/// source longer than a screen.
+/// Renders diagnostics as text. The output is bounded: at most [`MAX_SHOWN`] diagnostics (100 times
+/// as many in JSON), and long source lines are truncated.
 #[must_use]
 pub fn render(sources: &SourceMap, diags: &[Diag], rendering: DiagFormat) -> String {
     let mut out = String::new();
-    // A program that reads JSON can bear more.
+    // Programs can handle more output than people.
     let shown = if rendering == DiagFormat::Json {
         100 * MAX_SHOWN
     } else {
@@ -197,7 +198,7 @@ pub fn render(sources: &SourceMap, diags: &[Diag], rendering: DiagFormat) -> Str
     }
     if diags.len() > shown && rendering != DiagFormat::Json {
         out.push_str(&format!(
-            "... and {} more; mend these first\n",
+            "... and {} more; fix these first\n",
             diags.len() - shown
         ));
     }
@@ -223,7 +224,7 @@ fn render_one(sources: &SourceMap, diag: &Diag, rendering: DiagFormat, out: &mut
             .with_context_lines(1)
             .render_report(out, &view),
     };
-    // Writing to a string can't fail; a place outside of its file could make miette fail.
+    // Writing to a string can't fail, but miette fails on a span outside its file.
     if failed.is_err() {
         out.push_str(&format!("{}: {}", diag.code.id, diag.message));
     }
@@ -232,8 +233,8 @@ fn render_one(sources: &SourceMap, diag: &Diag, rendering: DiagFormat, out: &mut
     }
 }
 
-/// miette's JSON shape on one line, with the line and column (from 1) of each label beside its
-/// offset in bytes, so that a reader needs no file to show it.
+/// Renders one line in miette's JSON format. Each label also gets its 1-based line and column, so
+/// that consumers do not need the file.
 fn json(sources: &SourceMap, diag: &Diag) -> String {
     let name = |span: Span| {
         sources
@@ -260,7 +261,7 @@ fn json(sources: &SourceMap, diag: &Diag) -> String {
     format!("{value}\n")
 }
 
-/// GitHub's form, e.g. `::error file=a.kdl,line=3,col=5,title=...::message`.
+/// Renders a GitHub workflow command, e.g. `::error file=a.kdl,line=3,col=5,title=...::message`.
 fn github(sources: &SourceMap, diag: &Diag) -> String {
     let escape = |s: &str| {
         s.replace('%', "%25")
@@ -297,7 +298,7 @@ fn github(sources: &SourceMap, diag: &Diag) -> String {
     String::from_utf8_lossy(&out).into_owned()
 }
 
-/// A diagnostic joined with the part of the source that it is about, for miette.
+/// The adapter that presents a [`Diag`] and its source excerpt to miette.
 struct MietteDiag<'a> {
     diag: &'a Diag,
     excerpt: Option<SourceExcerpt>,
@@ -305,7 +306,8 @@ struct MietteDiag<'a> {
     related: Vec<RelatedLabel>,
 }
 
-/// A place in another file than the primary one: miette shows one file per diagnostic.
+/// A label in a file other than the primary one. It becomes a related diagnostic, because miette
+/// shows one file per diagnostic.
 struct RelatedLabel {
     text: String,
     excerpt: SourceExcerpt,
@@ -433,19 +435,19 @@ impl Diagnostic for RelatedLabel {
     }
 }
 
-/// The widest source line that is shown whole, in bytes.
+/// The longest source line that is shown in full, in bytes.
 const WIDEST_LINE: usize = 240;
 
-/// One file's text for miette, with lines that are too long to be shown cut around the labels.
-/// Without it, an error in a file of one 8 MB line would print all of it.
+/// The part of a file that miette shows, with overlong lines cut around the labels. Otherwise an
+/// error in a file with one 8 MB line would print the whole file.
 struct SourceExcerpt {
     name: String,
     text: String,
     /// Where `text` starts in the file, in bytes.
     offset: usize,
-    /// The number of the first line of `text`, from 0.
+    /// The 0-based number of the first line of `text`.
     first_line: usize,
-    /// The column at which `text` starts, from 0.
+    /// The 0-based column at which `text` starts.
     first_column: usize,
 }
 
@@ -459,8 +461,8 @@ impl SourceExcerpt {
             .min()?
             .min(text.len());
         let to = spans.iter().map(|s| s.end as usize).max()?.min(text.len());
-        // Two lines of context on both sides, unless a line is too long.
-        // Labels can be far apart; miette leaves out what lies between them.
+        // Take two lines of context on each side, unless a line is too long. Labels can be far
+        // apart; miette elides the lines between them.
         let mut start = back_lines(text, from, 2);
         let mut end = forward_lines(text, to, 2);
         if text
@@ -490,7 +492,7 @@ impl SourceExcerpt {
         })
     }
 
-    /// A place of the file as a place of the excerpt, clipped to it.
+    /// Converts a span of the file to a span of the excerpt, clamped to its bounds.
     fn local_span(&self, span: Span) -> SourceSpan {
         let clip = |n: u32| {
             floor_char(
@@ -501,17 +503,17 @@ impl SourceExcerpt {
             )
         };
         let (start, end) = (clip(span.start), clip(span.end));
-        // A place at the very end is shown on the last character.
+        // A span at the very end is shown on the last character.
         (start.min(self.text.len()), end.saturating_sub(start)).into()
     }
 }
 
-/// The file that spans of one excerpt are in.
+/// The file of an excerpt's spans.
 fn source_file(spans: &[Span]) -> u32 {
     spans.first().map_or(0, |s| s.file)
 }
 
-/// The start of the line `n` lines before the one that has the byte `at`.
+/// The start of the line that is `n` lines before the one containing offset `at`.
 fn back_lines(text: &str, at: usize, n: usize) -> usize {
     let mut starts = text.as_bytes()[..at]
         .iter()
@@ -522,7 +524,7 @@ fn back_lines(text: &str, at: usize, n: usize) -> usize {
     starts.nth(n).unwrap_or(0)
 }
 
-/// The end of the line `n` lines behind the one that has the byte `at`.
+/// The end of the line that is `n` lines after the one containing offset `at`.
 fn forward_lines(text: &str, at: usize, n: usize) -> usize {
     let mut ends = text.as_bytes()[at..]
         .iter()
@@ -532,7 +534,7 @@ fn forward_lines(text: &str, at: usize, n: usize) -> usize {
     ends.nth(n).unwrap_or(text.len())
 }
 
-/// The last boundary between characters at or before `at`.
+/// The last character boundary at or before `at`.
 fn floor_char(text: &str, mut at: usize) -> usize {
     while !text.is_char_boundary(at) {
         at -= 1;

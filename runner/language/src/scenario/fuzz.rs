@@ -1,5 +1,5 @@
-//! Bodies of the fuzz targets: whatever the bytes are, the parsers end in bounded time, and what
-//! they accept survives formatting.
+//! The bodies of the fuzz targets for the KDL and TOML parsers. They check that any input is
+//! handled in bounded time, and that formatting preserves the meaning of valid input.
 
 use std::path::Path;
 
@@ -7,10 +7,10 @@ use super::diag::{DiagFormat, render};
 use super::source::ScenarioSyntax;
 use super::{kdl, load_text, toml_format};
 
-/// Reads bytes as a KDL scenario.
+/// Parses and formats `bytes` as a KDL scenario.
 ///
 /// # Panics
-/// If formatting changes what an accepted text means: that is the bug to find.
+/// If formatting changes the meaning of valid input, or is not idempotent.
 pub fn fuzz_kdl(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else {
         return;
@@ -23,16 +23,16 @@ pub fn fuzz_kdl(bytes: &[u8]) {
         );
         assert!(
             fuzz(&tidy, ScenarioSyntax::Kdl, "fuzz.kdl"),
-            "formatting made a good text bad:\n{tidy}"
+            "formatting made valid text invalid:\n{tidy}"
         );
-        assert_eq!(kdl::format(&tidy), tidy, "formatting is not stable");
+        assert_eq!(kdl::format(&tidy), tidy, "formatting is not idempotent");
     }
 }
 
-/// Reads bytes as a TOML scenario.
+/// Parses and formats `bytes` as a TOML scenario.
 ///
 /// # Panics
-/// If formatting changes what an accepted text means: that is the bug to find.
+/// If formatting makes valid input invalid, or is not idempotent.
 pub fn fuzz_toml(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else {
         return;
@@ -43,17 +43,17 @@ pub fn fuzz_toml(bytes: &[u8]) {
         };
         assert!(
             fuzz(&tidy, ScenarioSyntax::Toml, "fuzz.toml"),
-            "formatting made a good text bad:\n{tidy}"
+            "formatting made valid text invalid:\n{tidy}"
         );
         assert_eq!(
             toml_format::format(&tidy).as_deref(),
             Ok(tidy.as_str()),
-            "formatting is not stable"
+            "formatting is not idempotent"
         );
     }
 }
 
-/// Reads and renders. Returns whether there were no errors.
+/// Loads the text and renders its diagnostics in every format. Returns whether it had no errors.
 fn fuzz(text: &str, language: ScenarioSyntax, name: &str) -> bool {
     let loaded = load_text(text, language, name, Path::new("/nonexistent"));
     let good = !loaded.diags.has_errors();

@@ -1,4 +1,4 @@
-//! From a path to scenarios: reading, parsing, checking, including.
+//! Loading of scenario files: reading, parsing, validation, includes and matrix expansion.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -14,63 +14,65 @@ use super::validate::BlockValidator;
 use super::vocab::ROOT;
 use super::{kdl, matrix, toml, verbatim};
 
-/// How deep includes may be.
+/// The maximum nesting depth of includes.
 const MAX_INCLUDE_DEPTH: usize = 16;
 
-/// How many files may be included in all.
+/// The maximum total number of files in a scenario.
 const MAX_FILES: usize = 256;
 
 /// The newest version of the language.
 const SCHEMA: i64 = 1;
 
-/// One scenario: a file of its own, or a combination of a file's matrix.
+/// One validated scenario: a whole file, or one variant of its matrix.
 #[derive(Debug, Clone)]
 pub struct Scenario {
     /// The scenario's name.
     pub name: Spanned<String>,
-    /// Which combination it is, e.g. `kernel=tiny,loss=1%`; empty if there is no matrix.
+    /// The variant's name, e.g. `kernel=tiny,loss=1%`; empty if there is no matrix.
     pub variant: String,
-    /// Everything that was written, joined from all files.
+    /// The settings, merged from all included files.
     pub body: ScenarioBlock,
 }
 
-/// What came of reading a file.
+/// The result of loading a scenario file.
 #[derive(Debug, Default)]
 pub struct LoadedFile {
-    /// The files, for showing diagnostics.
+    /// The source files, for rendering diagnostics.
     pub sources: SourceMap,
-    /// The scenarios; those with mistakes are there as far as they could be understood.
+    /// The scenarios. Those with errors contain whatever could be recovered.
     pub scenarios: Vec<Scenario>,
-    /// The whole document with its matrix, joined from all files.
+    /// The whole document before matrix expansion, merged from all included files.
     pub root: Option<ScenarioBlock>,
-    /// Whether this is a fragment: a file without a name, which other files include.
+    /// Whether this is a fragment: a file without a scenario name, meant to be included.
     pub fragment: bool,
-    /// What is wrong.
+    /// The errors and warnings.
     pub diags: Diags,
 }
 
 impl LoadedFile {
-    /// The paths of the files that were included.
+    /// The paths of the included files.
     pub fn included(&self) -> impl Iterator<Item = &Path> {
         let files = self.sources.all().iter().skip(1);
         files.map(|source| source.path.as_path())
     }
 }
 
-/// Reads a scenario file with all that it includes. Mistakes are in the result.
+/// Loads a scenario file and its includes. Errors are returned in [`LoadedFile::diags`].
 #[must_use]
 pub fn load(path: &Path) -> LoadedFile {
     load_as(path, false, None)
 }
 
-/// Reads a file that was found in a folder, which may be a fragment: that it has no name is no mistake.
+/// Like [`load`], for a file found by scanning a directory. A file without a scenario name is a
+/// fragment, not an error.
 #[must_use]
 pub fn load_found(path: &Path) -> LoadedFile {
     load_as(path, true, None)
 }
 
-/// Like [`load`] or, with `may_be_fragment`, [`load_found`], for a scenario that is not trusted. No file
-/// outside its folder is read. Each [`HostAccess`] is an error, and leaves no scenario to compile.
+/// Like [`load`] or, with `may_be_fragment`, [`load_found`], for an untrusted scenario. No file
+/// outside its directory is read. Each [`HostAccess`] is an error and leaves no scenario to
+/// compile.
 #[must_use]
 pub fn load_confined(path: &Path, may_be_fragment: bool) -> LoadedFile {
     let mut loaded = load_as(path, may_be_fragment, Some(ScenarioDir::of(path)));
@@ -100,7 +102,7 @@ fn load_as(path: &Path, may_be_fragment: bool, confined_to: Option<ScenarioDir>)
     }
 }
 
-/// Checks a scenario that is a text already. Paths in it are relative to `folder`.
+/// Loads a scenario from a string. Its paths are relative to the given directory.
 #[must_use]
 pub fn load_text(text: &str, language: ScenarioSyntax, name: &str, dir: &Path) -> LoadedFile {
     let source = SourceFile {
@@ -135,7 +137,7 @@ fn load_source(
     let Some(root) = root else { return loaded };
     loaded.fragment = may_be_fragment && !root.has("name");
     if loaded.fragment {
-        // Nothing is asked of it but that it can be read.
+        // A fragment only has to parse and validate.
     } else if let Some(name) = check_main_keys(&root, &mut loaded.diags) {
         loaded.scenarios = matrix::expand(&name, &root, &mut loaded.diags);
     }
@@ -143,16 +145,16 @@ fn load_source(
     loaded
 }
 
-/// What the main file must say itself. Returns the scenario's name.
+/// Checks the keys that the main file itself must have, and returns the scenario's name.
 fn check_main_keys(root: &ScenarioBlock, diags: &mut Diags) -> Option<Spanned<String>> {
     if !root.has("schema") {
         diags.push(
             Diag::error(
                 codes::MISSING_KEY,
-                "the scenario doesn't say in which version of the language it is written",
+                "the scenario does not declare its language version",
             )
             .label(root.span, "`schema` is missing")
-            .help("add `schema=1` behind the name; in TOML write `schema = 1` at the top"),
+            .help("add `schema=1` after the name; in TOML, write `schema = 1` at the top"),
         );
     }
     match root.spanned_text("name") {
@@ -163,8 +165,8 @@ fn check_main_keys(root: &ScenarioBlock, diags: &mut Diags) -> Option<Spanned<St
                     Diag::error(codes::MISSING_KEY, "the scenario has no name")
                         .label(root.span, "the name is missing")
                         .help(
-                            "write `scenario \"name\" schema=1 { ... }`; in TOML `name = \
-                             \"...\"` at the top",
+                            "write `scenario \"name\" schema=1 { ... }`; in TOML, write \
+                             `name = \"...\"` at the top",
                         ),
                 );
             }
@@ -176,16 +178,16 @@ fn check_main_keys(root: &ScenarioBlock, diags: &mut Diags) -> Option<Spanned<St
 struct ScenarioLoader {
     sources: SourceMap,
     diags: Diags,
-    /// Files that have been included, so that each counts once.
+    /// The files loaded so far. Each is included only once.
     seen: BTreeSet<PathBuf>,
-    /// The files that are being read, the main one first, each with the `include` that led there.
+    /// The chain of files being loaded, main file first, each with the span of its `include`.
     stack: Vec<(PathBuf, Option<Span>)>,
-    /// Includes outside this folder are refused.
+    /// If set, includes outside this directory are rejected.
     confined_to: Option<ScenarioDir>,
 }
 
 impl ScenarioLoader {
-    /// Reads one file with its includes.
+    /// Parses and validates one file, and merges it over its includes.
     fn file(&mut self, source: SourceFile, at: Option<Span>) -> Option<ScenarioBlock> {
         let dir = source.path.parent().unwrap_or(Path::new("")).to_owned();
         let display = Path::new(&source.name)
@@ -240,7 +242,7 @@ impl ScenarioLoader {
         self.stack.pop();
         Some(match base {
             Some(mut base) => {
-                // The name belongs to the file itself.
+                // `name` and `schema` are never inherited.
                 base.fields
                     .retain(|f| !matches!(f.key.name, "name" | "schema"));
                 merge(&base, &block)
@@ -272,12 +274,12 @@ impl ScenarioLoader {
                 codes::INCLUDE_CYCLE,
                 format!("`{}` includes itself", path.value),
             )
-            .label(path.span, "closes the circle");
+            .label(path.span, "completes the cycle");
             for (_, via) in &self.stack[at + 1..] {
-                diag = diag.label_opt(*via, "on the way here");
+                diag = diag.label_opt(*via, "part of the cycle");
             }
             self.diags
-                .push(diag.help("move what both files need into a third one"));
+                .push(diag.help("move the shared settings into a third file"));
             return None;
         }
         if self.stack.len() >= MAX_INCLUDE_DEPTH || self.sources.all().len() >= MAX_FILES {
@@ -285,11 +287,11 @@ impl ScenarioLoader {
                 Diag::error(
                     codes::TOO_MANY_INCLUDES,
                     format!(
-                        "includes are more than {MAX_INCLUDE_DEPTH} deep, or more than \
+                        "includes exceed the limit of {MAX_INCLUDE_DEPTH} levels or \
                          {MAX_FILES} files"
                     ),
                 )
-                .label(path.span, "not read any more")
+                .label(path.span, "this file is not read")
                 .help("include fewer files"),
             );
             return None;
@@ -306,7 +308,7 @@ impl ScenarioLoader {
         }
     }
 
-    /// What an `include` takes over of a file.
+    /// Applies an `include`'s `variant` and `without` keys to the included file.
     fn select_included(
         &mut self,
         mut file: ScenarioBlock,
@@ -322,10 +324,14 @@ impl ScenarioLoader {
                 self.diags.push(
                     Diag::error(
                         codes::UNDEFINED_NAME,
-                        format!("the file has no variant `{}`", wanted.value),
+                        format!("the included file has no variant `{}`", wanted.value),
                     )
-                    .label(wanted.span, "not in its matrix")
-                    .help(help.unwrap_or_else(|| "`chaosrun list FILE` shows them".to_owned())),
+                    .label(wanted.span, "unknown variant")
+                    .help(
+                        help.unwrap_or_else(|| {
+                            "`chaosrun list FILE` lists the variants".to_owned()
+                        }),
+                    ),
                 );
                 return None;
             };
@@ -338,7 +344,7 @@ impl ScenarioLoader {
         Some(file)
     }
 
-    /// Finds the one node `scenario` of a KDL file.
+    /// Finds and validates the single `scenario` node of a KDL file.
     fn kdl_root(&mut self, entries: Vec<TreeEntry>, file: u32) -> Option<ScenarioBlock> {
         let mut found: Option<TreeEntry> = None;
         for entry in entries {
@@ -351,13 +357,14 @@ impl ScenarioLoader {
                     None if ROOT.key(&entry.key, false).is_some() => {
                         format!("move `{}` into the braces of `scenario`", entry.key)
                     }
-                    None => "everything stands inside of one `scenario \"name\" schema=1 { ... }`"
-                        .into(),
+                    None => {
+                        "put all settings inside one `scenario \"name\" schema=1 { ... }`".into()
+                    }
                 };
                 self.diags.push(
                     Diag::error(
                         codes::UNKNOWN_KEY,
-                        format!("`{}` stands outside of the scenario", entry.key),
+                        format!("`{}` is outside the `scenario` block", entry.key),
                     )
                     .label(entry.key_span, "unexpected here")
                     .help(help),
@@ -365,9 +372,9 @@ impl ScenarioLoader {
             } else if let Some(first) = &found {
                 self.diags.push(
                     Diag::error(codes::SEVERAL_SCENARIOS, "the file has a second scenario")
-                        .label(entry.key_span, "the second one")
-                        .label(first.key_span, "the first one")
-                        .help("write it into a file of its own, or use `matrix` for variants"),
+                        .label(entry.key_span, "second scenario")
+                        .label(first.key_span, "first scenario")
+                        .help("move it to its own file, or use `matrix` for variants"),
                 );
             } else {
                 found = Some(entry);
@@ -377,7 +384,7 @@ impl ScenarioLoader {
             if !self.diags.has_errors() {
                 self.diags.push(
                     Diag::error(codes::NO_SCENARIO, "the file has no scenario")
-                        .label(Span::new(file, 0, 0), "nothing here")
+                        .label(Span::new(file, 0, 0), "expected a `scenario` block")
                         .help("write `scenario \"name\" schema=1 { node \"n1\" }`"),
                 );
             }
@@ -406,14 +413,14 @@ impl ScenarioLoader {
                 Diag::error(
                     codes::SCHEMA_TOO_NEW,
                     format!(
-                        "the file is written in version {version} of the language; this \
-                         chaosrun knows version {SCHEMA}"
+                        "the file uses version {version} of the scenario language, but this \
+                         chaosrun supports version {SCHEMA}"
                     ),
                 )
-                .label(field.value.span, "newer than this chaosrun")
+                .label(field.value.span, "unsupported version")
                 .help(format!(
-                    "update chaosrun, or write `schema` {SCHEMA} if the file uses \
-                     nothing newer"
+                    "update chaosrun, or set `schema` to {SCHEMA} if the file uses no newer \
+                     features"
                 )),
             );
         }

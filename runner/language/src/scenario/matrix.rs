@@ -1,4 +1,5 @@
-//! Matrices: one file, several scenarios.
+//! Expansion of the `matrix` block into one scenario per combination of its axes and one per named
+//! variant.
 
 use super::block::{FieldValue, ScenarioBlock, merge};
 use super::codes;
@@ -10,16 +11,17 @@ use super::tree::{RawValue, TreeEntry, TreeValue};
 use super::validate::BlockValidator;
 use super::vocab::{KeyDef, ROOT, SectionDef, ValueType};
 
-/// How many scenarios one file may become.
+/// The maximum number of combinations in a matrix.
 const MAX_VARIANTS: usize = 1000;
 
-/// An axis, its values each as settings to join with the scenario's.
+/// A matrix axis. Each point is a value's label and the settings to merge into the scenario.
 struct MatrixAxis {
     name: String,
     points: Vec<(String, ScenarioBlock)>,
 }
 
-/// Makes a file's scenarios: itself if it has no matrix, or else each combination and variant.
+/// Expands a file into its scenarios: one per combination and variant, or just one if it has no
+/// matrix.
 pub(super) fn expand(
     name: &Spanned<String>,
     root: &ScenarioBlock,
@@ -44,10 +46,12 @@ pub(super) fn expand(
         diags.push(
             Diag::error(
                 codes::MATRIX_TOO_LARGE,
-                format!("the matrix has {combinations} combinations, more than {MAX_VARIANTS}"),
+                format!(
+                    "the matrix has {combinations} combinations, but the limit is {MAX_VARIANTS}"
+                ),
             )
-            .label(matrix.span, "too many")
-            .help("use `exclude`, shorter axes, or `run seeds=` for many runs of one scenario"),
+            .label(matrix.span, "too many combinations")
+            .help("shorten the axes, or use `run seeds=` for many runs of one scenario"),
         );
         return Vec::new();
     }
@@ -99,7 +103,7 @@ fn merge_into_root(root: &ScenarioBlock, over: &ScenarioBlock) -> ScenarioBlock 
     body
 }
 
-/// The `index`-th combination; the last axis turns fastest.
+/// Returns the combination with this index. The last axis varies fastest.
 fn pick(axes: &[MatrixAxis], mut index: usize) -> Vec<(&str, &str, &ScenarioBlock)> {
     let mut out = Vec::new();
     for axis in axes.iter().rev() {
@@ -119,7 +123,7 @@ fn read_axis(axis: &ScenarioBlock, root: &ScenarioBlock, diags: &mut Diags) -> O
             codes::BAD_AXIS,
             format!("the axis `{}` {why}", clip(path.value)),
         )
-        .label(path.span, "names no setting")
+        .label(path.span, "does not name a setting")
         .help(help)
     };
     if let Err((why, help)) = check_path(&parts, &ROOT, root) {
@@ -146,10 +150,10 @@ fn read_axis(axis: &ScenarioBlock, root: &ScenarioBlock, diags: &mut Diags) -> O
             diags.push(
                 Diag::error(
                     codes::BAD_AXIS,
-                    "the values of an axis are texts, numbers and truths",
+                    "axis values must be strings, integers or booleans",
                 )
-                .label(value.span, "can't be such a value")
-                .help("for settings with several keys use `variant`"),
+                .label(value.span, "unsupported value")
+                .help("use `variant` to change several keys together"),
             );
             continue;
         };
@@ -181,7 +185,7 @@ fn clip(text: &str) -> String {
     text.chars().take(60).collect()
 }
 
-/// Checks that a path leads to a value.
+/// Checks that an axis path leads to a value. The error is a reason and a help text.
 fn check_path(
     parts: &[&str],
     section: &'static SectionDef,
@@ -189,14 +193,14 @@ fn check_path(
 ) -> Result<(), (String, String)> {
     const EXAMPLES: &str = "e.g. `kernel`, `run.duration`, `network.lan.loss`, `node.*.memory`";
     let Some((first, rest)) = parts.split_first() else {
-        return Err(("ends before a setting".into(), EXAMPLES.into()));
+        return Err(("ends at a block, not at a setting".into(), EXAMPLES.into()));
     };
     let Some(key) = section.key(first, !rest.is_empty()) else {
         let help =
             did_you_mean(first, section.keys().map(|k| k.name)).unwrap_or_else(|| EXAMPLES.into());
         return Err((
             format!(
-                "has the part `{}`, which `{}` doesn't have",
+                "contains `{}`, which is not a key of `{}`",
                 clip(first),
                 section.name
             ),
@@ -224,15 +228,21 @@ fn check_path(
             check_path(rest, inner, block.map_or(root, |b| b))
         }
         (ValueType::Block(_), _) if key.many => Err((
-            format!("leads into `{}`, of which there can be several", key.name),
-            "use `variant` for such settings".into(),
+            format!(
+                "goes through `{}`, which can appear several times",
+                key.name
+            ),
+            "use `variant` to change such settings".into(),
         )),
         (ValueType::Block(inner), []) if !inner.args.is_empty() => Ok(()),
         (ValueType::Block(inner), _) => {
             check_path(rest, inner, root.block(key.name).map_or(root, |b| b))
         }
         (_, []) if !matches!(key.kind, ValueType::Named(_)) => Ok(()),
-        _ => Err((format!("goes on behind `{}`", key.name), EXAMPLES.into())),
+        _ => Err((
+            format!("does not name a setting under `{}`", key.name),
+            EXAMPLES.into(),
+        )),
     }
 }
 
@@ -242,7 +252,7 @@ fn names_of(root: &ScenarioBlock, key: &KeyDef) -> Vec<String> {
         .collect()
 }
 
-/// The nested tables that say `path = value`.
+/// Builds the nested tables that express `path = value`.
 fn settings(
     parts: &[&str],
     section: &'static SectionDef,
@@ -304,7 +314,7 @@ fn settings(
     }
 }
 
-/// The combinations to leave out, each as axes with values.
+/// Returns the excluded combinations, each as pairs of axis name and value.
 fn excludes(
     matrix: &ScenarioBlock,
     axes: &[MatrixAxis],
@@ -328,7 +338,7 @@ fn excludes(
                     Diag::error(
                         codes::UNDEFINED_NAME,
                         format!(
-                            "no axis `{}` has the value `{}`",
+                            "the matrix has no axis `{}` with the value `{}`",
                             clip(&axis.value),
                             clip(value)
                         ),

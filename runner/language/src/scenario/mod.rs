@@ -1,9 +1,10 @@
-//! Scenarios: text in KDL or TOML, checked, with every value's place kept.
+//! The scenario front end: parses KDL or TOML into validated blocks, keeping the span of every
+//! value.
 //!
-//! The way of a file: [`source`] reads it, [`kdl`] or [`toml`] parses it into one [`tree`],
-//! [`validate`] checks that against the [`vocab`] and makes [`block::ScenarioBlock`]s of it, [`load`] joins the
-//! included files and [`matrix`] makes one scenario per combination of the matrix. What names refer
-//! to is the business of [`crate::plan`].
+//! [`source`] reads a file, and [`kdl`] or [`toml`] parses it into a [`tree`]. The validator checks
+//! the tree against the [`vocab`] and builds [`block::ScenarioBlock`]s. [`load()`] then merges
+//! included files and expands the matrix into one scenario per combination. Names are resolved
+//! later, by [`crate::plan`].
 
 pub mod access;
 pub mod annotation;

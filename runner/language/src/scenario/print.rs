@@ -1,5 +1,6 @@
-//! Prints a checked document in either language. What is printed, read again, means the same: the
-//! tests rely on it, and the reference shows each example in both languages by it.
+//! Printing of a validated scenario as KDL or TOML. Parsing the output gives an equivalent
+//! scenario. The tests rely on this, and the reference uses it to show each example in both
+//! syntaxes.
 
 use std::fmt::Write as _;
 
@@ -9,7 +10,7 @@ use super::tree::RawValue;
 use super::units::{bandwidth, date, duration, signed, size};
 use super::vocab::ValueType;
 
-/// Prints a scenario.
+/// Prints a scenario in the given syntax.
 #[must_use]
 pub fn print(root: &ScenarioBlock, language: ScenarioSyntax) -> String {
     match language {
@@ -22,7 +23,7 @@ pub fn print(root: &ScenarioBlock, language: ScenarioSyntax) -> String {
     }
 }
 
-/// A text in quotes; JSON's escapes are understood by KDL and TOML alike.
+/// Quotes a string, using only escapes that KDL and TOML share.
 fn quote(text: &str) -> String {
     let mut out = String::from("\"");
     for c in text.chars() {
@@ -47,7 +48,7 @@ fn range(a: u64, b: u64, text: impl Fn(u64) -> String) -> String {
     }
 }
 
-/// The plain values of a field, each as it is written.
+/// Formats each plain value of a field as a literal.
 fn values(field: &BlockField, language: ScenarioSyntax) -> Vec<String> {
     let truth = |b: bool| {
         if language == ScenarioSyntax::Kdl {
@@ -101,7 +102,7 @@ fn is_list(field: &BlockField) -> bool {
     )
 }
 
-/// The fields that stand as arguments behind a KDL node's key.
+/// The fields that are printed as positional arguments of a KDL node.
 fn argument_fields(block: &ScenarioBlock) -> Vec<&BlockField> {
     let mut out = Vec::new();
     for arg in block.section.args {
@@ -137,7 +138,7 @@ fn kdl(out: &mut String, key: &str, block: &ScenarioBlock, depth: usize) {
         .iter()
         .filter(|f| !arguments.iter().any(|a| std::ptr::eq(*a, *f)))
         .collect();
-    // Plain values of small blocks are properties on the same line.
+    // The plain values of small blocks become properties on the same line.
     let is_property = |f: &BlockField| {
         !is_list(f)
             && !f.key.many
@@ -191,7 +192,7 @@ fn bare(name: &str) -> String {
     if good { name.to_owned() } else { quote(name) }
 }
 
-/// A field's plain value in TOML.
+/// Formats a field's plain value as TOML.
 fn toml_value(field: &BlockField) -> String {
     match &field.value.value {
         FieldValue::Map(entries) => {
@@ -206,7 +207,7 @@ fn toml_value(field: &BlockField) -> String {
     }
 }
 
-/// A block in braces; one that only has its first argument is written as that.
+/// Formats a block as an inline table, or as a bare value if it has only its first argument.
 fn toml_inline(block: &ScenarioBlock) -> String {
     if let ([only], [first, ..]) = (block.fields.as_slice(), block.section.args)
         && only.key.name == *first
@@ -224,7 +225,7 @@ fn toml_inline(block: &ScenarioBlock) -> String {
     }
 }
 
-/// `key = value` for each key, with what is written several times joined.
+/// Formats each key as `key = value`, combining repeated keys.
 fn toml_pairs(fields: &[&BlockField]) -> Vec<String> {
     let mut out: Vec<(&'static str, String)> = Vec::new();
     let mut done: Vec<(&str, bool)> = Vec::new();
@@ -284,7 +285,8 @@ fn toml_pairs(fields: &[&BlockField]) -> Vec<String> {
         .collect()
 }
 
-/// A key with two meanings (`jitter` of a trigger, `jitter` the fault) becomes one list of both.
+/// Combines the values of a key with two meanings (`jitter` of a trigger, `jitter` the fault) into
+/// one list.
 fn join_meanings(pairs: Vec<(&'static str, String)>) -> Vec<(&'static str, String)> {
     let mut out: Vec<(&'static str, String)> = Vec::new();
     for (key, value) in pairs {
@@ -304,7 +306,7 @@ fn join_meanings(pairs: Vec<(&'static str, String)>) -> Vec<(&'static str, Strin
     out
 }
 
-/// Values of a key that is written several times: one list, or one table.
+/// Combines the values of a repeated key into one list.
 fn toml_joined(same: &[&&BlockField]) -> String {
     let maps: Vec<String> = same
         .iter()
@@ -353,7 +355,7 @@ fn toml(root: &ScenarioBlock) -> String {
     out
 }
 
-/// A table with a header; the triggers, properties and the like in it get headers of their own.
+/// Prints a table with a header. Its triggers, properties and matrix entries get their own headers.
 fn toml_table(out: &mut String, header: &str, block: &ScenarioBlock) {
     let own = matches!(block.section.name, "faults" | "properties" | "matrix");
     let (items, plain): (Vec<&BlockField>, Vec<&BlockField>) = block

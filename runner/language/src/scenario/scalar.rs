@@ -1,31 +1,32 @@
-//! Values with units: durations, sizes, rates, probabilities. All become integers.
+//! Parsers for values with units: durations, sizes, bandwidths, probabilities, rates, drifts and
+//! seed ranges. All results are exact integers or ratios.
 
 use chaosrun_chance::Chance;
 
 use super::wording::clipped;
 
-/// How much of a unit that nobody knows is shown, in characters.
+/// The maximum number of characters of an unknown unit that a message shows.
 const SHOWN_CHARS: usize = 24;
 
-/// What is wrong with a value, and what to write instead.
+/// An invalid value: the reason, and what to write instead.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ScalarError {
-    /// Which kind of mistake.
+    /// The kind of error.
     pub fault: ScalarErrorKind,
-    /// What is wrong with it, as the end of a sentence that begins with the value.
+    /// The reason, phrased to follow the value, e.g. `has no unit`.
     pub why: String,
-    /// What to write.
+    /// Advice on what to write instead.
     pub help: String,
 }
 
-/// Kinds of mistake in a value.
+/// The kind of error in a value with a unit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ScalarErrorKind {
     /// A number without a unit.
     MissingUnit,
-    /// Not of the form at all, or an unknown unit.
+    /// Invalid syntax or an unknown unit.
     Malformed,
-    /// `kB` and its like, which people read in two ways.
+    /// An ambiguous unit such as `kB`.
     Ambiguous,
     /// Too large or too small.
     Range,
@@ -45,7 +46,7 @@ fn invalid<T>(
     })
 }
 
-/// A fraction in its lowest terms; `den` must not be 0.
+/// Reduces a fraction to its lowest terms. `den` must not be 0.
 fn reduced(num: u64, den: u64) -> (u64, u64) {
     let (mut a, mut b) = (num, den);
     while b != 0 {
@@ -55,7 +56,7 @@ fn reduced(num: u64, den: u64) -> (u64, u64) {
     (num / divisor, (den / divisor).max(1))
 }
 
-/// Takes the longest number off the front: digits, `_`, and at most one `.`.
+/// Splits off the leading digits, underscores and dots.
 fn split_number(text: &str) -> (&str, &str) {
     let end = text
         .find(|c: char| !c.is_ascii_digit() && c != '.' && c != '_')
@@ -63,7 +64,8 @@ fn split_number(text: &str) -> (&str, &str) {
     text.split_at(end)
 }
 
-/// A decimal number times a scale, exactly: `None` if it is malformed, too large, or not whole.
+/// Multiplies a decimal number by `scale` exactly. Returns `None` if the number is malformed, or
+/// the result is too large or not an integer.
 fn scaled(number: &str, scale: u128) -> Option<u128> {
     let plain = number.replace('_', "");
     let (whole, fraction) = plain.split_once('.').unwrap_or((&plain, ""));
@@ -95,10 +97,10 @@ fn scaled(number: &str, scale: u128) -> Option<u128> {
 const DURATION_HELP: &str =
     "write a number and a unit (ns, us, ms, s, m, h), e.g. \"300ms\" or \"1m30s\"";
 
-/// A duration in nanoseconds, e.g. `300ms`, `1m30s`, `1.5s`.
+/// Parses a duration such as `300ms`, `1m30s` or `1.5s` into nanoseconds.
 ///
 /// # Errors
-/// Says what is wrong and what to write.
+/// The text is malformed, has no unit, is negative, or exceeds `i64::MAX` nanoseconds.
 pub fn duration(text: &str) -> Result<u64, ScalarError> {
     let mut rest = text.trim();
     if rest.is_empty() {
@@ -111,7 +113,7 @@ pub fn duration(text: &str) -> Result<u64, ScalarError> {
         return invalid(
             ScalarErrorKind::Range,
             "is negative",
-            "a duration here can't be negative",
+            "this duration can't be negative",
         );
     }
     let mut total: u128 = 0;
@@ -132,14 +134,14 @@ pub fn duration(text: &str) -> Result<u64, ScalarError> {
         let Some(part) = scaled(number, scale) else {
             return invalid(
                 ScalarErrorKind::Malformed,
-                "is no whole number of nanoseconds",
+                "is not a whole number of nanoseconds",
                 DURATION_HELP,
             );
         };
         total = total.saturating_add(part);
         rest = tail;
     }
-    // The last virtual nanosecond is that of an i64, so that differences can be formed.
+    // Virtual time must fit an `i64`, so that differences can't overflow.
     match i64::try_from(total) {
         Ok(n) => Ok(n.unsigned_abs()),
         Err(_) => invalid(
@@ -150,7 +152,7 @@ pub fn duration(text: &str) -> Result<u64, ScalarError> {
     }
 }
 
-/// How many nanoseconds a unit of time has; `number` stands before it in `text`.
+/// Returns the nanoseconds per `unit`. `number` and the whole `text` are used in error messages.
 fn nanoseconds(unit: &str, number: &str, text: &str) -> Result<u128, ScalarError> {
     let unknown = |instead: String| {
         let what = format!("has the unknown unit `{}`", clipped(unit, SHOWN_CHARS));
@@ -172,17 +174,17 @@ fn nanoseconds(unit: &str, number: &str, text: &str) -> Result<u128, ScalarError
         "min" | "mins" | "minute" | "minutes" => unknown(format!("write \"{number}m\"")),
         "d" | "day" | "days" => invalid(
             ScalarErrorKind::Malformed,
-            "is counted in days",
-            "the longest unit is the hour: \"24h\"",
+            "uses days, which are not supported",
+            "the largest unit is the hour, e.g. \"24h\"",
         ),
         _ => unknown(DURATION_HELP.into()),
     }
 }
 
-/// A duration that may be negative, e.g. `-5s`.
+/// Parses a duration that may be negative, such as `-5s`, into nanoseconds.
 ///
 /// # Errors
-/// Says what is wrong and what to write.
+/// The text after the sign is not a valid [`duration`].
 pub fn signed_duration(text: &str) -> Result<i64, ScalarError> {
     let text = text.trim();
     let (negative, rest) = match text.strip_prefix('-') {
@@ -193,10 +195,10 @@ pub fn signed_duration(text: &str) -> Result<i64, ScalarError> {
     Ok(if negative { -n } else { n })
 }
 
-/// Two durations, the first not longer than the second: `100ms..2s`; a single one is both ends.
+/// Parses a range of durations such as `100ms..2s`. A single duration gives equal bounds.
 ///
 /// # Errors
-/// Says what is wrong and what to write.
+/// A bound is not a valid [`duration`], or the first exceeds the second.
 pub fn duration_range(text: &str) -> Result<(u64, u64), ScalarError> {
     let Some((from, to)) = text.split_once("..") else {
         let one = duration(text)?;
@@ -215,10 +217,10 @@ pub fn duration_range(text: &str) -> Result<(u64, u64), ScalarError> {
 
 const SIZE_HELP: &str = "write a number and a unit (B, KiB, MiB, GiB, TiB), e.g. \"128MiB\"";
 
-/// A size in bytes, e.g. `128MiB`.
+/// Parses a size such as `128MiB` into bytes.
 ///
 /// # Errors
-/// Says what is wrong and what to write.
+/// The text is malformed or too large, or its unit is missing or ambiguous.
 pub fn size(text: &str) -> Result<u64, ScalarError> {
     let text = text.trim();
     let (number, unit) = split_number(text);
@@ -249,7 +251,7 @@ pub fn size(text: &str) -> Result<u64, ScalarError> {
                 return invalid(
                     ScalarErrorKind::Ambiguous,
                     format!(
-                        "has the unit `{}`, which some read as powers of 1000 and some of 1024",
+                        "has the unit `{}`, which can mean powers of 1000 or of 1024",
                         clipped(other, SHOWN_CHARS)
                     ),
                     format!("write \"{binary}\" for powers of 1024"),
@@ -267,7 +269,7 @@ pub fn size(text: &str) -> Result<u64, ScalarError> {
         Some(_) => invalid(ScalarErrorKind::Range, "is too large", SIZE_HELP),
         None => invalid(
             ScalarErrorKind::Malformed,
-            "is no whole number of bytes",
+            "is not a whole number of bytes",
             SIZE_HELP,
         ),
     }
@@ -275,10 +277,10 @@ pub fn size(text: &str) -> Result<u64, ScalarError> {
 
 const BANDWIDTH_HELP: &str = "write bits per second, e.g. \"100Mbit\" or \"1Gbit\"";
 
-/// A bandwidth in bits per second, e.g. `1Gbit`, `100Mbit/s`.
+/// Parses a bandwidth such as `1Gbit` or `100Mbit/s` into bits per second.
 ///
 /// # Errors
-/// Says what is wrong and what to write.
+/// The text is malformed, zero or too large, or its unit is missing or ambiguous.
 pub fn bandwidth(text: &str) -> Result<u64, ScalarError> {
     let text = text.trim();
     let (number, unit) = split_number(text);
@@ -305,18 +307,15 @@ pub fn bandwidth(text: &str) -> Result<u64, ScalarError> {
         "bps" | "kbps" | "Mbps" | "Gbps" => {
             return invalid(
                 ScalarErrorKind::Ambiguous,
-                format!(
-                    "has the unit `{unit}`, in which b is read as bits by some and bytes by others"
-                ),
+                format!("has the unit `{unit}`, which can be read as bits or bytes"),
                 format!("write \"{number}{}bit\"", &unit[..unit.len() - 3]),
             );
         }
         "B" | "kB" | "KB" | "MB" | "GB" | "KiB" | "MiB" | "GiB" => {
             return invalid(
                 ScalarErrorKind::Ambiguous,
-                format!("is counted in bytes (`{}`)", clipped(unit, SHOWN_CHARS)),
-                "bandwidth is counted in bits, as network cards are: multiply by 8 \
-                 and write e.g. \"800Mbit\"",
+                format!("is in bytes (`{}`)", clipped(unit, SHOWN_CHARS)),
+                "bandwidth is in bits per second: multiply by 8 and write e.g. \"800Mbit\"",
             );
         }
         other => {
@@ -330,18 +329,18 @@ pub fn bandwidth(text: &str) -> Result<u64, ScalarError> {
     match scaled(number, scale).map(u64::try_from) {
         Some(Ok(0)) => invalid(
             ScalarErrorKind::Range,
-            "lets nothing through",
-            "to cut a link use `down` or a partition",
+            "is zero",
+            "to cut a link, use `down` or a partition",
         ),
         Some(Ok(n)) if n <= 100_000_000_000_000 => Ok(n),
         Some(_) => invalid(
             ScalarErrorKind::Range,
             "is too large",
-            "the most is \"100000Gbit\"",
+            "the maximum is \"100000Gbit\"",
         ),
         None => invalid(
             ScalarErrorKind::Malformed,
-            "is no whole number of bits",
+            "is not a whole number of bits",
             BANDWIDTH_HELP,
         ),
     }
@@ -349,10 +348,10 @@ pub fn bandwidth(text: &str) -> Result<u64, ScalarError> {
 
 const RATIO_HELP: &str = "write a percentage or a fraction, e.g. \"0.1%\" or \"1/1000\"";
 
-/// A probability, e.g. `0.1%`, `1/1000`, in its lowest terms.
+/// Parses a probability such as `0.1%` or `1/1000`, reduced to its lowest terms.
 ///
 /// # Errors
-/// Says what is wrong and what to write.
+/// The text is neither a percentage nor a fraction, or exceeds 100%.
 pub fn ratio(text: &str) -> Result<Chance, ScalarError> {
     let text = text.trim();
     let (num, den) = if let Some(number) = text.strip_suffix('%') {
@@ -377,7 +376,7 @@ pub fn ratio(text: &str) -> Result<Chance, ScalarError> {
             _ => {
                 return invalid(
                     ScalarErrorKind::Malformed,
-                    "is not a fraction of two whole numbers",
+                    "is not a fraction of two integers",
                     RATIO_HELP,
                 );
             }
@@ -417,21 +416,21 @@ pub fn ratio(text: &str) -> Result<Chance, ScalarError> {
     })
 }
 
-/// A rate: so many events in so many nanoseconds, e.g. `1/s`, `5/100ms`, `30/m`.
+/// A parsed rate such as `1/s`, `5/100ms` or `30/m`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RateValue {
-    /// How many.
+    /// The number of events.
     pub count: u64,
-    /// In how many nanoseconds.
+    /// The length of the interval, in nanoseconds.
     pub per_ns: u64,
 }
 
 /// Parses a [`RateValue`].
 ///
 /// # Errors
-/// Says what is wrong and what to write.
+/// The text is malformed, or its count or interval is zero.
 pub fn rate(text: &str) -> Result<RateValue, ScalarError> {
-    const HELP: &str = "write how many in which time, e.g. \"1/s\", \"5/100ms\", \"30/m\"";
+    const HELP: &str = "write a count and an interval, e.g. \"1/s\", \"5/100ms\" or \"30/m\"";
     let text = text.trim();
     let Some((count, per)) = text.split_once('/') else {
         if text.parse::<u64>().is_ok() {
@@ -454,11 +453,11 @@ pub fn rate(text: &str) -> Result<RateValue, ScalarError> {
         ..w
     })?;
     if per_ns == 0 {
-        return invalid(ScalarErrorKind::Range, "divides by a time of zero", HELP);
+        return invalid(ScalarErrorKind::Range, "has an interval of zero", HELP);
     }
     let (count, per_ns) = match count.trim().parse::<u64>() {
         Ok(n) => (n, per_ns),
-        // A fraction, e.g. `0.5/s`.
+        // A fractional count, e.g. `0.5/s`.
         Err(_) => match scaled(count.trim(), 1_000_000).map(u64::try_from) {
             Some(Ok(n)) => (n, per_ns.saturating_mul(1_000_000)),
             _ => return invalid(ScalarErrorKind::Malformed, "is not a rate", HELP),
@@ -467,21 +466,21 @@ pub fn rate(text: &str) -> Result<RateValue, ScalarError> {
     if count == 0 {
         return invalid(
             ScalarErrorKind::Range,
-            "never happens",
-            "leave it out, or give a rate above zero",
+            "is zero",
+            "use a rate above zero, or remove it",
         );
     }
     let (count, per_ns) = reduced(count, per_ns);
     Ok(RateValue { count, per_ns })
 }
 
-/// A clock's drift in parts per billion, e.g. `50ppm`, `-0.1%`, `200ppb`.
+/// Parses a clock drift such as `50ppm`, `-0.1%` or `200ppb` into parts per billion.
 ///
 /// # Errors
-/// Says what is wrong and what to write.
+/// The text is malformed, has no unit, or exceeds 90% in either direction.
 pub fn drift(text: &str) -> Result<i64, ScalarError> {
-    const HELP: &str = "write how much faster (or, with a minus, slower) the clock runs, e.g. \"50ppm\" \
-        or \"-0.1%\"";
+    const HELP: &str =
+        "write how much faster the clock runs (negative for slower), e.g. \"50ppm\" or \"-0.1%\"";
     let text = text.trim();
     let (negative, rest) = match text.strip_prefix('-') {
         Some(rest) => (true, rest),
@@ -496,7 +495,7 @@ pub fn drift(text: &str) -> Result<i64, ScalarError> {
             return invalid(
                 ScalarErrorKind::MissingUnit,
                 "has no unit",
-                format!("write \"{text}ppm\" for millionths or \"{text}%\""),
+                format!("write \"{text}ppm\" for parts per million, or \"{text}%\""),
             );
         }
         _ => return invalid(ScalarErrorKind::Malformed, "is not a drift", HELP),
@@ -509,16 +508,16 @@ pub fn drift(text: &str) -> Result<i64, ScalarError> {
         Some(_) => invalid(
             ScalarErrorKind::Range,
             "is more than 90%",
-            "a clock that stands still or runs twice as fast is better made by `clock-jump`",
+            "for larger clock errors, use `clock-jump`",
         ),
         None => invalid(ScalarErrorKind::Malformed, "is not a drift", HELP),
     }
 }
 
-/// Seeds `from..=to`, written `1..20` (both included) or `7`.
+/// Parses an inclusive range of seeds such as `1..20`, or a single seed such as `7`.
 ///
 /// # Errors
-/// Says what is wrong and what to write.
+/// The text is malformed, or the range is reversed or has more than a million seeds.
 pub fn seed_range(text: &str) -> Result<(u64, u64), ScalarError> {
     const HELP: &str = "write the first and the last seed, e.g. \"1..20\"";
     let parse = |s: &str| s.trim().replace('_', "").parse::<u64>();

@@ -1,4 +1,4 @@
-//! The files that a scenario is made of, and positions inside them.
+//! Source files of a scenario and spans within them, and the bounded reading of those files.
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -7,21 +7,21 @@ use std::sync::Arc;
 use super::codes;
 use super::diag::Diag;
 
-/// The largest scenario file that is read, in bytes. Real ones are a few kilobytes; the limit keeps
-/// a mistyped path (a disk image, a log) from using up memory and time.
+/// The maximum size of a scenario file, in bytes. Real ones are a few kilobytes; the limit prevents
+/// a mistyped path (a disk image, a log) from exhausting memory and time.
 pub const MAX_FILE_BYTES: u64 = 8 << 20;
 
-/// The deepest nesting of braces or brackets that is parsed.
+/// The maximum nesting depth of braces or brackets.
 pub const MAX_DEPTH: usize = 64;
 
 /// A half-open range of bytes in one source file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct Span {
-    /// Which file, as numbered by [`SourceMap`].
+    /// The index of the file in its [`SourceMap`].
     pub file: u32,
     /// Offset of the first byte.
     pub start: u32,
-    /// Offset behind the last byte.
+    /// Offset just past the last byte.
     pub end: u32,
 }
 
@@ -48,23 +48,23 @@ impl Span {
     }
 }
 
-/// A value with the place where it was written.
+/// A value with its source span.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Spanned<T> {
     /// The value.
     pub value: T,
-    /// Where it was written.
+    /// The span where it was written.
     pub span: Span,
 }
 
 impl<T> Spanned<T> {
-    /// Joins a value and its place.
+    /// Pairs a value with its span.
     pub const fn new(value: T, span: Span) -> Self {
         Self { value, span }
     }
 }
 
-/// The language that a file is written in.
+/// The syntax of a scenario file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ScenarioSyntax {
     /// KDL 2.0.
@@ -74,7 +74,7 @@ pub enum ScenarioSyntax {
 }
 
 impl ScenarioSyntax {
-    /// Chooses the language by the file's extension, in upper or lower case.
+    /// Selects the syntax by the file extension, case-insensitively.
     #[must_use]
     pub fn of_path(path: &Path) -> Option<Self> {
         match path.extension()?.to_str()?.to_ascii_lowercase().as_str() {
@@ -84,7 +84,7 @@ impl ScenarioSyntax {
         }
     }
 
-    /// The language's name, as people write it.
+    /// The display name of the syntax.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -94,20 +94,20 @@ impl ScenarioSyntax {
     }
 }
 
-/// One file's text.
+/// One source file of a scenario.
 #[derive(Debug, Clone)]
 pub struct SourceFile {
-    /// The name to show: the path as the user gave it, or as the include resolved it.
+    /// The display name: the path as the user gave it, or as an `include` resolved it.
     pub name: String,
-    /// The path on the host, to which relative paths in the file refer.
+    /// The host path, against which the file's relative paths are resolved.
     pub path: PathBuf,
     /// The whole text.
     pub text: Arc<str>,
-    /// How it is written.
+    /// The file's syntax.
     pub language: ScenarioSyntax,
 }
 
-/// Every file read so far; a [`Span`] names one by its number.
+/// All files loaded so far. A [`Span`] refers to one by its index.
 #[derive(Debug, Clone, Default)]
 pub struct SourceMap {
     files: Vec<SourceFile>,
@@ -116,7 +116,7 @@ pub struct SourceMap {
 }
 
 impl SourceMap {
-    /// Adds a file and returns its number.
+    /// Adds a file and returns its index.
     pub fn add(&mut self, source: SourceFile) -> u32 {
         let newlines = source
             .text
@@ -130,26 +130,26 @@ impl SourceMap {
         u32::try_from(self.files.len() - 1).unwrap_or(u32::MAX)
     }
 
-    /// The file of that number.
+    /// The file with this index.
     #[must_use]
     pub fn get(&self, file: u32) -> Option<&SourceFile> {
         self.files.get(file as usize)
     }
 
-    /// All files, in the order in which they were read.
+    /// All files, in load order.
     #[must_use]
     pub fn all(&self) -> &[SourceFile] {
         &self.files
     }
 
-    /// The host path for `path`, which is relative to the file that `span` is in.
+    /// Resolves `path` relative to the file that contains `span`.
     #[must_use]
     pub fn resolve(&self, path: &str, span: Span) -> PathBuf {
         let dir = self.get(span.file).and_then(|source| source.path.parent());
         dir.unwrap_or(Path::new("")).join(path)
     }
 
-    /// The text under a span.
+    /// The source text of a span.
     #[must_use]
     pub fn text(&self, span: Span) -> &str {
         self.get(span.file)
@@ -157,7 +157,7 @@ impl SourceMap {
             .unwrap_or("")
     }
 
-    /// Line and column (both from 1, the column in characters) of a span's start.
+    /// The 1-based line and column of a span's start. Columns count characters.
     #[must_use]
     pub fn line_column(&self, span: Span) -> (usize, usize) {
         let (Some(source), Some(lines)) = (self.get(span.file), self.lines.get(span.file as usize))
@@ -174,16 +174,17 @@ impl SourceMap {
     }
 }
 
-/// Reads a scenario file: bounded in size, UTF-8, without NUL bytes. `at` is the place that asked
-/// for it (an include), if there is one.
+/// Reads a scenario file, which must be UTF-8 without NUL bytes and within [`MAX_FILE_BYTES`]. `at`
+/// is the span of the `include` that names it, if any.
 ///
 /// # Errors
-/// A diagnostic that says what is wrong with the file and what to do about it.
+/// Returns a diagnostic if the file can't be read, has an unknown extension, or breaks one of these
+/// rules.
 pub fn read(path: &Path, name: &str, at: Option<Span>) -> Result<SourceFile, Box<Diag>> {
     let fail = |code, message: String, help: String| {
         Box::new(
             Diag::error(code, message)
-                .label_opt(at, "read because of this")
+                .label_opt(at, "included here")
                 .help(help),
         )
     };
@@ -191,14 +192,14 @@ pub fn read(path: &Path, name: &str, at: Option<Span>) -> Result<SourceFile, Box
         return Err(fail(
             codes::UNKNOWN_LANGUAGE,
             format!("`{name}` is neither a .kdl nor a .toml file"),
-            "a scenario's language is chosen by its extension: name it `.kdl` or `.toml`".into(),
+            "the extension selects the syntax; rename the file to end in `.kdl` or `.toml`".into(),
         ));
     };
     let bytes = read_bytes(path, name, &fail)?;
     if bytes.starts_with(b"\xff\xfe") || bytes.starts_with(b"\xfe\xff") {
         return Err(fail(
             codes::NOT_UTF8,
-            format!("`{name}` is not UTF-8: it begins with the byte order mark of UTF-16"),
+            format!("`{name}` is not UTF-8: it begins with a UTF-16 byte order mark"),
             "save the file as UTF-8".into(),
         ));
     }
@@ -213,9 +214,7 @@ pub fn read(path: &Path, name: &str, at: Option<Span>) -> Result<SourceFile, Box
                 + 1;
             return Err(fail(
                 codes::NOT_UTF8,
-                format!(
-                    "`{name}` is not UTF-8: byte {valid} (line {line}) starts no valid character"
-                ),
+                format!("`{name}` is not UTF-8: invalid byte at offset {valid} (line {line})"),
                 "save the file as UTF-8".into(),
             ));
         }
@@ -249,7 +248,7 @@ fn read_bytes(
             ),
             _ if e.kind() == std::io::ErrorKind::NotFound => (
                 "there is no such file".to_owned(),
-                "check the path; it is relative to the current directory, or to the file that includes it",
+                "check the path; it is relative to the current directory, or to the including file",
             ),
             _ if e.kind() == std::io::ErrorKind::PermissionDenied => (
                 "permission denied".to_owned(),
@@ -263,7 +262,7 @@ fn read_bytes(
             help.to_owned(),
         )
     };
-    // The type is asked first: opening a FIFO would wait for ever.
+    // Check the file type first, because opening a FIFO would block forever.
     let meta = std::fs::metadata(path).map_err(io)?;
     if !meta.is_file() {
         let what = if meta.is_dir() {
@@ -286,8 +285,7 @@ fn read_bytes(
         return Err(fail(
             codes::TOO_LARGE,
             format!("`{name}` is larger than {} MiB", MAX_FILE_BYTES >> 20),
-            "a scenario is a small text file; if yours is generated, use `replicas`, \
-             selectors and `every` instead of writing everything out"
+            "if the scenario is generated, shorten it with `replicas`, selectors and `every`"
                 .into(),
         ));
     }

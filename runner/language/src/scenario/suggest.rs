@@ -1,12 +1,12 @@
-//! "Did you mean": the nearest of the words that would have been right.
+//! Spelling suggestions ("did you mean") and lists of alternatives for diagnostics.
 
 use strsim::osa_distance;
 
-/// The candidate nearest to `word`, if it is near enough to be a slip of the fingers, or differs
-/// only in case, in `_` for `-`, or by being the plural.
+/// Returns the candidate closest to `word`, if the difference looks like a typo or is only case,
+/// `_` for `-`, or a plural.
 #[must_use]
 pub fn nearest<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
-    // A word much longer than any candidate can't be near one, and must not cost time.
+    // A very long word can't be close to any candidate, and comparing it would be slow.
     if word.len() > 64 {
         return None;
     }
@@ -16,7 +16,7 @@ pub fn nearest<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str>) ->
         .into_iter()
         .filter(|c| c.len() <= 64)
         .map(|c| (osa_distance(&plain, &normalize(c)), c))
-        // `n4` for `n1` is another thing of its kind, not a slip of the fingers.
+        // Names that differ only in digits, like `n4` and `n1`, are different items, not typos.
         .filter(|(d, c)| {
             *d <= limit
                 && *d < c.chars().count()
@@ -26,7 +26,7 @@ pub fn nearest<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str>) ->
         .map(|(_, c)| c)
 }
 
-/// Like [`nearest`], as the sentence "did you mean `x`?".
+/// Like [`nearest`], formatted as "did you mean `x`?".
 #[must_use]
 pub fn did_you_mean<'a>(
     word: &str,
@@ -35,7 +35,7 @@ pub fn did_you_mean<'a>(
     nearest(word, candidates).map(|c| format!("did you mean `{c}`?"))
 }
 
-/// Lists words as `a`, `b` or `c`, up to a bound.
+/// Formats words as "`a`, `b` or `c`", listing at most 40.
 #[must_use]
 pub fn one_of<'a>(words: impl IntoIterator<Item = &'a str>) -> String {
     let words: Vec<&str> = words.into_iter().collect();
@@ -52,7 +52,6 @@ pub fn one_of<'a>(words: impl IntoIterator<Item = &'a str>) -> String {
     }
 }
 
-/// A word without its digits.
 fn without_digits(word: &str) -> String {
     word.chars().filter(|c| !c.is_ascii_digit()).collect()
 }

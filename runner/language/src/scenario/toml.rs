@@ -1,8 +1,8 @@
-//! TOML into the document tree.
+//! The TOML front end: parsing into the document tree.
 //!
-//! The text is scanned before it is parsed: the parser's result is dropped and walked recursively,
-//! so that nesting must be bounded first. The same scan finds what only TOML 1.1 allows, which
-//! other readers of these files (Nix, editors) refuse.
+//! The text is scanned first to bound its nesting depth, because the parser's result is walked and
+//! dropped recursively. The same scan warns about syntax that only TOML 1.1 allows, which other
+//! readers of these files (Nix, editors) reject.
 
 use toml::de::{DeTable, DeValue};
 
@@ -12,11 +12,11 @@ use super::source::{MAX_DEPTH, Span};
 use super::tree::{RawValue, TreeEntry, TreeValue};
 use super::wording::{clipped, is_other_quote};
 
-/// How many syntax errors of one file are reported.
+/// The maximum number of syntax errors reported for one file.
 const MAX_ERRORS: usize = 100;
 
-/// Parses TOML. Whatever could be understood is returned, in the order of the text, and every
-/// mistake is told.
+/// Parses TOML. Reports syntax errors to `diags` and returns everything that could be recovered, in
+/// source order.
 pub fn parse(text: &str, file: u32, diags: &mut Diags) -> Vec<TreeEntry> {
     let mut scan = TomlPrescan {
         text,
@@ -46,14 +46,14 @@ pub fn parse(text: &str, file: u32, diags: &mut Diags) -> Vec<TreeEntry> {
         .filter_map(|error| error.span().map(|span| (span.start, span.end)))
         .collect();
     reported.sort_unstable();
-    let mut reading = TomlConverter {
+    let mut converter = TomlConverter {
         text,
         file,
         parser_errors: reported,
         count: 0,
         diags,
     };
-    let value = reading.convert(
+    let value = converter.convert(
         DeValue::Table(table.into_inner()),
         Span::new(file, root.start, root.end),
         false,
@@ -64,7 +64,7 @@ pub fn parse(text: &str, file: u32, diags: &mut Diags) -> Vec<TreeEntry> {
     }
 }
 
-/// What to do about a syntax error, where the message alone doesn't say it.
+/// Returns help for a syntax error whose message alone does not suggest the fix.
 fn hint(message: &str, text: &str, at: usize) -> Option<String> {
     let line = text
         .get(at..)
@@ -73,13 +73,17 @@ fn hint(message: &str, text: &str, at: usize) -> Option<String> {
     let start = text.get(..at)?.rfind('\n').map_or(0, |n| n + 1);
     let whole = text.get(start..)?.lines().next()?;
     if message.contains("duplicate key") {
-        return Some("a table or key is written once; for several items use `[[...]]`".into());
+        return Some(
+            "a table or key can be defined only once; use `[[...]]` for repeated items".into(),
+        );
     }
     if whole.trim_end().ends_with('{') || whole.contains(" {") && !whole.contains('=') {
-        return Some("blocks in braces are KDL; name the file `.kdl`, or write a `[table]`".into());
+        return Some(
+            "blocks in braces are KDL; rename the file to `.kdl`, or write a `[table]`".into(),
+        );
     }
     if message.contains("carriage return") {
-        return Some("save the file with LF or CRLF line ends".into());
+        return Some("save the file with LF or CRLF line endings".into());
     }
     if whole.starts_with("```") {
         return Some("remove the Markdown fence around the scenario".into());
@@ -87,7 +91,8 @@ fn hint(message: &str, text: &str, at: usize) -> Option<String> {
     if let Some(space) = whole.chars().find(|c| c.is_whitespace() && !c.is_ascii()) {
         let code = u32::from(space);
         return Some(format!(
-            "this line has the space U+{code:04X}; TOML allows only plain spaces and tabs"
+            "this line contains the whitespace character U+{code:04X}; TOML allows only \
+             spaces and tabs"
         ));
     }
     if line.starts_with("//") || whole.trim_start().starts_with("//") {
@@ -101,7 +106,7 @@ fn hint(message: &str, text: &str, at: usize) -> Option<String> {
         .any(|text| text.starts_with(|c| c != '\'' && is_other_quote(c)))
     {
         return Some(
-            "TOML quotes text with `\"` or `'`, not with back or typographic quotes".into(),
+            "TOML quotes strings with `\"` or `'`, not with backticks or typographic quotes".into(),
         );
     }
     let digits = &line[..line
@@ -109,27 +114,29 @@ fn hint(message: &str, text: &str, at: usize) -> Option<String> {
         .unwrap_or(line.len())];
     if message.contains("leading zero") {
         let digits = clipped(digits, 20);
-        return Some(format!("remove the zero, or write a text: \"{digits}\""));
+        return Some(format!(
+            "remove the leading zero, or write a string: \"{digits}\""
+        ));
     }
     let starts_word = line.starts_with(|c: char| c.is_ascii_alphanumeric());
     (starts_word && whole.contains('='))
-        .then(|| "text and values with a unit need quotes, e.g. \"5s\"".into())
+        .then(|| "strings and values with a unit need quotes, e.g. \"5s\"".into())
 }
 
-/// Turns what the parser found into our tree. The parser only finds where numbers and times are; whether
-/// they are some is looked at here, of each of them, whatever its key is.
+/// Converts the parser's output into the document tree. The parser only locates numbers and times,
+/// so this validates each of them, whatever its key.
 struct TomlConverter<'a> {
     text: &'a str,
     file: u32,
-    /// The places of what the parser found wrong, in the order of the text.
+    /// The byte ranges of the parser's own errors, sorted.
     parser_errors: Vec<(usize, usize)>,
-    /// How many values were found wrong here.
+    /// The number of errors that the conversion has reported.
     count: usize,
     diags: &'a mut Diags,
 }
 
 impl TomlConverter<'_> {
-    /// `free`: nobody looks at the value again, since its key begins with `x-`.
+    /// Converts one value. The flag is set under an `x-` key, whose values no later pass validates.
     fn convert(&mut self, value: DeValue<'_>, span: Span, is_extension: bool) -> TreeValue {
         let raw = match value {
             DeValue::String(s) => RawValue::Str(s.into_owned()),
@@ -160,7 +167,7 @@ impl TomlConverter<'_> {
         TreeValue { raw, span }
     }
 
-    /// A table's entries in the order of the text; the crate keeps them in the order of the alphabet.
+    /// Converts a table's entries into source order; the `toml` crate sorts them alphabetically.
     fn entries(&mut self, table: DeTable<'_>, is_extension: bool) -> Vec<TreeEntry> {
         let mut out: Vec<TreeEntry> = Vec::with_capacity(table.len());
         for (key, value) in table {
@@ -183,14 +190,14 @@ impl TomlConverter<'_> {
         self.text.get(range).unwrap_or_default()
     }
 
-    /// Whether the text of a number or a time is one to the `toml_edit` package.
+    /// Whether `toml_edit` accepts the number or time at `span`.
     fn is_valid_literal(&self, span: Span) -> bool {
         self.written(span).parse::<toml_edit::Value>().is_ok()
     }
 
     fn error(&mut self, span: Span, why: &str, label: &str, help: String) -> RawValue {
         let shown: String = self.written(span).chars().take(40).collect();
-        // What the parser has told already is not told again in other words.
+        // Do not repeat an error that the parser has already reported.
         let (start, end) = (span.start as usize, span.end as usize);
         let after = self
             .parser_errors
@@ -214,16 +221,20 @@ impl TomlConverter<'_> {
         let text = self.written(span);
         let help = match text.get(..2) {
             Some("0x" | "0o" | "0b") if text.len() == 2 => {
-                format!("digits belong behind `{text}`; a text needs quotes: \"{text}\"")
+                format!("expected digits after `{text}`; a string needs quotes: \"{text}\"")
             }
-            _ => "text and values with a unit need quotes, e.g. \"5s\"".to_owned(),
+            _ => "strings and values with a unit need quotes, e.g. \"5s\"".to_owned(),
         };
-        self.error(span, "is neither a number nor a time", "not a value", help)
+        self.error(
+            span,
+            "is neither a number nor a time",
+            "invalid value",
+            help,
+        )
     }
 
     fn without_seconds(&mut self, span: Span) -> RawValue {
-        let help =
-            "write the seconds, or quotes around it: other readers of the file want TOML 1.0";
+        let help = "add the seconds, or put it in quotes; other tools accept only TOML 1.0";
         self.error(
             span,
             "is a time without seconds",
@@ -232,13 +243,14 @@ impl TomlConverter<'_> {
         )
     }
 
-    /// No reader of TOML keeps such a number. Where a key of ours has it, what it may be is told there.
+    /// Handles an integer that does not fit 64 bits. Under a known key, validation reports it with
+    /// that key's range.
     fn integer_overflow(&mut self, span: Span, is_extension: bool) -> RawValue {
         if !is_extension {
             return RawValue::BigInt;
         }
-        let help = "numbers in TOML have 64 bits; a larger one needs quotes".to_owned();
-        self.error(span, "is far too large", "does not fit 64 bits", help)
+        let help = "TOML integers have 64 bits; put a larger number in quotes".to_owned();
+        self.error(span, "is too large", "does not fit in 64 bits", help)
     }
 }
 
@@ -247,22 +259,22 @@ fn is_overflow(error: &std::num::ParseIntError) -> bool {
     matches!(error.kind(), PosOverflow | NegOverflow)
 }
 
-/// A pass over the bytes that knows strings, comments and brackets, and nothing else.
+/// A byte-level pre-scan that tracks only strings, comments and brackets.
 struct TomlPrescan<'a> {
     text: &'a str,
     file: u32,
     at: usize,
-    /// The open brackets, each with its place.
+    /// The open brackets with their offsets.
     stack: Vec<(u8, usize)>,
-    /// Dots since the last thing that ends a key.
+    /// The number of dots in the current key.
     dots: usize,
-    /// The last byte that was neither blank nor line break nor comment.
+    /// The last byte that was not whitespace or part of a comment.
     last: u8,
     diags: &'a mut Diags,
 }
 
 impl TomlPrescan<'_> {
-    /// Whether the text may be parsed.
+    /// Scans the text and returns whether it is safe to parse.
     fn run(&mut self) -> bool {
         let bytes = self.text.as_bytes();
         while let Some(&byte) = bytes.get(self.at) {
@@ -295,12 +307,10 @@ impl TomlPrescan<'_> {
                 self.diags.push(
                     Diag::error(
                         codes::TOO_DEEP,
-                        format!("tables and lists are nested more than {MAX_DEPTH} deep"),
+                        format!("tables and lists are nested more than {MAX_DEPTH} levels deep"),
                     )
                     .label(range, "too deep")
-                    .help(
-                        "the deepest value of the language is five deep; is a `]` or `}` missing?",
-                    ),
+                    .help("a scenario needs at most five levels; is a `]` or `}` missing?"),
                 );
                 return false;
             }
@@ -318,8 +328,8 @@ impl TomlPrescan<'_> {
 
     fn newline(&mut self) {
         if let Some((b'{', open)) = self.stack.last().copied() {
-            self.lint(open, 1, "a table in braces that spans lines");
-            // Once per table is enough.
+            self.lint(open, 1, "an inline table that spans lines");
+            // Warn only once per table.
             self.stack.pop();
             self.stack.push((b'(', open));
         }
@@ -329,12 +339,12 @@ impl TomlPrescan<'_> {
 
     fn close(&mut self, byte: u8) {
         if byte == b'}' && self.last == b',' {
-            self.lint(self.at, 1, "a comma before the `}`");
+            self.lint(self.at, 1, "a trailing comma in an inline table");
         }
         self.stack.pop();
     }
 
-    /// Skips a string from its opening quote on.
+    /// Skips a string, starting at its opening quote.
     fn string(&mut self, quote: u8) {
         let bytes = self.text.as_bytes();
         let triple = bytes[self.at..].starts_with(&[quote; 3]);
@@ -345,14 +355,14 @@ impl TomlPrescan<'_> {
             match byte {
                 b'\\' if quote == b'"' => {
                     if let Some(b'e' | b'x') = bytes.get(self.at + 1) {
-                        self.lint(self.at, 2, "the escapes `\\e` and `\\x`");
+                        self.lint(self.at, 2, "the escape `\\e` or `\\x`");
                     }
                     self.at += 2;
                 }
                 b'\n' if !triple => return,
                 _ if byte == quote && (!triple || bytes[self.at..].starts_with(&[quote; 3])) => {
                     self.at += len;
-                    // A string in triple quotes may end in one or two quotes of its own.
+                    // A triple-quoted string may end with one or two quotes of its own.
                     while triple && bytes.get(self.at) == Some(&quote) {
                         self.at += 1;
                     }
@@ -368,8 +378,8 @@ impl TomlPrescan<'_> {
             Diag::warning(codes::TOML_1_1, format!("{what} needs TOML 1.1"))
                 .label(Span::new(self.file, at, at + len), "only in TOML 1.1")
                 .help(
-                    "write TOML 1.0, so that Nix and editors can read the file, too; use a \
-                     [table] instead of braces",
+                    "use TOML 1.0, so that Nix and editors can read the file; write a \
+                     [table] instead of an inline table",
                 ),
         );
     }
@@ -449,7 +459,7 @@ mod tests {
         );
         assert!(
             codes_of(&format!("seed = {large}\n")).is_empty(),
-            "told by its key"
+            "validation reports it"
         );
     }
 
@@ -462,7 +472,7 @@ mod tests {
         assert!(
             reported
                 .help
-                .is_some_and(|help| help.contains("digits belong behind"))
+                .is_some_and(|help| help.contains("expected digits after"))
         );
     }
 

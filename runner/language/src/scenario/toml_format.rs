@@ -1,12 +1,12 @@
-//! Tidies TOML: blanks around `=`, indentation and empty lines, and nothing else. Comments, quotes
-//! and the notation of numbers stay as they were written.
+//! The TOML formatter behind `chaosrun fmt`. It changes only spaces, indentation and blank lines,
+//! and preserves comments, quoting and number notation.
 
 use toml_edit::{Array, Decor, DocumentMut, InlineTable, Item, Table, Value};
 
-/// Formats a text.
+/// Formats a TOML document.
 ///
 /// # Errors
-/// The message of the parser, if the text is not TOML.
+/// Returns the parser's message if the text is not valid TOML.
 pub fn format(text: &str) -> Result<String, String> {
     let mut document: DocumentMut = text
         .parse()
@@ -41,7 +41,7 @@ fn table(table: &mut Table, root: bool) {
     }
 }
 
-/// A table's header: one empty line before it, comments kept.
+/// Formats a table, with one blank line before its header and its comments preserved.
 fn header(inner: &mut Table) {
     if !inner.is_dotted() && !inner.is_implicit() {
         let prefix = comments(
@@ -73,7 +73,7 @@ fn pair(key: &mut toml_edit::KeyMut<'_>, value: &mut Value, first: bool) {
     *value.decor_mut() = Decor::new(" ", suffix);
 }
 
-/// Values in lists and braces: one blank behind commas, unless they span lines or have comments.
+/// Normalizes the spacing in arrays and inline tables, unless they span lines or contain comments.
 fn inner_value(value: &mut Value) {
     match value {
         Value::Array(list) if !spans_lines(&list.to_string()) => array(list),
@@ -104,7 +104,7 @@ fn inline(inner: &mut InlineTable) {
     }
 }
 
-/// The comment behind a value on its line, with the blanks by which it may be aligned.
+/// Returns the trailing comment of a value, with the spaces that align it.
 fn trailing(decor: &Decor) -> String {
     let text = decor
         .suffix()
@@ -117,11 +117,11 @@ fn trailing(decor: &Decor) -> String {
     }
 }
 
-/// Lines of comments before a key: no indentation, at most one empty line in a row.
+/// Formats the comment lines before a key: no indentation, and no consecutive blank lines.
 fn comments(text: &str, first: bool) -> String {
     let mut out = String::new();
     let mut lines: Vec<&str> = text.split('\n').map(str::trim).collect();
-    // What stands behind the last line break is the indentation of the key itself.
+    // The text after the last line break is the key's own indentation.
     lines.pop();
     let mut blank = first;
     for line in lines {

@@ -1,49 +1,49 @@
-//! The one document tree that KDL and TOML are both read into.
+//! The untyped document tree that both the KDL and the TOML parser produce.
 //!
-//! A KDL node and a TOML table are nearly the same thing. What differs is kept here, and nowhere
-//! later: a KDL node has positional arguments, which the vocabulary gives names to
-//! ([`super::shape`]), so that `disk "data" size="1MiB"` and `[disk.data] size = "1MiB"` become equal.
+//! A KDL node and a TOML table are nearly the same, and their one difference ends here: a KDL node
+//! has positional arguments. Validation names them from the vocabulary, so that
+//! `disk "data" size="1MiB"` and `[disk.data] size = "1MiB"` become equal.
 
 use super::source::Span;
 
-/// A value and where it stands.
+/// An untyped value with its span.
 #[derive(Debug, Clone, PartialEq)]
 pub struct TreeValue {
-    /// What was written.
+    /// The parsed value.
     pub raw: RawValue,
-    /// Where.
+    /// Its span in the source.
     pub span: Span,
 }
 
-/// What can be written.
+/// A value as parsed, before validation.
 #[derive(Debug, Clone, PartialEq)]
 pub enum RawValue {
-    /// Something that could not be read, which has been told.
+    /// A syntax error that has already been reported.
     Broken,
     /// KDL's `#null`.
     Null,
     /// A boolean.
     Bool(bool),
-    /// An integer. Those that do not fit are [`RawValue::BigInt`].
+    /// An integer that fits an `i64`. Larger ones are [`Self::BigInt`].
     Int(i64),
-    /// An integer that does not fit 64 bits.
+    /// An integer that does not fit an `i64`.
     BigInt,
-    /// A number with a fraction or exponent; the language has none, so that only its place matters.
+    /// A floating-point number. No key accepts one, so its value is not stored.
     Float,
-    /// A TOML date or time. Under the key `date` it is turned into text before it is checked.
+    /// A TOML date or time. Under the key `date` it becomes a string before validation.
     Datetime,
-    /// Text.
+    /// A string.
     Str(String),
     /// A TOML array.
     List(Vec<TreeValue>),
     /// A TOML table.
     Table(Vec<TreeEntry>),
-    /// A KDL node: arguments, then properties and children in the order of writing.
+    /// A KDL node: its arguments, and its properties and children in source order.
     Node(Vec<TreeValue>, Vec<TreeEntry>),
 }
 
 impl RawValue {
-    /// What a person would call it.
+    /// The name of the value's type, for messages.
     #[must_use]
     pub fn describe(&self) -> &'static str {
         match self {
@@ -51,7 +51,7 @@ impl RawValue {
             Self::Null => "null",
             Self::Bool(_) => "a boolean",
             Self::Int(_) | Self::BigInt => "an integer",
-            Self::Float => "a number with a fraction",
+            Self::Float => "a floating-point number",
             Self::Datetime => "a date or time",
             Self::Str(_) => "a string",
             Self::List(_) => "a list",
@@ -66,19 +66,19 @@ impl RawValue {
     }
 }
 
-/// A key with its value.
+/// A key and its untyped value.
 #[derive(Debug, Clone, PartialEq)]
 pub struct TreeEntry {
     /// The key, or the KDL node's name.
     pub key: String,
-    /// Where the key stands.
+    /// The span of the key.
     pub key_span: Span,
     /// The value.
     pub value: TreeValue,
 }
 
 impl TreeValue {
-    /// The same, as if it stood nowhere.
+    /// Returns a copy with all spans reset, for comparisons.
     #[must_use]
     pub fn without_spans(&self) -> Self {
         let values = |list: &[Self]| list.iter().map(Self::without_spans).collect();
@@ -97,7 +97,7 @@ impl TreeValue {
 }
 
 impl TreeEntry {
-    /// The same, as if it stood nowhere.
+    /// Returns a copy with all spans reset, for comparisons.
     #[must_use]
     pub fn without_spans(&self) -> Self {
         Self {

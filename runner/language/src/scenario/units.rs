@@ -1,10 +1,12 @@
-//! Dates, time spans, sizes and rates as the language writes them.
+//! Formatting of dates, durations, sizes and bandwidths in scenario syntax; the inverse of
+//! [`super::scalar`].
 
 use std::fmt::Write as _;
 
 use chrono::{DateTime, NaiveTime, SecondsFormat};
 
-/// Nanoseconds since 1970 as the `date` key takes them: a date at midnight UTC, else an RFC 3339 time.
+/// Formats nanoseconds since 1970 for the `date` key: a plain date at midnight UTC, otherwise an
+/// RFC 3339 time.
 #[must_use]
 pub fn date(ns: i64) -> String {
     let time = DateTime::from_timestamp_nanos(ns);
@@ -14,7 +16,8 @@ pub fn date(ns: i64) -> String {
     }
 }
 
-/// A time span in the language's notation, e.g. `1m30s`, `1500us`.
+/// Formats a duration, e.g. `1m30s` or `1500us`. The text is part of default fault names, and so of
+/// the plan.
 #[must_use]
 pub fn duration(ns: u64) -> String {
     const UNITS: [(&str, u64); 6] = [
@@ -46,7 +49,7 @@ pub fn duration(ns: u64) -> String {
     out
 }
 
-/// A size in the language's notation.
+/// Formats a size with the largest binary unit that is exact, e.g. `128MiB`.
 #[must_use]
 pub fn size(bytes: u64) -> String {
     let (mut n, mut unit) = (bytes, 0);
@@ -57,7 +60,7 @@ pub fn size(bytes: u64) -> String {
     format!("{n}{}", ["B", "KiB", "MiB", "GiB", "TiB"][unit])
 }
 
-/// A bandwidth in the language's notation.
+/// Formats a bandwidth with the largest unit that is exact, e.g. `100Mbit`.
 #[must_use]
 pub fn bandwidth(bps: u64) -> String {
     let (mut n, mut unit) = (bps, 0);
@@ -68,7 +71,7 @@ pub fn bandwidth(bps: u64) -> String {
     format!("{n}{}", ["bit", "kbit", "Mbit", "Gbit"][unit])
 }
 
-/// A time span that may be negative in the language's notation, e.g. `-20ms`.
+/// Formats a duration that may be negative, e.g. `-20ms`.
 #[must_use]
 pub fn signed(ns: i64) -> String {
     let sign = if ns < 0 { "-" } else { "" };

@@ -1,4 +1,5 @@
-//! Checks a document against the vocabulary and parses its values: one pass, for both languages.
+//! Validation of a document tree against the vocabulary. One pass, shared by KDL and TOML, checks
+//! the keys and parses the values into blocks.
 
 use std::sync::Arc;
 
@@ -11,11 +12,11 @@ use super::tree::{RawValue, TreeEntry, TreeValue};
 use super::vocab::{KeyDef, SectionDef, ValueType};
 use super::wording::{example_value, unknown_key_hint};
 
-/// Checks one document of a language.
+/// Validates one document against the vocabulary.
 pub struct BlockValidator<'a> {
-    /// How the document is written; messages show examples in this language.
+    /// The document's syntax, which examples in messages follow.
     pub language: ScenarioSyntax,
-    /// Where mistakes are told.
+    /// The sink for errors.
     pub diags: &'a mut Diags,
 }
 
@@ -24,7 +25,7 @@ impl BlockValidator<'_> {
         self.diags.push(diag);
     }
 
-    /// Checks a block's entries. Whatever is right is returned, and every mistake is told.
+    /// Validates a block's entries. Reports every error and returns the valid parts.
     pub fn block(
         &mut self,
         section: &'static SectionDef,
@@ -43,12 +44,13 @@ impl BlockValidator<'_> {
         block
     }
 
-    /// Gives a KDL node's arguments the names of their keys.
+    /// Stores a KDL node's positional arguments under their key names.
     fn args(&mut self, block: &mut ScenarioBlock, args: &[TreeValue]) {
         let section = block.section;
         for (index, arg) in args.iter().enumerate() {
             if matches!(arg.raw, RawValue::Broken) {
-                // Which key it was meant for can't be known; it only keeps others from being missed.
+                // The intended key is unknown. Storing an invalid value suppresses errors about
+                // missing keys.
                 if let Some(key) = section
                     .keys()
                     .find(|k| !matches!(k.kind, ValueType::Block(_) | ValueType::Named(_)))
@@ -63,15 +65,18 @@ impl BlockValidator<'_> {
             }
             let Some(name) = section.args.get(index) else {
                 let took = if section.args.is_empty() {
-                    "no value".to_owned()
+                    "no arguments".to_owned()
                 } else {
-                    format!("only {}", one_of(section.args.iter().copied()))
+                    format!(
+                        "no arguments other than {}",
+                        one_of(section.args.iter().copied())
+                    )
                 };
                 let mut diag = Diag::error(
                     codes::TOO_MANY_VALUES,
-                    format!("`{}` takes {took} before its keys", section.name),
+                    format!("`{}` takes {took}", section.name),
                 )
-                .label(arg.span, "one too many");
+                .label(arg.span, "unexpected argument");
                 if let RawValue::Str(text) = &arg.raw {
                     diag = diag
                         .help_opt(did_you_mean(text, section.keys().map(|k| k.name)))
@@ -86,7 +91,7 @@ impl BlockValidator<'_> {
             if section.variadic && index + 1 == section.args.len() {
                 let rest = &args[index..];
                 let span = rest.iter().fold(arg.span, |s, v| s.to(v.span));
-                // A list in TOML's nested form is already what is wanted.
+                // A single TOML list is already in the required form.
                 let raw = match rest {
                     [one] => one.raw.clone(),
                     _ => RawValue::List(rest.to_vec()),
@@ -101,14 +106,15 @@ impl BlockValidator<'_> {
     fn repeat_hint(&self, section: &SectionDef) -> Option<String> {
         (section.args.len() == 1).then(|| {
             format!(
-                "to have several, write `{}` once for each",
+                "to define several, repeat `{}` for each",
                 section.name.rsplit('.').next().unwrap_or(section.name)
             )
         })
     }
 
     fn entry(&mut self, block: &mut ScenarioBlock, entry: &TreeEntry) {
-        // `jitter` of a trigger is a duration, and a fault: in TOML both can only be one list.
+        // In a trigger, `jitter` is both a duration and a fault. TOML can only express both as one
+        // list.
         if let RawValue::List(items) = &entry.value.raw
             && block.section.keys().filter(|k| k.name == entry.key).count() > 1
         {
@@ -142,7 +148,7 @@ impl BlockValidator<'_> {
         self.single(block, entry);
     }
 
-    /// A key with one meaning.
+    /// Validates an entry whose key has only one meaning.
     fn single(&mut self, block: &mut ScenarioBlock, entry: &TreeEntry) {
         let blockish = match &entry.value.raw {
             RawValue::Node(_, entries) => !entries.is_empty(),
@@ -160,7 +166,7 @@ impl BlockValidator<'_> {
         };
         let named = matches!(key.kind, ValueType::Named(_));
         match &entry.value.raw {
-            // TOML: `[node.n1]` is the table of nodes, with one entry per name.
+            // In TOML, `[node.n1]` makes `node` a table with one entry per name.
             RawValue::Table(items) if named => {
                 for item in items.iter().filter(|i| !i.key.starts_with("x-")) {
                     let name = Spanned::new(item.key.clone(), item.key_span);
@@ -177,7 +183,7 @@ impl BlockValidator<'_> {
         }
     }
 
-    /// A key with a plain value; tables of which there may be several can stand in a list.
+    /// Validates a key that is not a block. A repeatable map may be given as a list of tables.
     fn plain(&mut self, block: &mut ScenarioBlock, key: &'static KeyDef, entry: &TreeEntry) {
         match (&entry.value.raw, key.kind) {
             (RawValue::List(items), ValueType::Map) if key.many => {
@@ -214,11 +220,7 @@ impl BlockValidator<'_> {
             other => {
                 let diag = Diag::error(
                     codes::WRONG_TYPE,
-                    format!(
-                        "`{}` is a block of keys, not {}",
-                        key.name,
-                        other.describe()
-                    ),
+                    format!("`{}` must be a block, not {}", key.name, other.describe()),
                 )
                 .label(value.span, "expected a block")
                 .help(self.block_help(key, section));
@@ -254,7 +256,7 @@ impl BlockValidator<'_> {
         }
     }
 
-    /// What a block is called by its key or by its `name`, or the names of several.
+    /// Returns the name or names of a block, from its TOML table key or its `name` key.
     fn names(
         &mut self,
         key: &KeyDef,
@@ -272,7 +274,7 @@ impl BlockValidator<'_> {
                 )
                 .label(again.span, "the second name")
                 .label(name.span, "the first name")
-                .help("remove `name`: the table's own key is the name");
+                .help("remove `name`; the table's key is already the name");
                 self.push(diag);
                 return None;
             }
@@ -308,7 +310,7 @@ impl BlockValidator<'_> {
         }
     }
 
-    /// Names become host names, file names and parts of reports.
+    /// Checks that a name is safe to use as a host name, as a file name and in reports.
     fn check_name(&mut self, key: &KeyDef, name: &Spanned<String>) -> bool {
         let text = &name.value;
         let node = key.name == "node";
@@ -320,20 +322,20 @@ impl BlockValidator<'_> {
         } else if text.len() > 63 {
             Some("is longer than 63 characters".to_owned())
         } else if let Some(c) = text.chars().find(|c| !good(*c)) {
-            Some(format!("has the character `{}` in it", c.escape_debug()))
+            Some(format!("contains the character `{}`", c.escape_debug()))
         } else if !text.starts_with(|c: char| c.is_ascii_alphanumeric())
             || text.ends_with(['-', ' ', '.'])
         {
-            Some("doesn't begin and end with a letter or digit".to_owned())
+            Some("must begin and end with a letter or digit".to_owned())
         } else if node && ["all", "any", "minority", "majority"].contains(&text.as_str()) {
-            Some("is a word that selects nodes".to_owned())
+            Some("is reserved for selecting nodes".to_owned())
         } else {
             None
         };
         let Some(why) = why else { return true };
         let shown: String = text.chars().take(40).collect();
         let help = if node {
-            "a node's name is its host name: letters, digits and `-`"
+            "a node's name is its host name; use letters, digits and `-`"
         } else {
             "use letters, digits, `-`, `_` and `.`"
         };
@@ -342,13 +344,13 @@ impl BlockValidator<'_> {
                 codes::BAD_NAME,
                 format!("the name `{}` {why}", shown.escape_debug()),
             )
-            .label(name.span, "not a name")
+            .label(name.span, "invalid name")
             .help(help),
         );
         false
     }
 
-    /// Tells a key that is written twice. Returns whether it is.
+    /// Reports a key that is already present in the block, and returns whether it was.
     pub(super) fn report_duplicate(
         &mut self,
         block: &ScenarioBlock,
@@ -356,20 +358,17 @@ impl BlockValidator<'_> {
         key_span: Span,
         is_block: bool,
     ) -> bool {
-        // An unreadable argument is filed under the first key, for which it may not have been meant.
+        // An invalid argument is stored under the first key, which may not be the intended one.
         let is_unreadable =
             |f: &BlockField| matches!(f.value.value, FieldValue::Bad) && f.key_span == f.value.span;
         let earlier = (block.fields.iter().filter(|f| !is_unreadable(f))).find(|f| {
             f.key.name == key.name && (matches!(f.key.kind, ValueType::Block(_)) == is_block)
         });
         let Some(earlier) = earlier else { return false };
-        let diag = Diag::error(
-            codes::DUPLICATE_KEY,
-            format!("`{}` is written twice", key.name),
-        )
-        .label(key_span, "the second time")
-        .label(earlier.key_span, "the first time")
-        .help("keep one of them");
+        let diag = Diag::error(codes::DUPLICATE_KEY, format!("`{}` is set twice", key.name))
+            .label(key_span, "set again here")
+            .label(earlier.key_span, "first set here")
+            .help("remove one of them");
         self.push(diag);
         true
     }
@@ -387,7 +386,7 @@ impl BlockValidator<'_> {
                 .map(|k| k.name)
                 .filter(|k| *k != "name" || section.args.first() != Some(&"name"))
         };
-        // A number is meant for a key that takes one: `cpus 4` is `vcpus`, not `cpu`.
+        // For a numeric value, prefer keys that take numbers: `cpus 4` means `vcpus`, not `cpu`.
         let is_number = entry.value.raw.describe() == RawValue::Int(0).describe();
         let takes_one = |key: &&KeyDef| {
             is_number && matches!(key.kind, ValueType::Int(..) | ValueType::Ints(..))
@@ -399,7 +398,7 @@ impl BlockValidator<'_> {
             None => match unknown_key_hint(section, &entry.key, self.language) {
                 Some(help) => diag.help(help),
                 None => diag.help(format!(
-                    "its keys are {}; keys that begin with `x-` are yours",
+                    "expected {}; keys that begin with `x-` are ignored",
                     one_of(keys())
                 )),
             },
@@ -408,7 +407,7 @@ impl BlockValidator<'_> {
     }
 
     fn check_required(&mut self, block: &ScenarioBlock) {
-        // An included file may leave out what the main file says.
+        // An included file may omit keys that the main file provides.
         if block.section.name == "scenario"
             || block
                 .fields
@@ -432,7 +431,7 @@ impl BlockValidator<'_> {
         }
     }
 
-    /// An example of a key with a value.
+    /// Formats an example of the key with a value.
     pub(super) fn example(&self, key: &KeyDef) -> String {
         let value = match example_value(key.kind) {
             Some(value) => value.to_owned(),
@@ -445,7 +444,7 @@ impl BlockValidator<'_> {
     }
 }
 
-/// Whether a part of the value could not be read.
+/// Whether the value or one of its items had a syntax error.
 pub(super) fn has_broken(value: &TreeValue) -> bool {
     match &value.raw {
         RawValue::Broken => true,

@@ -1,4 +1,4 @@
-//! Plain values: parsed as their keys demand.
+//! Validation of values that are not blocks: each is parsed according to the type of its key.
 
 use super::block::{BlockField, FieldValue, ScenarioBlock};
 use super::codes::{self, DiagCode};
@@ -14,7 +14,7 @@ use super::wording::{describe, example_value};
 use super::validate::{BlockValidator, has_broken};
 
 impl BlockValidator<'_> {
-    /// Parses a plain value and files it.
+    /// Parses a value and adds it to the block.
     pub(super) fn value(
         &mut self,
         block: &mut ScenarioBlock,
@@ -57,10 +57,10 @@ impl BlockValidator<'_> {
                     self.push(
                         Diag::error(
                             codes::TOO_MANY_VALUES,
-                            format!("`{}` has one value", key.name),
+                            format!("`{}` takes only one value", key.name),
                         )
-                        .label(second.span, "one too many")
-                        .help("remove all but one"),
+                        .label(second.span, "unexpected value")
+                        .help("remove the extra values"),
                     );
                     return None;
                 }
@@ -80,7 +80,7 @@ impl BlockValidator<'_> {
                 .int(key, *n, 0, 4096, value.span)
                 .map(|n| FieldValue::Count(Some(n.unsigned_abs()))),
             (ValueType::Int(..) | ValueType::Count, RawValue::BigInt) => {
-                self.range_error(key, value.span, "is far too large");
+                self.range_error(key, value.span, "is too large");
                 None
             }
             (ValueType::Count, RawValue::Str(s)) if s == "minority" => {
@@ -137,25 +137,25 @@ impl BlockValidator<'_> {
         span: Span,
         result: Result<T, ScalarError>,
     ) -> Option<T> {
-        let wrong = match result {
+        let error = match result {
             Ok(value) => return Some(value),
-            Err(wrong) => wrong,
+            Err(error) => error,
         };
-        let (code, label): (&'static DiagCode, _) = match wrong.fault {
+        let (code, label): (&'static DiagCode, _) = match error.fault {
             ScalarErrorKind::MissingUnit => (codes::MISSING_UNIT, "the unit is missing"),
-            ScalarErrorKind::Malformed => (codes::BAD_VALUE, "can't be read"),
+            ScalarErrorKind::Malformed => (codes::BAD_VALUE, "invalid value"),
             ScalarErrorKind::Ambiguous => (codes::AMBIGUOUS_UNIT, "ambiguous"),
             ScalarErrorKind::Range => (codes::OUT_OF_RANGE, "out of range"),
-            ScalarErrorKind::AboveOne => (codes::PROBABILITY_ABOVE_ONE, "more than always"),
+            ScalarErrorKind::AboveOne => (codes::PROBABILITY_ABOVE_ONE, "above 100%"),
         };
         let shown: String = text.chars().take(40).collect();
         self.push(
             Diag::error(
                 code,
-                format!("`{}`: \"{}\" {}", key.name, shown.escape_debug(), wrong.why),
+                format!("`{}`: \"{}\" {}", key.name, shown.escape_debug(), error.why),
             )
             .label(span, label)
-            .help(wrong.help),
+            .help(error.help),
         );
         None
     }
@@ -177,7 +177,7 @@ impl BlockValidator<'_> {
         let (code, help) = match key.name {
             "seed" => (
                 codes::SEED_OUT_OF_RANGE,
-                "a seed is a whole number from 0 to 9223372036854775807".to_owned(),
+                "a seed is an integer from 0 to 9223372036854775807".to_owned(),
             ),
             _ => (codes::OUT_OF_RANGE, key.doc.to_owned()),
         };
@@ -203,10 +203,10 @@ impl BlockValidator<'_> {
             codes::NOT_ONE_OF,
             format!("`{}` can't be \"{}\"", key.name, shown.escape_debug()),
         )
-        .label(span, "not one of the words");
+        .label(span, "not an allowed value");
         diag = diag.help(match did_you_mean(text, words.iter().copied()) {
-            Some(help) => format!("{help} It is one of {}", one_of(words.iter().copied())),
-            None => format!("it is one of {}", one_of(words.iter().copied())),
+            Some(help) => format!("{help} Expected {}", one_of(words.iter().copied())),
+            None => format!("expected {}", one_of(words.iter().copied())),
         });
         self.push(diag);
         None
@@ -252,9 +252,12 @@ impl BlockValidator<'_> {
         }
         if out.is_empty() && !matches!(key.kind, ValueType::Texts) {
             self.push(
-                Diag::error(codes::EMPTY_LIST, format!("`{}` lists nothing", key.name))
-                    .label(value.span, "empty")
-                    .help(format!("{} Leave the key out for the default", key.doc)),
+                Diag::error(
+                    codes::EMPTY_LIST,
+                    format!("`{}` is an empty list", key.name),
+                )
+                .label(value.span, "empty")
+                .help(format!("{} Remove the key to use the default", key.doc)),
             );
             return None;
         }
@@ -282,22 +285,22 @@ impl BlockValidator<'_> {
             if let Some((earlier, _)) = out.iter().find(|(k, _)| k.value == entry.key) {
                 let diag = Diag::error(
                     codes::DUPLICATE_KEY,
-                    format!("`{}` is written twice", entry.key),
+                    format!("`{}` is set twice", entry.key),
                 )
-                .label(entry.key_span, "the second time")
-                .label(earlier.span, "the first time")
-                .help("keep one of them");
+                .label(entry.key_span, "set again here")
+                .label(earlier.span, "first set here")
+                .help("remove one of them");
                 self.push(diag);
                 continue;
             }
             out.push((Spanned::new(entry.key.clone(), entry.key_span), text));
         }
-        // Freely chosen keys have no order of their own, and a table is not read in one.
+        // Sort the entries, because TOML tables are unordered.
         out.sort_by(|a, b| a.0.value.cmp(&b.0.value));
         Some(FieldValue::Map(out))
     }
 
-    /// Tells that a value is of the wrong type, with what to write instead.
+    /// Reports a value of the wrong type, with a suggested replacement.
     fn wrong_type(&mut self, key: &'static KeyDef, value: &TreeValue) -> Option<FieldValue> {
         let span = inner_span(value);
         let help = match (key.kind, inner(value)) {
@@ -361,7 +364,7 @@ impl BlockValidator<'_> {
     }
 }
 
-/// The value inside of a KDL node that has only one.
+/// Unwraps a KDL node that has exactly one argument.
 fn inner(value: &TreeValue) -> &RawValue {
     match &value.raw {
         RawValue::Node(args, entries) if entries.is_empty() && args.len() == 1 => &args[0].raw,
@@ -378,12 +381,12 @@ fn inner_span(value: &TreeValue) -> Span {
     }
 }
 
-/// The items of a list, or the one value.
+/// Returns the items of a list, or a single value as a list of one.
 fn items(value: &TreeValue) -> &[TreeValue] {
     match &value.raw {
         RawValue::List(items) => items,
         RawValue::Node(args, _) => match args.as_slice() {
-            // `tag ["a"]` can't be written in KDL; a list here comes from an axis.
+            // KDL has no list syntax, so a list here comes from a matrix axis.
             [
                 TreeValue {
                     raw: RawValue::List(items),

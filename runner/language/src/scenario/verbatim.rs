@@ -1,9 +1,10 @@
-//! Values whose spelling matters, which the parsers' results do not keep: TOML dates, and file modes such
-//! as `755` or `0o755`. They are turned into text before their keys are checked.
+//! Recovery of values whose original spelling matters but which the parsers discard: TOML dates,
+//! and file modes such as `755` or `0o755`. They are turned back into strings before validation.
 
 use super::tree::{RawValue, TreeEntry, TreeValue};
 
-/// Replaces those values in `entries`, which were parsed from `text` and are the keys of `parent`.
+/// Replaces those values in `entries`, which were parsed from `text` and belong to the key
+/// `parent`.
 pub(super) fn restore_spelling(text: &str, parent: &str, entries: &mut [TreeEntry]) {
     for entry in entries {
         value(text, parent, &entry.key, &mut entry.value);

@@ -1,26 +1,26 @@
-//! Words for messages: what a kind of value is called, an example of it, and what people call keys
-//! elsewhere.
+//! Text fragments for diagnostics: names and examples of value types, and hints for keys that users
+//! know from other tools.
 
 use super::source::ScenarioSyntax;
 use super::vocab::{KINDS, SectionDef, ValueType};
 
-/// What a kind of value is called in messages.
+/// The name of a value type in messages.
 #[must_use]
 pub fn describe(kind: ValueType) -> &'static str {
     match kind {
         ValueType::Bool => "true or false",
-        ValueType::Int(..) => "a whole number",
-        ValueType::Ints(..) => "whole numbers",
-        ValueType::Text => "a text",
-        ValueType::Texts => "texts",
+        ValueType::Int(..) => "an integer",
+        ValueType::Ints(..) => "a list of integers",
+        ValueType::Text => "a string",
+        ValueType::Texts => "a list of strings",
         ValueType::Pattern => "a pattern",
         ValueType::Path => "a path",
         ValueType::Name(_) => "a name",
-        ValueType::Names(_) => "names",
-        ValueType::Choice(_) => "a word",
-        ValueType::Choices(_) => "words",
+        ValueType::Names(_) => "a list of names",
+        ValueType::Choice(_) => "a keyword",
+        ValueType::Choices(_) => "a list of keywords",
         ValueType::Duration => "a duration with a unit",
-        ValueType::SignedDuration => "a duration with a unit, perhaps negative",
+        ValueType::SignedDuration => "a signed duration with a unit",
         ValueType::DurationRange => "a duration or a range of durations",
         ValueType::Size => "a size with a unit",
         ValueType::Bandwidth => "a bandwidth with a unit",
@@ -30,13 +30,13 @@ pub fn describe(kind: ValueType) -> &'static str {
         ValueType::Date => "a date or an RFC 3339 time",
         ValueType::SeedRange => "a range of seeds",
         ValueType::Count => "a number of nodes or `minority`",
-        ValueType::Map => "keys with texts",
-        ValueType::Any => "values",
-        ValueType::Block(_) | ValueType::Named(_) => "a block of keys",
+        ValueType::Map => "a map of strings",
+        ValueType::Any => "a list of values",
+        ValueType::Block(_) | ValueType::Named(_) => "a block",
     }
 }
 
-/// The beginning of a text that may be long: so many characters, and a sign that there are more.
+/// Truncates `text` to `chars` characters, and appends an ellipsis if it was longer.
 #[must_use]
 pub fn clipped(text: &str, chars: usize) -> String {
     match text.char_indices().nth(chars) {
@@ -45,12 +45,12 @@ pub fn clipped(text: &str, chars: usize) -> String {
     }
 }
 
-/// Whether people use a character to quote text, other than the `"` that both languages have.
+/// Whether `c` is a quotation mark other than `"`.
 pub(super) fn is_other_quote(c: char) -> bool {
     "'`´‘’‚‛“”„‟′″«»‹›「」＂＇".contains(c)
 }
 
-/// A value of a kind, as it is written in both languages.
+/// An example value of the type, valid in both KDL and TOML.
 #[must_use]
 pub fn example_value(kind: ValueType) -> Option<&'static str> {
     Some(match kind {
@@ -77,7 +77,7 @@ pub fn example_value(kind: ValueType) -> Option<&'static str> {
     })
 }
 
-/// Words that people bring from elsewhere, or that belong into another block.
+/// Returns a hint for an unknown key that other tools use, or that belongs in a different block.
 pub(super) fn unknown_key_hint(
     section: &SectionDef,
     key: &str,
@@ -85,37 +85,41 @@ pub(super) fn unknown_key_hint(
 ) -> Option<String> {
     let known = match (section.name, key) {
         (_, "image") if section.name == "node" => {
-            "a node boots a `kernel` and runs a `guest`; disk images belong to `disk`"
+            "a node boots a `kernel` and runs a `guest`; disk images belong in `disk`"
         }
-        (_, "ram" | "mem" | "mem_limit" | "memorySize") => "it is called `memory`",
-        (_, "cpus" | "cores" | "cpu") => "it is called `vcpus`",
+        (_, "ram" | "mem" | "mem_limit" | "memorySize") => "use `memory` instead",
+        (_, "cpus" | "cores" | "cpu") => "use `vcpus` instead",
         (_, "time-limit" | "timeout" | "length") if section.name == "run" => {
-            "it is called `duration`"
+            "use `duration` instead"
         }
-        ("scenario", "duration" | "seeds" | "seed") => "it belongs into `run`",
-        ("scenario", "quiet" | "budget" | "at" | "every" | "random") => "it belongs into `faults`",
-        ("scenario", "invariants") => "it is called `properties`",
-        ("scenario", "services" | "machines") => "it is called `node`",
+        ("scenario", "duration" | "seeds" | "seed") => "move it into the `run` block",
+        ("scenario", "quiet" | "budget" | "at" | "every" | "random") => {
+            "move it into the `faults` block"
+        }
+        ("scenario", "invariants") => "use `properties` instead",
+        ("scenario", "services" | "machines") => "use `node` instead",
         ("scenario", "scenario") => {
             "a TOML file is the scenario itself: write its keys at the top, and its name as `name = \"...\"`"
         }
         ("properties", "invariant") => {
-            "say what kind: `always`, `never`, `eventually`, `unique`, ..."
+            "use the kind of property as the key: `always`, `never`, `eventually`, `unique`, ..."
         }
         ("faults", fault) if KINDS.iter().any(|k| k.name == fault) => {
             return Some(match language {
                 ScenarioSyntax::Kdl => format!(
-                    "a fault needs a moment: `at \"2s\" {{ {fault} ... }}`, `every`, `between` or `after`"
+                    "a fault needs a trigger: `at \"2s\" {{ {fault} ... }}`, `every`, \
+                     `between` or `after`"
                 ),
                 ScenarioSyntax::Toml => format!(
-                    "a fault needs a moment: `[[faults.at]]` with `time = \"2s\"` and `{fault} = {{ ... }}`"
+                    "a fault needs a trigger: `[[faults.at]]` with `time = \"2s\"` and \
+                     `{fault} = {{ ... }}`"
                 ),
             });
         }
-        (_, "kind") => "the kind of fault is itself a key: `kill`, `partition`, ...",
-        (_, "delay") => "it is called `by`",
-        (_, "probability" | "percent" | "toxicity") => "it is called `chance`",
-        (_, "duration") => "it is called `for`",
+        (_, "kind") => "use the kind of fault as the key: `kill`, `partition`, ...",
+        (_, "delay") => "use `by` instead",
+        (_, "probability" | "percent" | "toxicity") => "use `chance` instead",
+        (_, "duration") => "use `for` instead",
         _ => return None,
     };
     Some(known.to_owned())

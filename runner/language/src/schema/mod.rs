@@ -1,10 +1,10 @@
-//! The schemas of scenarios and plans, generated from the vocabulary and from the types of plans, and
-//! what makes a schema of any other type that is written.
+//! Schema generation: the scenario schemas come from the vocabulary, and those of plans and other
+//! serialized types come from their Rust types.
 //!
 //! The files are checked in under `schemas/`, so that editors and other programs can use them
-//! without running chaosrun; a test fails when they are out of date.
+//! without running chaosrun. A test fails when they are out of date.
 //!
-//! To add a schema of the language, add a line to [`ALL`].
+//! To add a schema of the language, add an entry to [`ALL`].
 
 mod scenario_json;
 mod scenario_kdl;
@@ -14,20 +14,20 @@ use schemars::generate::SchemaSettings;
 
 use crate::plan::Plan;
 
-/// One schema.
+/// A schema that chaosrun can print, and its checked-in file.
 #[derive(Debug, Clone, Copy)]
 pub struct SchemaFile {
     /// The name on the command line, as in `chaosrun schema report`.
     pub name: &'static str,
-    /// The file under `schemas/`.
+    /// The file name under `schemas/`.
     pub file: &'static str,
-    /// What it describes.
+    /// A short description of the documents that it validates.
     pub describes: &'static str,
     generate: fn() -> String,
 }
 
 impl SchemaFile {
-    /// The schema of what is written of a type.
+    /// Describes the JSON Schema of `T`'s serialized form.
     #[must_use]
     pub const fn of_type<T: JsonSchema>(
         name: &'static str,
@@ -42,13 +42,13 @@ impl SchemaFile {
         }
     }
 
-    /// Generates the schema's text, which ends with a line end.
+    /// Generates the schema's text, which ends with a newline.
     pub fn text(&self) -> String {
         (self.generate)()
     }
 }
 
-/// The schemas of the language.
+/// The schemas of scenarios and plans.
 pub const ALL: &[SchemaFile] = &[
     SchemaFile {
         name: "scenario",
@@ -69,7 +69,7 @@ pub const ALL: &[SchemaFile] = &[
     ),
 ];
 
-/// The JSON Schema (draft 2020-12) of a type, as it is written.
+/// Generates the JSON Schema (draft 2020-12) of `T`'s serialized form.
 fn of_type<T: JsonSchema>() -> String {
     let settings = SchemaSettings::draft2020_12().for_serialize();
     pretty(

@@ -1,4 +1,4 @@
-//! The JSON Schema of scenarios in TOML, made from the vocabulary of the language.
+//! The JSON Schema of TOML scenarios, generated from the vocabulary.
 
 use std::collections::BTreeMap;
 
@@ -17,13 +17,13 @@ pub(super) fn generate() -> String {
         json!("https://json-schema.org/draft/2020-12/schema"),
     );
     fields.insert("title".to_owned(), json!("chaosrun scenario"));
-    // An included file may leave out what the main file says.
+    // An included file may omit keys that the main file provides.
     fields.remove("required");
     fields.insert("$defs".to_owned(), Value::Object(sections.definitions));
     super::pretty(&root)
 }
 
-/// The definitions made so far. A section is known by its address: several have the same name.
+/// The `$defs` generated so far. Sections are identified by address, because several share a name.
 #[derive(Default)]
 struct SchemaDefinitions {
     names: BTreeMap<usize, String>,
@@ -31,7 +31,7 @@ struct SchemaDefinitions {
 }
 
 impl SchemaDefinitions {
-    /// A reference to a section's definition, which is made when it is first needed.
+    /// Returns a `$ref` to a section's definition, generating the definition on first use.
     fn reference(&mut self, section: &'static SectionDef) -> Value {
         let address = std::ptr::from_ref(section).addr();
         if let Some(name) = self.names.get(&address) {
@@ -42,7 +42,7 @@ impl SchemaDefinitions {
             name.push('_');
         }
         self.names.insert(address, name.clone());
-        // The place is taken before the section's own blocks ask for places.
+        // Reserve the name before nested blocks choose theirs.
         self.definitions.insert(name.clone(), Value::Null);
         let object = self.object(section);
         self.definitions.insert(name.clone(), object);
@@ -82,7 +82,7 @@ impl SchemaDefinitions {
         let mut schema = match key.kind {
             ValueType::Block(section) => self.block(key, section),
             ValueType::Named(section) => {
-                // `[node.n1]`, `[[node]]` with a `name`, or just names.
+                // Accept `[node.n1]`, `[[node]]` with a `name`, or bare names.
                 let one = self.reference(section);
                 let name = json!({ "type": "string" });
                 json!({ "anyOf": [
@@ -95,7 +95,7 @@ impl SchemaDefinitions {
                     name,
                 ] })
             }
-            // A list of tables is a key that is written several times.
+            // A repeated key is written as a list of tables.
             kind if key.many && matches!(kind, ValueType::Map) => one_or_several(&scalar(kind)),
             kind => scalar(kind),
         };
@@ -106,7 +106,7 @@ impl SchemaDefinitions {
         schema
     }
 
-    /// A block, or the short form that gives only the values a KDL node's arguments stand for.
+    /// Returns the schema of a block key, which also accepts a list if the key is repeatable.
     fn block(&mut self, key: &'static KeyDef, section: &'static SectionDef) -> Value {
         let one = self.forms(section);
         if !key.many {
@@ -115,7 +115,8 @@ impl SchemaDefinitions {
         json!({ "anyOf": [one, { "type": "array", "items": one }] })
     }
 
-    /// A reference to what may be written for a section, which many keys share.
+    /// Returns a `$ref` to a section's accepted forms: the table, or a shorthand with only its
+    /// positional argument. Many keys share it.
     fn forms(&mut self, section: &'static SectionDef) -> Value {
         let block = self.reference(section);
         let address = std::ptr::from_ref(section).addr();

@@ -1,7 +1,7 @@
-//! The schema of scenarios in KDL, in the KDL Schema Language, made from the vocabulary.
+//! The schema of KDL scenarios in the KDL Schema Language, generated from the vocabulary.
 //!
-//! Every block of the language is a definition; a key of a block can be written as a property or as
-//! a child node, so that it is in the schema as both.
+//! Each block becomes a definition. A key can be written as a property or as a child node, so the
+//! schema lists it as both.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -35,7 +35,7 @@ pub(super) fn generate() -> String {
             .keys()
             .filter_map(|key| block_of(key.kind))
             .collect();
-        // The last one pushed is the next one written, so that the order is that of the language.
+        // Push in reverse, so that definitions are written in vocabulary order.
         open.extend(blocks.into_iter().rev());
     }
     writer.line(1, "}");
@@ -50,13 +50,13 @@ fn block_of(kind: ValueType) -> Option<&'static SectionDef> {
     }
 }
 
-/// The query for a section's definition.
+/// Returns the query that refers to a section's definition.
 fn reference(section: &'static SectionDef) -> String {
     quoted(&format!("[id=\"{}\"]", id(section)))
 }
 
-/// A section's id. Two sections of one name differ in their number of keys or in their doc, so that
-/// a short hash of both tells them apart.
+/// Returns a section's unique ID. Sections with the same name differ in their keys or
+/// documentation, so a short hash of both distinguishes them.
 fn id(section: &'static SectionDef) -> String {
     let mut hasher = blake3::Hasher::new();
     hasher.update(section.doc.as_bytes());
@@ -76,7 +76,7 @@ struct KdlSchemaWriter {
 impl KdlSchemaWriter {
     fn line(&mut self, depth: usize, line: &str) {
         let indent = "    ".repeat(depth);
-        writeln!(self.text, "{indent}{line}").expect("a string can be written to");
+        writeln!(self.text, "{indent}{line}").expect("writing to a string can't fail");
     }
 
     fn section(&mut self, section: &'static SectionDef) {
@@ -144,7 +144,7 @@ impl KdlSchemaWriter {
             }
             _ => {
                 self.line(depth, "value {");
-                // A property of the same name has the description already.
+                // The property of the same name already has the description.
                 if !fits_a_property(key.kind) {
                     self.description(depth + 1, key);
                 }
@@ -157,7 +157,7 @@ impl KdlSchemaWriter {
     fn description(&mut self, depth: usize, key: &KeyDef) {
         let mut doc = format!("{} ({})", key.doc, describe(key.kind));
         if !key.default.is_empty() {
-            write!(doc, " Default: {}.", key.default).expect("a string can be written to");
+            write!(doc, " Default: {}.", key.default).expect("writing to a string can't fail");
         }
         self.line(depth, &format!("description {} lang=\"en\"", quoted(&doc)));
     }
@@ -172,7 +172,7 @@ impl KdlSchemaWriter {
                     self.line(depth, &format!("\"<=\" {high}"));
                 }
             }
-            // A comma-separated list of words has no enumeration.
+            // Only single choices get an `enum`; a comma-separated list can't have one.
             ValueType::Choice(words) => {
                 let list: Vec<String> = words.iter().map(|word| quoted(word)).collect();
                 self.line(depth, &format!("enum {}", list.join(" ")));
@@ -183,7 +183,7 @@ impl KdlSchemaWriter {
     }
 }
 
-/// Whether a property can hold a value of a kind: a block or a map needs children.
+/// Whether a KDL property can hold a value of this type. Blocks and maps need child nodes.
 const fn fits_a_property(kind: ValueType) -> bool {
     !matches!(
         kind,
@@ -191,7 +191,7 @@ const fn fits_a_property(kind: ValueType) -> bool {
     )
 }
 
-/// A KDL string (KDL 2.0 §3.11).
+/// Quotes a KDL string (KDL 2.0 §3.11).
 fn quoted(text: &str) -> String {
     format!(
         "\"{}\"",

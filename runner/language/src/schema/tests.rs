@@ -1,4 +1,4 @@
-//! What is read keeps its schemas.
+//! Tests that the generated schemas are well-formed and accept the example scenarios.
 
 use std::path::Path;
 
@@ -13,17 +13,17 @@ fn find(name: &str) -> Option<&'static SchemaFile> {
 fn validator(name: &str) -> jsonschema::Validator {
     let text = find(name).expect(name).text();
     let schema: Value = serde_json::from_str(&text).expect("a schema is JSON");
-    jsonschema::validator_for(&schema).expect("it is a schema")
+    jsonschema::validator_for(&schema).expect("the schema is valid")
 }
 
 #[test]
 fn the_kdl_schema_is_kdl_and_each_reference_has_its_definition() {
-    let text = find("scenario-kdl").expect("it is there").text();
-    // The error's own text has the whole document in it, many times.
+    let text = find("scenario-kdl").expect("the schema exists").text();
+    // Show only the first diagnostic: the full error repeats the whole document many times.
     let parsed: Result<kdl::KdlDocument, kdl::KdlError> = text.parse();
     let document = parsed
         .map_err(|e| e.diagnostics[0].to_string())
-        .expect("it is KDL");
+        .expect("the schema is valid KDL");
     let mut defined = Vec::new();
     let mut used = Vec::new();
     let mut open: Vec<&kdl::KdlDocument> = vec![&document];
@@ -57,13 +57,13 @@ fn the_schema_rejects_unknown_keys_and_values() {
     let good = r#"{"name": "a", "schema": 1, "engine": "exact", "x-note": 1}"#;
     let bad = r#"{"name": "a", "schema": 1, "engine": "fast"}"#;
     let unknown = r#"{"name": "a", "schema": 1, "nodes": {}}"#;
-    let parse = |text: &str| serde_json::from_str::<Value>(text).expect("it is JSON");
+    let parse = |text: &str| serde_json::from_str::<Value>(text).expect("valid JSON");
     assert!(validator.is_valid(&parse(good)));
     assert!(!validator.is_valid(&parse(bad)));
     assert!(!validator.is_valid(&parse(unknown)));
 }
 
-/// Every TOML scenario of the repository keeps the schema that editors use for it.
+/// Every TOML scenario in the repository validates against the schema that editors use.
 #[test]
 fn example_toml_scenarios_match_the_schema() {
     let validator = validator("scenario");
@@ -72,12 +72,12 @@ fn example_toml_scenarios_match_the_schema() {
         return;
     };
     for entry in entries {
-        let path = entry.expect("it can be listed").path();
+        let path = entry.expect("the directory is readable").path();
         if path.extension().is_none_or(|extension| extension != "toml") {
             continue;
         }
-        let text = std::fs::read_to_string(&path).expect("it can be read");
-        let value: Value = toml::from_str(&text).expect("it is TOML");
+        let text = std::fs::read_to_string(&path).expect("the file is readable");
+        let value: Value = toml::from_str(&text).expect("valid TOML");
         let errors: Vec<String> = validator
             .iter_errors(&value)
             .map(|e| format!("{}: {e}", e.instance_path()))

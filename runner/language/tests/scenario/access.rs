@@ -1,4 +1,5 @@
-//! What scenarios do on the host, and loading them without it.
+//! Tests of host access: listing a scenario's commands and outside paths, and rejecting them in
+//! confined mode.
 
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
@@ -6,7 +7,7 @@ use std::path::{Path, PathBuf};
 use chaosrun_language::scenario::access::{HostAccess, host_access};
 use chaosrun_language::scenario::{codes, load, load_confined};
 
-/// A folder `project` with links in it, and a file beside it.
+/// A temporary directory `project` that contains symbolic links, with one file next to it.
 struct LinkedProject {
     _temporary: tempfile::TempDir,
     outer: PathBuf,
@@ -42,7 +43,7 @@ impl LinkedProject {
         path
     }
 
-    /// What a scenario does on the host. Exactly that is refused when it is confined.
+    /// Returns a scenario's host accesses, and asserts that confined loading rejects exactly those.
     fn access(&self, body: &str) -> Vec<HostAccess> {
         let path = self.scenario(body);
         let loaded = load(&path);

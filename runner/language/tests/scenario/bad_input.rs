@@ -1,4 +1,5 @@
-//! Whatever a path leads to, there is a diagnostic, soon and in little memory.
+//! Tests that malformed or oversized files produce a diagnostic in bounded time, and tests of
+//! includes.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -9,7 +10,7 @@ use chaosrun_language::scenario::fuzz::{fuzz_kdl, fuzz_toml};
 use chaosrun_language::scenario::source::ScenarioSyntax;
 use chaosrun_language::scenario::{load, load_text};
 
-/// How much of a processor's time any single bad file may take, also in a debug build.
+/// The CPU time that any single bad file may take, even in a debug build.
 const BOUND: Duration = Duration::from_secs(20);
 
 fn timed<T>(what: &str, f: impl FnOnce() -> T) -> T {
@@ -20,12 +21,12 @@ fn timed<T>(what: &str, f: impl FnOnce() -> T) -> T {
     out
 }
 
-/// How long this thread has been on a processor, which what else the host does has no effect on. Counted in
-/// hundredths of a second, whatever the kernel's configuration (`utime` and `stime` of proc_pid_stat(5)).
+/// The CPU time of this thread, which is independent of host load. `utime` and `stime` of
+/// proc_pid_stat(5) count hundredths of a second, whatever the kernel's configuration.
 fn thread_cpu_time() -> Duration {
-    let stat = std::fs::read_to_string("/proc/thread-self/stat").expect("there is /proc");
-    // The name of the thread, in parentheses, may have blanks.
-    let (_, numbers) = stat.rsplit_once(')').expect("it has a name");
+    let stat = std::fs::read_to_string("/proc/thread-self/stat").expect("/proc is mounted");
+    // The thread name, in parentheses, may contain spaces.
+    let (_, numbers) = stat.rsplit_once(')').expect("stat has a thread name");
     let times = numbers.split_whitespace().skip(11).take(2);
     let ticks: u64 = times
         .map(|ticks| ticks.parse::<u64>().expect("a number"))
@@ -144,7 +145,7 @@ fn large_files_of_mistakes_end_in_bounded_time() {
     }
 }
 
-/// Writes a scenario with this body into a folder, and tells where it is.
+/// Writes a scenario with this body into a directory and returns its path.
 fn write_scenario(dir: &Path, name: &str, body: &str) -> PathBuf {
     let text = format!("scenario \"s\" schema=1 {{\n{body}\n}}\n");
     let path = dir.join(name);
@@ -222,7 +223,7 @@ fn include_cycles_and_long_chains_are_rejected() {
     expect(&dir.path().join("chain0.kdl"), codes::TOO_MANY_INCLUDES);
     write("missing.kdl", "include \"nowhere.toml\"");
     expect(&dir.path().join("missing.kdl"), codes::UNREADABLE);
-    // A file that is included twice counts once, and is no circle.
+    // A file that is included twice counts once and is not a cycle.
     write("base.kdl", "faults { at \"1s\" { kill \"n1\" } }");
     write("left.kdl", "include \"base.kdl\"");
     write("right.kdl", "include \"base.kdl\"");

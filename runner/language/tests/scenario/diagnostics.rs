@@ -1,5 +1,5 @@
-//! Every kind of mistake has a fixture, in both languages where both can make it, and snapshots of
-//! its message in three renderings.
+//! Snapshot tests of diagnostics. Every code has a fixture, in both syntaxes where both can trigger
+//! it, and its output is compared in all four formats.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -15,7 +15,7 @@ use chaosrun_language::scenario::diag::{Diag, DiagFormat, render};
 use chaosrun_language::scenario::source::{ScenarioSyntax, SourceMap};
 use chaosrun_language::scenario::{load, load_text};
 
-/// No files, but a guest whose assertions are known.
+/// A resolver without files that knows the assertions of one guest.
 struct CatalogResolver;
 
 impl ArtifactResolver for CatalogResolver {
@@ -41,7 +41,7 @@ impl ArtifactResolver for CatalogResolver {
     }
 }
 
-/// What is at a path, as the program says it.
+/// A resolver that checks paths on disk and imitates the errors of the real one.
 struct DiskResolver;
 
 fn missing() -> ArtifactLookupError {
@@ -86,7 +86,8 @@ fn fixtures() -> Vec<PathBuf> {
     all
 }
 
-/// What is wrong with a fixture. Its name is shown without the folder, which differs by machine.
+/// Returns the diagnostics of a fixture. They show its name without the directory, which differs
+/// between hosts.
 fn diagnose(path: &Path) -> (SourceMap, Vec<Diag>) {
     let language = ScenarioSyntax::of_path(path).unwrap();
     let name = path.file_name().unwrap().to_str().unwrap();
@@ -182,7 +183,7 @@ fn diagnostics_match_their_snapshots() {
 
 #[test]
 fn every_code_has_a_fixture() {
-    // These are about files, which `bad_input` and `access` make.
+    // These codes need special files, which the `bad_input` and `access` tests create.
     let elsewhere = [
         "unreadable",
         "unknown_language",
@@ -284,7 +285,7 @@ fn a_secondary_label_can_be_in_another_file() {
         },
     );
     assert!(
-        shown.contains("there are two nodes `n1`")
+        shown.contains("node `n1` is defined twice")
             && shown.contains("main.kdl")
             && shown.contains("base.toml"),
         "{shown}"

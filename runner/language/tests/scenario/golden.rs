@@ -1,4 +1,5 @@
-//! Every example means the same in both languages.
+//! Tests that each example in `scenarios/` is formatted and compiles to the same plan from KDL and
+//! TOML.
 
 use chaosrun_language::scenario::print::print;
 use chaosrun_language::scenario::source::ScenarioSyntax;
@@ -34,7 +35,7 @@ fn every_example_gives_the_same_plan_in_both_languages() {
 }
 
 #[test]
-fn every_example_is_tidy_and_commented() {
+fn every_example_is_formatted_and_commented() {
     for example in examples() {
         let text = std::fs::read_to_string(example.with_extension("kdl")).unwrap();
         assert_eq!(kdl::format(&text), text, "{}.kdl", example.display());
@@ -62,7 +63,8 @@ fn every_example_is_tidy_and_commented() {
 fn a_printed_example_gives_the_same_plan() {
     for example in examples() {
         let mut loaded = load(&example.with_extension("kdl"));
-        // What is included keeps its own folder; printed, it would be in another one.
+        // Skip examples with includes: printing would move their relative paths to another
+        // directory.
         if loaded.sources.all().len() > 1 {
             continue;
         }

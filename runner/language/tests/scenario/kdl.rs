@@ -1,4 +1,5 @@
-//! KDL is read by one reader, the `kdl` package, whatever the size of the file.
+//! Tests of the KDL front end: it accepts what the `kdl` crate accepts, recovers from errors, and
+//! behaves the same for every file size.
 
 use chaosrun_language::scenario::codes;
 use chaosrun_language::scenario::diag::Diags;
@@ -9,7 +10,7 @@ use chaosrun_language::scenario::tree::{RawValue, TreeEntry, TreeValue};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
-/// Texts that are KDL 2, each with what it means.
+/// Valid KDL 2 texts, each with its expected tree.
 const GOOD: &[(&str, &str)] = &[
     ("", ""),
     ("// only a comment", ""),
@@ -24,7 +25,7 @@ const GOOD: &[(&str, &str)] = &[
     ("a /-{x} {y}", "a {y}"),
     ("a {x} /-{y} /-{z}", "a {x}"),
     ("a /-{ b /-{ c /-{ d /-{ e } } } }", "a"),
-    // A blank before `/-` is not needed; the package wants one, and is given it.
+    // KDL needs no space before `/-`. The `kdl` crate does, so one is inserted for it.
     ("node \"s\"/-1", "node \"s\""),
     ("node \"s\"/-k=1 2", "node \"s\" 2"),
     ("node \"s\"/-{}\nb {}/-{ c }", "node \"s\" b"),
@@ -55,7 +56,7 @@ const GOOD: &[(&str, &str)] = &[
     ("é 日本", "é \"日本\""),
 ];
 
-/// Texts that are not.
+/// Invalid KDL 2 texts.
 const BAD: &[&str] = &[
     "a true",
     "a b=nan",
@@ -101,11 +102,11 @@ const BAD: &[&str] = &[
     "a \"\"\"\nx\n",
     "a #\"x",
     "a #\"\"\"#",
-    // The package takes this for a string of one line with quotes in it.
+    // The `kdl` crate reads this as a single-line string that contains quotes.
     "a #\"\"\"x\"\"\"#",
     "a \\ b",
     "a / b",
-    // The package doesn't know that these are disallowed everywhere.
+    // The `kdl` crate does not know that these characters are disallowed everywhere.
     "a \u{7f}",
     "a \"\u{7f}\"",
     "// \u{7f}",
@@ -122,7 +123,8 @@ fn read(text: &str) -> (Vec<TreeEntry>, Vec<chaosrun_language::scenario::diag::D
     (entries, diags.into_sorted())
 }
 
-/// The same text at sizes below and above 32 KiB, at which the reader once changed.
+/// Returns the text as it is and padded past 32 KiB, to check that file size does not affect
+/// parsing.
 fn sizes(text: &str) -> [String; 2] {
     let padding = "// There is nothing in this line.\n".repeat(1_000);
     [text.to_owned(), format!("{text}\n\n{padding}")]
@@ -243,14 +245,14 @@ fn every_error_has_a_span_and_a_message() {
     for text in BAD {
         let (_, diags) = read(text);
         for diag in diags {
-            let span = diag.span().expect("a place");
+            let span = diag.span().expect("a span");
             assert!(span.end as usize <= text.len(), "{text:?}: {diag:?}");
             assert!(!diag.message.is_empty() && !diag.message.starts_with(char::is_uppercase));
         }
     }
 }
 
-/// What the package takes a stack frame, or twice the time, for each of.
+/// These inputs would cost the `kdl` crate a stack frame, or double its time, for each repetition.
 #[test]
 fn pathological_input_never_reaches_the_kdl_crate() {
     let deep = |n: usize, open: &str, close: &str| open.repeat(n) + "x" + &close.repeat(n);
@@ -295,7 +297,8 @@ fn recovery_after_a_slashdash_reports_one_error() {
     assert_eq!(errors("\"s\" /-\"\nb"), 1);
 }
 
-/// Whether a text is KDL to us. Types have no meaning in a scenario, but are KDL.
+/// Whether the front end accepts a text as KDL. Type annotations are valid KDL, although scenarios
+/// reject them.
 fn is_kdl(text: &str) -> bool {
     let mut diags = Diags::default();
     let _ = parse(text, 0, &mut diags);
@@ -305,14 +308,15 @@ fn is_kdl(text: &str) -> bool {
         .all(|d| d.message.starts_with("a type annotation has no meaning"))
 }
 
-/// Whether a `/-` is about another one, which is no KDL, and which the package accepts in some places.
+/// Whether one `/-` comments out another. That is invalid KDL, but the `kdl` crate accepts it in
+/// some positions.
 fn comments_out_a_comment(text: &str) -> bool {
-    let twice =
-        regex::Regex::new(r"/-(?:\s|/\*[^*]*\*/|//[^\n]*\n|\\)*/-").expect("it is a pattern");
+    let twice = regex::Regex::new(r"/-(?:\s|/\*[^*]*\*/|//[^\n]*\n|\\)*/-")
+        .expect("the expression is valid");
     twice.is_match(text)
 }
 
-/// What random texts are made of.
+/// The fragments that random texts are built from.
 #[rustfmt::skip]
 const PIECES: [&str; 34] = [
     "a", "node", " ", "  ", "\n", ";", "{", "}", "\"s\"", "\"\\n\"", "1", "-2", "0x1f", "b=1", "c=\"x\"",
@@ -329,12 +333,12 @@ proptest! {
     })]
 
     #[test]
-    fn random_texts_are_accepted_if_the_package_accepts_them(
+    fn random_texts_are_accepted_if_the_kdl_crate_accepts_them(
         pieces in proptest::collection::vec(proptest::sample::select(&PIECES[..]), 0..24),
     ) {
         let text = pieces.concat();
-        // Of the differences between the package and the specification these texts can have one: see `GOOD`.
-        // The end of a comment and a minus are none of them.
+        // These texts can hit one known difference between the crate and the specification, the
+        // space before `/-` (see `GOOD`). A `*/` followed by a minus is not such a case.
         let apart = text.replace("*/", "*\0").replace("/-", " /-").replace("*\0", "*/");
         let package = kdl::KdlDocument::parse_v2(&apart).is_ok() && !comments_out_a_comment(&text);
         prop_assert_eq!(is_kdl(&text), package, "{:?}", text);

@@ -1,7 +1,7 @@
-//! Every key of the language, and every word that a key takes, makes a difference to the plan.
+//! Tests that every key of the language, and every allowed keyword of a key, affects the plan.
 //!
-//! The examples of the reference use every key. Each value in them is removed or changed in turn, until a
-//! valid scenario with another plan comes out.
+//! The reference's examples use every key. Each of their values is removed or changed in turn,
+//! until the result is a valid scenario with a different plan.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,7 +17,8 @@ use chaosrun_language::scenario::{load, load_text};
 use super::json;
 use super::reference::{examples, examples_dir, sections};
 
-/// Keys that the examples use where no other value is valid, or where they have no effect.
+/// Extra uses of keys that the examples set only where no other value is valid or where they have
+/// no effect.
 const MORE: &str = r#"scenario more schema=1 {
     suite trixie
     network a subnet="10.7.0.0/16" topology=ring
@@ -32,10 +33,10 @@ const MORE: &str = r#"scenario more schema=1 {
     }
 }"#;
 
-/// Values to try for texts, besides the names that a scenario defines.
+/// String values to try, in addition to the names that a scenario defines.
 const TEXTS: [&str; 7] = ["all", "n1", "n2", "debian", "description", "kill", "pause"];
 
-/// The plans of a scenario, if it is valid.
+/// Returns the JSON of a scenario's plans, or `None` if it is invalid.
 fn plans_of(text: &str) -> Option<String> {
     let mut loaded = load_text(text, ScenarioSyntax::Kdl, "x.kdl", &examples_dir());
     let plans = compile_all(&mut loaded, &NameOnlyResolver);
@@ -46,7 +47,7 @@ fn plans(root: &ScenarioBlock) -> Option<String> {
     plans_of(&print(root, ScenarioSyntax::Kdl))
 }
 
-/// The examples, without those that include other files: they are already merged when they are printed.
+/// Loads the examples, except those with includes, which are already merged when printed.
 fn documents() -> Vec<ScenarioBlock> {
     let own = examples()
         .into_iter()
@@ -58,7 +59,7 @@ fn documents() -> Vec<ScenarioBlock> {
         .collect()
 }
 
-/// A field, with the indices that lead to it from the root.
+/// A field and the indices that lead to it from the root.
 struct FieldPath<'a> {
     path: Vec<usize>,
     section: &'static SectionDef,
@@ -79,7 +80,7 @@ fn sites<'a>(block: &'a ScenarioBlock, path: &[usize], out: &mut Vec<FieldPath<'
     }
 }
 
-/// A copy of `block` in which a field has another value, or is removed.
+/// Returns a copy of `block` with one field replaced or removed.
 fn with(block: &ScenarioBlock, path: &[usize], value: Option<FieldValue>) -> ScenarioBlock {
     let mut block = block.clone();
     let old = &mut block.fields[path[0]].value.value;
@@ -104,7 +105,7 @@ fn texts(text: &str) -> FieldValue {
     FieldValue::Texts(vec![spanned(text.to_owned())])
 }
 
-/// Each word of a key as its value.
+/// Returns each allowed keyword of a key as a value.
 fn words(key: &KeyDef) -> Vec<(&'static str, FieldValue)> {
     match key.kind {
         ValueType::Choice(words) => words
@@ -116,7 +117,7 @@ fn words(key: &KeyDef) -> Vec<(&'static str, FieldValue)> {
     }
 }
 
-/// Other values for a field. `names` are those that the example defines.
+/// Returns alternative values for a field. `names` are the names that the example defines.
 fn other_values(field: &BlockField, names: &[&str]) -> Vec<FieldValue> {
     let mut out = match &field.value.value {
         FieldValue::Bool(b) => vec![FieldValue::Bool(!b)],
@@ -157,7 +158,7 @@ fn other_values(field: &BlockField, names: &[&str]) -> Vec<FieldValue> {
     out
 }
 
-/// Keys that need not change a plan in the examples.
+/// Whether a key is exempt from having to change a plan in the examples.
 fn is_exempt(section: &SectionDef, key: &KeyDef) -> bool {
     let names_a_block = sections().iter().flat_map(|parent| parent.keys()).any(
         |parent| matches!(parent.kind, ValueType::Named(named) if std::ptr::eq(named, section)),
@@ -166,7 +167,7 @@ fn is_exempt(section: &SectionDef, key: &KeyDef) -> bool {
     match (section.name, key.name) {
         // There is only one version.
         ("scenario", "schema") => true,
-        // Tested on their own below.
+        // These have their own tests below.
         ("scenario", "include") | ("include", _) | ("guest.ready", "notify") => true,
         // These share the keys of `node`, of `scenario` and of `at`.
         ("template" | "variant", _) => true,
@@ -195,7 +196,7 @@ fn every_key_changes_the_plan() {
                 |value| plans(&with(&root, &site.path, value)).is_some_and(|p| p != original);
             if !effective.contains(&id) && [None].into_iter().chain(others).any(changes) {
                 effective.insert(id);
-                // So do the blocks around it, which often can't be removed.
+                // The enclosing blocks count as effective too, since they often can't be removed.
                 let outer = all
                     .iter()
                     .filter(|outer| site.path.starts_with(&outer.path));
@@ -234,7 +235,7 @@ fn every_word_of_a_key_gives_a_plan_of_its_own() {
                 let same = seen.insert(plan, word);
                 assert_eq!(
                     same, None,
-                    "`{key}` of `{section}` takes `{word}` for another word"
+                    "`{key}` of `{section}` gives the same plan for `{word}` as for another keyword"
                 );
             }
         }

@@ -1,4 +1,5 @@
-//! The language, from text to plan: examples, diagnostics, random scenarios, bad input, reference.
+//! Integration tests of the scenario language, from text to plan: examples, diagnostics, random
+//! scenarios, bad input and the reference.
 
 mod access;
 mod bad_input;
@@ -18,12 +19,13 @@ use chaosrun_language::plan::{CompiledPlan, NameOnlyResolver, compile};
 use chaosrun_language::scenario::LoadedFile;
 use chaosrun_language::scenario::diag::{DiagFormat, render};
 
-/// The workspace's folder.
+/// The workspace directory.
 fn root() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
-/// Plans of a loaded file whose files are not looked at, and what is wrong with it.
+/// Compiles a loaded file without reading the files that it names. Returns the plans and the
+/// rendered diagnostics.
 fn plan(loaded: &mut LoadedFile) -> (Vec<CompiledPlan>, String) {
     let plans = loaded
         .scenarios

@@ -1,4 +1,5 @@
-//! Text that does not mean what it looks like, and everyday slips.
+//! Tests of common mistakes and of input that does not mean what it seems to, such as wrong quotes,
+//! misleading patterns and file modes.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -36,7 +37,7 @@ fn toml(body: &str) -> CompileResult {
     )
 }
 
-/// The plan of a scenario about which nothing is said.
+/// Asserts that there are no diagnostics and returns the plan.
 fn clean((plan, diags): CompileResult) -> Plan {
     assert_eq!(diags, []);
     plan.unwrap()
@@ -74,7 +75,7 @@ fn other_quotes_in_checks_are_removed_with_a_warning() {
                 ids(&diags).contains(&codes::OTHER_QUOTES.id),
                 "{text}: {diags:?}"
             );
-            // With `=` in it the text is no KDL, which is an error.
+            // A bare word that contains `=` is invalid KDL, so there is no plan.
             let wanted = (!form.contains("level=")).then_some(&meant);
             assert_eq!(plan.as_ref(), wanted, "{text}");
         }
@@ -181,7 +182,7 @@ fn common_mistakes_get_one_error_with_a_hint() {
         ),
         (toml("// note"), "`#`"),
         (toml("description =\u{a0}'a'"), "U+00A0"),
-        (toml("# a\rtag = 'a'"), "line ends"),
+        (toml("# a\rtag = 'a'"), "line endings"),
         (toml("```"), "Markdown"),
         (kdl("description \"\"\" \n a\n \"\"\""), "not even a space"),
         (toml("description = “a”"), "typographic"),
@@ -195,12 +196,12 @@ fn common_mistakes_get_one_error_with_a_hint() {
         let has_hint = |diag: &Diag| diag.help.as_ref().is_some_and(|help| help.contains(hint));
         assert!(has_hint(&diags[0]), "{hint}: {diags:?}");
     }
-    for slip in [
+    for mistake in [
         "# a { b /* c",
         "run duration=\"1s\" # a",
         "run duration=\"1s\" 5s",
     ] {
-        assert_eq!(ids(&kdl(slip).1), [codes::KDL_SYNTAX.id], "{slip}");
+        assert_eq!(ids(&kdl(mistake).1), [codes::KDL_SYNTAX.id], "{mistake}");
     }
 }
 

@@ -1,4 +1,5 @@
-//! Random scenarios, printed in both languages and read again, mean the same.
+//! A property test: random scenarios compile to the same plan whether they are printed as KDL or as
+//! TOML.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use proptest::prelude::*;
 
 use super::json;
 
-/// A source of choices.
+/// A small linear congruential generator.
 struct ScenarioRng(u64);
 
 impl ScenarioRng {
@@ -34,11 +35,11 @@ impl ScenarioRng {
     }
 }
 
-/// Keys that exclude each other, by section: at most one is written, or exactly one.
+/// Mutually exclusive keys by section. The flag says whether one of them is required.
 const EXCLUSIVE: &[(&str, &[&str], bool)] = &[
     ("kernel", &["name", "path"], true),
     ("file", &["from", "content"], true),
-    // A node can have one guest that is a whole file system, so most are not.
+    // A node can have only one guest that is a root file system, so favor the other sources.
     (
         "guest",
         &[
@@ -62,7 +63,8 @@ const EXCLUSIVE: &[(&str, &[&str], bool)] = &[
     ("link", &["from"], true),
 ];
 
-/// Keys that are left out: texts with a form of their own, and what is tested elsewhere.
+/// Keys that are not generated, because their values have a special format or other tests cover
+/// them.
 const LEFT_OUT: &[&str] = &[
     "package",
     "version",
@@ -272,7 +274,7 @@ fn datum(c: &mut ScenarioRng, section: &SectionDef, key: &KeyDef) -> FieldValue 
         ValueType::Choice(words) => FieldValue::Text(c.pick(words).to_owned()),
         ValueType::Choices(words) => texts(vec![c.pick(words)]),
         ValueType::Duration => {
-            // A span has to end behind its beginning.
+            // An interval must end after it starts.
             let late = if key.name == "end" || key.name == "within" {
                 6_000_000_000
             } else {
@@ -322,7 +324,7 @@ fn inner(section: &'static SectionDef, name: &str) -> &'static SectionDef {
     }
 }
 
-/// A block of a fixed name in `section`, with these fields and others that are drawn.
+/// Generates a named block in `section` with the given fields and other random ones.
 fn framed(
     c: &mut ScenarioRng,
     section: &'static SectionDef,
@@ -339,7 +341,7 @@ fn framed(
     )
 }
 
-/// A scenario with a fixed frame of names and everything else drawn.
+/// Generates a scenario with fixed node, guest and network names, and everything else random.
 fn scenario(seed: u64) -> ScenarioBlock {
     let mut c = ScenarioRng(seed);
     for _ in 0..4 {
@@ -366,7 +368,8 @@ fn scenario(seed: u64) -> ScenarioBlock {
     root
 }
 
-/// A node that everything in a random scenario can refer to.
+/// Generates a node that has every tag, role, disk, network and guest that a random scenario refers
+/// to.
 fn node(c: &mut ScenarioRng, name: &str) -> BlockField {
     let section = inner(&ROOT, "node");
     let texts = |text: &str| FieldValue::Texts(vec![spanned(text.into())]);
@@ -396,7 +399,7 @@ fn node(c: &mut ScenarioRng, name: &str) -> BlockField {
     node
 }
 
-/// The plans' JSON, and the codes of what is wrong.
+/// Returns the JSON of the plans and the codes of the diagnostics.
 fn meaning(text: &str, language: ScenarioSyntax) -> (String, Vec<&'static str>) {
     let name = if language == ScenarioSyntax::Kdl {
         "x.kdl"
@@ -440,7 +443,7 @@ proptest! {
         let mistakes = ["syntax", "unknown_key", "wrong_type"];
         let syntax = of_kdl.1.iter().any(|c| mistakes.iter().any(|mistake| c.contains(mistake)));
         prop_assert!(!syntax, "{:?}\n{}", of_kdl.1, kdl);
-        // Printing what was read changes nothing.
+        // Printing is stable across a round trip.
         let again = load_text(&kdl, ScenarioSyntax::Kdl, "x.kdl", Path::new("/folder")).root.unwrap();
         prop_assert_eq!(print(&again, ScenarioSyntax::Kdl), kdl);
     }

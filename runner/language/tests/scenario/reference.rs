@@ -1,6 +1,7 @@
-//! `docs/SCENARIOS.md` is made from the vocabulary and from examples that are checked here. After a
-//! change of either, `UPDATE_DOCS=1 cargo test -p chaosrun-language --test scenario reference` writes
-//! it anew.
+//! The generator of `docs/SCENARIOS.md`, and tests of its examples. The page is built from
+//! `tests/reference/parts/introduction.md`, the vocabulary, and the examples in `tests/reference`.
+//! After changing any of them, regenerate it with `UPDATE_DOCS=1 cargo test -p chaosrun-language
+//! --test scenario reference`.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -18,7 +19,7 @@ pub fn examples_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/reference")
 }
 
-/// The examples of the reference: name and text.
+/// Returns the name and text of each example of the reference.
 pub fn examples() -> Vec<(String, String)> {
     let files = std::fs::read_dir(examples_dir())
         .unwrap()
@@ -36,7 +37,7 @@ pub fn examples() -> Vec<(String, String)> {
     all
 }
 
-/// Every section that can be reached, in the order of the language, each once.
+/// Returns every reachable section once, in vocabulary order.
 pub fn sections() -> Vec<&'static SectionDef> {
     fn walk(section: &'static SectionDef, out: &mut Vec<&'static SectionDef>) {
         if out.iter().any(|s| std::ptr::eq(*s, section)) {
@@ -57,12 +58,12 @@ pub fn sections() -> Vec<&'static SectionDef> {
 #[test]
 fn every_reference_example_is_valid_in_both_syntaxes() {
     for (name, text) in examples() {
-        assert_eq!(kdl::format(&text), text, "{name} is not tidy");
+        assert_eq!(kdl::format(&text), text, "{name} is not formatted");
         let mut loaded = load(&examples_dir().join(format!("{name}.kdl")));
         let document = loaded.root.clone();
         let (plans, messages) = plan(&mut loaded);
         assert_eq!(messages, "", "{name}");
-        // Includes are joined already; the rest is printed and read again.
+        // Includes are already merged, so only the other examples can make the round trip.
         let toml = print(&document.unwrap(), ScenarioSyntax::Toml);
         if !name.starts_with("include") {
             let (again, messages) = plan(&mut load_text(
@@ -102,7 +103,7 @@ fn every_key_has_an_example() {
     }
     let mut missing = Vec::new();
     for section in sections() {
-        // These have the keys of `node` and of `scenario`, which are looked at there.
+        // These share the keys of `node` and `scenario`, which are checked there.
         let shared = matches!(section.name, "template" | "variant");
         for key in section.keys().filter(|k| !shared || k.name == "name") {
             let by_kind = section.name == "after"
@@ -164,15 +165,15 @@ fn reference() -> String {
     let all = examples();
     let mut used_examples = BTreeSet::new();
     for section in sections() {
-        // Triggers share the list of faults; each kind of fault has its own part.
-        let _ = writeln!(out, "\n## `{}`\n\n{}\n", section.name, section.doc);
+        // Triggers share the list of faults, and each fault kind has its own section.
+        let _ = writeln!(out, "\n## `{}`\n\n{}\n", section.name, wrapped(section.doc));
         arguments(&mut out, section);
         let _ = writeln!(
             out,
             "| key | value | default | meaning |\n|---|---|---|---|"
         );
         for key in section.keys() {
-            row(&mut out, section, key);
+            row(&mut out, key);
         }
         for (name, text) in &all {
             let stem = name.trim_end_matches(|c: char| c.is_ascii_digit() || c == '-');
@@ -192,7 +193,10 @@ fn reference() -> String {
         .filter(|(n, _)| !used_examples.contains(n))
         .map(|(n, _)| n)
         .collect();
-    assert!(left.is_empty(), "examples of no section: {left:?}");
+    assert!(
+        left.is_empty(),
+        "examples that belong to no section: {left:?}"
+    );
     out
 }
 
@@ -202,25 +206,25 @@ fn arguments(out: &mut String, section: &SectionDef) {
     }
     let names: Vec<String> = section.args.iter().map(|a| format!("`{a}`")).collect();
     let many = if section.variadic {
-        ", of which there may be several"
+        " The last one takes any number of values."
     } else {
         ""
     };
     let _ = writeln!(
         out,
-        "In KDL {} can stand right behind the key, without a name{many}.\n",
-        names.join(" and ")
+        "Positional arguments in KDL: {}.{many}\n",
+        names.join(", ")
     );
 }
 
-fn row(out: &mut String, section: &SectionDef, key: &KeyDef) {
+fn row(out: &mut String, key: &KeyDef) {
     let value = match key.kind {
         ValueType::Choice(words) | ValueType::Choices(words) => words
             .iter()
             .map(|w| format!("`{w}`"))
             .collect::<Vec<_>>()
             .join(" "),
-        ValueType::Int(low, high) if high == i64::MAX => format!("a whole number from {low}"),
+        ValueType::Int(low, high) if high == i64::MAX => format!("an integer from {low}"),
         ValueType::Int(low, high) => format!("{low} to {high}"),
         ValueType::Block(inner) | ValueType::Named(inner) => {
             format!("[block](#{})", anchor(inner.name))
@@ -228,22 +232,36 @@ fn row(out: &mut String, section: &SectionDef, key: &KeyDef) {
         kind => describe(kind).to_owned(),
     };
     let many = if key.many && matches!(key.kind, ValueType::Block(_) | ValueType::Named(_)) {
-        ", several"
+        ", repeatable"
     } else {
         ""
     };
     let default = match (key.required, key.default) {
-        (true, _) => "**needed**".to_owned(),
+        (true, _) => "**required**".to_owned(),
         (_, "") => String::new(),
         (_, text) => format!("`{text}`"),
     };
-    let _ = section;
     let _ = writeln!(
         out,
         "| `{}` | {value}{many} | {default} | {} |",
         key.name,
         key.doc.replace('|', "\\|")
     );
+}
+
+/// Wraps a paragraph at the documentation's limit of 110 columns.
+fn wrapped(text: &str) -> String {
+    let mut lines: Vec<String> = Vec::new();
+    for word in text.split(' ') {
+        match lines.last_mut() {
+            Some(line) if line.len() + 1 + word.len() <= 110 => {
+                line.push(' ');
+                line.push_str(word);
+            }
+            _ => lines.push(word.to_owned()),
+        }
+    }
+    lines.join("\n")
 }
 
 fn anchor(name: &str) -> String {
@@ -260,7 +278,7 @@ fn example(out: &mut String, name: &str, text: &str) {
         .unwrap();
     let _ = writeln!(
         out,
-        "\n<details><summary>The same in TOML</summary>\n\n```toml\n{}```\n\n</details>",
+        "\n<details><summary>The same example in TOML</summary>\n\n```toml\n{}```\n\n</details>",
         print(&document, ScenarioSyntax::Toml)
     );
 }

@@ -1,4 +1,4 @@
-//! Large scenarios: the time grows with the size and not faster, and they are planned alike.
+//! Performance tests: loading and compiling a large scenario takes time linear in its size.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -8,7 +8,7 @@ use chaosrun_language::plan::{NameOnlyResolver, compile};
 use chaosrun_language::scenario::load_text;
 use chaosrun_language::scenario::source::ScenarioSyntax;
 
-/// A scenario of so many nodes and ten times as many faults.
+/// Generates a scenario with `nodes` nodes and ten times as many faults.
 fn large(nodes: usize) -> String {
     let mut text = String::from(
         "scenario \"large\" schema=1 {\n    kernel \"tiny\"\n    guest \"app\" \
@@ -46,8 +46,8 @@ fn large(nodes: usize) -> String {
     text
 }
 
-/// How long this program has been on a processor, with the threads that it has ended: unlike wall time it
-/// says little about what else the machine does.
+/// The CPU time of this process, including threads that have exited. Unlike wall time, it hardly
+/// depends on host load.
 fn cpu_time() -> Duration {
     let text = std::fs::read_to_string("/proc/self/stat").unwrap();
     let fields: Vec<&str> = text
@@ -61,7 +61,7 @@ fn cpu_time() -> Duration {
     Duration::from_millis(10 * ticks)
 }
 
-/// The best time of five to check and to plan.
+/// Returns the best of five times for compiling the scenario, and for also hashing its plan.
 fn times(text: &str) -> (Duration, Duration) {
     let mut best = (Duration::MAX, Duration::MAX);
     for _ in 0..5 {
@@ -92,9 +92,9 @@ fn time_grows_no_faster_than_the_size() {
     );
 }
 
-/// Meant for `cargo test --release -- --ignored`: the bounds are for an optimised build.
+/// Run with `cargo test --release -- --ignored`; the bounds assume an optimized build.
 #[test]
-#[ignore = "measures an optimised build on a quiet machine"]
+#[ignore = "measures an optimized build on a quiet machine"]
 fn a_thousand_nodes_and_ten_thousand_faults_are_checked_in_two_seconds() {
     let (check, plan) = times(&large(1000));
     println!("check {check:?}, plan {plan:?}");

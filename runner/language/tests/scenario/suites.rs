@@ -1,9 +1,11 @@
-//! The languages' own test suites, from a folder outside of this repository: each case as it is and behind
-//! and before so many comments that the file is larger than 32 KiB, with the same verdict and the same
-//! tree. `kdl.rs` and `toml.rs` beside this file have cases of our own.
+//! Conformance tests against the official KDL and TOML test suites, which live outside this
+//! repository. Each case must give the same verdict and tree on its own and when padded past 32 KiB
+//! with comments.
 //!
-//! CHAOSRUN_KDL_SUITE=.../kdl/tests/test_cases CHAOSRUN_TOML_SUITE=.../toml-test/tests
-//! cargo test --release -p chaosrun-language --test scenario suites -- --ignored
+//! ```text
+//! CHAOSRUN_KDL_SUITE=.../kdl/tests/test_cases CHAOSRUN_TOML_SUITE=.../toml-test/tests \
+//!     cargo test --release -p chaosrun-language --test scenario suites -- --ignored
+//! ```
 
 use std::path::{Path, PathBuf};
 
@@ -11,20 +13,20 @@ use chaosrun_language::scenario::diag::{Diag, Diags};
 use chaosrun_language::scenario::tree::{RawValue, TreeEntry, TreeValue};
 use chaosrun_language::scenario::{kdl, toml};
 
-/// More than enough comments for a file of 32 KiB.
+/// Returns more than 32 KiB of comments.
 fn comments(mark: &str) -> String {
     format!("{mark} Nothing is said here.\n").repeat(2_000)
 }
 
-/// A case alone, followed by comments, and following them.
+/// Returns a case alone, followed by comments, and preceded by comments.
 fn sizes(text: &str, mark: &str) -> Vec<String> {
     let comments = comments(mark);
     let mut sizes = vec![text.to_owned()];
-    // A carriage return at the end would become a line break of two characters.
+    // A trailing carriage return would combine with the padding into CRLF.
     if !text.ends_with('\r') {
         sizes.push(format!("{text}\n\n{comments}"));
     }
-    // A byte order mark can only stand at the start.
+    // A byte order mark is valid only at the start.
     if !text.starts_with('\u{feff}') {
         sizes.push(format!("{comments}{text}"));
     }
@@ -38,7 +40,7 @@ fn suite(variable: &str) -> PathBuf {
 fn kdl_of(text: &str) -> Result<Vec<TreeEntry>, Vec<Diag>> {
     let mut diags = Diags::default();
     let entries = kdl::parse(text, 0, &mut diags);
-    // A type has no meaning in a scenario, but is KDL.
+    // Type annotations are valid KDL, although scenarios reject them.
     let errors: Vec<Diag> = diags
         .into_sorted()
         .into_iter()
@@ -50,7 +52,7 @@ fn kdl_of(text: &str) -> Result<Vec<TreeEntry>, Vec<Diag>> {
     }
 }
 
-/// An entry without places, and with properties as the suite prints them: sorted, each once.
+/// Normalizes an entry as the suite does: no spans, and properties sorted and deduplicated.
 fn plain(entry: &TreeEntry) -> TreeEntry {
     let mut entry = entry.without_spans();
     if let RawValue::Node(_, inner) = &mut entry.value.raw {
@@ -74,7 +76,7 @@ fn kdl_agrees_at_every_size() {
     let mut count = 0;
     for file in std::fs::read_dir(suite.join("input")).unwrap() {
         let path = file.unwrap().path();
-        // What is not UTF-8 is refused before it comes to the reader.
+        // Files that are not UTF-8 are rejected before they reach the parser.
         let Ok(text) = std::fs::read_to_string(&path) else {
             continue;
         };
@@ -98,8 +100,8 @@ fn kdl_agrees_at_every_size() {
     assert!(count > 300 && differing.is_empty(), "{differing:#?}");
 }
 
-/// Cases of TOML 1.1 that chaosrun refuses: times without seconds, which no reader of TOML 1.0 takes and
-/// no key of the language has.
+/// Valid TOML 1.1 cases that chaosrun rejects: times without seconds, which TOML 1.0 forbids and no
+/// key needs.
 const REFUSED: [&str; 4] = [
     "valid/datetime/no-seconds.toml",
     "valid/spec-1.1.0/common-29.toml",
@@ -136,7 +138,7 @@ fn toml_agrees_at_every_size() {
             }
         }
     }
-    // What only TOML 1.1 allows is a warning at least.
+    // Syntax that only TOML 1.1 allows must at least produce a warning.
     for name in old.lines().filter(|name| name.starts_with("invalid/")) {
         let Ok(text) = std::fs::read_to_string(suite.join(name)) else {
             continue;
@@ -144,14 +146,14 @@ fn toml_agrees_at_every_size() {
         let mut diags = Diags::default();
         toml::parse(&text, 0, &mut diags);
         if diags.is_empty() {
-            differing.push(format!("{name} is of TOML 1.1, and there is no warning"));
+            differing.push(format!("{name} needs TOML 1.1, but there is no warning"));
         }
     }
     println!("{count} cases of TOML");
     assert!(count > 500 && differing.is_empty(), "{differing:#?}");
 }
 
-/// The tree that a case of the suite expects, in the form of [`shown`].
+/// Returns the tree that a case of the suite expects, in the format of [`shown`].
 fn json(path: &Path) -> serde_json::Value {
     let text = std::fs::read_to_string(path).unwrap();
     tagged(&serde_json::from_str(&text).unwrap())

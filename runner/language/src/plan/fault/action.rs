@@ -1,4 +1,4 @@
-//! What a fault does, whatever it is about.
+//! The effect of a fault: one enum over the actions of all fault families.
 
 use std::borrow::Cow;
 
@@ -16,10 +16,10 @@ use crate::plan::summary::describe_target;
 use crate::scenario::block::ScenarioBlock;
 use crate::scenario::vocab::{Family, FaultKind};
 
-/// What a fault does. In JSON the family is not seen: the field `kind` has the kind's name.
+/// The effect of a fault. JSON omits the family and has the kind's name in the `kind` field.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(untagged)]
-#[allow(missing_docs, reason = "the families are documented where they are")]
+#[allow(missing_docs, reason = "each family's action type is documented")]
 pub enum FaultEffect {
     Network(NetworkAction),
     Disk(DiskAction),
@@ -30,11 +30,11 @@ pub enum FaultEffect {
     Interrupt(InterruptAction),
 }
 
-/// What a fault hits.
+/// The networks or nodes that a fault affects.
 pub(super) enum FaultScope<'a> {
     /// Networks, by name.
     Networks(&'a [String]),
-    /// Nodes.
+    /// A selection of nodes.
     Nodes(&'a FaultTarget),
 }
 
@@ -57,7 +57,7 @@ impl FaultEffect {
         })
     }
 
-    /// Its kind.
+    /// The fault kind.
     #[must_use]
     pub const fn kind(&self) -> FaultKind {
         match self {
@@ -71,7 +71,7 @@ impl FaultEffect {
         }
     }
 
-    /// What it hits.
+    /// The networks or nodes that the fault affects.
     fn scope(&self) -> FaultScope<'_> {
         match self {
             Self::Network(action) => action.scope(),
@@ -84,7 +84,7 @@ impl FaultEffect {
         }
     }
 
-    /// The nodes that it takes from the cluster at once, where the plan tells how many.
+    /// The nodes that the fault makes unavailable, if their number is known before the run.
     pub(in crate::plan) const fn unavailable_nodes(&self) -> Option<&FaultTarget> {
         match self {
             Self::Network(action) => action.unavailable_nodes(),
@@ -97,7 +97,7 @@ impl FaultEffect {
         }
     }
 
-    /// When what it stops starts again by itself, if the plan says so.
+    /// The delay after which the stopped node or process restarts, if the plan sets one.
     #[must_use]
     pub const fn restart_after(&self) -> Option<&DurationRange> {
         match self {
@@ -111,7 +111,8 @@ impl FaultEffect {
         }
     }
 
-    /// A fault in a few words, e.g. `kill n1`.
+    /// A short description such as `kill n1`. It is part of default fault names, and so of the
+    /// plan.
     pub(in crate::plan) fn describe(&self) -> String {
         let kind = self.kind().name();
         match self.scope() {
@@ -123,7 +124,7 @@ impl FaultEffect {
 
 impl<'de> Deserialize<'de> for FaultEffect {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        /// The part that says which of the others there are.
+        /// The `kind` field, which selects the family to deserialize.
         #[derive(Deserialize)]
         struct KindTag {
             kind: FaultKind,
@@ -149,7 +150,7 @@ impl JsonSchema for FaultEffect {
         "Action".into()
     }
 
-    /// One list of the kinds of all families, as JSON has them.
+    /// Flattens the variants of all families into one `oneOf`, to match the JSON form.
     fn json_schema(generator: &mut SchemaGenerator) -> Schema {
         let mut kinds = Vec::new();
         for family in Family::ALL {
@@ -166,7 +167,7 @@ impl JsonSchema for FaultEffect {
                 kinds.extend(of_family);
             }
         }
-        json_schema!({ "description": "What a fault does.", "oneOf": kinds })
+        json_schema!({ "description": "The effect of a fault.", "oneOf": kinds })
     }
 }
 
@@ -179,7 +180,7 @@ impl Serialize for FaultKind {
 impl<'de> Deserialize<'de> for FaultKind {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let name = String::deserialize(deserializer)?;
-        let unknown = || de::Error::custom(format!("`{name}` is no kind of fault"));
+        let unknown = || de::Error::custom(format!("unknown fault kind `{name}`"));
         Self::from_name(&name).ok_or_else(unknown)
     }
 }

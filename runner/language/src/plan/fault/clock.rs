@@ -1,4 +1,4 @@
-//! Faults of clocks.
+//! Clock faults in a plan: skew, drift and jumps.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -8,7 +8,7 @@ use crate::plan::lower::Lowerer;
 use crate::scenario::block::ScenarioBlock;
 use crate::scenario::vocab::ClockKind;
 
-/// What a fault of clocks does.
+/// The effect of a clock fault.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
 #[allow(
@@ -16,11 +16,11 @@ use crate::scenario::vocab::ClockKind;
     reason = "the fields repeat the documented keys of the language"
 )]
 pub enum ClockAction {
-    /// Clocks are off.
+    /// Offsets clocks by a fixed amount.
     ClockSkew { target: FaultTarget, by_ns: i64 },
-    /// Clocks run wrong.
+    /// Makes clocks run fast or slow.
     ClockDrift { target: FaultTarget, by_ppb: i64 },
-    /// Clocks jump.
+    /// Steps clocks forward or back.
     ClockJump { target: FaultTarget, by_ns: i64 },
 }
 
@@ -47,7 +47,7 @@ impl ClockAction {
         })
     }
 
-    /// Its kind.
+    /// The fault kind.
     #[must_use]
     pub const fn kind(&self) -> ClockKind {
         match self {
@@ -57,7 +57,7 @@ impl ClockAction {
         }
     }
 
-    /// The nodes that it hits.
+    /// The affected nodes.
     #[must_use]
     pub const fn target(&self) -> &FaultTarget {
         match self {
@@ -67,7 +67,6 @@ impl ClockAction {
         }
     }
 
-    /// What it hits.
     pub(super) const fn scope(&self) -> FaultScope<'_> {
         FaultScope::Nodes(self.target())
     }

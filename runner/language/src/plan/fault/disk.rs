@@ -1,4 +1,4 @@
-//! Faults of disks.
+//! Disk faults in a plan: I/O errors, corruption, lost flushes, full and slow disks.
 
 use chaosrun_chance::Chance;
 use schemars::JsonSchema;
@@ -10,25 +10,25 @@ use crate::plan::model::DurationRange;
 use crate::scenario::block::ScenarioBlock;
 use crate::scenario::vocab::DiskKind;
 
-/// Which disk operations a disk fault touches.
+/// The disk operations that a disk fault affects.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "DiskOps")]
 pub struct DiskOpFilter {
-    /// The nodes.
+    /// The affected nodes.
     pub target: FaultTarget,
-    /// The disk of those nodes; all without it.
+    /// The affected disk; all disks if absent.
     pub disk: Option<String>,
-    /// How many operations are hit.
+    /// The probability that an operation is affected.
     pub chance: Chance,
-    /// How many at most.
+    /// The maximum number of affected operations.
     pub times: Option<u64>,
-    /// Only at or behind this byte.
+    /// The start of the affected byte range.
     pub offset_bytes: u64,
-    /// Only so many bytes from there.
+    /// The length of the affected byte range; up to the end of the disk if absent.
     pub length_bytes: Option<u64>,
 }
 
-/// What a fault of disks does.
+/// The effect of a disk fault.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
 #[allow(
@@ -36,21 +36,21 @@ pub struct DiskOpFilter {
     reason = "the fields repeat the documented keys of the language"
 )]
 pub enum DiskAction {
-    /// Reads fail.
+    /// Reads fail with an I/O error.
     DiskReadError { disks: DiskOpFilter },
-    /// Writes fail.
+    /// Writes fail with an I/O error.
     DiskWriteError { disks: DiskOpFilter },
-    /// Interrupted writes are kept in part.
+    /// A write that a crash interrupts is only partly persisted.
     TornWrite { disks: DiskOpFilter },
-    /// Writes land elsewhere.
+    /// Writes go to the wrong offset.
     MisdirectedWrite { disks: DiskOpFilter },
-    /// Bits turn over.
+    /// Flips bits on the disk.
     BitFlip { disks: DiskOpFilter, bits: u64 },
-    /// Flushes do nothing.
+    /// Flushes report success without persisting anything.
     LostFlush { disks: DiskOpFilter },
-    /// No space is left.
+    /// The disk runs out of space.
     DiskFull { disks: DiskOpFilter },
-    /// Operations take longer.
+    /// Adds latency to operations.
     DiskSlow {
         disks: DiskOpFilter,
         by: DurationRange,
@@ -82,7 +82,7 @@ impl DiskAction {
         })
     }
 
-    /// Its kind.
+    /// The fault kind.
     #[must_use]
     pub const fn kind(&self) -> DiskKind {
         match self {
@@ -97,7 +97,7 @@ impl DiskAction {
         }
     }
 
-    /// The operations that it hits.
+    /// The affected operations.
     #[must_use]
     pub const fn ops(&self) -> &DiskOpFilter {
         match self {
@@ -112,7 +112,6 @@ impl DiskAction {
         }
     }
 
-    /// What it hits.
     pub(super) const fn scope(&self) -> FaultScope<'_> {
         FaultScope::Nodes(&self.ops().target)
     }

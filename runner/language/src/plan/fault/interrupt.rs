@@ -1,4 +1,4 @@
-//! Faults of interrupts.
+//! Interrupt faults in a plan: spurious IRQs, NMIs, and spurious or late timer interrupts.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -9,7 +9,7 @@ use crate::plan::model::{DurationRange, EventRate};
 use crate::scenario::block::ScenarioBlock;
 use crate::scenario::vocab::InterruptKind;
 
-/// What a fault of interrupts does.
+/// The effect of an interrupt fault.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
 #[allow(
@@ -17,16 +17,16 @@ use crate::scenario::vocab::InterruptKind;
     reason = "the fields repeat the documented keys of the language"
 )]
 pub enum InterruptAction {
-    /// A stray interrupt.
+    /// Raises a spurious interrupt.
     Irq { target: FaultTarget, line: u32 },
-    /// A non-maskable interrupt.
+    /// Raises a non-maskable interrupt.
     Nmi { target: FaultTarget, vcpu: u32 },
-    /// Stray timer interrupts.
+    /// Raises spurious timer interrupts.
     SpuriousTimer {
         target: FaultTarget,
         rate: EventRate,
     },
-    /// Late timer interrupts.
+    /// Delays timer interrupts.
     DelayedTimer {
         target: FaultTarget,
         by: DurationRange,
@@ -67,7 +67,7 @@ impl InterruptAction {
         })
     }
 
-    /// Its kind.
+    /// The fault kind.
     #[must_use]
     pub const fn kind(&self) -> InterruptKind {
         match self {
@@ -78,7 +78,7 @@ impl InterruptAction {
         }
     }
 
-    /// The nodes that it hits.
+    /// The affected nodes.
     #[must_use]
     pub const fn target(&self) -> &FaultTarget {
         match self {
@@ -89,7 +89,6 @@ impl InterruptAction {
         }
     }
 
-    /// What it hits.
     pub(super) const fn scope(&self) -> FaultScope<'_> {
         FaultScope::Nodes(self.target())
     }

@@ -1,4 +1,4 @@
-//! Faults of memory.
+//! Memory faults in a plan: memory pressure.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -8,7 +8,7 @@ use crate::plan::lower::Lowerer;
 use crate::scenario::block::ScenarioBlock;
 use crate::scenario::vocab::MemoryKind;
 
-/// What a fault of memory does.
+/// The effect of a memory fault.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
 #[allow(
@@ -16,7 +16,7 @@ use crate::scenario::vocab::MemoryKind;
     reason = "the fields repeat the documented keys of the language"
 )]
 pub enum MemoryAction {
-    /// Memory is taken away.
+    /// Takes memory away from the guest.
     MemoryPressure {
         target: FaultTarget,
         take_bytes: u64,
@@ -38,7 +38,7 @@ impl MemoryAction {
         })
     }
 
-    /// Its kind.
+    /// The fault kind.
     #[must_use]
     pub const fn kind(&self) -> MemoryKind {
         match self {
@@ -46,7 +46,7 @@ impl MemoryAction {
         }
     }
 
-    /// The nodes that it hits.
+    /// The affected nodes.
     #[must_use]
     pub const fn target(&self) -> &FaultTarget {
         match self {
@@ -54,7 +54,6 @@ impl MemoryAction {
         }
     }
 
-    /// What it hits.
     pub(super) const fn scope(&self) -> FaultScope<'_> {
         FaultScope::Nodes(self.target())
     }

@@ -1,4 +1,4 @@
-//! Faults of networks.
+//! Network faults in a plan: partitions, delays, packet loss, corruption and flapping links.
 
 use chaosrun_chance::Chance;
 use schemars::JsonSchema;
@@ -10,52 +10,52 @@ use crate::plan::model::DurationRange;
 use crate::scenario::block::ScenarioBlock;
 use crate::scenario::vocab::NetworkKind;
 
-/// Which frames a network fault touches.
+/// The frames that a network fault affects.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Frames")]
 pub struct FrameFilter {
-    /// The networks, sorted.
+    /// The affected networks, sorted by name.
     pub networks: Vec<String>,
-    /// The senders.
+    /// The sending nodes.
     pub from: FaultTarget,
-    /// The receivers.
+    /// The receiving nodes.
     pub to: FaultTarget,
 }
 
-/// How a network is cut.
+/// How a partition divides the nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
 #[schemars(rename = "Split")]
 pub enum PartitionLayout {
-    /// Between these node sets.
+    /// Into explicit sides.
     Sides {
-        /// The sides, in order.
+        /// The name of each side's node set, in the order written.
         sides: Vec<String>,
     },
-    /// Between so many drawn groups, each with at least one member.
+    /// Into random, non-empty groups.
     Groups {
-        /// How many.
+        /// The number of groups.
         count: u64,
-        /// Of which node set; all others reach every group.
-        #[serde(default = "everybody")]
+        /// The name of the node set to divide. Nodes outside it still reach every group.
+        #[serde(default = "all_nodes")]
         among: String,
     },
-    /// Each of these off from all others.
+    /// By isolating each target node from all others.
     Isolate {
-        /// Who.
+        /// The nodes to isolate.
         target: FaultTarget,
-        /// From whom: a node set. Who is not in it still reaches them.
-        #[serde(default = "everybody")]
+        /// The name of the node set that they are cut off from. Nodes outside it still reach them.
+        #[serde(default = "all_nodes")]
         among: String,
     },
 }
 
-/// The node set of all nodes.
-fn everybody() -> String {
+/// The name of the set of all nodes.
+fn all_nodes() -> String {
     "all".to_owned()
 }
 
-/// What a fault of networks does.
+/// The effect of a network fault.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
 #[allow(
@@ -63,15 +63,16 @@ fn everybody() -> String {
     reason = "the fields repeat the documented keys of the language"
 )]
 pub enum NetworkAction {
-    /// Cuts networks. One-way: only frames from the first side (or the isolated) to the others.
+    /// Partitions networks. With `one_way`, only frames from the first side or from the isolated
+    /// nodes are dropped.
     Partition {
         networks: Vec<String>,
         split: PartitionLayout,
         one_way: bool,
     },
-    /// Ends network faults.
+    /// Ends all faults on the networks.
     Heal { networks: Vec<String> },
-    /// Frames travel longer.
+    /// Adds a fixed delay, and optional jitter, to frames.
     Latency {
         frames: FrameFilter,
         by_ns: u64,
@@ -79,31 +80,31 @@ pub enum NetworkAction {
         #[serde(default = "crate::plan::compat::overtake")]
         overtake: bool,
     },
-    /// Frames travel longer by a drawn time.
+    /// Adds a random delay to frames.
     Jitter {
         frames: FrameFilter,
         by_ns: u64,
         #[serde(default = "crate::plan::compat::overtake")]
         overtake: bool,
     },
-    /// A network gets slow.
+    /// Limits the bandwidth.
     Bandwidth {
         frames: FrameFilter,
         bandwidth_bps: u64,
     },
-    /// Frames get lost.
+    /// Drops frames.
     Loss { frames: FrameFilter, chance: Chance },
-    /// Frames are damaged.
+    /// Flips a bit in frames.
     Corrupt { frames: FrameFilter, chance: Chance },
-    /// Frames are overtaken.
+    /// Holds frames back so that later ones overtake them.
     Reorder {
         frames: FrameFilter,
         chance: Chance,
         window_ns: u64,
     },
-    /// Frames arrive twice.
+    /// Delivers frames twice.
     Duplicate { frames: FrameFilter, chance: Chance },
-    /// Links go down and up.
+    /// Takes links down and up repeatedly.
     Flap {
         frames: FrameFilter,
         down: DurationRange,
@@ -167,7 +168,7 @@ impl NetworkAction {
         })
     }
 
-    /// Its kind.
+    /// The fault kind.
     #[must_use]
     pub const fn kind(&self) -> NetworkKind {
         match self {
@@ -184,7 +185,6 @@ impl NetworkAction {
         }
     }
 
-    /// What it hits.
     pub(super) fn scope(&self) -> FaultScope<'_> {
         FaultScope::Networks(match self {
             Self::Partition { networks, .. } | Self::Heal { networks } => networks,
@@ -199,7 +199,7 @@ impl NetworkAction {
         })
     }
 
-    /// The nodes that a network loses, if the plan tells how many.
+    /// The nodes that a partition isolates, if their number is known before the run.
     pub(in crate::plan) const fn unavailable_nodes(&self) -> Option<&FaultTarget> {
         match self {
             Self::Partition {

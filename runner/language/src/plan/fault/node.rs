@@ -1,4 +1,4 @@
-//! Faults of nodes: of a machine as a whole.
+//! Node faults in a plan: killing, restarting, pausing and throttling whole machines.
 
 use chaosrun_chance::Chance;
 use schemars::JsonSchema;
@@ -12,7 +12,7 @@ use crate::scenario::codes;
 use crate::scenario::diag::Diag;
 use crate::scenario::vocab::NodeKind;
 
-/// What a fault of nodes does.
+/// The effect of a node fault.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
 #[allow(
@@ -20,24 +20,26 @@ use crate::scenario::vocab::NodeKind;
     reason = "the fields repeat the documented keys of the language"
 )]
 pub enum NodeAction {
-    /// Nodes stop at once; restarted after a time, or at the quiet period.
+    /// Stops nodes immediately. They restart after `restart_after`, or when the quiet period
+    /// begins.
     Kill {
         target: FaultTarget,
         restart_after: Option<DurationRange>,
     },
-    /// Nodes start again.
+    /// Starts stopped nodes and resets running ones.
     Restart { target: FaultTarget },
-    /// Nodes stand still.
+    /// Freezes nodes.
     Pause { target: FaultTarget },
-    /// Nodes go on.
+    /// Resumes paused nodes.
     Resume { target: FaultTarget },
-    /// Nodes lose power; `torn` of the unflushed writes are kept in part.
+    /// Cuts the power of nodes. `torn` is the fraction of unflushed writes that are partly
+    /// persisted.
     PowerLoss {
         target: FaultTarget,
         restart_after: Option<DurationRange>,
         torn: Chance,
     },
-    /// Nodes compute at this part of their speed.
+    /// Slows nodes to the fraction `to` of their speed.
     Throttle { target: FaultTarget, to: Chance },
 }
 
@@ -66,9 +68,12 @@ impl NodeAction {
                 let to = block.ratio("to")?;
                 if !to.is_possible() {
                     lower.push(
-                        Diag::error(codes::OUT_OF_RANGE, "a throttled node can't stand still")
-                            .label(block.span_of("to"), "nothing is left")
-                            .help("use `pause` for that"),
+                        Diag::error(
+                            codes::OUT_OF_RANGE,
+                            "`throttle` can't reduce the speed to zero",
+                        )
+                        .label(block.span_of("to"), "must be above 0%")
+                        .help("use `pause` to stop a node completely"),
                     );
                     return None;
                 }
@@ -77,7 +82,7 @@ impl NodeAction {
         })
     }
 
-    /// Its kind.
+    /// The fault kind.
     #[must_use]
     pub const fn kind(&self) -> NodeKind {
         match self {
@@ -90,7 +95,7 @@ impl NodeAction {
         }
     }
 
-    /// The nodes that it hits.
+    /// The affected nodes.
     #[must_use]
     pub const fn target(&self) -> &FaultTarget {
         match self {
@@ -103,12 +108,11 @@ impl NodeAction {
         }
     }
 
-    /// What it hits.
     pub(super) const fn scope(&self) -> FaultScope<'_> {
         FaultScope::Nodes(self.target())
     }
 
-    /// The nodes that it takes from the cluster, where a budget is to be checked before a run.
+    /// The nodes that the fault makes unavailable, for checking the budget before the run.
     pub(in crate::plan) const fn unavailable_nodes(&self) -> Option<&FaultTarget> {
         match self {
             Self::Kill { target, .. } | Self::Pause { target } | Self::PowerLoss { target, .. } => {
@@ -118,7 +122,7 @@ impl NodeAction {
         }
     }
 
-    /// When what it stops starts again by itself, if it does.
+    /// The delay after which the stopped nodes restart, if the plan sets one.
     #[must_use]
     pub const fn restart_after(&self) -> Option<&DurationRange> {
         match self {

@@ -1,4 +1,5 @@
-//! Faults of processes: of programs inside a machine.
+//! Process faults in a plan: killing, pausing and restarting programs inside a node, and running
+//! commands there.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -9,7 +10,7 @@ use crate::plan::model::DurationRange;
 use crate::scenario::block::ScenarioBlock;
 use crate::scenario::vocab::ProcessKind;
 
-/// What a fault of processes does.
+/// The effect of a process fault.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
 #[allow(
@@ -17,33 +18,34 @@ use crate::scenario::vocab::ProcessKind;
     reason = "the fields repeat the documented keys of the language"
 )]
 pub enum ProcessAction {
-    /// A process is killed; all of the node without a name.
+    /// Kills a process, or all of the node's guest processes if none is named.
     ProcessKill {
         target: FaultTarget,
         process: Option<String>,
         restart_after: Option<DurationRange>,
     },
-    /// A process is stopped, and later continued.
+    /// Stops a process with SIGSTOP and continues it later.
     ProcessPause {
         target: FaultTarget,
         process: Option<String>,
     },
-    /// A process is killed and started anew.
+    /// Kills a process and starts it again.
     ProcessRestart {
         target: FaultTarget,
         process: Option<String>,
         #[serde(default)]
         grace_ns: u64,
-        /// Without the SIG before it.
+        /// The name of the signal, without the `SIG` prefix.
         #[serde(default = "crate::plan::compat::signal")]
         signal: String,
     },
-    /// A command is run.
+    /// Runs a command.
     Exec {
         target: FaultTarget,
-        /// Whose user, environment and directory it has; of the node's first one without a name.
+        /// The guest whose user, environment and working directory the command gets; the node's
+        /// first guest if absent.
         process: Option<String>,
-        /// The program and its arguments, as they were written.
+        /// The program and its arguments, with placeholders unexpanded.
         command: Vec<String>,
         may_fail: bool,
     },
@@ -86,7 +88,7 @@ impl ProcessAction {
         })
     }
 
-    /// Its kind.
+    /// The fault kind.
     #[must_use]
     pub const fn kind(&self) -> ProcessKind {
         match self {
@@ -97,7 +99,7 @@ impl ProcessAction {
         }
     }
 
-    /// The nodes that it hits.
+    /// The affected nodes.
     #[must_use]
     pub const fn target(&self) -> &FaultTarget {
         match self {
@@ -108,7 +110,7 @@ impl ProcessAction {
         }
     }
 
-    /// The process that it hits; all of the nodes without a name.
+    /// The affected process, or `None` if the fault names none.
     #[must_use]
     pub const fn process(&self) -> Option<&String> {
         match self {
@@ -119,12 +121,11 @@ impl ProcessAction {
         }
     }
 
-    /// What it hits.
     pub(super) const fn scope(&self) -> FaultScope<'_> {
         FaultScope::Nodes(self.target())
     }
 
-    /// When what it stops starts again by itself, if the plan says so.
+    /// The delay after which the killed process restarts, if the plan sets one.
     #[must_use]
     pub const fn restart_after(&self) -> Option<&DurationRange> {
         match self {

@@ -1,4 +1,5 @@
-//! Nodes.
+//! Lowering of `node` blocks: templates, replicas, memory, vCPU scheduling, guests and network
+//! interfaces.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,13 +19,13 @@ use crate::scenario::codes;
 use crate::scenario::diag::Diag;
 use crate::scenario::source::{Span, Spanned};
 
-/// How many nodes a scenario may have.
+/// The maximum number of nodes in a scenario.
 const MAX_NODES: usize = 4096;
 
-/// A machine has 64 virtio devices, of which the control channel and the entropy source are two.
+/// A machine has 64 virtio devices, two of which are the control channel and the entropy source.
 const MAX_DISKS_AND_NETWORKS: usize = 62;
 
-/// The least RAM with which a kernel can be loaded at all.
+/// The minimum RAM into which a kernel can be loaded.
 const MIN_MEMORY_BYTES: u64 = 4 << 20;
 
 #[derive(Clone, Copy, Deserialize)]
@@ -36,7 +37,7 @@ enum InterleaveMode {
     Pct,
 }
 
-/// The nodes that a block `node` stands for.
+/// The names of the nodes that a `node` block defines, with replicas expanded.
 fn names_of(block: &ScenarioBlock) -> Vec<String> {
     match (&block.name, block.unsigned("replicas")) {
         (Some(name), Some(count)) => (1..=count).map(|i| format!("{}{i}", name.value)).collect(),
@@ -49,17 +50,17 @@ impl Lowerer<'_> {
     pub(super) fn duplicate_name(&mut self, what: &str, name: &str, span: Span, first: Span) {
         let diag = Diag::error(
             codes::DUPLICATE_NAME,
-            format!("there are two {what}s `{}`", clip(name)),
+            format!("{what} `{}` is defined twice", clip(name)),
         )
-        .label(span, "the second one");
+        .label(span, "second definition");
         self.push(
-            diag.label_opt(Some(first).filter(|f| *f != span), "the first one")
-                .help("give one of them another name"),
+            diag.label_opt(Some(first).filter(|f| *f != span), "first definition")
+                .help("rename one of them"),
         );
     }
 
-    /// The nodes that are written, and are not to be there.
-    fn left_out(&mut self, body: &ScenarioBlock) -> BTreeSet<String> {
+    /// Returns the node names listed in `leave-out`, and reports those that are undefined.
+    fn omitted_nodes(&mut self, body: &ScenarioBlock) -> BTreeSet<String> {
         let names = body.texts("leave-out");
         let mut unknown: BTreeMap<_, _> =
             names.iter().map(|name| (&name.value, name.span)).collect();
@@ -74,16 +75,18 @@ impl Lowerer<'_> {
             self.push(
                 Diag::error(
                     codes::UNDEFINED_NAME,
-                    format!("there is no node `{}`", clip(name)),
+                    format!("unknown node `{}`", clip(name)),
                 )
-                .label(span, "can't be left out")
-                .help("name single nodes; `chaosrun plan` shows them"),
+                .label(span, "not defined")
+                .help(
+                    "`leave-out` takes the names of individual nodes; `chaosrun plan` lists them",
+                ),
             );
         }
         names.into_iter().map(|name| name.value).collect()
     }
 
-    /// Lowers all nodes: templates joined, replicas made.
+    /// Lowers all nodes, applying templates and expanding replicas.
     pub(super) fn nodes(&mut self, body: &ScenarioBlock) -> Vec<NodeSpec> {
         let templates: BTreeMap<String, Arc<ScenarioBlock>> = body
             .blocks("template")
@@ -103,13 +106,13 @@ impl Lowerer<'_> {
                 })
             }
         };
-        let (mut out, left_out) = (Vec::new(), self.left_out(body));
+        let (mut out, omitted_nodes) = (Vec::new(), self.omitted_nodes(body));
         for block in body.blocks("node") {
             let Some(name) = &block.name else { continue };
             let joined = self.with_templates(block, &templates);
             let count = block.unsigned("replicas");
             let mut names = names_of(block);
-            names.retain(|name| !left_out.contains(name));
+            names.retain(|name| !omitted_nodes.contains(name));
             if names.is_empty() {
                 continue;
             }
@@ -119,7 +122,7 @@ impl Lowerer<'_> {
                         codes::TOO_MANY_NODES,
                         format!("the scenario has more than {MAX_NODES} nodes"),
                     )
-                    .label(name.span, "too many from here on")
+                    .label(name.span, "exceeds the limit")
                     .help("use fewer replicas"),
                 );
                 return out;
@@ -178,7 +181,7 @@ impl Lowerer<'_> {
         }
     }
 
-    /// A template with the templates that it takes over itself.
+    /// Resolves a template, merged with the templates that it inherits from.
     fn template(
         &mut self,
         name: &Spanned<String>,
@@ -195,9 +198,9 @@ impl Lowerer<'_> {
             self.push(
                 Diag::error(
                     codes::INCLUDE_CYCLE,
-                    format!("the template `{}` takes itself over", clip(&name.value)),
+                    format!("template `{}` inherits from itself", clip(&name.value)),
                 )
-                .label(name.span, "closes the circle")
+                .label(name.span, "completes the cycle")
                 .help("remove one of the `template` lines"),
             );
             return None;
@@ -320,11 +323,12 @@ impl Lowerer<'_> {
     fn check_device_count(&mut self, node: &ScenarioBlock) {
         let count = node.blocks("disk").count() + node.blocks("network").count();
         if count > MAX_DISKS_AND_NETWORKS {
-            let title =
-                format!("a node has at most {MAX_DISKS_AND_NETWORKS} disks and networks together");
-            let diag =
-                Diag::error(codes::OUT_OF_RANGE, title).label(node.span, format!("has {count}"));
-            self.push(diag.help("give it fewer, or divide them among several nodes"));
+            let title = format!(
+                "a node can have at most {MAX_DISKS_AND_NETWORKS} disks and networks in total"
+            );
+            let diag = Diag::error(codes::OUT_OF_RANGE, title)
+                .label(node.span, format!("this node has {count}"));
+            self.push(diag.help("remove some, or spread them over several nodes"));
         }
     }
 
@@ -338,7 +342,7 @@ impl Lowerer<'_> {
                     "`memory` must be between 4 MiB and 1 TiB",
                 )
                 .label(span, "out of range")
-                .help("Linux wants about 64MiB, a small cluster node 128MiB"),
+                .help("Linux needs about 64MiB, and a small cluster node about 128MiB"),
             );
         } else if !bytes.is_multiple_of(4096) {
             self.push(
@@ -347,7 +351,7 @@ impl Lowerer<'_> {
                     "`memory` must be a whole number of 4 KiB pages",
                 )
                 .label(span, "not a multiple of 4 KiB")
-                .help("write it in MiB"),
+                .help("write the size in MiB"),
             );
         }
         bytes
@@ -358,25 +362,25 @@ impl Lowerer<'_> {
             return InterleaveSpec::RoundRobin { quantum: 10_000 };
         };
         let mode = choice(&block, "mode").unwrap_or(InterleaveMode::RoundRobin);
-        let wrong: &[&str] = match mode {
+        let inapplicable: &[&str] = match mode {
             InterleaveMode::RoundRobin => &["min", "max", "depth"],
             InterleaveMode::Random => &["quantum", "depth"],
             InterleaveMode::Races => &["quantum", "min", "depth"],
             InterleaveMode::Pct => &["quantum", "min"],
         };
-        for key in wrong.iter().filter(|k| block.has(k)) {
+        for key in inapplicable.iter().filter(|k| block.has(k)) {
             self.push(
                 Diag::error(
                     codes::CONFLICTING_KEYS,
                     format!(
-                        "`{key}` has no meaning for `{}`",
+                        "`{key}` does not apply to the mode `{}`",
                         block.text("mode").unwrap_or_default()
                     ),
                 )
                 .label(block.span_of(key), "unused")
                 .help(
-                    "`round-robin` has `quantum`, `random` has `min` and `max`, `races` has `max`, \
-                     `pct` has `depth` and `max`",
+                    "`round-robin` takes `quantum`; `random` takes `min` and `max`; `races` \
+                     takes `max`; `pct` takes `depth` and `max`",
                 ),
             );
         }
@@ -404,7 +408,7 @@ impl Lowerer<'_> {
                 Diag::error(codes::OUT_OF_RANGE, "`min` is larger than `max`")
                     .label(block.span_of("min"), format!("{min}"))
                     .label(block.span_of("max"), format!("{max}"))
-                    .help("exchange them"),
+                    .help("swap the two values"),
             );
         }
         InterleaveSpec::Random {
@@ -447,13 +451,16 @@ impl Lowerer<'_> {
                 self.push(
                     Diag::error(
                         codes::CONFLICTING_KEYS,
-                        "the node has two guests that are whole file systems",
+                        "two guests of this node each provide a root file system",
                     )
-                    .label(name.span, "the second one")
-                    .label_opt(Some(first).filter(|f| *f != name.span), "the first one")
+                    .label(name.span, "second root file system")
+                    .label_opt(
+                        Some(first).filter(|f| *f != name.span),
+                        "first root file system",
+                    )
                     .help(
-                        "a node can have one initrd, directory tree or image; crates and \
-                         binaries are added to it, and guests of packages share theirs",
+                        "a node can have only one initrd, directory or image; crates and \
+                         binaries are added to it, and `packages` guests share one",
                     ),
                 );
             }
@@ -463,10 +470,10 @@ impl Lowerer<'_> {
                         codes::DUPLICATE_NAME,
                         format!("the node runs the guest `{}` twice", clip(name.value)),
                     )
-                    .label(name.span, "the second time")
+                    .label(name.span, "listed again here")
                     .help(
-                        "define a second guest of the same crate, so that faults and reports \
-                         can tell the processes apart",
+                        "define a second guest with the same source, so that faults and \
+                         reports can distinguish the processes",
                     ),
                 );
                 continue;
@@ -481,8 +488,8 @@ impl Lowerer<'_> {
         out
     }
 
-    /// Complains about guests that need what never is ready. `needs` has who needs whom, and where that one
-    /// is given to the node with these workloads.
+    /// Reports guests that wait for a guest which can never become ready. Each entry of `needs` is
+    /// a guest, its dependency, and the span where the node lists the guest.
     fn check_needs(&mut self, workloads: &[ProcessSpec], needs: Vec<(String, String, Span)>) {
         for (guest, need, span) in needs {
             let is_cycle = self.depends_on(&need, &guest);
@@ -492,18 +499,20 @@ impl Lowerer<'_> {
                 .get(&need)
                 .is_some_and(|(guest, _)| guest.ready.is_some());
             if is_cycle || !(is_here && has_probe) {
-                let title = format!("this guest would wait for `{}` for ever", clip(&need));
+                let title = format!("this guest would wait forever for `{}`", clip(&need));
                 let diag = Diag::error(codes::MISSING_SOURCE, title).label(span, "never starts");
                 self.push(diag.help(match (is_here, is_cycle) {
-                    (_, true) => "that one waits for this one; remove one of them from `needs`",
-                    (true, _) => "give that one a `ready`, so that it is known when it is",
-                    (false, _) => "have that one on the node, too, or remove it from `needs`",
+                    (_, true) => {
+                        "the two guests depend on each other; remove one of them from `needs`"
+                    }
+                    (true, _) => "add a `ready` probe to the guest that it needs",
+                    (false, _) => "add the needed guest to this node, or remove it from `needs`",
                 }));
             }
         }
     }
 
-    /// Whether a guest is another one, or needs that, or one that needs it.
+    /// Whether `guest` is `other` or transitively needs it.
     fn depends_on(&self, guest: &str, other: &str) -> bool {
         let mut found = BTreeSet::from([guest]);
         let mut pending = vec![guest];
@@ -526,7 +535,7 @@ impl Lowerer<'_> {
             } else if out.iter().any(|n| n.network == name.value) {
                 self.duplicate_name("network", &name.value, name.span, name.span);
             } else {
-                // Addresses are given when all nodes are known.
+                // Addresses are assigned once all nodes are known.
                 out.push(NicSpec {
                     network: name.value.clone(),
                     address: String::new(),
@@ -546,7 +555,7 @@ impl Lowerer<'_> {
     }
 }
 
-/// Joins machine blocks. A node that says which guests it runs means only those.
+/// Merges node or template settings. If `over` lists guests, they replace those of `base`.
 fn merge_node_settings(base: &ScenarioBlock, over: &ScenarioBlock) -> ScenarioBlock {
     let mut base = base.clone();
     base.fields
@@ -557,7 +566,8 @@ fn merge_node_settings(base: &ScenarioBlock, over: &ScenarioBlock) -> ScenarioBl
     joined
 }
 
-/// Stands where a kernel could not be found; the plan has errors then and is not used.
+/// A stand-in for a kernel that failed to resolve. An error has been reported, so the plan is never
+/// run.
 fn placeholder_kernel() -> KernelSpec {
     KernelSpec {
         name: KernelName::Debian,

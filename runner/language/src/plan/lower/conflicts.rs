@@ -1,4 +1,5 @@
-//! Faults that cancel each other, as far as their moments and targets are fixed.
+//! Warnings about scheduled faults that cancel each other, such as killing a node that is already
+//! down. Only faults with fixed times and targets are analyzed.
 
 use std::collections::BTreeMap;
 
@@ -14,24 +15,25 @@ use crate::scenario::source::Span;
 use crate::scenario::units::duration;
 use crate::scenario::vocab::{Family, FaultKind, NetworkKind, NodeKind};
 
-/// How much work this check may be: faults times the nodes that they hit.
+/// The analysis is skipped if the number of (fault, node) pairs exceeds this.
 const MAX_WORK: usize = 1_000_000;
 
 const PAUSE: FaultKind = FaultKind::Node(NodeKind::Pause);
 const RESUME: FaultKind = FaultKind::Node(NodeKind::Resume);
 const HEAL: FaultKind = FaultKind::Network(NetworkKind::Heal);
 
-/// What is known of a node at a moment.
+/// The statically known state of a node at one point of the schedule.
 #[derive(Default, Clone, Copy)]
 struct NodeAvailability {
-    /// Down until this moment, because of the fault written there.
+    /// The time until which the node is down, and the span of the responsible fault.
     down: Option<(u64, Span)>,
-    /// Paused until this moment.
+    /// The time until which the node is paused, and the span of the responsible fault.
     paused: Option<(u64, Span)>,
 }
 
 impl Lowerer<'_> {
-    /// Warns of faults that do nothing because of others, and of heals without anything to heal.
+    /// Warns about faults that an earlier fault makes ineffective, and about a `heal` or `resume`
+    /// with nothing to end.
     pub(super) fn check_conflicts(
         &mut self,
         schedule: &[ScheduledFaults],
@@ -93,10 +95,10 @@ impl Lowerer<'_> {
                     let name = &self.nodes[node].name;
                     let diag = Diag::warning(
                         codes::HEAL_WITHOUT_FAULT,
-                        format!("`{name}` is not paused at {}", duration(timed.at_ns)),
+                        format!("node `{name}` is not paused at {}", duration(timed.at_ns)),
                     )
-                    .label(timed.span, "does nothing")
-                    .help("remove it, or pause the node first without `for`");
+                    .label(timed.span, "has no effect")
+                    .help("remove this `resume`, or add an earlier `pause` without `for`");
                     self.push(diag);
                 }
                 if fault.action.kind() == RESUME {
@@ -117,31 +119,31 @@ impl Lowerer<'_> {
     ) {
         let name = &self.nodes[node].name;
         let until = if until == u64::MAX {
-            "until something ends that".to_owned()
+            "until another fault ends it".to_owned()
         } else {
             format!("until {}", duration(until))
         };
         let diag = Diag::warning(
             codes::CANCELLED_FAULT,
-            format!("`{name}` {what} at {} already", duration(timed.at_ns)),
+            format!("node `{name}` {what} at {}", duration(timed.at_ns)),
         )
         .label(
             timed.span,
-            if what == "is paused" && !is_pause {
-                "ends that early"
+            if what == "is already paused" && !is_pause {
+                "ends the pause early"
             } else {
                 "has no effect"
             },
         )
         .label_opt(
             Some(earlier).filter(|e| *e != timed.span),
-            format!("because of this, {until}"),
+            format!("because of this fault, {until}"),
         )
-        .help("choose another moment or node, or remove one of them");
+        .help("choose another time or node, or remove one of the faults");
         self.push(diag);
     }
 
-    /// Warns of `heal`s before which no network fault can have begun.
+    /// Warns about a `heal` that comes before any network fault can have begun.
     fn check_unneeded_heals(
         &mut self,
         schedule: &[ScheduledFaults],
@@ -170,21 +172,18 @@ impl Lowerer<'_> {
             if fault.action.kind() == HEAL && first >= timed.at_ns {
                 let diag = Diag::warning(
                     codes::HEAL_WITHOUT_FAULT,
-                    format!(
-                        "no network fault has begun before {}",
-                        duration(timed.at_ns)
-                    ),
+                    format!("no network fault begins before {}", duration(timed.at_ns)),
                 )
-                .label(timed.span, "heals nothing")
-                .help("remove it, or choose a later moment");
+                .label(timed.span, "nothing to heal")
+                .help("remove this `heal`, or move it to a later time");
                 self.push(diag);
             }
         }
     }
 }
 
-/// Moves a node's state on by a fault. Returns why the fault is useless, the place of the fault that
-/// makes it so, and until when.
+/// Applies a fault to a node's state. If it conflicts with an earlier fault, returns the reason,
+/// the span of that fault, and the time at which that fault ends.
 fn step(
     state: &mut NodeAvailability,
     fault: &FaultSpec,
@@ -200,11 +199,11 @@ fn step(
     match action {
         NodeAction::Kill { restart_after, .. } | NodeAction::PowerLoss { restart_after, .. } => {
             if let Some((until, span)) = state.down {
-                return Some(("is down", span, until.min(end_ns)));
+                return Some(("is already down", span, until.min(end_ns)));
             }
             let useless = state
                 .paused
-                .map(|(until, span)| ("is paused", span, until.min(end_ns)));
+                .map(|(until, span)| ("is already paused", span, until.min(end_ns)));
             let until = restart_after.map_or(u64::MAX, |r| now.saturating_add(r.min_ns));
             state.down = Some((until, timed.span));
             state.paused = None;
@@ -212,10 +211,10 @@ fn step(
         }
         NodeAction::Pause { .. } => {
             if let Some((until, span)) = state.down {
-                return Some(("is down", span, until.min(end_ns)));
+                return Some(("is already down", span, until.min(end_ns)));
             }
             if let Some((until, span)) = state.paused {
-                return Some(("is paused", span, until.min(end_ns)));
+                return Some(("is already paused", span, until.min(end_ns)));
             }
             let until = fault
                 .duration

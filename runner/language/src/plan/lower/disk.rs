@@ -1,4 +1,4 @@
-//! Disks.
+//! Lowering of `disk` blocks: initial content, size, file system and mount point.
 
 use serde::Deserialize;
 
@@ -13,7 +13,7 @@ use crate::scenario::codes;
 use crate::scenario::diag::Diag;
 use crate::scenario::source::Spanned;
 
-/// The smallest disks that file systems fit on, with their journals.
+/// The smallest disk that holds the file system and its journal.
 const fn min_size(filesystem: Filesystem) -> u64 {
     match filesystem {
         Filesystem::Ext4 => 2 << 20,
@@ -22,7 +22,8 @@ const fn min_size(filesystem: Filesystem) -> u64 {
     }
 }
 
-/// The largest disk that is formatted: to make the file system takes as many bytes as its inodes have.
+/// The largest disk that chaosrun formats. The cost of formatting grows with the size of the inode
+/// tables.
 const MAX_FILESYSTEM_BYTES: u64 = 64 << 30;
 
 #[derive(Deserialize)]
@@ -33,7 +34,7 @@ enum CacheMode {
 }
 
 impl Lowerer<'_> {
-    /// The disks of a node with this kernel.
+    /// Lowers the disks of a node that boots `kernel`.
     pub(super) fn disks(&mut self, block: &ScenarioBlock, kernel: KernelName) -> Vec<DiskSpec> {
         let disks: Vec<_> = block.blocks("disk").cloned().collect();
         let mut out: Vec<DiskSpec> = Vec::new();
@@ -85,18 +86,21 @@ impl Lowerer<'_> {
         })
     }
 
-    /// What is on the disk when the run begins.
+    /// Determines the disk's initial content.
     fn source(&mut self, disk: &ScenarioBlock) -> Option<DiskSource> {
         Some(match (disk.has("image"), disk.has("base")) {
             (true, true) => {
                 self.push(
-                    Diag::error(codes::CONFLICTING_KEYS, "the disk has `image` and `base`")
-                        .label(disk.span_of("base"), "this")
-                        .label(disk.span_of("image"), "and this")
-                        .help(
-                            "`base` is shared among disks, `image` is the disk's own; both are \
-                             written copy-on-write",
-                        ),
+                    Diag::error(
+                        codes::CONFLICTING_KEYS,
+                        "a disk can't have both `image` and `base`",
+                    )
+                    .label(disk.span_of("base"), "this key")
+                    .label(disk.span_of("image"), "conflicts with this key")
+                    .help(
+                        "use `base` for an image that disks share, or `image` for a \
+                             private one; both are copy-on-write",
+                    ),
                 );
                 return None;
             }
@@ -113,7 +117,7 @@ impl Lowerer<'_> {
         })
     }
 
-    /// The disk's size in bytes: that which is written down, or that of what is on it.
+    /// Returns the disk's size in bytes: the `size` key, or else the size of its image.
     fn size(
         &mut self,
         disk: &ScenarioBlock,
@@ -135,12 +139,12 @@ impl Lowerer<'_> {
                     Diag::error(
                         codes::OUT_OF_RANGE,
                         format!(
-                            "the disk `{}` is smaller than its image of {min_bytes} bytes",
+                            "disk `{}` is smaller than its image of {min_bytes} bytes",
                             clip(&name.value)
                         ),
                     )
                     .label(disk.span_of("size"), "too small")
-                    .help("leave out `size` to have the image's"),
+                    .help("remove `size` to use the size of the image"),
                 );
                 size
             }
@@ -151,9 +155,9 @@ impl Lowerer<'_> {
                 self.push(
                     Diag::error(
                         codes::MISSING_SOURCE,
-                        format!("nothing says how large the disk `{}` is", clip(&name.value)),
+                        format!("disk `{}` has no size", clip(&name.value)),
                     )
-                    .label(disk.span, "`size`, `image` or `base` is missing")
+                    .label(disk.span, "missing `size`, `image` or `base`")
                     .help("e.g. `disk \"data\" size=\"64MiB\"`"),
                 );
                 return None;
@@ -163,17 +167,16 @@ impl Lowerer<'_> {
             self.push(
                 Diag::error(
                     codes::OUT_OF_RANGE,
-                    "a disk has a whole number of 512-byte sectors, at least one and at most \
-                     16 TiB",
+                    "the disk size must be a positive multiple of 512 bytes, up to 16 TiB",
                 )
-                .label(disk.span_of("size"), "not such a size")
-                .help("write it in MiB"),
+                .label(disk.span_of("size"), "invalid size")
+                .help("write the size in MiB"),
             );
         }
         Some(size)
     }
 
-    /// Complains about a file system that cannot be made.
+    /// Reports a `filesystem` that can't be created on this disk.
     fn check_filesystem(&mut self, disk: &ScenarioBlock, source: &DiskSource, kernel: KernelName) {
         if !disk.has("filesystem") {
             return;
@@ -184,55 +187,54 @@ impl Lowerer<'_> {
         } else {
             let diag = Diag::error(
                 codes::CONFLICTING_KEYS,
-                "the disk has an image and a `filesystem`",
+                "a disk can't have both an image and a `filesystem`",
             )
-            .label(
-                disk.span_of("filesystem"),
-                "would replace what is on the image",
-            )
-            .help("remove it; `mount` takes ext4 images as they are");
+            .label(disk.span_of("filesystem"), "would overwrite the image")
+            .help("remove `filesystem`; `mount` works directly on ext4 images");
             self.push(diag);
         }
         if filesystem.package().is_some() && !disk.has("mount") {
-            let title = format!("nobody makes the {} of this disk", filesystem.name());
+            let title = format!("a disk with {} needs a mount point", filesystem.name());
             let diag = Diag::error(codes::MISSING_SOURCE, title)
-                .label(disk.span, "`mount` is missing")
-                .help("nodes make it before they mount it: write e.g. `mount=\"/data\"`, too");
+                .label(disk.span, "missing `mount`")
+                .help(
+                    "the node formats the disk just before mounting it; add e.g. `mount=\"/data\"`",
+                );
             self.push(diag);
         }
         let has_modules = matches!(kernel, KernelName::Debian | KernelName::File);
         if filesystem.package().is_some() && !has_modules {
             let title = format!(
-                "the kernel `{}` has no {}",
+                "kernel `{}` does not support {}",
                 kernel.name(),
                 filesystem.name()
             );
             let diag = Diag::error(codes::CONFLICTING_KEYS, title)
                 .label(disk.span_of("filesystem"), "can't be mounted");
-            self.push(diag.help("write `kernel \"debian\"`, or take ext4"));
+            self.push(diag.help("use `kernel \"debian\"`, or use ext4"));
         }
         let min_bytes = min_size(filesystem);
         let size = disk.amount("size").unwrap_or(min_bytes);
         if !(min_bytes..=MAX_FILESYSTEM_BYTES).contains(&size) {
             let title = format!(
-                "a disk with {} has {}MiB to 64GiB",
+                "a disk with {} must be between {}MiB and 64GiB",
                 filesystem.name(),
                 min_bytes >> 20
             );
             let diag = Diag::error(codes::OUT_OF_RANGE, title)
-                .label(disk.span_of("size"), "not such a size")
-                .help("larger file systems can be made with mke2fs and given as `image`");
+                .label(disk.span_of("size"), "invalid size")
+                .help("for a larger file system, create it with mke2fs and pass it as `image`");
             self.push(diag);
         }
     }
 
-    /// Where the disk is mounted.
+    /// Validates and returns the disk's mount point.
     fn mount(&mut self, disk: &ScenarioBlock, source: &DiskSource) -> Option<String> {
         let path = disk.spanned_text("mount")?;
         if matches!(source, DiskSource::Blank) {
             let diag = Diag::error(codes::MISSING_SOURCE, "a blank disk can't be mounted")
-                .label(path.span, "there is no file system on it")
-                .help("write `filesystem=\"ext4\"`, too");
+                .label(path.span, "the disk has no file system")
+                .help("add `filesystem=\"ext4\"`");
             self.push(diag);
         }
         let parts = path.value.strip_prefix('/').unwrap_or_default().split('/');
@@ -240,12 +242,9 @@ impl Lowerer<'_> {
         if parts.next().is_some() && path.value != ROOT {
             let diag = Diag::error(
                 codes::BAD_VALUE,
-                format!(
-                    "`{}` is not an absolute path of a directory",
-                    clip(path.value)
-                ),
+                format!("`{}` is not an absolute directory path", clip(path.value)),
             )
-            .label(path.span, "where the guest sees the disk's files")
+            .label(path.span, "invalid mount point")
             .help("e.g. `mount=\"/var/lib/app\"`");
             self.push(diag);
         }

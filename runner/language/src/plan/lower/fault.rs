@@ -1,4 +1,4 @@
-//! Faults: triggers, actions, generators, the budget.
+//! Lowering of the `faults` block: triggers, their faults, and the quiet period.
 
 use std::collections::BTreeMap;
 
@@ -17,23 +17,23 @@ use crate::scenario::source::Span;
 use crate::scenario::units::duration;
 use crate::scenario::vocab::{FaultKind, KINDS};
 
-/// The moment from which on nothing goes wrong, and where that is written.
+/// The part of a run in which faults may begin, with the spans of the keys that limit it.
 pub(super) struct FaultWindow {
     pub quiet_from_ns: u64,
-    /// `quiet`, if it is written.
+    /// The span of the `quiet` key, if present.
     pub quiet: Option<Span>,
-    /// The run's duration, if it is written.
+    /// The span of the run's `duration` key, if present.
     pub duration: Option<Span>,
 }
 
-/// Names given so far, with how often each was wanted.
+/// A generator of unique names, which counts how often each name was requested.
 #[derive(Default)]
 pub(super) struct UniqueNames {
     counts: BTreeMap<String, u32>,
 }
 
 impl UniqueNames {
-    /// Makes a name unique by a number behind it.
+    /// Returns `wanted`, with a suffix such as ` #2` if it was requested before.
     pub(super) fn unique(&mut self, wanted: String) -> String {
         let count = self.counts.entry(wanted.clone()).or_default();
         *count += 1;
@@ -45,7 +45,7 @@ impl UniqueNames {
     }
 }
 
-/// A fault that happens once at a known moment, kept for finding faults that cancel each other.
+/// A fault that happens once at a fixed time, recorded for the analysis in `conflicts`.
 pub(super) struct TimedFault {
     pub at_ns: u64,
     pub span: Span,
@@ -53,7 +53,7 @@ pub(super) struct TimedFault {
     pub scheduled: usize,
 }
 
-/// The blocks in `faults` that schedule faults.
+/// The trigger blocks inside `faults`.
 #[derive(Deserialize)]
 #[serde(rename_all = "kebab-case")]
 enum TriggerKind {
@@ -64,7 +64,7 @@ enum TriggerKind {
 }
 
 impl Lowerer<'_> {
-    /// Lowers the block `faults`.
+    /// Lowers the `faults` block.
     pub(super) fn faults(&mut self, body: &ScenarioBlock, duration_ns: u64) -> FaultPlan {
         let empty = ScenarioBlock::empty(&crate::scenario::vocab::FAULTS, body.span);
         let block = body.block("faults").cloned();
@@ -79,7 +79,7 @@ impl Lowerer<'_> {
             else {
                 continue;
             };
-            // These are lowered on their own.
+            // These are lowered separately.
             if matches!(field.key.name, "budget" | "random") {
                 continue;
             }
@@ -138,7 +138,7 @@ impl Lowerer<'_> {
         }
     }
 
-    /// Where the time for faults ends.
+    /// Computes the fault window, and reports a quiet period that leaves no time for faults.
     fn fault_window(
         &mut self,
         body: &ScenarioBlock,
@@ -153,15 +153,19 @@ impl Lowerer<'_> {
             duration: run.map(|run| run.span_of("duration")),
         };
         if quiet_ns > 0 && quiet_ns >= duration_ns {
-            let diag = Diag::error(codes::OUTSIDE_RUN, "the quiet period is as long as the run")
-                .label_opt(window.quiet, "so long")
-                .label_opt(window.duration, "the run's duration");
-            self.push(diag.help("make the run longer, so that there is time for faults"));
+            let diag = Diag::error(codes::OUTSIDE_RUN, "the quiet period covers the whole run")
+                .label_opt(window.quiet, "quiet period set here")
+                .label_opt(window.duration, "run duration set here");
+            self.push(
+                diag.help(
+                    "make the run longer or the quiet period shorter, to leave time for faults",
+                ),
+            );
         }
         window
     }
 
-    /// Complains about a trigger in which no fault is written, not even a wrong one.
+    /// Reports a trigger that lists no faults. Invalid faults have their own errors.
     fn report_empty_trigger(&mut self, kind: &str, trigger: &ScenarioBlock) {
         let mut keys = trigger.fields.iter().map(|field| field.key.name);
         if keys.any(|key| KINDS.iter().any(|kind| kind.name == key)) {
@@ -170,12 +174,10 @@ impl Lowerer<'_> {
         self.push(
             Diag::error(
                 codes::MISSING_KEY,
-                format!("nothing happens in this `{kind}`"),
+                format!("this `{kind}` block contains no faults"),
             )
-            .label(trigger.span, "no fault")
-            .help(format!(
-                "put a fault into it, e.g. `{kind} ... {{ kill any=1 }}`"
-            )),
+            .label(trigger.span, "empty trigger")
+            .help(format!("add a fault, e.g. `{kind} ... {{ kill any=1 }}`")),
         );
     }
 
@@ -188,7 +190,7 @@ impl Lowerer<'_> {
         match variant(kind) {
             TriggerKind::At => {
                 let at_ns = block.amount("time")?;
-                self.check_in_window("this moment", at_ns, block.span_of("time"), window)?;
+                self.check_in_window("the fault time", at_ns, block.span_of("time"), window)?;
                 Some((FaultTrigger::At { at_ns }, format!("@{}", duration(at_ns))))
             }
             TriggerKind::Every => {
@@ -196,14 +198,14 @@ impl Lowerer<'_> {
                 if period_ns == 0 {
                     self.push(
                         Diag::error(codes::OUT_OF_RANGE, "`every` has a period of zero")
-                            .label(block.span_of("period"), "would never end")
-                            .help("give it some time, e.g. `every \"4s\"`"),
+                            .label(block.span_of("period"), "must be greater than zero")
+                            .help("set a period, e.g. `every \"4s\"`"),
                     );
                     return None;
                 }
                 let start_ns = block.amount("start").unwrap_or(period_ns);
                 self.check_in_window(
-                    "the first time",
+                    "the first occurrence",
                     start_ns,
                     block.span_of(if block.has("start") {
                         "start"
@@ -215,9 +217,12 @@ impl Lowerer<'_> {
                 let until_ns = self.until(block, window);
                 if until_ns <= start_ns {
                     self.push(
-                        Diag::error(codes::OUTSIDE_RUN, "`until` is not after the first time")
-                            .label(block.span_of("until"), "never happens")
-                            .help(format!("the first time is at {}", duration(start_ns))),
+                        Diag::error(
+                            codes::OUTSIDE_RUN,
+                            "`until` is not after the first occurrence",
+                        )
+                        .label(block.span_of("until"), "the trigger never fires")
+                        .help(format!("the first occurrence is at {}", duration(start_ns))),
                     );
                     return None;
                 }
@@ -232,19 +237,27 @@ impl Lowerer<'_> {
             }
             TriggerKind::Between => {
                 let (start_ns, end_ns) = (block.amount("start")?, block.amount("end")?);
-                self.check_in_window("the span", start_ns, block.span_of("start"), window)?;
+                self.check_in_window(
+                    "the start of the interval",
+                    start_ns,
+                    block.span_of("start"),
+                    window,
+                )?;
                 if end_ns <= start_ns {
                     self.push(
-                        Diag::error(codes::OUT_OF_RANGE, "the span ends before it begins")
-                            .label(block.span_of("end"), "the end")
-                            .label(block.span_of("start"), "the beginning")
-                            .help("exchange them"),
+                        Diag::error(
+                            codes::OUT_OF_RANGE,
+                            "the interval does not end after it starts",
+                        )
+                        .label(block.span_of("end"), "ends here")
+                        .label(block.span_of("start"), "starts here")
+                        .help("write the earlier time first"),
                     );
                     return None;
                 }
                 if end_ns > window.quiet_from_ns {
                     self.report_too_late(
-                        "the end of the span",
+                        "the end of the interval",
                         end_ns,
                         block.span_of("end"),
                         window,
@@ -269,10 +282,11 @@ impl Lowerer<'_> {
             (event, console) if block.has("fault") => {
                 if event.is_some() || console {
                     let other = block.span_of(if console { "console" } else { "event" });
-                    let title = "`after` waits for a fault and for something else";
+                    let title =
+                        "`after` can't wait for both a fault and an event or console pattern";
                     let diag = Diag::error(codes::CONFLICTING_KEYS, title)
-                        .label(block.span_of("fault"), "the fault")
-                        .label(other, "something else");
+                        .label(block.span_of("fault"), "waits for a fault")
+                        .label(other, "also waits for this");
                     self.push(diag.help("write two `after` blocks"));
                     return None;
                 }
@@ -289,10 +303,10 @@ impl Lowerer<'_> {
                 self.push(
                     Diag::error(
                         codes::CONFLICTING_KEYS,
-                        "`after` waits for an event and for the console",
+                        "`after` can't wait for both an event and a console pattern",
                     )
-                    .label(block.span_of("console"), "the console")
-                    .label(event.span, "the event")
+                    .label(block.span_of("console"), "waits for a console pattern")
+                    .label(event.span, "also waits for this event")
                     .help("write two `after` blocks"),
                 );
                 return None;
@@ -310,8 +324,8 @@ impl Lowerer<'_> {
             }
             (None, false) => {
                 self.push(
-                    Diag::error(codes::MISSING_KEY, "`after` waits for nothing")
-                        .label(block.span, "after what?")
+                    Diag::error(codes::MISSING_KEY, "`after` has nothing to wait for")
+                        .label(block.span, "missing an event, `console` or `fault`")
                         .help(
                             "write `after \"event-name\" { ... }` or `after console=\"text\" { \
                              ... }`",
@@ -333,7 +347,8 @@ impl Lowerer<'_> {
         ))
     }
 
-    /// Tells a moment that lies in the quiet period or behind the run.
+    /// Checks that `at_ns` is before the quiet period and the end of the run, and reports an error
+    /// otherwise.
     pub(super) fn check_in_window(
         &mut self,
         what: &str,
@@ -344,7 +359,7 @@ impl Lowerer<'_> {
         if at_ns < window.quiet_from_ns {
             return Some(());
         }
-        // A run or a quiet period that leaves no time has its own message.
+        // An empty fault window has already been reported.
         if window.quiet_from_ns > 0 {
             self.report_too_late(what, at_ns, span, window);
         }
@@ -357,30 +372,31 @@ impl Lowerer<'_> {
             Some(quiet) => Diag::error(
                 codes::OUTSIDE_RUN,
                 format!(
-                    "{what} ({}) lies in the quiet period, which begins at {end}",
+                    "{what} ({}) is too late: the quiet period begins at {end}",
                     duration(at_ns)
                 ),
             )
             .label(span, "too late")
-            .label(quiet, "the quiet period at the end of the run"),
+            .label(quiet, "quiet period set here"),
             None => Diag::error(
                 codes::OUTSIDE_RUN,
                 format!(
-                    "{what} ({}) lies behind the end of the run at {end}",
+                    "{what} ({}) is too late: the run ends at {end}",
                     duration(at_ns)
                 ),
             )
             .label(span, "too late"),
         };
         self.push(
-            diag.label_opt(window.duration, "the run's duration")
+            diag.label_opt(window.duration, "run duration set here")
                 .help(format!(
-                    "choose an earlier moment, before {end}, or make the run longer"
+                    "choose a time before {end}, or make the run longer"
                 )),
         );
     }
 
-    /// The end of a generator's time: as written, but not later than the quiet period.
+    /// Returns the `until` key, which defaults to the start of the quiet period and may not exceed
+    /// it.
     pub(super) fn until(&mut self, block: &ScenarioBlock, window: &FaultWindow) -> u64 {
         match block.amount("until") {
             Some(until) if until > window.quiet_from_ns => {
@@ -392,8 +408,8 @@ impl Lowerer<'_> {
         }
     }
 
-    /// The faults of a trigger, by kind in the order of the language and then in the order of the file:
-    /// the keys of a TOML table have no order of their own.
+    /// Lowers the faults of a trigger. They are ordered by kind, in vocabulary order, and then by
+    /// position in the file, because the keys of a TOML table are unordered.
     fn actions(
         &mut self,
         block: &ScenarioBlock,
@@ -417,11 +433,11 @@ impl Lowerer<'_> {
                             self.push(
                                 Diag::error(
                                     codes::DUPLICATE_NAME,
-                                    format!("two faults are called `{}`", clip(name.value)),
+                                    format!("two faults are named `{}`", clip(name.value)),
                                 )
-                                .label(name.span, "the second one")
-                                .label(first, "the first one")
-                                .help("give one of them another name, or none"),
+                                .label(name.span, "second use of the name")
+                                .label(first, "first use of the name")
+                                .help("rename one of them, or remove its `name`"),
                             );
                         }
                         name.value.to_owned()
@@ -442,7 +458,7 @@ impl Lowerer<'_> {
     }
 }
 
-/// When a trigger can happen first.
+/// The earliest time at which a trigger can fire.
 fn earliest_time(trigger: &FaultTrigger) -> u64 {
     match trigger {
         FaultTrigger::At { at_ns } => *at_ns,

@@ -1,4 +1,5 @@
-//! What faults hit: networks and their frames, disks, processes. The families in `plan::fault` ask for it.
+//! Resolution of fault targets: networks, frame filters, partition sides, disks and processes. The
+//! fault families in `plan::fault` call these helpers.
 
 use chaosrun_chance::Chance;
 use std::collections::BTreeMap;
@@ -12,7 +13,7 @@ use crate::scenario::source::{Span, Spanned};
 use crate::scenario::suggest::{did_you_mean, one_of};
 
 impl Lowerer<'_> {
-    /// Checks that a process runs on some of the nodes.
+    /// Checks that at least one node of `set` runs the guest `name`.
     pub(in crate::plan) fn process(&mut self, name: &str, span: Span, set: &str) -> Option<String> {
         let runs = self
             .members(set)
@@ -27,11 +28,11 @@ impl Lowerer<'_> {
             self.push(
                 Diag::error(
                     codes::EMPTY_SELECTOR,
-                    format!("none of these nodes runs the guest `{}`", clip(name)),
+                    format!("none of the selected nodes runs the guest `{}`", clip(name)),
                 )
-                .label(span, "hits nothing")
-                .label(defined, "the guest")
-                .help("choose nodes that run it"),
+                .label(span, "matches no process")
+                .label(defined, "guest defined here")
+                .help("select nodes that run this guest"),
             );
         } else {
             let known: Vec<&str> = known.iter().map(String::as_str).collect();
@@ -41,7 +42,8 @@ impl Lowerer<'_> {
         None
     }
 
-    /// A command that runs on nodes of this guest, or of any.
+    /// Reads the `command` key, and queues its placeholders for checking on the nodes of `guest`,
+    /// or on all nodes.
     pub(in crate::plan) fn command(
         &mut self,
         block: &ScenarioBlock,
@@ -57,7 +59,7 @@ impl Lowerer<'_> {
         (!words.is_empty()).then_some(words)
     }
 
-    /// The networks under the key `network`; all without it.
+    /// Resolves the `network` key, which defaults to all networks.
     pub(in crate::plan) fn affected_networks(
         &mut self,
         block: &ScenarioBlock,
@@ -66,8 +68,8 @@ impl Lowerer<'_> {
             if self.networks.is_empty() {
                 self.push(
                     Diag::error(codes::EMPTY_SELECTOR, "the scenario has no networks")
-                        .label(block.span, "hits nothing")
-                        .help("define one: `network \"lan\"`, and add it to the nodes"),
+                        .label(block.span, "this fault needs a network")
+                        .help("define one with `network \"lan\"`, and add it to the nodes"),
                 );
                 return None;
             }
@@ -76,17 +78,17 @@ impl Lowerer<'_> {
         if self.networks.contains_key(name.value) {
             return Some(vec![name.value.to_owned()]);
         }
-        // `partition "n1"` is a natural slip.
+        // `partition "n1"` is a common mistake.
         if self.node_index.contains_key(name.value) {
             self.push(
                 Diag::error(
                     codes::UNDEFINED_NAME,
                     format!("`{}` is a node, not a network", clip(name.value)),
                 )
-                .label(name.span, "not a network")
+                .label(name.span, "expected a network")
                 .help(format!(
-                    "the network comes first; nodes are given by keys, e.g. `partition \
-                     isolate=\"{0}\"` or `latency from=\"{0}\"`",
+                    "the first argument is the network; select nodes with a key, e.g. \
+                     `partition isolate=\"{0}\"` or `latency from=\"{0}\"`",
                     clip(name.value)
                 )),
             );
@@ -107,7 +109,7 @@ impl Lowerer<'_> {
         Some(FrameFilter { networks, from, to })
     }
 
-    /// How a partition cuts.
+    /// Reads how a partition divides the nodes.
     pub(in crate::plan) fn split(&mut self, block: &ScenarioBlock) -> Option<PartitionLayout> {
         let written: Vec<&str> = ["side", "groups", "isolate"]
             .into_iter()
@@ -119,11 +121,11 @@ impl Lowerer<'_> {
                 self.push(
                     Diag::error(
                         codes::CONFLICTING_KEYS,
-                        "the partition has `side` and `among`",
+                        "a partition can't have both `side` and `among`",
                     )
-                    .label(block.span_of("among"), "this")
-                    .label(block.span_of("side"), "and this")
-                    .help("who is on no side reaches all of them; leave `among` out"),
+                    .label(block.span_of("among"), "this key")
+                    .label(block.span_of("side"), "conflicts with this key")
+                    .help("remove `among`; nodes that are on no side already reach every side"),
                 );
                 None
             }
@@ -135,10 +137,10 @@ impl Lowerer<'_> {
                     self.push(
                         Diag::error(
                             codes::TOO_FEW_NODES,
-                            format!("{nodes} nodes can't be parted into {count} groups"),
+                            format!("can't split {nodes} nodes into {count} groups"),
                         )
                         .label(block.span_of("groups"), "too many groups")
-                        .help("each group has at least one node"),
+                        .help("each group needs at least one node"),
                     );
                     return None;
                 }
@@ -152,22 +154,25 @@ impl Lowerer<'_> {
                 self.push(
                     Diag::error(
                         codes::CONFLICTING_KEYS,
-                        format!("the partition has `{one}` and `{other}`"),
+                        format!("a partition can't have both `{one}` and `{other}`"),
                     )
-                    .label(block.span_of(other), "this")
-                    .label(block.span_of(one), "and this")
-                    .help("keep one of them"),
+                    .label(block.span_of(other), "this key")
+                    .label(block.span_of(one), "conflicts with this key")
+                    .help("remove one of them"),
                 );
                 None
             }
             _ => {
                 self.push(
-                    Diag::error(codes::MISSING_KEY, "nothing says how the network is cut")
-                        .label(block.span, "`side`, `groups` or `isolate` is missing")
-                        .help(
-                            "e.g. `partition \"lan\" { side \"n1\"; side \"n2\" \"n3\" }` or \
+                    Diag::error(
+                        codes::MISSING_KEY,
+                        "the partition does not specify which nodes to separate",
+                    )
+                    .label(block.span, "missing `side`, `groups` or `isolate`")
+                    .help(
+                        "e.g. `partition \"lan\" { side \"n1\"; side \"n2\" \"n3\" }` or \
                              `partition isolate=\"any\"`",
-                        ),
+                    ),
                 );
                 None
             }
@@ -189,11 +194,11 @@ impl Lowerer<'_> {
                     self.push(
                         Diag::error(
                             codes::OVERLAPPING_SIDES,
-                            format!("`{name}` is on two sides"),
+                            format!("node `{name}` is on two sides of the partition"),
                         )
                         .label(span, "on this side")
                         .label(first, "and on this one")
-                        .help("leave it on one side"),
+                        .help("remove the node from one of the sides"),
                     );
                     return None;
                 }
@@ -202,9 +207,9 @@ impl Lowerer<'_> {
         }
         if sides.len() < 2 {
             self.push(
-                Diag::error(codes::MISSING_KEY, "a partition has at least two sides")
+                Diag::error(codes::MISSING_KEY, "a partition needs at least two sides")
                     .label(block.span, "only one side")
-                    .help("add the other: `side \"n2\" \"n3\"`"),
+                    .help("add another side, e.g. `side \"n2\" \"n3\"`"),
             );
             return None;
         }
@@ -229,10 +234,16 @@ impl Lowerer<'_> {
             let known = || known.iter().map(String::as_str);
             let (what, span) = match disk {
                 Some(name) => (
-                    format!("none of these nodes has a disk `{}`", clip(name.value)),
+                    format!(
+                        "none of the selected nodes has a disk named `{}`",
+                        clip(name.value)
+                    ),
                     name.span,
                 ),
-                None => ("none of these nodes has a disk".to_owned(), block.span),
+                None => (
+                    "none of the selected nodes has a disk".to_owned(),
+                    block.span,
+                ),
             };
             let node = self
                 .members(&target.from)
@@ -240,13 +251,13 @@ impl Lowerer<'_> {
                 .map(|i| self.nodes[*i].span);
             let help = match disk.and_then(|d| did_you_mean(d.value, known())) {
                 Some(help) => help,
-                None if known().next().is_some() => format!("there is {}", one_of(known())),
-                None => "add one to the node: `disk \"data\" size=\"16MiB\"`".into(),
+                None if known().next().is_some() => format!("expected {}", one_of(known())),
+                None => "add a disk to the node, e.g. `disk \"data\" size=\"16MiB\"`".into(),
             };
             self.push(
                 Diag::error(codes::NO_SUCH_DISK, what)
-                    .label(span, "hits nothing")
-                    .label_opt(node, "the nodes")
+                    .label(span, "matches no disk")
+                    .label_opt(node, "a selected node")
                     .help(help),
             );
             return None;

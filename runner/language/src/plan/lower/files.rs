@@ -1,4 +1,5 @@
-//! Files, kernels and crates: from a path in the scenario to a hash.
+//! Lowering of everything that refers to host files or kernels: each path or name becomes a hashed
+//! artifact.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -14,23 +15,23 @@ use crate::scenario::diag::Diag;
 use crate::scenario::source::{Span, Spanned};
 use crate::scenario::suggest::did_you_mean;
 
-/// What came of hashing a path, with the name of a crate's program.
+/// The result of hashing a path. The string is a crate's default binary, and empty for other kinds.
 pub(super) type HashResult = Result<(String, Artifact), ArtifactLookupError>;
 
-/// What a path must lead to.
+/// The kind of object that a path must refer to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum PathKind {
     File,
     ContainerImage,
     Disk,
     Tree,
-    /// The folder that a `build` command is given.
+    /// The input directory of a `build` command.
     Sources,
     Crate,
 }
 
 impl Lowerer<'_> {
-    /// The artifact of a path under a key, if the key is written.
+    /// Hashes the path under `key`. Returns `None` if the key is absent or an error was reported.
     pub(super) fn artifact(
         &mut self,
         block: &ScenarioBlock,
@@ -82,7 +83,7 @@ impl Lowerer<'_> {
         Ok((String::new(), artifact?))
     }
 
-    /// A kernel, by name or path.
+    /// Lowers a `kernel` block, which has either a name or a path.
     pub(super) fn kernel(&mut self, block: &ScenarioBlock) -> Option<KernelSpec> {
         let initrd = self
             .artifact(block, "initrd", PathKind::File)
@@ -90,13 +91,16 @@ impl Lowerer<'_> {
         let modules = self.kernel_modules(block);
         if block.has("path") {
             if let Some(name) = block.spanned_text("name") {
-                let diag = Diag::error(codes::CONFLICTING_KEYS, "the kernel has a name and a path")
-                    .label(block.span_of("path"), "the path")
-                    .label(name.span, "the name")
-                    .help("keep one of them");
+                let diag = Diag::error(
+                    codes::CONFLICTING_KEYS,
+                    "a kernel can't have both a name and a `path`",
+                )
+                .label(block.span_of("path"), "path given here")
+                .label(name.span, "name given here")
+                .help("remove one of them");
                 self.push(diag);
             }
-            self.reject_debian_keys(block, "a kernel of your own is what it is");
+            self.reject_debian_keys(block, "does not apply to a kernel file");
             let (_, image) = self.artifact(block, "path", PathKind::File)?;
             return Some(KernelSpec {
                 name: KernelName::File,
@@ -110,9 +114,9 @@ impl Lowerer<'_> {
             self.push(
                 Diag::error(
                     codes::MISSING_SOURCE,
-                    "the kernel has neither a name nor a path",
+                    "the kernel has neither a name nor a `path`",
                 )
-                .label(block.span, "which one?")
+                .label(block.span, "missing a name or `path`")
                 .help("write `kernel \"debian\"` or `kernel path=\"bzImage\"`"),
             );
             return None;
@@ -123,7 +127,7 @@ impl Lowerer<'_> {
                 self.with_default_suite(choice)
             }
             None => {
-                self.reject_debian_keys(block, "this kernel is built by chaosrun");
+                self.reject_debian_keys(block, "does not apply to a kernel that chaosrun builds");
                 DebianKernel::default()
             }
         };
@@ -147,7 +151,7 @@ impl Lowerer<'_> {
         })
     }
 
-    /// The modules that a kernel loads, which only Debian's have.
+    /// Reads the `modules` key, which only Debian kernels support.
     fn kernel_modules(&mut self, block: &ScenarioBlock) -> Vec<String> {
         let modules: Vec<String> = block
             .texts("modules")
@@ -156,14 +160,17 @@ impl Lowerer<'_> {
             .collect();
         let name = block.text("name").unwrap_or_default();
         if !modules.is_empty() && DebianKernel::parse(name).is_none() {
-            let diag = Diag::error(codes::CONFLICTING_KEYS, "this kernel comes without modules")
-                .label(block.span_of("modules"), "not there");
-            self.push(diag.help("one of Debian's has them: `kernel \"debian\"`"));
+            let diag = Diag::error(
+                codes::CONFLICTING_KEYS,
+                "this kernel has no loadable modules",
+            )
+            .label(block.span_of("modules"), "not available");
+            self.push(diag.help("only Debian kernels have modules; use `kernel \"debian\"`"));
         }
         modules
     }
 
-    /// Reads from where packages and kernels come.
+    /// Reads the scenario's `suite`, from which packages and kernels come.
     pub(super) fn suite(&mut self, body: &ScenarioBlock) {
         let Some(suite) = body.spanned_text("suite") else {
             return;
@@ -171,14 +178,14 @@ impl Lowerer<'_> {
         match suite_problem(suite.value) {
             None => self.suite = Some(suite.value.to_owned()),
             Some(why) => {
-                let title = format!("`{}` is no suite of an archive", clip(suite.value));
+                let title = format!("`{}` is not a valid Debian suite", clip(suite.value));
                 let diag = Diag::error(codes::BAD_VALUE, title).label(suite.span, why);
                 self.push(diag.help("e.g. `suite \"trixie\"` or `suite \"bookworm@2026-12-23\"`"));
             }
         }
     }
 
-    /// A kernel that comes from there, unless it says itself from where.
+    /// Fills in the scenario's suite unless the kernel names its own.
     pub(super) fn with_default_suite(&self, choice: DebianKernel) -> DebianKernel {
         DebianKernel {
             suite: choice.suite.or_else(|| self.suite.clone()),
@@ -186,8 +193,8 @@ impl Lowerer<'_> {
         }
     }
 
-    /// Which of Debian's kernels is meant: what its name says, and its keys; none if that is not
-    /// understood.
+    /// Combines the selection in a Debian kernel's name with the keys of its block. Returns `None`
+    /// if either is invalid.
     fn debian_kernel(
         &mut self,
         named: Result<DebianKernel, &'static str>,
@@ -196,7 +203,7 @@ impl Lowerer<'_> {
     ) -> Option<DebianKernel> {
         let mut good = named.is_ok();
         let mut choice = named.unwrap_or_else(|why| {
-            let text = "there is no such kernel of Debian's";
+            let text = "invalid Debian kernel name";
             let diag = Diag::error(codes::BAD_VALUE, text).label(span, why);
             self.push(diag.help("e.g. `debian:suite=sid` or `debian:version=6.12*,suite=trixie`"));
             DebianKernel::default()
@@ -206,7 +213,7 @@ impl Lowerer<'_> {
                 continue;
             };
             if let Err(why) = choice.set(key, value.value) {
-                let text = format!("`{key}`: \"{}\" is not possible", clip(value.value));
+                let text = format!("`{key}`: \"{}\" is invalid", clip(value.value));
                 let diag = Diag::error(codes::BAD_VALUE, text).label(value.span, why);
                 self.push(diag.help(
                     "e.g. `package=\"linux-image-rt-amd64\"`, `version=\"6.12*\"`, `suite=\"trixie\"`",
@@ -217,10 +224,10 @@ impl Lowerer<'_> {
         good.then_some(choice)
     }
 
-    /// Complains if one of Debian's kernels is chosen, but the kernel is another.
+    /// Reports `package`, `version` and `suite` keys on a kernel that is not a Debian kernel.
     fn reject_debian_keys(&mut self, block: &ScenarioBlock, why: &str) {
         for key in kernel::KEYS.into_iter().filter(|key| block.has(key)) {
-            let text = format!("`{key}` is for the kernel `{}`", kernel::DEBIAN);
+            let text = format!("`{key}` applies only to the kernel `{}`", kernel::DEBIAN);
             let diag = Diag::error(codes::CONFLICTING_KEYS, text).label(block.span_of(key), why);
             self.push(diag.help(format!(
                 "remove it, or write `kernel \"{}\" {key}=\"...\"`",
@@ -236,18 +243,20 @@ impl Lowerer<'_> {
                 let help = match did_you_mean(name, KERNELS.iter().copied()) {
                     Some(help) => help,
                     None if name.contains(['/', '.']) => {
-                        format!("for a file write `path=\"{}\"`", clip(name))
+                        format!("for a kernel file, write `path=\"{}\"`", clip(name))
                     }
-                    None => "the kernels are `debian`, `tiny`, `tiny-kcov` and `tiny-kvm`; \
-                        for a file write `path=\"...\"`"
-                        .into(),
+                    None => {
+                        "the built-in kernels are `debian`, `tiny`, `tiny-kcov` and `tiny-kvm`; \
+                     for a kernel file, write `path=\"...\"`"
+                            .into()
+                    }
                 };
                 self.push(
                     Diag::error(
                         codes::UNDEFINED_NAME,
-                        format!("there is no kernel `{}`", clip(name)),
+                        format!("unknown kernel `{}`", clip(name)),
                     )
-                    .label(span, "not a kernel that chaosrun knows")
+                    .label(span, "not a built-in kernel")
                     .help(help),
                 );
                 None
@@ -255,7 +264,7 @@ impl Lowerer<'_> {
         }
     }
 
-    /// The files to add under a block's `file` keys.
+    /// Lowers the `file` blocks inside `block`.
     pub(super) fn added_files(&mut self, block: &ScenarioBlock) -> Vec<AddedFile> {
         let blocks: Vec<_> = block.blocks("file").cloned().collect();
         blocks.iter().filter_map(|b| self.added_file(b)).collect()
@@ -270,9 +279,9 @@ impl Lowerer<'_> {
             self.push(
                 Diag::error(
                     codes::BAD_VALUE,
-                    format!("`{}` is not an absolute path of a file", clip(path.value)),
+                    format!("`{}` is not an absolute file path", clip(path.value)),
                 )
-                .label(path.span, "where the guest sees it")
+                .label(path.span, "invalid path in the guest")
                 .help("e.g. `file \"/etc/app.toml\" from=\"app.toml\"`"),
             );
         }
@@ -283,11 +292,11 @@ impl Lowerer<'_> {
                 self.push(
                     Diag::error(
                         codes::CONFLICTING_KEYS,
-                        format!("the file has `content` and `{other}`"),
+                        format!("a file can't have both `content` and `{other}`"),
                     )
-                    .label(content.span, "the content")
-                    .label(block.span_of(other), "and this")
-                    .help("keep one of them"),
+                    .label(content.span, "this key")
+                    .label(block.span_of(other), "conflicts with this key")
+                    .help("remove one of them"),
                 );
                 return None;
             }
@@ -300,9 +309,9 @@ impl Lowerer<'_> {
                 self.push(
                     Diag::error(
                         codes::MISSING_SOURCE,
-                        format!("nothing says what is in `{}`", clip(path.value)),
+                        format!("file `{}` has no content", clip(path.value)),
                     )
-                    .label(block.span, "`from`, `build` or `content` is missing")
+                    .label(block.span, "missing `from`, `build` or `content`")
                     .help("write `from=\"path/on/the/host\"` or `content=\"text\"`"),
                 );
                 return None;
@@ -332,7 +341,7 @@ impl Lowerer<'_> {
         }
     }
 
-    /// The permissions of a file whose block sets none.
+    /// The permissions of a file that has no `mode` key.
     fn default_mode(&self, block: &ScenarioBlock, content: &FileContent) -> &'static str {
         let is_executable = |from: Spanned<&str>| {
             let metadata = self.sources.resolve(from.value, from.span).metadata();
@@ -344,7 +353,8 @@ impl Lowerer<'_> {
         if executable { "0755" } else { "0644" }
     }
 
-    /// A file or directory of the host, or what a command makes of it.
+    /// Lowers content that comes from the host: a file, a directory, or the output of a `build`
+    /// command.
     fn host_content(&mut self, block: &ScenarioBlock) -> Option<FileContent> {
         let from = block.spanned_text("from");
         let is_tree = from.map(|from| self.sources.resolve(from.value, from.span).is_dir());
@@ -364,23 +374,24 @@ impl Lowerer<'_> {
     }
 }
 
-/// What to do about a path that can't be used.
+/// Returns the help text for a path that can't be used.
 fn path_help(kind: PathKind, path: &str) -> String {
     match image_reference(path) {
         Some(reference) if kind == PathKind::ContainerImage => format!(
-            "run `docker save {reference} -o image.tar` and write `image=\"image.tar\"`; `image` \
-             names a file, and chaosrun pulls nothing from registries"
+            "run `docker save {reference} -o image.tar` and write `image=\"image.tar\"`; \
+             `image` names a file, and chaosrun does not pull from registries"
         ),
         _ if path.starts_with('~') || path.contains('$') => {
-            "`~` and variables are not expanded; paths are relative to the file that they stand in"
+            "`~` and variables are not expanded; paths are relative to the file that contains them"
                 .into()
         }
-        _ if path.contains('\\') => "paths are written with `/`, not with `\\`".into(),
-        _ => "paths are relative to the file that they stand in".into(),
+        _ if path.contains('\\') => "separate path components with `/`, not `\\`".into(),
+        _ => "paths are relative to the file that contains them".into(),
     }
 }
 
-/// The image in a registry that a path looks like, as `postgres:16` does. It is safe in a shell command.
+/// Returns the registry reference that `path` resembles, such as `postgres:16`. The result is safe
+/// to show in a shell command.
 fn image_reference(path: &str) -> Option<&str> {
     let name = path.strip_prefix("docker://").unwrap_or(path);
     let archives = [".tar", ".tgz", ".gz", ".zst", ".xz", ".bz2"];

@@ -1,4 +1,4 @@
-//! Faults that are drawn, and the budget of all.
+//! Lowering of `random` fault generators and of the fault `budget`.
 
 use super::{Lowerer, clip};
 use crate::plan::fault::{FaultBudget, FaultGenerator, FaultSpec, NodePick};
@@ -30,7 +30,7 @@ impl Lowerer<'_> {
         }
     }
 
-    /// Tells a fault that the budget can never allow.
+    /// Reports a fault that always exceeds the budget.
     pub(super) fn check_budget(
         &mut self,
         fault: &FaultSpec,
@@ -53,11 +53,13 @@ impl Lowerer<'_> {
             self.push(
                 Diag::error(
                     codes::OVER_BUDGET,
-                    format!("this fault needs {least} nodes at once, the budget allows {most}"),
+                    format!(
+                        "this fault affects {least} nodes at once, but the budget allows {most}"
+                    ),
                 )
-                .label(span, "never happens")
-                .label_opt(budget_span, "the budget")
-                .help("let it hit fewer nodes, or raise `budget nodes=`"),
+                .label(span, "can never be injected")
+                .label_opt(budget_span, "budget set here")
+                .help("target fewer nodes, or raise `budget nodes=`"),
             );
         }
     }
@@ -65,7 +67,7 @@ impl Lowerer<'_> {
     pub(super) fn generators(
         &mut self,
         block: &ScenarioBlock,
-        horizon: &FaultWindow,
+        window: &FaultWindow,
     ) -> Vec<FaultGenerator> {
         let blocks: Vec<_> = block.blocks("random").cloned().collect();
         let mut names = UniqueNames::default();
@@ -76,18 +78,18 @@ impl Lowerer<'_> {
             };
             let start_ns = random.amount("start").unwrap_or(0);
             if self
-                .check_in_window("`start`", start_ns, random.span_of("start"), horizon)
+                .check_in_window("`start`", start_ns, random.span_of("start"), window)
                 .is_none()
             {
                 continue;
             }
-            let until_ns = self.until(random, horizon);
+            let until_ns = self.until(random, window);
             if until_ns <= start_ns {
                 self.push(
                     Diag::error(codes::OUTSIDE_RUN, "`until` is not after `start`")
-                        .label(random.span_of("until"), "never happens")
-                        .label(random.span_of("start"), "the start")
-                        .help("exchange them"),
+                        .label(random.span_of("until"), "the generator never runs")
+                        .label(random.span_of("start"), "starts here")
+                        .help("set `until` to a time after `start`"),
                 );
                 continue;
             }
@@ -128,7 +130,7 @@ impl Lowerer<'_> {
         out
     }
 
-    /// The kinds that a generator draws from, in the order of the language.
+    /// The fault kinds that a generator chooses from, in vocabulary order.
     fn kinds(&mut self, block: &ScenarioBlock) -> Option<Vec<FaultKind>> {
         let mut wanted = self.parse_kinds(&block.texts("from"))?;
         for out in self.parse_kinds(&if block.has("except") {
@@ -140,9 +142,9 @@ impl Lowerer<'_> {
         }
         if wanted.is_empty() {
             self.push(
-                Diag::error(codes::EMPTY_SELECTOR, "`except` leaves no fault")
-                    .label(block.span_of("except"), "leaves nothing")
-                    .help("remove some of it"),
+                Diag::error(codes::EMPTY_SELECTOR, "`except` excludes every fault kind")
+                    .label(block.span_of("except"), "no kinds remain")
+                    .help("remove a kind from `except`, or add one to `from`"),
             );
             return None;
         }
@@ -162,17 +164,22 @@ impl Lowerer<'_> {
                     let families = || Family::ALL.iter().map(|family| family.name());
                     let kinds = Family::ALL.iter().flat_map(|family| family.random_kinds());
                     let all = families().chain(kinds.map(FaultKind::name));
-                    let help = did_you_mean(&word.value, all)
-                        .unwrap_or_else(|| format!("the families are {}", one_of(families())));
+                    let help = did_you_mean(&word.value, all).unwrap_or_else(|| {
+                        format!(
+                            "expected a fault kind or one of the families {}",
+                            one_of(families())
+                        )
+                    });
                     self.push(
                         Diag::error(
                             codes::NOT_ONE_OF,
                             format!(
-                                "`{}` is neither a fault that can be drawn nor a family of them",
+                                "`{}` is not a fault family or a fault kind that `random` \
+                                 can inject",
                                 clip(&word.value)
                             ),
                         )
-                        .label(word.span, "unknown")
+                        .label(word.span, "unknown fault kind")
                         .help(help),
                     );
                     return None;

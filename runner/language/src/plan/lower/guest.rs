@@ -1,4 +1,4 @@
-//! Guests.
+//! Lowering of `guest` blocks: the program's source, user, paths and readiness probe.
 
 use serde::Deserialize;
 
@@ -15,7 +15,7 @@ use crate::scenario::codes;
 use crate::scenario::diag::Diag;
 use crate::scenario::source::Spanned;
 
-/// The keys of [`GUEST_SOURCE_KEYS`].
+/// One variant for each of the [`GUEST_SOURCE_KEYS`].
 #[derive(Deserialize)]
 #[serde(rename_all = "kebab-case")]
 enum GuestSourceKind {
@@ -40,7 +40,8 @@ impl Lowerer<'_> {
             }
             let first_pending = self.pending_texts.len();
             let Some(program) = self.program(&block, name) else {
-                // The name is known even though the guest can't be made: one mistake, one message.
+                // Register the name despite the error, so that references to the guest cause no
+                // further errors.
                 let program = GuestSource::Binary {
                     file: Artifact::Content {
                         blake3: String::new(),
@@ -75,15 +76,11 @@ impl Lowerer<'_> {
                 self.push(
                     Diag::error(
                         codes::MISSING_SOURCE,
-                        format!(
-                            "nothing says what the guest `{}` is made of",
-                            clip(&name.value)
-                        ),
+                        format!("guest `{}` has no source", clip(&name.value)),
                     )
                     .label(
                         block.span,
-                        "one of `crate`, `binary`, `initrd`, `directory`, `packages` or `image` is \
-                         missing",
+                        "missing `crate`, `binary`, `initrd`, `directory`, `packages` or `image`",
                     )
                     .help("e.g. `guest \"app\" crate=\"guests/app\"`"),
                 );
@@ -94,13 +91,13 @@ impl Lowerer<'_> {
                     Diag::error(
                         codes::CONFLICTING_KEYS,
                         format!(
-                            "the guest `{}` has `{one}` and `{other}`",
+                            "guest `{}` can't have both `{one}` and `{other}`",
                             clip(&name.value)
                         ),
                     )
-                    .label(block.span_of(other), "this")
-                    .label(block.span_of(one), "and this")
-                    .help("a guest is made of one thing; define two guests and give a node both"),
+                    .label(block.span_of(other), "this key")
+                    .label(block.span_of(one), "conflicts with this key")
+                    .help("a guest has one source; define two guests and add both to the node"),
                 );
                 return None;
             }
@@ -125,7 +122,7 @@ impl Lowerer<'_> {
         })
     }
 
-    /// A guest that cargo builds.
+    /// Lowers a guest that cargo builds.
     fn cargo_crate(&mut self, block: &ScenarioBlock, guest: &str) -> Option<GuestSource> {
         let (bin, source) = self.artifact(block, "crate", PathKind::Crate)?;
         let path = block.spanned_text("crate")?;
@@ -139,7 +136,7 @@ impl Lowerer<'_> {
         })
     }
 
-    /// Complains about keys that guests of another kind have.
+    /// Reports keys that do not apply to a guest with the source `kind`.
     fn reject_inapplicable_keys(&mut self, block: &ScenarioBlock, kind: &str) {
         let trees: &[&str] = &["directory", "packages", "image"];
         for (key, of, others) in [
@@ -151,21 +148,21 @@ impl Lowerer<'_> {
             ("tests", "directories, packages and images", trees),
         ] {
             if !others.contains(&kind) && block.has(key) {
-                let title = format!("`{key}` is for {of}");
+                let title = format!("`{key}` applies only to {of}");
                 self.push(
                     Diag::error(codes::CONFLICTING_KEYS, title)
-                        .label(block.span_of(key), "has no meaning here")
+                        .label(block.span_of(key), "does not apply to this guest")
                         .label(
                             block.span_of(kind),
-                            format!("the guest is made of a {kind}"),
+                            format!("the guest's source is `{kind}`"),
                         )
-                        .help("remove it"),
+                        .help("remove this key"),
                 );
             }
         }
     }
 
-    /// A guest made of Debian packages.
+    /// Lowers a guest that consists of Debian packages.
     fn packages(&mut self, block: &ScenarioBlock) -> Option<GuestSource> {
         let without = block.texts("without").into_iter();
         let without = without.map(|name| Spanned::new(format!("-{}", name.value), name.span));
@@ -173,7 +170,7 @@ impl Lowerer<'_> {
         for entry in &entries {
             if let Some(why) = entry_problem(&entry.value) {
                 let name = entry.value.trim_start_matches('-');
-                let title = format!("`{}` is not the name of a Debian package", clip(name));
+                let title = format!("`{}` is not a valid Debian package name", clip(name));
                 let diag = Diag::error(codes::BAD_VALUE, title)
                     .label(entry.span, why)
                     .help("e.g. `packages \"redis-server\"`");
@@ -192,30 +189,38 @@ impl Lowerer<'_> {
             Ok(tree) => Some(GuestSource::Packages { packages, tree }),
             Err(problem) => {
                 let diag = Diag::error(codes::BAD_FILE, format!("`packages`: {problem}"))
-                    .label(block.span_of("packages"), "these packages");
-                self.push(diag.help("`chaosrun artifact clean` removes what is damaged"));
+                    .label(block.span_of("packages"), "can't resolve these packages");
+                self.push(
+                    diag.help("run `chaosrun artifact clean` to remove damaged cache entries"),
+                );
                 None
             }
         }
     }
 
-    /// Complains about a user that can't be one, and a directory without a place.
+    /// Validates the `user`, `cwd` and `collect` keys.
     fn check_user_and_paths(&mut self, block: &ScenarioBlock) {
         if let Some(user) = block.spanned_text("user")
             && GuestUser::parse(user.value).is_none()
         {
-            let title = format!("`{}` is not a user", clip(user.value));
-            let diag = Diag::error(codes::BAD_VALUE, title).label(user.span, "who runs the guest");
-            self.push(diag.help("write a name such as `postgres`, or numbers as in `1000:1000`"));
+            let title = format!("`{}` is not a valid user", clip(user.value));
+            let diag = Diag::error(codes::BAD_VALUE, title).label(user.span, "invalid user");
+            self.push(
+                diag.help("write a name such as `postgres`, or numeric IDs such as `1000:1000`"),
+            );
         }
         let cwd = block.spanned_text("cwd");
         let cwd = cwd.map(|cwd| Spanned::new(cwd.value.to_owned(), cwd.span));
-        self.require_absolute(cwd, "where the guest starts", "e.g. `cwd \"/var/lib/app\"`");
+        self.require_absolute(
+            cwd,
+            "invalid working directory",
+            "e.g. `cwd \"/var/lib/app\"`",
+        );
         let help = "e.g. `collect \"/var/log/*.log\"`";
-        self.require_absolute(block.texts("collect"), "what is in the reports", help);
+        self.require_absolute(block.texts("collect"), "invalid path to collect", help);
     }
 
-    /// Complains about paths in a guest that are not absolute.
+    /// Reports guest paths that are not absolute.
     fn require_absolute(
         &mut self,
         paths: impl IntoIterator<Item = Spanned<String>>,
@@ -232,7 +237,7 @@ impl Lowerer<'_> {
         }
     }
 
-    /// How to find out that a guest is ready, if its block says so.
+    /// Lowers the guest's `ready` block, if it has one.
     fn guest_ready(&mut self, block: &ScenarioBlock) -> Option<ReadinessProbe> {
         let ready = block.block("ready").cloned()?;
         self.defer_texts(&ready, &["command"], &[]);
@@ -243,13 +248,13 @@ impl Lowerer<'_> {
             .and_then(|port| u16::try_from(port).ok());
         if ready.bool("notify") {
             if let Some(other) = ["port", "command"].into_iter().find(|key| ready.has(key)) {
-                let title = format!("`notify` does not go with `{other}`");
+                let title = format!("`notify` can't be combined with `{other}`");
                 let diag = Diag::error(codes::CONFLICTING_KEYS, title)
-                    .label(ready.span_of(other), "this")
-                    .label(ready.span_of("notify"), "and this");
-                self.push(
-                    diag.help("a program that tells when it is ready needs nobody who looks"),
-                );
+                    .label(ready.span_of(other), "this key")
+                    .label(ready.span_of("notify"), "conflicts with this key");
+                self.push(diag.help(
+                    "remove one of them; a program that announces its readiness needs no probe",
+                ));
             }
             return Some(ReadinessProbe::Notify);
         }
@@ -258,9 +263,9 @@ impl Lowerer<'_> {
             (None, false) => Some(ReadinessProbe::Command(command)),
             (Some(port), false) => Some(ReadinessProbe::PortThenCommand(port, command)),
             (None, true) => {
-                let title = "nothing says when the guest is ready";
+                let title = "the guest's `ready` block has no probe";
                 let diag = Diag::error(codes::MISSING_SOURCE, title)
-                    .label(ready.span, "`port`, `command` or `notify` is needed");
+                    .label(ready.span, "missing `port`, `command` or `notify`");
                 self.push(diag.help("e.g. `ready port=5432`, or `ready command=\"pg_isready\"`"));
                 None
             }
@@ -282,7 +287,8 @@ fn guest(block: &ScenarioBlock, program: GuestSource, files: Vec<AddedFile>) -> 
             .collect(),
         files,
         restart: choice(block, "restart").unwrap_or(RestartPolicy::Never),
-        // Only what is written replaces what the image of a container says.
+        // Ignore the vocabulary's defaults: only explicit keys override a container image's
+        // settings.
         user: written("user"),
         cwd: written("cwd"),
         ready: None,

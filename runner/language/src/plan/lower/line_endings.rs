@@ -1,7 +1,7 @@
-//! Line ends in multi-line strings.
+//! Normalization of line endings in multi-line strings.
 //!
-//! KDL reads them as LF, while the TOML parser keeps the CRLF of a file that was saved on Windows. A plan
-//! must not depend on how its scenario was checked out.
+//! KDL always reads them as LF, while the TOML parser preserves the CRLF of a file that was saved
+//! on Windows. A plan must not depend on how its scenario was checked out.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use crate::scenario::block::{FieldValue, ScenarioBlock};
 use crate::scenario::source::{ScenarioSyntax, SourceMap, Span};
 
-/// `body` with LF for each CRLF that is a line end of the file.
+/// Returns `body` with each CRLF that was a literal line ending in the file replaced by LF.
 pub(super) fn normalized<'a>(
     body: &'a ScenarioBlock,
     sources: &SourceMap,
@@ -34,7 +34,7 @@ fn block(body: &mut ScenarioBlock, sources: &SourceMap) {
             FieldValue::Texts(list) => list
                 .iter_mut()
                 .for_each(|one| text(&mut one.value, one.span, sources)),
-            // These values have no span of their own, so the file is searched for them.
+            // Map values have no spans, so search the file for their text.
             FieldValue::Map(pairs) => {
                 let file = sources.get(span.file).map_or("", |source| &source.text);
                 for (_, value) in pairs.iter_mut().filter(|(_, value)| value.contains("\r\n")) {
@@ -48,7 +48,8 @@ fn block(body: &mut ScenarioBlock, sources: &SourceMap) {
     }
 }
 
-/// A string that also has the escape `\r` asks for carriage returns, and is left as it is.
+/// Normalizes one string. A string that also contains the escape `\r` wants carriage returns and is
+/// left unchanged.
 fn text(value: &mut String, span: Span, sources: &SourceMap) {
     let written = sources.text(span);
     let has_escape = !written.starts_with('\'') && written.replace(r"\\", "").contains(r"\r");

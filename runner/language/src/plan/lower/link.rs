@@ -1,4 +1,4 @@
-//! Links: what is different between certain nodes of a network.
+//! Lowering of `link` blocks, which override a network's settings between specific nodes.
 
 use super::Lowerer;
 use super::network::shape;
@@ -9,7 +9,7 @@ use crate::scenario::diag::Diag;
 use crate::scenario::source::Spanned;
 
 impl Lowerer<'_> {
-    /// The rules of a network's `link` blocks, one per direction.
+    /// Lowers a network's `link` blocks into one rule per direction.
     pub(super) fn links(
         &mut self,
         block: &ScenarioBlock,
@@ -36,7 +36,7 @@ impl Lowerer<'_> {
         out
     }
 
-    /// The two ends of a link as node sets, and whether it is meant in both directions.
+    /// Returns the two endpoints of a link as node sets, and whether it is bidirectional.
     fn ends(&mut self, link: &ScenarioBlock, network: &str) -> Option<(String, String, bool)> {
         let directed = link.has("from") || link.has("to");
         let between = match link
@@ -53,10 +53,10 @@ impl Lowerer<'_> {
                 self.push(
                     Diag::error(
                         codes::CONFLICTING_KEYS,
-                        "the link has two ends, and a direction",
+                        "a link can't have both endpoint arguments and `from` or `to`",
                     )
-                    .label(link.span_of(key), "the direction")
-                    .label(span, "the ends")
+                    .label(link.span_of(key), "direction given here")
+                    .label(span, "endpoints given here")
                     .help(
                         "write `link \"n1\" \"n2\"` for both directions, or `link \
                          from=\"n1\" to=\"n2\"` for one",
@@ -69,9 +69,12 @@ impl Lowerer<'_> {
                     self.push(
                         Diag::error(
                             codes::BAD_VALUE,
-                            format!("a link has two ends, not {}", words.len()),
+                            format!(
+                                "a link needs two endpoints, but this one has {}",
+                                words.len()
+                            ),
                         )
-                        .label(span, "not two")
+                        .label(span, "expected two endpoints")
                         .help(
                             "write `link \"n1\" \"n2\"`; for several links use a tag: `link \
                              \"tag:eu\" \"tag:us\"`",
@@ -95,8 +98,8 @@ impl Lowerer<'_> {
             }
             None => {
                 self.push(
-                    Diag::error(codes::MISSING_KEY, "the link has no ends")
-                        .label(link.span, "between which nodes?")
+                    Diag::error(codes::MISSING_KEY, "the link has no endpoints")
+                        .label(link.span, "missing two nodes, `from` or `to`")
                         .help(
                             "write `link \"n1\" \"n2\" latency=\"10ms\"`, or `from` and `to` for \
                              one direction",
@@ -118,7 +121,7 @@ impl Lowerer<'_> {
         Some(set)
     }
 
-    /// Tells a set none of whose nodes is on the network.
+    /// Checks that at least one node of `set` is on the network, and reports an error otherwise.
     pub(super) fn check_connected(
         &mut self,
         set: &str,
@@ -136,10 +139,10 @@ impl Lowerer<'_> {
         let node = &self.nodes[members[0]];
         let diag = Diag::error(
             codes::NOT_CONNECTED,
-            format!("`{}` is not on the network `{network}`", node.name),
+            format!("node `{}` is not on the network `{network}`", node.name),
         )
-        .label(span, "refers to it")
-        .label(node.span, "the node")
+        .label(span, "selected here")
+        .label(node.span, "node defined here")
         .help(format!("add `network \"{network}\"` to the node"));
         self.push(diag);
         None

@@ -1,4 +1,5 @@
-//! Guests of packages that are on one node, which has one file system with the packages of all.
+//! Merging of package sets. A node has one root file system, so all `packages` guests on it must
+//! use the union of their packages.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +10,8 @@ use crate::scenario::codes;
 use crate::scenario::diag::Diag;
 
 impl Lowerer<'_> {
-    /// Gives all guests of packages that are on one node the packages of each other, wherever they run.
+    /// Gives each `packages` guest the packages of every guest with which it shares a node, on all
+    /// nodes that run it.
     pub(super) fn merge_packages(&mut self, nodes: &[NodeSpec]) {
         let own = self
             .guests
@@ -24,7 +26,7 @@ impl Lowerer<'_> {
         let mut merged = own.clone();
         let tools = ["xfsprogs", "btrfs-progs"].map(str::to_owned);
         for node in nodes {
-            // Whatever makes a node's file systems is with its guests.
+            // Add the `mkfs` tools that the node's disks need.
             let wanted = node
                 .disks
                 .iter()
@@ -39,7 +41,7 @@ impl Lowerer<'_> {
                 merged.entry(guest).or_default().extend(wanted);
             }
         }
-        // One of them may be with others on another node.
+        // Iterate to a fixed point, because a guest may share other nodes with other guests.
         loop {
             let before = merged.clone();
             for node in nodes {
@@ -71,15 +73,21 @@ impl Lowerer<'_> {
                 Err(problem) => {
                     let span = *span;
                     let diag = Diag::error(codes::BAD_FILE, format!("`packages`: {problem}"))
-                        .label(span, "with those of the other guests on its nodes");
-                    self.push(diag.help("`chaosrun artifact clean` removes what is damaged"));
+                        .label(
+                            span,
+                            "merged with the packages of the other guests on the same nodes",
+                        );
+                    self.push(
+                        diag.help("run `chaosrun artifact clean` to remove damaged cache entries"),
+                    );
                 }
             }
         }
     }
 }
 
-/// Packages in the order that all lists of them have. What one guest names is not left out for another.
+/// Puts a package set into canonical order, suite first. An exclusion is dropped if another guest
+/// asks for that package.
 fn canonical_list(packages: &BTreeSet<&String>) -> Vec<String> {
     let is_named = |entry: &str| packages.iter().any(|other| other.as_str() == entry);
     let (suites, others): (Vec<&String>, Vec<&String>) =

@@ -1,4 +1,5 @@
-//! From a checked scenario to a plan. Each file lowers one part of it.
+//! Lowering: the pass that turns a validated scenario into a plan. It resolves names, hashes files,
+//! fills in defaults and reports semantic errors. Each submodule lowers one kind of block.
 
 mod cluster;
 mod conflicts;
@@ -37,7 +38,7 @@ use crate::scenario::source::{SourceFile, SourceMap, Span, Spanned};
 use crate::scenario::suggest::{did_you_mean, one_of};
 use crate::scenario::wording::clipped;
 
-/// What is known of a node while the rest refers to it.
+/// The symbol table entry of a node, used to resolve selectors and references.
 struct NodeSymbol {
     name: String,
     span: Span,
@@ -48,7 +49,7 @@ struct NodeSymbol {
     guests: Vec<String>,
 }
 
-/// The state of one lowering.
+/// The state of lowering one scenario: symbol tables, caches and diagnostics.
 pub(super) struct Lowerer<'a> {
     sources: &'a SourceMap,
     files: &'a dyn ArtifactResolver,
@@ -56,12 +57,12 @@ pub(super) struct Lowerer<'a> {
     origins: PlanOrigins,
     nodes: Vec<NodeSymbol>,
     node_index: BTreeMap<String, usize>,
-    /// The nodes that one name with `replicas` stands for.
+    /// The node indices of each `node` block that has `replicas`, by the block's name.
     replicas: BTreeMap<String, Vec<usize>>,
-    /// Nodes by tag and by role.
+    /// Node indices by tag, and below by role.
     tags: BTreeMap<String, Vec<usize>>,
     roles: BTreeMap<String, Vec<usize>>,
-    /// Node sets made so far: their members, in the order of nodes.
+    /// The node sets created so far, each with its members in node order.
     sets: BTreeMap<String, Vec<usize>>,
     guests: BTreeMap<String, (GuestSpec, Span)>,
     crate_dirs: BTreeMap<String, PathBuf>,
@@ -69,7 +70,7 @@ pub(super) struct Lowerer<'a> {
     used: BTreeSet<(&'static str, String)>,
     hashed: BTreeMap<(files::PathKind, PathBuf), files::HashResult>,
     pending_texts: Vec<placeholder::PendingText>,
-    /// Where packages and kernels come from, if the scenario says so.
+    /// The scenario's Debian suite, if it sets one.
     suite: Option<String>,
     /// The machine model.
     model: u32,
@@ -153,7 +154,7 @@ pub(super) fn lower(
     }
 }
 
-/// Texts without their places, sorted, each once.
+/// Drops the spans, then sorts and deduplicates the strings.
 fn sorted(texts: Vec<Spanned<String>>) -> Vec<String> {
     texts
         .into_iter()
@@ -163,7 +164,7 @@ fn sorted(texts: Vec<Spanned<String>>) -> Vec<String> {
         .collect()
 }
 
-/// The beginning of a text, for messages.
+/// Truncates and escapes user text for a message.
 fn clip(text: &str) -> String {
     clipped(text, 60).escape_debug().to_string()
 }
@@ -183,8 +184,8 @@ impl Lowerer<'_> {
         ScenarioLocation { file, line, column }
     }
 
-    /// Tells that a name is not defined: what kind of thing, what would be right, and where such
-    /// things are defined.
+    /// Reports an undefined name. `what` is the kind of name, `known` supplies suggestions, and
+    /// `defined` points at an existing definition of that kind.
     fn report_undefined(
         &mut self,
         what: &str,
@@ -195,7 +196,7 @@ impl Lowerer<'_> {
     ) {
         let mut diag = Diag::error(
             codes::UNDEFINED_NAME,
-            format!("there is no {what} `{}`", clip(name)),
+            format!("unknown {what} `{}`", clip(name)),
         )
         .label(span, "not defined");
         diag = diag.label_opt(
@@ -204,13 +205,13 @@ impl Lowerer<'_> {
         );
         diag = match did_you_mean(name, known.iter().copied()) {
             Some(help) => diag.help(help),
-            None if known.is_empty() => diag.help(format!("the scenario has no {what}s yet")),
-            None => diag.help(format!("there is {}", one_of(known.iter().copied()))),
+            None if known.is_empty() => diag.help(format!("the scenario defines no {what}s")),
+            None => diag.help(format!("expected {}", one_of(known.iter().copied()))),
         };
         self.push(diag);
     }
 
-    /// Warns of what is defined and never used.
+    /// Warns about guests, networks and templates that no node uses.
     fn warn_unused(&mut self, body: &ScenarioBlock) {
         for kind in ["guest", "network", "template"] {
             for block in body.blocks(kind) {

@@ -1,5 +1,5 @@
-//! Where a node's disks are mounted: each at a place of its own, and for the root file system only such as
-//! can keep what is written to it.
+//! Validation of a node's mount points: they must be distinct, and a disk mounted at `/` must be
+//! usable as the writable overlay of the root file system.
 
 use super::Lowerer;
 use crate::plan::disk::{DiskSource, DiskSpec, Filesystem};
@@ -12,7 +12,7 @@ use crate::scenario::diag::Diag;
 use crate::scenario::source::Span;
 
 impl Lowerer<'_> {
-    /// Complains about mounts that can't be on this node.
+    /// Reports mounts that are invalid on this node.
     pub(super) fn check_mounts(
         &mut self,
         node: &ScenarioBlock,
@@ -33,24 +33,28 @@ impl Lowerer<'_> {
             if let Some((_, first)) = taken.iter().find(|(other, _)| *other == path) {
                 let diag = Diag::error(
                     codes::CONFLICTING_KEYS,
-                    "two disks are mounted at one place",
+                    "two disks have the same mount point",
                 )
-                .label(span, "hides the other one")
-                .label_opt(Some(*first).filter(|first| *first != span), "the other one");
-                self.push(diag.help("give each a directory of its own"));
+                .label(span, "hides the other disk")
+                .label_opt(
+                    Some(*first).filter(|first| *first != span),
+                    "the other disk is mounted here",
+                );
+                self.push(diag.help("mount each disk at a different directory"));
             }
             taken.push((path, span));
             if disk.is_root_overlay()
                 && let Some((title, help)) = self.root_overlay_problem(disk, workloads, kernel)
             {
                 let diag = Diag::error(codes::CONFLICTING_KEYS, title);
-                let label = "would keep what the node writes to its root file system";
+                let label = "mounted as the writable layer of the root file system";
                 self.push(diag.label(span, label).help(help));
             }
         }
     }
 
-    /// Why a disk can't keep what this node writes to its root file system, and what to do about it.
+    /// Returns a message and a help text if the disk can't be the writable overlay of this node's
+    /// root file system.
     fn root_overlay_problem(
         &self,
         disk: &DiskSpec,
@@ -61,16 +65,16 @@ impl Lowerer<'_> {
             filesystem: Filesystem::Ext4,
         };
         if disk.source != ext4 || disk.read_only {
-            let title = "what is written to the root file system needs an empty ext4 of its own";
-            let help = "write `filesystem=\"ext4\"`, without an image and `read-only`; the files that the \
-                        node begins with are its guest's";
+            let title = "a disk mounted at `/` must be an empty, writable ext4";
+            let help = "write `filesystem=\"ext4\"` without an image or `read-only`; the node's initial \
+             files come from its guest";
             return Some((title.to_owned(), help));
         }
         if !matches!(kernel, KernelName::Debian | KernelName::File) {
-            let title = format!("the kernel `{}` has no overlayfs", kernel.name());
+            let title = format!("kernel `{}` does not support overlayfs", kernel.name());
             return Some((
                 title,
-                "write `kernel \"debian\"`, or mount the disk elsewhere",
+                "use `kernel \"debian\"`, or mount the disk elsewhere",
             ));
         }
         let mut guests = workloads
@@ -78,12 +82,12 @@ impl Lowerer<'_> {
             .filter_map(|workload| Some((&workload.guest, &self.guests.get(&workload.guest)?.0)));
         guests.find_map(|(name, guest)| match guest.program {
             GuestSource::Initrd { .. } => Some((
-                format!("the guest `{name}` has an init of its own"),
-                "it mounts disks itself: remove `mount`",
+                format!("guest `{name}` has its own init"),
+                "remove `mount`; the guest's init must mount the disk itself",
             )),
             _ if guest.root == RootStorage::Memory => Some((
-                format!("the guest `{name}` has its root file system in memory"),
-                "remove `root \"memory\"` from it",
+                format!("guest `{name}` has its root file system in memory"),
+                "remove `root \"memory\"` from the guest",
             )),
             _ => None,
         })
@@ -98,7 +102,7 @@ mod tests {
     use crate::scenario::load_text;
     use crate::scenario::source::ScenarioSyntax;
 
-    /// What is wrong with a node that has these disks, with something said of its guest and its kernel.
+    /// Returns the diagnostics for a node with these disks, extra guest settings and kernel.
     fn problems(disks: &str, guest: &str, kernel: &str) -> Vec<String> {
         let text = format!(
             r#"scenario "a" schema=1 {{
@@ -120,16 +124,13 @@ mod tests {
         let none: [&str; 0] = [];
         assert_eq!(problems(good, "", "debian"), none);
         let memory = problems(good, r#"root "memory""#, "debian");
-        assert_eq!(
-            memory,
-            ["the guest `web` has its root file system in memory"]
-        );
+        assert_eq!(memory, ["guest `web` has its root file system in memory"]);
         let tiny = problems(good, "", "tiny");
-        assert_eq!(tiny, ["the kernel `tiny` has no overlayfs"]);
+        assert_eq!(tiny, ["kernel `tiny` does not support overlayfs"]);
         let xfs = r#"disk "root" size="1GiB" filesystem="xfs" mount="/""#;
         let read_only = format!("{good} read-only=#true");
         for wrong in [xfs, &read_only] {
-            let empty = "what is written to the root file system needs an empty ext4 of its own";
+            let empty = "a disk mounted at `/` must be an empty, writable ext4";
             assert_eq!(problems(wrong, "", "debian"), [empty], "{wrong}");
         }
     }
@@ -141,6 +142,6 @@ mod tests {
         };
         let both = |second: &str| problems(&(disk("a", "/a") + &disk("b", second)), "", "debian");
         assert!(both("/a/b").is_empty());
-        assert_eq!(both("/a"), ["two disks are mounted at one place"]);
+        assert_eq!(both("/a"), ["two disks have the same mount point"]);
     }
 }

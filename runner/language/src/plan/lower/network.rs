@@ -1,4 +1,4 @@
-//! Networks: their members and addresses.
+//! Lowering of `network` blocks: subnets, address assignment, topology and link settings.
 
 use chaosrun_chance::Chance;
 use std::collections::BTreeSet;
@@ -15,7 +15,7 @@ use crate::scenario::codes;
 use crate::scenario::diag::Diag;
 use crate::scenario::source::Span;
 
-/// A range of IPv4 addresses.
+/// An IPv4 subnet.
 #[derive(Clone, Copy)]
 struct Ipv4Subnet {
     first: u32,
@@ -27,7 +27,7 @@ impl Ipv4Subnet {
         1 << (32 - u32::from(self.prefix_len))
     }
 
-    /// Whether hosts may have the address: not the first, not the last.
+    /// Whether the address is in the subnet and is neither the network nor the broadcast address.
     fn is_host_address(self, address: u32) -> bool {
         let offset = u64::from(address).wrapping_sub(u64::from(self.first));
         offset > 0 && offset < self.size() - 1
@@ -45,7 +45,7 @@ enum TopologyKind {
 }
 
 impl Lowerer<'_> {
-    /// Notes the networks' names, before nodes refer to them.
+    /// Registers the network names, so that nodes can refer to them.
     pub(super) fn network_names(&mut self, body: &ScenarioBlock) {
         for block in body.blocks("network") {
             let Some(name) = &block.name else { continue };
@@ -53,17 +53,17 @@ impl Lowerer<'_> {
                 self.push(
                     Diag::error(
                         codes::DUPLICATE_NAME,
-                        format!("there are two networks `{}`", clip(&name.value)),
+                        format!("network `{}` is defined twice", clip(&name.value)),
                     )
-                    .label(name.span, "the second one")
-                    .label(first, "the first one")
-                    .help("give one of them another name"),
+                    .label(name.span, "second definition")
+                    .label(first, "first definition")
+                    .help("rename one of them"),
                 );
             }
         }
     }
 
-    /// Lowers all networks, and gives the nodes their addresses.
+    /// Lowers all networks and assigns the nodes' addresses.
     pub(super) fn networks(
         &mut self,
         body: &ScenarioBlock,
@@ -117,10 +117,10 @@ impl Lowerer<'_> {
                 self.push(
                     Diag::error(
                         codes::BAD_ADDRESS,
-                        "there are more than 255 networks without a subnet of their own",
+                        "only the first 255 networks get a default subnet",
                     )
-                    .label(block.span, "no address left")
-                    .help("give it a `subnet`"),
+                    .label(block.span, "no default subnet is left")
+                    .help("add a `subnet` to this network"),
                 );
                 return None;
             };
@@ -169,7 +169,7 @@ impl Lowerer<'_> {
         }
     }
 
-    /// Gives each member of a network an address: its own, or the next that is free.
+    /// Assigns each member of a network its requested address, or else the next free one.
     fn addresses(
         &mut self,
         network: &str,
@@ -198,10 +198,10 @@ impl Lowerer<'_> {
                         self.push(
                             Diag::error(
                                 codes::BAD_ADDRESS,
-                                format!("the network `{network}` has more nodes than addresses"),
+                                format!("network `{network}` has more nodes than addresses"),
                             )
                             .label(span, format!("{} nodes", members.len()))
-                            .help("give it a larger `subnet`"),
+                            .help("use a larger `subnet`"),
                         );
                         return;
                     }
@@ -222,7 +222,7 @@ impl Lowerer<'_> {
         }
     }
 
-    /// The address (0 for none) and the Ethernet address that a node asks for.
+    /// Returns the IPv4 address (0 for none) and the MAC address that a node requests.
     fn requested_address(
         &mut self,
         block: &ScenarioBlock,
@@ -239,18 +239,20 @@ impl Lowerer<'_> {
         let address = text.value.parse::<Ipv4Addr>().map(u32::from).ok();
         let why = match address {
             None => "is not an IPv4 address",
-            Some(a) if !subnet.is_host_address(a) => "is not one of the network's addresses",
-            Some(a) if !taken.insert(a) => "is taken by another node",
+            Some(a) if !subnet.is_host_address(a) => {
+                "is not a host address of the network's subnet"
+            }
+            Some(a) if !taken.insert(a) => "is already used by another node",
             Some(a) => return Some((a, mac)),
         };
         let range = format!(
-            "the network has {}/{}; its first and last address can't be used",
+            "the subnet is {}/{}; its first and last addresses are reserved",
             Ipv4Addr::from(subnet.first),
             subnet.prefix_len
         );
         self.push(
             Diag::error(codes::BAD_ADDRESS, format!("`{}` {why}", clip(text.value)))
-                .label(text.span, "can't be used")
+                .label(text.span, "invalid address")
                 .help(range),
         );
         None
@@ -261,7 +263,7 @@ impl Lowerer<'_> {
             .split(':')
             .map(|p| u8::from_str_radix(p, 16).ok().filter(|_| p.len() == 2))
             .collect();
-        // The lowest bit of the first byte marks addresses of groups.
+        // The lowest bit of the first byte marks a multicast address.
         match bytes.as_slice() {
             [Some(first), Some(_), Some(_), Some(_), Some(_), Some(_)] if first & 1 == 0 => {
                 Some(text.to_lowercase())
@@ -270,10 +272,10 @@ impl Lowerer<'_> {
                 self.push(
                     Diag::error(
                         codes::BAD_ADDRESS,
-                        format!("`{}` is not an Ethernet address of one card", clip(text)),
+                        format!("`{}` is not a unicast MAC address", clip(text)),
                     )
-                    .label(span, "can't be used")
-                    .help("e.g. \"52:54:00:00:00:01\"; the first byte is even"),
+                    .label(span, "invalid MAC address")
+                    .help("e.g. \"52:54:00:00:00:01\"; the first byte must be even"),
                 );
                 None
             }
@@ -293,17 +295,20 @@ impl Lowerer<'_> {
         if let Some(topology) = without_hub {
             if let Some(hub) = hub {
                 self.push(
-                    Diag::error(codes::CONFLICTING_KEYS, format!("a {kind} has no hub"))
-                        .label(hub.span, "unused")
-                        .help("write `topology \"star\"`, or remove `hub`"),
+                    Diag::error(
+                        codes::CONFLICTING_KEYS,
+                        format!("the topology `{kind}` has no hub"),
+                    )
+                    .label(hub.span, "unused")
+                    .help("write `topology \"star\"`, or remove `hub`"),
                 );
             }
             return topology;
         }
         let Some(hub) = hub else {
             self.push(
-                Diag::error(codes::MISSING_KEY, "a star needs a hub")
-                    .label(block.span_of("topology"), "which node is in the middle?")
+                Diag::error(codes::MISSING_KEY, "the topology `star` needs a hub")
+                    .label(block.span_of("topology"), "missing `hub`")
                     .help("add `hub \"n1\"`"),
             );
             return TopologySpec::Mesh;
@@ -333,8 +338,8 @@ impl Lowerer<'_> {
                         codes::NOT_CONNECTED,
                         format!("the hub `{name}` is not on the network `{network}`"),
                     )
-                    .label(hub.span, "the hub")
-                    .label(node, "the node")
+                    .label(hub.span, "hub named here")
+                    .label(node, "node defined here")
                     .help(format!("add `network \"{network}\"` to the node")),
                 );
             }
@@ -343,7 +348,7 @@ impl Lowerer<'_> {
         TopologySpec::Star { hub: name }
     }
 
-    /// Two networks with the same addresses would confuse every guest that is on both.
+    /// Reports overlapping subnets, which would break routing on any node that is on both.
     fn check_overlaps(&mut self, blocks: &[Arc<ScenarioBlock>], networks: &[NetworkSpec]) {
         let mut ranges: Vec<(u64, u64, usize)> = Vec::new();
         for (index, network) in networks.iter().enumerate() {
@@ -370,21 +375,22 @@ impl Lowerer<'_> {
                 let diag = Diag::error(
                     codes::BAD_ADDRESS,
                     format!(
-                        "the networks `{}` and `{}` have addresses in common",
+                        "the subnets of the networks `{}` and `{}` overlap",
                         networks[a].name, networks[b].name
                     ),
                 );
                 self.push(
                     diag.label_opt(span(b), "this subnet")
-                        .label_opt(span(a), "and this one")
-                        .help("give one of them another `subnet`"),
+                        .label_opt(span(a), "overlaps this one")
+                        .help("change the `subnet` of one of them"),
                 );
             }
         }
     }
 }
 
-/// What nodes ask for on a network, by the place where the node was written.
+/// The `network` blocks of nodes that request an address, keyed by the span of the node's name and
+/// the network.
 type DeclaredAddresses = std::collections::BTreeMap<(Span, String), Arc<ScenarioBlock>>;
 
 fn declared_addresses(body: &ScenarioBlock) -> DeclaredAddresses {
@@ -402,7 +408,8 @@ fn declared_addresses(body: &ScenarioBlock) -> DeclaredAddresses {
     out
 }
 
-/// How links treat frames: as written, or else as in `base`, or else the default.
+/// Reads link settings. A key that is absent takes its value from `base`, or else from the
+/// vocabulary's default.
 pub(super) fn shape(block: &ScenarioBlock, base: Option<&LinkSpec>) -> LinkSpec {
     let amount = |key: &str, base: Option<u64>| {
         if block.has(key) {

@@ -1,4 +1,4 @@
-//! Console patterns, and warnings about those that do not match what they seem to.
+//! Parsing of console patterns, with lints for patterns that probably match no line or every line.
 
 use std::sync::LazyLock;
 
@@ -10,34 +10,38 @@ use crate::scenario::block::ScenarioBlock;
 use crate::scenario::codes;
 use crate::scenario::diag::Diag;
 
-/// Plain text that was probably meant as a regular expression. Each form is rare in real log lines.
+/// Matches plain text that was probably meant as a regular expression. Each form is rare in real
+/// log lines.
 static REGEX_SYNTAX: LazyLock<Regex> = LazyLock::new(|| {
     let forms =
         r"^\^(\w\w|[\[(\\])|[\w)]\$$|\.[*+]|\w\|\w|\\[bdswBDSW.\[(]|\(\?[a-z:]|\[\^?(0-9|a-z|A-Z)";
     Regex::new(forms).expect("the expression is valid")
 });
 
-/// `/text/i`, as JavaScript and Perl write flags.
+/// Matches `/text/i`, the flag syntax of JavaScript and Perl.
 static TRAILING_FLAGS: LazyLock<Regex> =
     LazyLock::new(|| Regex::new(r"^/(.+)/(g?i[gms]?|g)$").expect("the expression is valid"));
 
-/// `*text*`, `text*` or `*text`, but not `*** text ***`.
+/// Matches `*text*`, `text*` and `*text`, but not `*** text ***`.
 static WILDCARDS: LazyLock<Regex> =
     LazyLock::new(|| Regex::new(r"^\*\w|\w\*$").expect("the expression is valid"));
 
-/// Why a pattern is misleading, and what to write instead.
+/// The reason why a pattern is misleading, and the help text.
 type PatternWarning = (String, String);
 
 impl Lowerer<'_> {
-    /// Reads a pattern: a piece of text, or a regular expression between slashes.
+    /// Parses a pattern: plain text, or a regular expression between slashes.
     pub(super) fn pattern(&mut self, block: &ScenarioBlock, key: &str) -> Option<ConsolePattern> {
         let text = block.spanned_text(key)?;
         let (pattern, warning) = match between_slashes(text.value) {
             None if text.value.is_empty() => {
                 self.push(
-                    Diag::error(codes::BAD_PATTERN, format!("`{key}` looks for nothing"))
-                        .label(text.span, "empty")
-                        .help("write what the console must show"),
+                    Diag::error(
+                        codes::BAD_PATTERN,
+                        format!("the pattern of `{key}` is empty"),
+                    )
+                    .label(text.span, "empty")
+                    .help("write the text to look for on the console"),
                 );
                 return None;
             }
@@ -46,20 +50,18 @@ impl Lowerer<'_> {
                 lint_text(text.value),
             ),
             // The limit keeps a short pattern from becoming a huge automaton.
-            Some(inner) => {
-                match RegexBuilder::new(inner).size_limit(1 << 20).build() {
-                    Ok(regex) => (ConsolePattern::Regex(inner.to_owned()), lint_regex(&regex)),
-                    Err(e) => {
-                        let title = format!("`{key}` is no regular expression: {}", cause(&e));
-                        self.push(
+            Some(inner) => match RegexBuilder::new(inner).size_limit(1 << 20).build() {
+                Ok(regex) => (ConsolePattern::Regex(inner.to_owned()), lint_regex(&regex)),
+                Err(e) => {
+                    let title = format!("`{key}` is not a valid regular expression: {}", cause(&e));
+                    self.push(
                         Diag::error(codes::BAD_PATTERN, title)
-                            .label(text.span, "can't be read")
-                            .help("to look for this text as it is, leave out the slashes around it"),
+                            .label(text.span, "invalid pattern")
+                            .help("to match this text literally, remove the slashes around it"),
                     );
-                        return None;
-                    }
+                    return None;
                 }
-            }
+            },
         };
         if let Some((why, help)) = lint_characters(text.value).or(warning) {
             let diag = Diag::warning(codes::MISLEADING_PATTERN, format!("the pattern {why}"));
@@ -86,27 +88,28 @@ fn cause(error: &regex::Error) -> &str {
 }
 
 fn line_break() -> PatternWarning {
-    let why = "has a line break, but each line is matched on its own";
-    let help = "look for text within one line; `$` in a regular expression matches at its end";
+    let why = "contains a line break, but each line is matched separately";
+    let help =
+        "match text within one line; in a regular expression, `$` matches the end of the line";
     (why.into(), help.into())
 }
 
-/// Characters that no line has, or that can't be seen in the scenario.
+/// Lints characters that no console line contains or that are invisible in the scenario.
 fn lint_characters(text: &str) -> Option<PatternWarning> {
-    // With this flag a regular expression ignores its own line breaks.
+    // The `x` flag makes a regular expression ignore its own line breaks.
     let is_verbose = text.starts_with("/(?x");
     text.chars().find_map(|c| match c {
         '\n' | '\r' if !is_verbose => Some(line_break()),
         '\u{8}' => Some((
-            r"has a backspace, which is what `\b` means in double quotes".into(),
+            r"contains a backspace, which is what `\b` means in double quotes".into(),
             r"for a word boundary write `\\b` in a regular expression".into(),
         )),
         '\u{a0}' | '\u{ad}' | '\u{2000}'..='\u{200f}' | '\u{202f}' | '\u{2060}' | '\u{feff}' => {
             let code = u32::from(c);
             Some((
-                format!("has the invisible character U+{code:04X}"),
+                format!("contains the invisible character U+{code:04X}"),
                 format!(
-                    r"retype it, or write `\\x{{{code:X}}}` in a regular expression to look for it"
+                    r"retype the pattern, or write `\\x{{{code:X}}}` in a regular expression to match it"
                 ),
             ))
         }
@@ -141,14 +144,14 @@ fn lint_text(text: &str) -> Option<PatternWarning> {
         .any(|name| text.contains(name))
     {
         (
-            "has a placeholder, which is not filled in here",
-            "write the name or address itself, or a regular expression that matches any".to_owned(),
+            "contains a placeholder, but patterns do not expand placeholders",
+            "write the name or address itself, or a regular expression that matches it".to_owned(),
         )
     } else if WILDCARDS.is_match(text) {
         (
             "is plain text, so `*` is not a wildcard",
             format!(
-                "text is found anywhere in a line: write \"{}\"",
+                "plain text matches anywhere in a line: write \"{}\"",
                 clip(text.trim_matches('*'))
             ),
         )
@@ -161,11 +164,11 @@ fn lint_text(text: &str) -> Option<PatternWarning> {
 fn lint_regex(regex: &Regex) -> Option<PatternWarning> {
     if ["", "\u{1} a0"].iter().all(|line| regex.is_match(line)) && !regex.as_str().starts_with('^')
     {
-        let help =
-            "look for an empty alternative (`a|`), or a `*` or `?` that makes all of it optional";
+        let help = "check for an empty alternative (`a|`), or a `*` or `?` that makes the whole \
+             pattern optional";
         return Some(("matches every line".into(), help.into()));
     }
-    // In a class or an alternative, or before `?` or `*`, a line break need not be there.
+    // A line break is optional inside a class or an alternative, or before `?` or `*`.
     let source = regex.as_str().replace(r"\\", "");
     let is_needed = |rest: &str| !rest.starts_with(['?', '*']);
     let needs_break =

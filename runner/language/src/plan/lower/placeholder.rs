@@ -1,4 +1,5 @@
-//! Whether names and addresses in texts of guests stand for something.
+//! Validation of placeholders such as `{ip:n2}` in commands, arguments, environment variables and
+//! file contents. Texts are queued during lowering and checked once all nodes have addresses.
 
 use std::ops::Range;
 
@@ -10,18 +11,18 @@ use crate::scenario::codes;
 use crate::scenario::diag::Diag;
 use crate::scenario::source::{Span, Spanned};
 
-/// A text with placeholders, and whom it is for.
+/// A text with placeholders that is waiting to be checked.
 pub(super) struct PendingText {
     text: String,
     span: Span,
-    /// The guest that has it, if it is not for all of a node.
+    /// The guest that the text belongs to, or `None` if it belongs to a node.
     guest: Option<String>,
-    /// The nodes that may have it.
+    /// The indices of the nodes on which the text may be expanded.
     nodes: Range<usize>,
 }
 
 impl Lowerer<'_> {
-    /// Remembers the texts of these keys, so that they are checked when all nodes are known.
+    /// Queues the values of these list keys and map keys, to be checked once all nodes are known.
     pub(super) fn defer_texts(&mut self, block: &ScenarioBlock, texts: &[&str], maps: &[&str]) {
         for text in texts.iter().flat_map(|key| block.texts(key)) {
             self.defer_text(text);
@@ -42,32 +43,34 @@ impl Lowerer<'_> {
         }
     }
 
-    /// What was noted from the number `since` on is a guest's.
+    /// Assigns the texts queued from index `since` on to a guest.
     pub(super) fn set_pending_guest(&mut self, since: usize, guest: &str) {
         for pending in &mut self.pending_texts[since..] {
             pending.guest = Some(guest.to_owned());
         }
     }
 
-    /// What was noted from the number `since` on is for these nodes.
+    /// Assigns the texts queued from index `since` on to a range of nodes.
     pub(super) fn set_pending_nodes(&mut self, since: usize, nodes: &Range<usize>) {
         for pending in &mut self.pending_texts[since..] {
             pending.nodes = nodes.clone();
         }
     }
 
-    /// Complains about placeholders that stand for nothing.
+    /// Reports placeholders that can't be expanded.
     pub(super) fn check_placeholders(&mut self, nodes: &[NodeSpec]) {
         let expander = PlaceholderExpander::new(nodes);
         for pending in std::mem::take(&mut self.pending_texts) {
             let guest = pending.guest.as_deref();
-            let mut having = (0..nodes.len())
+            let mut users = (0..nodes.len())
                 .filter(|node| pending.nodes.contains(node) && expander.runs(*node, guest));
-            // Nodes differ only in whether they have an address.
-            let first = having.next();
-            let without = having.find(|node| nodes[*node].nics.is_empty());
-            let mut wrong = first.into_iter().chain(without);
-            let problem = wrong.find_map(|node| expander.expand(&pending.text, node, guest).err());
+            // Expansion depends only on whether a node has an address, so two nodes cover all
+            // cases.
+            let first = users.next();
+            let without = users.find(|node| nodes[*node].nics.is_empty());
+            let mut samples = first.into_iter().chain(without);
+            let problem =
+                samples.find_map(|node| expander.expand(&pending.text, node, guest).err());
             if let Some(problem) = problem {
                 self.report_placeholder_error(&problem, pending.span, nodes);
             }
@@ -84,10 +87,10 @@ impl Lowerer<'_> {
             let known: Vec<&str> = nodes.iter().map(|node| node.name.as_str()).collect();
             return self.report_undefined("node", name, span, &known, None);
         }
-        let title = format!("a text can't be filled in: {}", clip(&problem.to_string()));
+        let title = format!("can't expand a placeholder: {}", clip(&problem.to_string()));
         let help = match problem {
             PlaceholderError::NoAddress(_) => {
-                "give the node a `network`, or write `{{ip}}` for the text `{ip}`"
+                "add a `network` to the node, or write `{{ip}}` for the literal text `{ip}`"
             }
             _ => "write e.g. `{peers '{node}=http://{ip}:2380' ','}`",
         };

@@ -1,4 +1,4 @@
-//! Properties.
+//! Lowering of the `properties` block, including the checks that every scenario gets by default.
 
 use std::collections::BTreeMap;
 
@@ -17,13 +17,14 @@ use crate::scenario::suggest::did_you_mean;
 use crate::scenario::units::duration;
 use crate::scenario::vocab;
 
-/// The time that properties after the quiet period have.
+/// The run's duration and the start of its quiet period, which bound the deadlines of liveness
+/// properties.
 struct RunTiming {
     duration_ns: u64,
     quiet_from_ns: u64,
 }
 
-/// The keys of the block `properties`.
+/// The keys of the `properties` block.
 #[derive(Deserialize)]
 #[serde(rename_all = "kebab-case")]
 enum PropertyKey {
@@ -45,7 +46,7 @@ enum PropertyKey {
 }
 
 impl Lowerer<'_> {
-    /// Lowers the block `properties`, with those that are judged always.
+    /// Lowers the `properties` block and adds the default properties.
     pub(super) fn properties(
         &mut self,
         body: &ScenarioBlock,
@@ -76,12 +77,12 @@ impl Lowerer<'_> {
             if let Some((_, first)) = out.get(&name) {
                 let diag = Diag::error(
                     codes::DUPLICATE_NAME,
-                    format!("there are two properties `{}`", clip(&name)),
+                    format!("property `{}` is defined twice", clip(&name)),
                 )
-                .label(inner.span, "the second one")
-                .label_opt(*first, "the first one");
+                .label(inner.span, "second definition")
+                .label_opt(*first, "first definition");
                 self.push(diag.help(if kind == "exit" || inner.has("console") {
-                    "give one of them a name of its own"
+                    "give one of them a different name"
                 } else {
                     "remove one of them"
                 }));
@@ -101,8 +102,8 @@ impl Lowerer<'_> {
         out.into_values().map(|(p, _)| p).collect()
     }
 
-    /// Adds for each guest of which it is said when it is ready that it does not fail: a server that has
-    /// ended answers nobody, and a run in which nothing was asked finds nothing wrong.
+    /// Adds an `exit` property for each guest that has a readiness probe and is never restarted.
+    /// Otherwise a run whose server has died would serve no requests and still pass.
     fn add_service_checks(&mut self, out: &mut BTreeMap<String, (PropertySpec, Option<Span>)>) {
         let used = |name: &str| {
             self.nodes
@@ -125,7 +126,7 @@ impl Lowerer<'_> {
         }
     }
 
-    /// Adds `no-panic` and `no-hang` unless they are written or turned off.
+    /// Adds `no-panic` and `no-hang` unless the scenario configures or disables them.
     fn add_built_in_checks(
         &mut self,
         block: &ScenarioBlock,
@@ -156,7 +157,7 @@ impl Lowerer<'_> {
         }
     }
 
-    /// One property: what it is called, and what must hold. Nothing if it is turned off or invalid.
+    /// Lowers one property to its label and its check. Returns `None` if it is disabled or invalid.
     fn property(
         &mut self,
         kind: &str,
@@ -233,7 +234,7 @@ impl Lowerer<'_> {
         Some(PropertyCheck::Assertions { only, except })
     }
 
-    /// The name of the value or history that guests report for a property.
+    /// Returns the name of the published value or history that a property checks.
     fn reported_name(&mut self, kind: &str, block: &ScenarioBlock) -> Option<String> {
         self.needs_guest(kind, block.span)?;
         Some(block.text("name").unwrap_or_default().to_owned())
@@ -260,8 +261,8 @@ impl Lowerer<'_> {
                     codes::TOO_FEW_NODES,
                     "`unique` can't fail with only one node",
                 )
-                .label(block.span_of("on"), "compares nothing")
-                .help("choose at least two nodes"),
+                .label(block.span_of("on"), "selects only one node")
+                .help("select at least two nodes"),
             );
         }
         let per = block.text("per").map(ToOwned::to_owned);
@@ -276,10 +277,10 @@ impl Lowerer<'_> {
             self.push(
                 Diag::error(
                     codes::TOO_FEW_NODES,
-                    "one node alone always agrees with itself",
+                    "`converge` needs at least two nodes to compare",
                 )
-                .label(block.span_of("on"), "compares nothing")
-                .help("choose at least two nodes"),
+                .label(block.span_of("on"), "selects only one node")
+                .help("select at least two nodes"),
             );
             return None;
         }
@@ -291,7 +292,7 @@ impl Lowerer<'_> {
         })
     }
 
-    /// What a property is about: lines on consoles, or an assertion.
+    /// Reads what a property observes: console lines or an SDK assertion.
     fn subject(&mut self, kind: &str, block: &ScenarioBlock) -> Option<PropertySubject> {
         Some(match block.has("console") {
             true => PropertySubject::Console {
@@ -304,18 +305,15 @@ impl Lowerer<'_> {
         })
     }
 
-    /// The message of the assertion that a property names.
+    /// Returns the message of the SDK assertion that a property names.
     fn assertion(&mut self, kind: &str, block: &ScenarioBlock) -> Option<String> {
         let Some(name) = block.spanned_text("name") else {
             self.push(
-                Diag::error(
-                    codes::MISSING_KEY,
-                    format!("nothing says what `{kind}` is about"),
-                )
-                .label(block.span, "a name or `console` is missing")
-                .help(format!(
-                    "write `{kind} \"message of the assertion\"` or `{kind} console=\"text\"`"
-                )),
+                Diag::error(codes::MISSING_KEY, format!("`{kind}` has nothing to check"))
+                    .label(block.span, "missing an assertion message or `console`")
+                    .help(format!(
+                        "write `{kind} \"message of the assertion\"` or `{kind} console=\"text\"`"
+                    )),
             );
             return None;
         };
@@ -323,10 +321,10 @@ impl Lowerer<'_> {
             self.push(
                 Diag::error(
                     codes::CONFLICTING_KEYS,
-                    "`on` is for consoles; an assertion counts wherever it is",
+                    "`on` applies only to `console`; assertions are checked on every node",
                 )
                 .label(block.span_of("on"), "unused")
-                .help("remove it, or add `console`"),
+                .help("remove `on`, or add `console`"),
             );
         }
         self.needs_guest(kind, block.span)?;
@@ -334,7 +332,7 @@ impl Lowerer<'_> {
         Some(name.value.to_owned())
     }
 
-    /// How long, and from when on.
+    /// Reads a liveness deadline: the `within` duration and the point from which it counts.
     fn deadline(
         &mut self,
         block: &ScenarioBlock,
@@ -342,7 +340,7 @@ impl Lowerer<'_> {
     ) -> Option<(u64, DeadlineStart)> {
         let within_ns = block.amount("within")?;
         let quiet_ns = time.duration_ns - time.quiet_from_ns;
-        // Without a quiet period the default is the start.
+        // Without a quiet period, the deadline counts from the start by default.
         let after = match quiet_ns == 0 && !block.has("after") {
             true => DeadlineStart::Start,
             false => choice(block, "after")?,
@@ -351,7 +349,7 @@ impl Lowerer<'_> {
             self.push(
                 Diag::error(
                     codes::NO_QUIET,
-                    "there is no quiet period after which this could be judged",
+                    "this property is checked in the quiet period, but the scenario has none",
                 )
                 .label(block.span_of("after"), "needs a quiet period")
                 .help("add `quiet \"10s\"` to `faults`, or write `after=\"start\"`"),
@@ -373,13 +371,13 @@ impl Lowerer<'_> {
                 Diag::warning(
                     codes::TOO_SHORT_QUIET,
                     format!(
-                        "this may take {}, but only {} are left of the run",
+                        "the deadline is {}, but only {} of the run remain",
                         duration(within_ns),
                         duration(left)
                     ),
                 )
-                .label(span, "could not be decided")
-                .help("make `within` shorter, or the quiet period or the run longer"),
+                .label(span, "the result may be inconclusive")
+                .help("shorten `within`, or lengthen the quiet period or the run"),
             );
         }
         Some((within_ns, after))
@@ -421,20 +419,20 @@ impl Lowerer<'_> {
             self.push(
                 Diag::error(
                     codes::NO_PUBLISHER,
-                    format!("`{kind}` needs a guest that reports to it, but no node runs one"),
+                    format!("`{kind}` needs data from a guest, but no node runs one"),
                 )
-                .label(span, "nothing reports")
+                .label(span, "would receive no data")
                 .label(self.nodes[0].span, "this node runs no guest")
                 .help(
-                    "add a guest to a node, or look at the console instead: `never \
-                     console=\"...\"`",
+                    "add a guest to a node, or check the console instead: `never console=\"...\"`",
                 ),
             );
         }
         None
     }
 
-    /// Warns of an assertion that no guest has, as far as that is known.
+    /// Warns about an assertion message that no guest contains, if the assertions of all guests are
+    /// known.
     fn check_assertion_exists(&mut self, message: &str, span: Span) {
         let mut known: Vec<String> = Vec::new();
         for (name, dir) in &self.crate_dirs {
@@ -448,7 +446,7 @@ impl Lowerer<'_> {
                 None => {}
             }
         }
-        // Guests that are no crates may have assertions that are not known.
+        // The assertions of guests that are not crates are unknown.
         let all_are_crates = self
             .nodes
             .iter()
@@ -458,13 +456,16 @@ impl Lowerer<'_> {
             return;
         }
         let help = did_you_mean(message, known.iter().map(String::as_str))
-            .unwrap_or_else(|| "check the message in the guest's source".into());
+            .unwrap_or_else(|| "compare it with the message in the guest's source".into());
         self.push(
             Diag::warning(
                 codes::UNKNOWN_ASSERTION,
-                format!("no guest has an assertion `{}`", clip(message)),
+                format!(
+                    "no guest has an assertion with the message `{}`",
+                    clip(message)
+                ),
             )
-            .label(span, "never judged")
+            .label(span, "unknown assertion")
             .help(help),
         );
     }

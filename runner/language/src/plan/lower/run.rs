@@ -1,4 +1,4 @@
-//! Readiness, the run, exploration, shards.
+//! Lowering of the `ready`, `run`, `explore` and `shard` blocks.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::scenario::source::Span;
 use crate::scenario::vocab;
 
 impl Lowerer<'_> {
-    /// When a node counts as started.
+    /// Lowers the scenario's `ready` block.
     pub(super) fn ready(&mut self, body: &ScenarioBlock) -> ReadySpec {
         let empty = ScenarioBlock::empty(&vocab::READY, body.span);
         let block = body.block("ready").cloned();
@@ -31,11 +31,11 @@ impl Lowerer<'_> {
             self.push(
                 Diag::error(
                     codes::CONFLICTING_KEYS,
-                    format!("`ready` has `{first}` and `{second}`"),
+                    format!("`ready` can't have both `{first}` and `{second}`"),
                 )
-                .label(block.span_of(second), "this")
-                .label(block.span_of(first), "and this")
-                .help("a node is ready by one sign"),
+                .label(block.span_of(second), "this key")
+                .label(block.span_of(first), "conflicts with this key")
+                .help("choose one readiness condition"),
             );
         }
         if let Some(signal) = signals.first() {
@@ -53,7 +53,7 @@ impl Lowerer<'_> {
                 self.push(
                     Diag::error(codes::OUT_OF_RANGE, "`after` is longer than `within`")
                         .label(block.span_of("after"), "too long")
-                        .label(block.span_of("within"), "starting may take so long")
+                        .label(block.span_of("within"), "startup timeout set here")
                         .help("make `within` longer"),
                 );
             }
@@ -68,39 +68,44 @@ impl Lowerer<'_> {
         }
     }
 
-    /// Complains about guests that say how they are ready, if all nodes are by another sign.
+    /// Reports a guest's readiness probe if the scenario also sets a readiness condition for all
+    /// nodes.
     fn reject_guest_probes(&mut self, body: &ScenarioBlock, signal: &str, span: Span) {
         let own = body.blocks("guest").find(|guest| guest.has("ready"));
         if let Some(own) = own.map(|guest| guest.span_of("ready")) {
-            let title = format!("the guest has a `ready`, and the scenario's has `{signal}`");
+            let title =
+                format!("a guest's `ready` conflicts with `{signal}` in the scenario's `ready`");
             let diag = Diag::error(codes::CONFLICTING_KEYS, title)
-                .label(own, "this guest's nodes")
-                .label(span, "all nodes");
-            self.push(
-                diag.help("keep one of them; other guests tell that they are ready by the SDK"),
-            );
+                .label(own, "applies to this guest's nodes")
+                .label(span, "applies to all nodes");
+            self.push(diag.help(
+                "remove one of them; guests without a probe report readiness through the SDK",
+            ));
         }
     }
 
-    /// How long, and with which seeds.
+    /// Lowers the `run` block.
     pub(super) fn run(&mut self, body: &ScenarioBlock, nodes: &[NodeSpec]) -> RunSpec {
         let empty = ScenarioBlock::empty(&vocab::RUN, body.span);
         let block = body.block("run").cloned();
         let block = block.as_deref().unwrap_or(&empty);
         if block.has("seed") && block.has("seeds") {
             self.push(
-                Diag::error(codes::CONFLICTING_KEYS, "`run` has `seed` and `seeds`")
-                    .label(block.span_of("seeds"), "several")
-                    .label(block.span_of("seed"), "one")
-                    .help("keep one of them"),
+                Diag::error(
+                    codes::CONFLICTING_KEYS,
+                    "`run` can't have both `seed` and `seeds`",
+                )
+                .label(block.span_of("seeds"), "this key")
+                .label(block.span_of("seed"), "conflicts with this key")
+                .help("remove one of them"),
             );
         }
         for key in ["duration", "hash-every", "wall-limit"] {
             if block.amount(key) == Some(0) {
                 self.push(
                     Diag::error(codes::OUT_OF_RANGE, format!("`{key}` is zero"))
-                        .label(block.span_of(key), "too short")
-                        .help("give it some time"),
+                        .label(block.span_of(key), "must be greater than zero")
+                        .help("write a positive duration, e.g. \"1s\""),
                 );
             }
         }
@@ -125,7 +130,7 @@ impl Lowerer<'_> {
             forks,
             redraws: block.blocks("redraw").map(redraw).collect(),
             decisions: block.blocks("decide").map(decision).collect(),
-            // A duration that can't be read has been told; the default keeps it from causing others.
+            // An invalid duration has been reported already; the default prevents follow-up errors.
             duration_ns: block.amount("duration").unwrap_or(30_000_000_000),
             seed_first,
             seed_last,
@@ -135,7 +140,7 @@ impl Lowerer<'_> {
         }
     }
 
-    /// The first and the last seed.
+    /// Returns the first and the last seed, inclusive.
     fn seeds(&mut self, run: &ScenarioBlock) -> (u64, u64) {
         let Some(&FieldValue::Range(first, last)) = run.field("seeds").map(|f| &f.value.value)
         else {
@@ -144,7 +149,7 @@ impl Lowerer<'_> {
         };
         let span = run.span_of("seeds");
         if first == last && last > 1 && !self.sources.text(span).contains("..") {
-            let title = format!("`seeds` is the one seed {last}, not {last} seeds");
+            let title = format!("`seeds` selects the single seed {last}, not {last} seeds");
             let help = format!("write \"1..{last}\" for {last} runs, or use `seed` for one");
             self.push(
                 Diag::warning(codes::SINGLE_SEED, title)
@@ -165,16 +170,22 @@ impl Lowerer<'_> {
         };
         if fork.has("steps") && !nodes.iter().any(has_steps) {
             self.push(
-                Diag::warning(codes::UNUSED, "no node has vCPUs that run by priorities")
-                    .label(fork.span_of("steps"), "does nothing")
-                    .help("give a node `vcpus 2` or more and `interleave \"races\"`"),
+                Diag::warning(
+                    codes::UNUSED,
+                    "`steps` is set, but no node schedules its vCPUs by priority",
+                )
+                .label(fork.span_of("steps"), "has no effect")
+                .help("give a node `vcpus 2` or more and `interleave \"races\"`"),
             );
         }
         if fork.has("steps") && !fork.has("schedule") {
             self.push(
                 Diag::error(codes::MISSING_KEY, "`fork` has `steps` but no `schedule`")
                     .label(fork.span_of("steps"), "needs a seed")
-                    .help("add `schedule=1`, from which priorities and their changes are drawn"),
+                    .help(
+                        "add a seed such as `schedule=1`, which determines the priorities and \
+                     when they change",
+                    ),
             );
         }
         ForkSpec {
@@ -188,7 +199,7 @@ impl Lowerer<'_> {
         }
     }
 
-    /// The search for other timelines.
+    /// Lowers the `explore` block, if there is one.
     pub(super) fn explore(&mut self, body: &ScenarioBlock) -> Option<ExploreSpec> {
         let block = body.block("explore")?;
         let mut explore = explore_settings(block);
@@ -202,10 +213,10 @@ impl Lowerer<'_> {
                 self.push(
                     Diag::error(
                         codes::CONFLICTING_KEYS,
-                        format!("`{name}` has two patterns"),
+                        format!("the log value `{name}` has two patterns"),
                     )
-                    .label(log.span, "the second one")
-                    .help("give it another name, or join both with `|`"),
+                    .label(log.span, "second pattern")
+                    .help("rename one of them, or combine both patterns with `|`"),
                 );
             }
         }
@@ -213,7 +224,7 @@ impl Lowerer<'_> {
     }
 }
 
-/// The search of a scenario that says nothing about it.
+/// Returns the search settings of a scenario that has no `explore` block.
 #[must_use]
 pub fn default_explore() -> ExploreSpec {
     explore_settings(&ScenarioBlock::empty(&vocab::EXPLORE, Span::new(0, 0, 0)))
@@ -247,7 +258,7 @@ fn explore_settings(block: &ScenarioBlock) -> ExploreSpec {
     }
 }
 
-/// How the work is parted.
+/// Lowers the `shard` block.
 pub(super) fn shard(body: &ScenarioBlock) -> ShardSpec {
     let block = body.block("shard");
     ShardSpec {

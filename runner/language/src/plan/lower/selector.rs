@@ -1,4 +1,4 @@
-//! Selectors: from words to sets of nodes.
+//! Node selectors: resolution of names, tags, roles and words such as `any` into named node sets.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,11 +9,11 @@ use crate::scenario::codes;
 use crate::scenario::diag::Diag;
 use crate::scenario::source::{Span, Spanned};
 
-/// The longest name of a node set before it is replaced by its hash.
+/// A set name that is longer than this is replaced by its hash.
 const MAX_SET_NAME: usize = 120;
 
 impl Lowerer<'_> {
-    /// All sets that were made, with their members' names.
+    /// Returns every node set with the names of its members.
     pub(super) fn named_sets(&self) -> BTreeMap<String, Vec<String>> {
         self.sets
             .iter()
@@ -29,12 +29,12 @@ impl Lowerer<'_> {
             .collect()
     }
 
-    /// The members of a set.
+    /// The node indices of a set.
     pub(super) fn members(&self, set: &str) -> &[usize] {
         self.sets.get(set).map_or(&[], Vec::as_slice)
     }
 
-    /// Files a set and returns its name.
+    /// Registers a node set unless it exists already, and returns its name.
     fn intern_set(&mut self, label: String, members: impl FnOnce() -> Vec<usize>) -> String {
         let name = if label.len() > MAX_SET_NAME {
             format!("set:{}", &blake3::hash(label.as_bytes()).to_hex()[..16])
@@ -48,22 +48,25 @@ impl Lowerer<'_> {
         name
     }
 
-    /// The node set under a key that selects nodes and draws none.
+    /// Resolves the selectors under `key` to a fixed node set. Random selectors are an error.
     pub(super) fn nodes_of(&mut self, block: &ScenarioBlock, key: &str) -> Option<String> {
         let words = block.texts(key);
         let (set, pick) = self.resolve_selectors(&words, block.span_of(key))?;
         if pick.is_some() {
             self.push(
-                Diag::error(codes::NOT_ONE_OF, format!("`{key}` can't draw nodes"))
-                    .label(block.span_of(key), "needs fixed nodes")
-                    .help("write names, `tag:NAME`, `role:NAME` or `all`"),
+                Diag::error(
+                    codes::NOT_ONE_OF,
+                    format!("`{key}` can't select random nodes"),
+                )
+                .label(block.span_of(key), "needs fixed nodes")
+                .help("write names, `tag:NAME`, `role:NAME` or `all`"),
             );
             return None;
         }
         Some(set)
     }
 
-    /// The target under a key alone, as of `from`, `to`, `isolate`.
+    /// Resolves a target that is given by a single key, such as `from`, `to` or `isolate`.
     pub(super) fn target_of(&mut self, block: &ScenarioBlock, key: &str) -> Option<FaultTarget> {
         let words = block.texts(key);
         let span = block.span_of(key);
@@ -73,7 +76,8 @@ impl Lowerer<'_> {
         Some(FaultTarget { from, pick })
     }
 
-    /// The target of a node fault: `target`, `tag`, `role`, and how many.
+    /// Resolves a fault's target from its `target`, `tag`, `role`, `any`, `minority` and `majority`
+    /// keys.
     pub(in crate::plan) fn target(&mut self, block: &ScenarioBlock) -> Option<FaultTarget> {
         let span = if block.has("target") {
             block.span_of("target")
@@ -112,10 +116,10 @@ impl Lowerer<'_> {
                 self.push(
                     Diag::error(
                         codes::CONFLICTING_KEYS,
-                        "the fault says twice how many nodes it hits",
+                        "the fault specifies its number of nodes twice",
                     )
-                    .label(block.span_of(key), "this is one too many")
-                    .help("keep one of `any`, `minority` and `majority`"),
+                    .label(block.span_of(key), "conflicts with another selector")
+                    .help("use only one of `any`, `minority` and `majority`"),
                 );
                 return None;
             }
@@ -148,20 +152,20 @@ impl Lowerer<'_> {
     }
 
     fn report_empty_selector(&mut self, span: Span, set: &str) {
-        // Without nodes at all there is another message already.
+        // A scenario without nodes has been reported already.
         if !self.nodes.is_empty() {
             self.push(
                 Diag::error(
                     codes::EMPTY_SELECTOR,
-                    format!("no node is selected by `{}`", clip(set)),
+                    format!("the selector `{}` matches no node", clip(set)),
                 )
-                .label(span, "selects nothing")
-                .help("if several selectors are given, all of them must fit"),
+                .label(span, "matches no node")
+                .help("a node must match `target`, `tag` and `role` together"),
             );
         }
     }
 
-    /// Whether a set has as many members as are to be drawn.
+    /// Checks that a set is large enough for `pick`, and reports an error otherwise.
     fn check_pick_size(&mut self, set: &str, pick: NodePick, span: Span) -> Option<()> {
         let have = self.members(set).len() as u64;
         let (need, what) = match pick {
@@ -176,30 +180,31 @@ impl Lowerer<'_> {
         if !self.nodes.is_empty() {
             let help = match pick {
                 NodePick::Minority => {
-                    "a minority is fewer than half; that is at least one node of three or more"
+                    "a minority is at least one node and fewer than half, so it needs three \
+                     or more nodes"
                         .to_owned()
                 }
-                _ => format!("draw at most {have}"),
+                _ => format!("choose at most {have}"),
             };
             self.push(
                 Diag::error(
                     codes::TOO_FEW_NODES,
-                    format!("{what} can't be drawn from {have} (`{}`)", clip(set)),
+                    format!("can't choose {what} from `{}`, which has {have}", clip(set)),
                 )
-                .label(span, "too many for this cluster")
+                .label(span, "not enough nodes")
                 .help(help),
             );
         }
         None
     }
 
-    /// Resolves words: the set that they name, and whether they draw from it.
+    /// Resolves selectors to a node set, and to a random pick from it if they ask for one.
     fn resolve_selectors(
         &mut self,
         words: &[Spanned<String>],
         span: Span,
     ) -> Option<(String, Option<NodePick>)> {
-        // One name of a node is by far the most common.
+        // Fast path for the most common case, a single node name.
         if let [one] = words
             && let Some(&index) = self.node_index.get(&one.value)
         {
@@ -242,7 +247,8 @@ impl Lowerer<'_> {
         ))
     }
 
-    /// The nodes of one word, or nothing if it is not defined.
+    /// Resolves one selector to node indices. Reports an error and returns `None` if it is
+    /// undefined.
     fn resolve_selector(&mut self, word: &Spanned<String>) -> Option<Vec<usize>> {
         let text = word.value.as_str();
         if let Some(&index) = self.node_index.get(text) {
@@ -285,7 +291,7 @@ impl Lowerer<'_> {
             self.push(
                 Diag::error(
                     codes::UNDEFINED_NAME,
-                    format!("there is no node `{}`", clip(text)),
+                    format!("unknown node `{}`", clip(text)),
                 )
                 .label(word.span, "not a node")
                 .help(help),
@@ -307,7 +313,7 @@ impl Lowerer<'_> {
         None
     }
 
-    /// A count of nodes, `minority` being fewer than half of all.
+    /// Reads a node count, where `minority` means the largest number below half of all nodes.
     pub(super) fn count(&self, block: &ScenarioBlock, key: &str) -> Option<u64> {
         match block.field(key).map(|f| &f.value.value) {
             Some(FieldValue::Count(Some(n))) => Some(*n),
@@ -318,12 +324,12 @@ impl Lowerer<'_> {
 }
 
 impl Lowerer<'_> {
-    /// The set of some words that may not draw nodes.
+    /// Resolves selectors to a fixed node set. Random selectors are an error.
     pub(super) fn fixed_set(&mut self, words: &[Spanned<String>], span: Span) -> Option<String> {
         let (set, pick) = self.resolve_selectors(words, span)?;
         if pick.is_some() {
             self.push(
-                Diag::error(codes::NOT_ONE_OF, "nodes can't be drawn here")
+                Diag::error(codes::NOT_ONE_OF, "random nodes can't be selected here")
                     .label(span, "needs fixed nodes")
                     .help("write names, `tag:NAME`, `role:NAME` or `all`"),
             );

@@ -1,7 +1,8 @@
-//! What a person probably meant whose text the `kdl` package refuses.
+//! Helpful messages for KDL syntax errors.
 //!
-//! The package decides; this only finds words for it, and says what to leave out so that the rest can be
-//! read. It goes over the text node by node and tells of each line the first thing that is not KDL.
+//! The `kdl` crate decides whether a file is valid. If it is not, this pass walks the tokens node
+//! by node, reports the first error on each line in terms of the likely intent, and patches the
+//! error out so that the rest can be parsed.
 
 use super::MAX_SYNTAX_ERRORS;
 use super::lexer::{KdlToken, KdlTokenKind, tokens};
@@ -13,7 +14,8 @@ use crate::scenario::diag::{Diag, Diags};
 use crate::scenario::source::Span;
 use crate::scenario::suggest::did_you_mean;
 
-/// Tells the mistakes of a text whose structure is right, and blanks them. Returns how many there are.
+/// Reports and patches the syntax errors of a text whose braces, strings and comments are already
+/// balanced. Returns their number.
 pub(super) fn diagnose(
     text: &str,
     file: u32,
@@ -25,7 +27,7 @@ pub(super) fn diagnose(
         file,
         tokens: tokens(text),
         at: 0,
-        draft: patched,
+        patched,
         diags,
         error_count: 0,
     };
@@ -38,12 +40,12 @@ struct SyntaxChecker<'a> {
     file: u32,
     tokens: Vec<KdlToken>,
     at: usize,
-    draft: &'a mut PatchedText,
+    patched: &'a mut PatchedText,
     diags: &'a mut Diags,
     error_count: usize,
 }
 
-/// Whether a node goes on behind something.
+/// Whether a node continues after the entry that was just checked.
 enum NodeProgress {
     Continues,
     Ends,
@@ -87,7 +89,7 @@ impl<'a> SyntaxChecker<'a> {
         self.report(diag);
     }
 
-    /// Skips blanks and comments within a line. Whether there were any.
+    /// Skips whitespace and comments within a line. Returns whether there were any.
     fn skip_blanks(&mut self) -> bool {
         let from = self.at;
         while let Some(
@@ -99,7 +101,7 @@ impl<'a> SyntaxChecker<'a> {
         self.at > from
     }
 
-    /// Skips blanks, comments and line breaks, as between `/-` and what it comments out.
+    /// Skips whitespace, comments and line breaks, as allowed after `/-`.
     fn skip_lines(&mut self) {
         while let Some(
             KdlTokenKind::Space
@@ -113,19 +115,20 @@ impl<'a> SyntaxChecker<'a> {
         }
     }
 
-    /// Leaves out what stands on the line from the token of number `from` on.
+    /// Patches out the rest of the line, starting at the token with index `from`.
     fn discard_line(&mut self, from: usize, keep_placeholder: bool) {
         let to = line_end(&self.tokens, from);
         let offset_of = |at: usize| self.tokens.get(at).map_or(self.text.len(), |t| t.start);
         let range = offset_of(from)..offset_of(to);
         match keep_placeholder {
-            true => self.draft.insert_placeholder(range),
-            false => self.draft.blank(range),
+            true => self.patched.insert_placeholder(range),
+            false => self.patched.blank(range),
         }
         self.at = to;
     }
 
-    /// Nodes up to a `}`, which is not taken, or the end. Blocks are no deeper than is bearable.
+    /// Checks nodes up to the next `}`, which is not consumed, or the end. The structure pass has
+    /// already bounded the recursion depth.
     fn nodes(&mut self) {
         loop {
             self.skip_lines();
@@ -139,7 +142,7 @@ impl<'a> SyntaxChecker<'a> {
                         "unexpected",
                         "remove it; a `;` ends a node, as a line break does",
                     );
-                    self.draft.blank(token.start..token.end);
+                    self.patched.blank(token.start..token.end);
                     self.at += 1;
                     continue;
                 }
@@ -159,7 +162,7 @@ impl<'a> SyntaxChecker<'a> {
         }
     }
 
-    /// One node up to its end.
+    /// Checks one node.
     fn node(&mut self) {
         let from = self.at;
         self.type_annotation();
@@ -187,11 +190,11 @@ impl<'a> SyntaxChecker<'a> {
                     if !spaced {
                         self.error(
                             token,
-                            "a blank is missing",
-                            "put a blank before this",
-                            "values stand apart from each other",
+                            "missing space",
+                            "add a space before this",
+                            "separate values with spaces",
                         );
-                        self.draft.insert_space(token.start);
+                        self.patched.insert_space(token.start);
                     }
                     self.item()
                 }
@@ -215,9 +218,9 @@ impl<'a> SyntaxChecker<'a> {
                 self.error(
                     token,
                     format!("expected a key, found `{text}`"),
-                    "a line begins with a key",
-                    "write the key first, e.g. `memory \"128MiB\"`; a value that \
-                     continues the line above needs a `\\` there",
+                    "a line must begin with a key",
+                    "write the key first, e.g. `memory \"128MiB\"`; to continue the previous \
+                     line, end it with `\\`",
                 );
                 false
             }
@@ -235,8 +238,8 @@ impl<'a> SyntaxChecker<'a> {
                 token,
                 "`=` without a key before it",
                 "unexpected",
-                "a child is written without `=`: `memory \"128MiB\"`; a property without \
-                 blanks around it: `size=\"16MiB\"`",
+                "write a child without `=`, as in `memory \"128MiB\"`, or a property without \
+                 spaces, as in `size=\"16MiB\"`",
             ),
             KdlTokenKind::Open => self.error(
                 token,
@@ -248,9 +251,9 @@ impl<'a> SyntaxChecker<'a> {
                 let shown = text.escape_debug().to_string();
                 self.error(
                     token,
-                    format!("`{shown}` is unexpected here"),
+                    format!("unexpected `{shown}`"),
                     "unexpected",
-                    "a text with such characters needs quotes",
+                    "put text that contains this character in quotes",
                 );
             }
         }
@@ -265,18 +268,18 @@ impl<'a> SyntaxChecker<'a> {
         let (text, node) = (self.str(token), self.str(name));
         let mut diag = Diag::error(
             codes::PROPERTY_AFTER_CHILDREN,
-            format!("`{text}` stands behind the children of `{node}`"),
+            format!("`{text}` comes after the children of `{node}`"),
         )
-        .label(self.span(token), "too late");
+        .label(self.span(token), "move this before the `{`");
         if let Some(block) = children {
             diag = diag.label(self.span(block), "the children begin here");
         }
-        self.report(diag.help("KDL wants arguments and properties before the `{`"));
+        self.report(diag.help("in KDL, arguments and properties must come before the `{`"));
         self.discard_line(self.at, false);
         NodeProgress::Ends
     }
 
-    /// An argument or a property.
+    /// Checks one argument or property.
     fn item(&mut self) -> NodeProgress {
         let from = self.at;
         match self.is_item() {
@@ -316,8 +319,8 @@ impl<'a> SyntaxChecker<'a> {
             self.error(
                 token,
                 format!("`{text}` can't be a key"),
-                "a key is a name",
-                "write it in quotes if it is meant to be the key",
+                "expected a name",
+                "put it in quotes to use it as a key",
             );
             return false;
         }
@@ -358,14 +361,9 @@ impl<'a> SyntaxChecker<'a> {
             ),
             WordClass::UnknownKeyword => {
                 let help = did_you_mean(text, KEYWORDS).unwrap_or_else(|| {
-                    "a comment begins with `//`; a text that begins with `#` needs quotes".into()
+                    "comments begin with `//`; put text that begins with `#` in quotes".into()
                 });
-                self.error(
-                    token,
-                    format!("there is no keyword `{text}`"),
-                    "unknown",
-                    &help,
-                );
+                self.error(token, format!("unknown keyword `{text}`"), "unknown", &help);
             }
             WordClass::AlmostNumber => self.error(
                 token,
@@ -391,19 +389,19 @@ impl<'a> SyntaxChecker<'a> {
         false
     }
 
-    /// Tells that nothing follows a `(type)`.
+    /// Reports a `(type)` annotation that nothing follows.
     fn dangling_annotation(&mut self, at: usize) {
         if let Some(token) = self.tokens.get(at).copied() {
             self.error(
                 token,
-                "nothing stands behind this type",
+                "expected a value after this type annotation",
                 "opened here",
-                "remove it: types have no meaning in a scenario",
+                "remove it; scenarios do not use type annotations",
             );
         }
     }
 
-    /// Skips `(type)`, if there is one.
+    /// Skips a `(type)` annotation, if there is one.
     fn type_annotation(&mut self) {
         if self
             .peek()
@@ -430,14 +428,14 @@ impl<'a> SyntaxChecker<'a> {
         self.skip_blanks();
     }
 
-    /// `/-` within a line.
+    /// Checks a `/-` inside a node and the item that it comments out.
     fn slashdash(&mut self) -> NodeProgress {
         let from = self.at;
         self.at += 1;
         self.skip_lines();
         match self.peek() {
             None => {
-                // What stood there has been blanked as a mistake, and told.
+                // The commented-out item has already been reported and patched out.
                 self.error_count += 1;
                 self.discard_line(from, false);
                 NodeProgress::Ends
@@ -457,7 +455,7 @@ impl<'a> SyntaxChecker<'a> {
         }
         self.error(
             open,
-            "a second block of children",
+            "a node can have only one block of children",
             "unexpected",
             "put all children into one block",
         );
@@ -465,7 +463,7 @@ impl<'a> SyntaxChecker<'a> {
         NodeProgress::Ends
     }
 
-    /// A block from its `{` to its `}`.
+    /// Checks a block from its `{` to its `}`.
     fn block(&mut self) {
         self.at += 1;
         self.nodes();

@@ -1,11 +1,11 @@
-//! Tidies KDL: indentation, blanks and empty lines, and nothing else. Comments, quotes and the
-//! notation of numbers stay as they were written.
+//! The KDL formatter behind `chaosrun fmt`. It changes only indentation, spaces, blank lines and
+//! redundant semicolons, and preserves comments, quoting and number notation.
 
 use super::lexer::{KdlToken, KdlTokenKind, tokens};
 
 const INDENT: &str = "    ";
 
-/// Formats a text that parses. What is not understood is kept as it is.
+/// Formats valid KDL. Unrecognized tokens are copied unchanged.
 #[must_use]
 pub fn format(text: &str) -> String {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
@@ -36,15 +36,15 @@ struct KdlFormatter<'a> {
     text: &'a str,
     out: String,
     depth: usize,
-    /// Nothing is on the current line yet.
+    /// Whether the current output line is still empty.
     line_empty: bool,
-    /// Empty lines that wait to be written; at most one is.
+    /// The number of pending blank lines. At most one is written.
     blank_lines: usize,
-    /// A blank stood before the next token, or is wanted.
+    /// Whether to write a space before the next token.
     spaced: bool,
-    /// How many blanks stood before the token.
+    /// The number of spaces before the current token in the input.
     gap: usize,
-    /// 1 on a line that continues the one above.
+    /// The extra indentation: 1 on a continuation line, otherwise 0.
     continued: usize,
 }
 
@@ -83,14 +83,14 @@ impl KdlFormatter<'_> {
                 self.depth = self.depth.saturating_sub(1);
                 self.blank_lines = 0;
                 self.spaced = true;
-                // `{}` stays together.
+                // Write an empty block as `{}`.
                 if self.out.ends_with('{') && !self.line_empty {
                     self.spaced = false;
                 }
                 self.write("}");
             }
             KdlTokenKind::LineComment => {
-                // Comments behind nodes are often aligned by hand; that stays.
+                // Preserve the alignment of trailing comments.
                 if !self.line_empty {
                     let blanks = self.gap.max(1);
                     self.out.extend(std::iter::repeat_n(' ', blanks));
@@ -107,7 +107,7 @@ impl KdlFormatter<'_> {
                 self.write(raw);
             }
             _ => {
-                // Blanks around `=` are taken away.
+                // Remove spaces around `=`.
                 if self.out.ends_with('=') && token.kind != KdlTokenKind::BlockComment {
                     self.spaced = false;
                 }
@@ -117,7 +117,7 @@ impl KdlFormatter<'_> {
         self.gap = 0;
     }
 
-    /// Takes back the wish for a blank, for what belongs to its neighbour.
+    /// Suppresses the space before the next token.
     fn glue(&mut self) {
         self.spaced = false;
     }
@@ -134,7 +134,7 @@ impl KdlFormatter<'_> {
         self.continued = 0;
     }
 
-    /// A semicolon at the end of a line, or before a brace, says nothing.
+    /// Writes a semicolon, unless it is redundant at the end of a line or before a brace.
     fn semicolon(&mut self, following: &[KdlToken]) {
         let next = following
             .iter()
@@ -156,7 +156,7 @@ impl KdlFormatter<'_> {
 
     fn write(&mut self, text: &str) {
         if self.line_empty {
-            // An empty line at the start of a block or of the file says nothing.
+            // Drop blank lines at the start of a block or of the file.
             let opened = self.out.is_empty() || self.out.ends_with("{\n");
             if self.blank_lines > 0 && !opened {
                 self.out.push('\n');

@@ -1,15 +1,14 @@
-//! Where the strings, comments, words and braces of a KDL text are.
+//! A lossless tokenizer for KDL.
 //!
-//! This is no reader: what a text means, and whether it is KDL at all, the `kdl` package says. The tokens
-//! are there to bound what that is given, to lay a text out anew, and to say what a person meant whose
-//! text was refused.
+//! It does not validate or interpret the text; the `kdl` crate does that. The tokens are used to
+//! bound the crate's input, to format files, and to explain syntax errors.
 
 use super::strings::KEYWORDS;
 
-/// What a token is.
+/// The kind of a KDL token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum KdlTokenKind {
-    /// Blanks between tokens.
+    /// Whitespace between tokens.
     Space,
     /// A line break.
     Newline,
@@ -17,9 +16,9 @@ pub(super) enum KdlTokenKind {
     LineComment,
     /// `/* ... */`, which nests.
     BlockComment,
-    /// `/-`, which makes a comment of the next thing.
+    /// `/-`, which comments out the next item.
     Slashdash,
-    /// `\` and the line break behind it.
+    /// `\` and the line break after it.
     Continuation,
     /// `{`
     Open,
@@ -33,17 +32,17 @@ pub(super) enum KdlTokenKind {
     Semicolon,
     /// `=`
     Equals,
-    /// A string in quotes of any kind, e.g. `"a"`, `#"a"#`, `"""`.
+    /// A quoted string of any form, e.g. `"a"`, `#"a"#`, `"""`.
     Quoted,
-    /// An identifier, a number or a keyword; which one is decided by the parser.
+    /// An identifier, number or keyword; the parser decides which.
     Word,
-    /// A character that has no place outside of a string, or a comment that begins with `#`.
+    /// A character that is invalid outside a string, or a comment that begins with `#`.
     Illegal,
-    /// A string or a comment without an end.
+    /// An unterminated string or comment.
     Unterminated,
 }
 
-/// A token: its kind and its bytes in the text.
+/// A token with its byte range in the text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct KdlToken {
     pub kind: KdlTokenKind,
@@ -51,7 +50,7 @@ pub(super) struct KdlToken {
     pub end: usize,
 }
 
-/// Whether KDL takes the character for a line break (CRLF is one break).
+/// Whether `c` is a line break in KDL. CRLF counts as one break.
 pub(super) fn is_newline(c: char) -> bool {
     matches!(
         c,
@@ -59,7 +58,7 @@ pub(super) fn is_newline(c: char) -> bool {
     )
 }
 
-/// Whether KDL takes the character for a blank.
+/// Whether `c` is whitespace in KDL.
 pub(super) fn is_space(c: char) -> bool {
     matches!(
         c,
@@ -85,8 +84,8 @@ fn is_word(c: char) -> bool {
         )
 }
 
-/// Splits the text into tokens that cover it without a gap. A byte order mark at the start is
-/// taken for a blank.
+/// Splits the text into tokens that cover every byte. A leading byte order mark counts as
+/// whitespace.
 pub(super) fn tokens(text: &str) -> Vec<KdlToken> {
     let mut lexer = KdlLexer {
         text,
@@ -118,10 +117,10 @@ pub(super) fn tokens(text: &str) -> Vec<KdlToken> {
 struct KdlLexer<'a> {
     text: &'a str,
     at: usize,
-    /// A string of several lines is not closed in the rest of the text, which was searched for that once
-    /// and is not again.
+    /// Set once a search has found no closing `"""` in the rest of the text, so that the search is
+    /// not repeated.
     no_plain: bool,
-    /// Nor is a raw one that has this many `#` or more.
+    /// The same for raw strings: those with at least this many `#` are known to be unterminated.
     no_raw: usize,
 }
 
@@ -217,7 +216,7 @@ impl KdlLexer<'_> {
         KdlTokenKind::Unterminated
     }
 
-    /// `\`, then blanks and perhaps a comment, then a line break or the end of the text.
+    /// Scans `\`, optional whitespace and comments, and then a line break or the end of the text.
     fn continuation(&mut self) -> KdlTokenKind {
         let from = self.at;
         self.at += 1;
@@ -247,7 +246,7 @@ impl KdlLexer<'_> {
         }
     }
 
-    /// `#true` and its like, a raw string, or what other languages take for a comment.
+    /// Scans a keyword such as `#true`, a raw string, or a shell-style comment.
     fn hash(&mut self) -> KdlTokenKind {
         let rest = self.rest();
         let hashes = rest.len() - rest.trim_start_matches('#').len();
@@ -268,10 +267,10 @@ impl KdlLexer<'_> {
         KdlTokenKind::Word
     }
 
-    /// A string from its opening quote on; `hashes` is the number of `#` of a raw one.
+    /// Scans a string from its opening quote. `hashes` is the number of `#` of a raw string.
     fn quoted(&mut self, hashes: usize) -> KdlTokenKind {
         let multi = self.rest().starts_with("\"\"\"");
-        // `""` is an empty string, and `"""` begins a string of several lines.
+        // `""` is an empty string, and `"""` begins a multi-line string.
         let quotes = if multi { 3 } else { 1 };
         let close = format!("{}{}", "\"".repeat(quotes), "#".repeat(hashes));
         self.at += quotes;
@@ -288,7 +287,8 @@ impl KdlLexer<'_> {
                 return KdlTokenKind::Quoted;
             }
             if c == '\\' && hashes == 0 {
-                // Whatever is escaped can't end the string; a line break behind it is allowed.
+                // An escaped character can't end the string, and escaped whitespace may include
+                // line breaks.
                 from += 1 + rest[1..].chars().next().map_or(0, char::len_utf8);
                 let blanks = &self.text[from..];
                 if rest[1..].starts_with(|c| is_space(c) || is_newline(c)) {
@@ -300,7 +300,7 @@ impl KdlLexer<'_> {
                 continue;
             }
             if !multi && is_newline(c) {
-                // The rest of the line is the likely extent of the mistake.
+                // Assume that the error extends to the end of the line.
                 self.at = from;
                 return KdlTokenKind::Unterminated;
             }
@@ -311,7 +311,7 @@ impl KdlLexer<'_> {
             0 => self.no_plain = true,
             _ => self.no_raw = hashes,
         }
-        // A string of several lines that never ends: blame its first line only, and go on.
+        // For an unterminated multi-line string, blame only its first line and continue after it.
         self.at = if multi {
             forward_to_newline(self.text, start)
         } else {

@@ -1,4 +1,5 @@
-//! The `kdl` package: what it is given, and its documents as our tree.
+//! The adapter around the `kdl` crate: it prepares input that the crate can parse in bounded time
+//! and stack, and converts the result to the document tree.
 
 use std::ops::Range;
 
@@ -11,30 +12,30 @@ use crate::scenario::diag::{Diag, Diags};
 use crate::scenario::source::Span;
 use crate::scenario::tree::{RawValue, TreeEntry, TreeValue};
 
-/// What a text is wrapped into. As the children of a node it is read by the same rules as a document, but
-/// the package stops at the first thing that it can't place: in a document it goes on behind it, with
-/// another stack frame for each.
+/// The wrapper around the input. The children of a node follow the same grammar as a document, but
+/// there the crate stops at the first error. At the top level it would continue, using another
+/// stack frame for each error.
 const OPEN: &str = "x {\n";
 const CLOSE: &str = "\n}";
 
-/// The stack for the package, which takes up to 7 KiB for a level of nesting, and in builds for debugging
-/// much more.
+/// The stack size of the parser thread. The crate needs up to 7 KiB per nesting level, and much
+/// more in debug builds.
 const STACK: usize = 64 << 20;
 
-/// How deep blocks that `/-` comments out may be nested in each other.
+/// The maximum nesting depth of blocks that `/-` comments out.
 const MAX_COMMENTED: usize = 8;
 
-/// What the package says against a text: where, and in its words.
+/// An error from the `kdl` crate, with its byte range in the file.
 pub(super) struct KdlParseError {
     pub range: Range<usize>,
     pub message: String,
     pub help: Option<String>,
 }
 
-/// Has the package read a draft.
+/// Parses the patched text with the `kdl` crate.
 ///
 /// # Errors
-/// What it says against it; at least one thing.
+/// Returns the crate's errors, at least one.
 pub(super) fn read(
     patched: &PatchedText,
     file: u32,
@@ -62,7 +63,7 @@ pub(super) fn read(
     let whole = ParserInput::new(0, &[], patched);
     let mut tree = TreeBuilder {
         file,
-        draft: patched,
+        patched,
         input: &whole,
         blocks: blocks(&tokens),
         diags,
@@ -70,7 +71,7 @@ pub(super) fn read(
     Ok(node.children().map_or_else(Vec::new, |d| tree.nodes(d)))
 }
 
-/// Runs the package on a stack of its own; its panic is a refusal.
+/// Runs the parser on a thread with a large stack, and turns a panic into an error.
 fn on_large_stack<T: Send>(
     parse: impl FnOnce() -> Result<T, Vec<KdlParseError>> + Send,
 ) -> Result<T, Vec<KdlParseError>> {
@@ -86,26 +87,25 @@ fn on_large_stack<T: Send>(
         match builder.spawn_scoped(scope, parse) {
             Ok(thread) => thread
                 .join()
-                .unwrap_or_else(|_| failed("the `kdl` package can't read this text")),
-            Err(_) => failed("there is no memory for a thread to read the text"),
+                .unwrap_or_else(|_| failed("the KDL parser failed on this file")),
+            Err(_) => failed("not enough memory to start the KDL parser's thread"),
         }
     })
 }
 
-/// A part of the text, with its place.
+/// A part of the text that is parsed separately: its byte range and its content.
 type KdlChunk = (Range<usize>, Vec<u8>);
 
-/// The parts that the package reads one by one, each with the place of its text; the whole document is
-/// the last.
+/// Splits the text into chunks that are parsed separately. The last chunk is the whole document.
 ///
-/// A block that `/-` comments out is a part of its own, and blank in what is around it: the package reads
-/// such a block twice, and what is commented out inside of it four times, and so on. In comments `/` and
-/// `*` are blanked: it takes a stack frame for each.
+/// Each block that `/-` comments out becomes its own chunk and is blanked in its parent, because
+/// the crate parses such a block twice, which is exponential when they nest. Inside block comments
+/// `/` and `*` are blanked, because the crate uses a stack frame for each.
 fn split_chunks(text: &str, tokens: &[KdlToken]) -> Result<Vec<KdlChunk>, KdlParseError> {
     let mut commented = 0;
     let mut bytes = text.as_bytes().to_vec();
     let mut out = Vec::new();
-    // Whether the node of each open block is commented out, and whether the block is.
+    // For each open block: whether its node is commented out, and its start offset if the block is.
     let mut stack: Vec<(bool, Option<usize>)> = Vec::new();
     let (mut node, mut next, mut fresh) = (false, false, true);
     for token in tokens {
@@ -126,9 +126,10 @@ fn split_chunks(text: &str, tokens: &[KdlToken]) -> Result<Vec<KdlChunk>, KdlPar
                     return Err(KdlParseError {
                         range: token.start..token.end,
                         message: format!(
-                            "blocks that `/-` comments out are nested more than {MAX_COMMENTED} deep"
+                            "blocks commented out with `/-` are nested more than \
+                             {MAX_COMMENTED} levels deep"
                         ),
-                        help: Some("take some of them out of the file".to_owned()),
+                        help: Some("delete some of the commented-out blocks".to_owned()),
                     });
                 }
                 stack.push((node, dead));
@@ -146,7 +147,7 @@ fn split_chunks(text: &str, tokens: &[KdlToken]) -> Result<Vec<KdlChunk>, KdlPar
                 }
                 (node, next, fresh) = (outer, false, false);
             }
-            // Line breaks between `/-` and what it comments out end nothing.
+            // A line break between `/-` and its target does not end the node.
             KdlTokenKind::Newline | KdlTokenKind::LineComment if next || (node && fresh) => {}
             KdlTokenKind::Newline | KdlTokenKind::LineComment | KdlTokenKind::Semicolon => {
                 (node, next, fresh) = (false, false, true);
@@ -159,12 +160,12 @@ fn split_chunks(text: &str, tokens: &[KdlToken]) -> Result<Vec<KdlChunk>, KdlPar
     Ok(out)
 }
 
-/// A text as it is handed over, with the way back from its places to those of the file.
+/// The text passed to the `kdl` crate, with the mapping from its offsets back to file offsets.
 struct ParserInput {
     text: String,
-    /// The place in the file of the first byte behind the wrapping.
+    /// The file offset of the first byte after the wrapper.
     base: usize,
-    /// The places in the file before which there is a blank more.
+    /// The file offsets before which a space was inserted.
     gaps: Vec<usize>,
 }
 
@@ -189,10 +190,10 @@ impl ParserInput {
         Self { text, base, gaps }
     }
 
-    /// The place in the file of a place in the text.
+    /// Maps an offset in the parser's input to a file offset.
     fn file_offset(&self, at: usize) -> usize {
         let at = at.saturating_sub(OPEN.len());
-        // The gap of number n stands n places further behind in the text than in the file.
+        // The n-th inserted space is n bytes later in the input than in the file.
         let (mut low, mut high) = (0, self.gaps.len());
         while low < high {
             let middle = usize::midpoint(low, high);
@@ -214,7 +215,7 @@ impl ParserInput {
         let mut chars = message.chars();
         let message = match chars.next() {
             Some(first) => first.to_lowercase().chain(chars).collect(),
-            None => "this is not KDL 2".to_owned(),
+            None => "invalid KDL 2 syntax".to_owned(),
         };
         KdlParseError {
             range: self.range(diagnostic.span.offset(), diagnostic.span.len()),
@@ -224,7 +225,7 @@ impl ParserInput {
     }
 }
 
-/// Where each block begins and ends, in the order of their beginnings.
+/// Returns the start and end offset of each block, sorted by start.
 fn blocks(tokens: &[KdlToken]) -> Vec<(usize, usize)> {
     let (mut out, mut open) = (Vec::new(), Vec::new());
     for token in tokens {
@@ -244,10 +245,10 @@ fn blocks(tokens: &[KdlToken]) -> Vec<(usize, usize)> {
     out
 }
 
-/// The package's documents as our tree.
+/// Converts the `kdl` crate's document into the document tree.
 struct TreeBuilder<'a> {
     file: u32,
-    draft: &'a PatchedText,
+    patched: &'a PatchedText,
     input: &'a ParserInput,
     blocks: Vec<(usize, usize)>,
     diags: &'a mut Diags,
@@ -266,7 +267,7 @@ impl TreeBuilder<'_> {
     fn node(&mut self, node: &KdlNode) -> Option<TreeEntry> {
         let name = node.name();
         let range = self.input.range(name.span().offset(), name.span().len());
-        if self.draft.is_placeholder(range.start) {
+        if self.patched.is_placeholder(range.start) {
             return None;
         }
         let key_span = self.span(range);
@@ -302,7 +303,7 @@ impl TreeBuilder<'_> {
         let written = entry.format().map_or(0, |format| format.value_repr.len());
         let start = range.end.saturating_sub(written).max(range.start);
         let span = self.span(start..range.end);
-        if self.draft.is_placeholder(range.start) || self.draft.is_placeholder(start) {
+        if self.patched.is_placeholder(range.start) || self.patched.is_placeholder(start) {
             let raw = RawValue::Broken;
             args.push(TreeValue { raw, span });
             return;
@@ -326,7 +327,7 @@ impl TreeBuilder<'_> {
         });
     }
 
-    /// `(type)` has no meaning in a scenario.
+    /// Reports a `(type)` annotation, which scenarios do not use.
     fn type_annotation(&mut self, name: &kdl::KdlIdentifier, before: &str, after: &str) {
         let offset = name.span().offset().saturating_sub(before.len() + 1);
         let len = before.len() + name.span().len() + after.len() + 2;
@@ -337,7 +338,7 @@ impl TreeBuilder<'_> {
                 "a type annotation has no meaning in a scenario",
             )
             .label(self.span(range), "remove it")
-            .help("the key decides the type of its value"),
+            .help("the key determines the type of its value"),
         );
     }
 }

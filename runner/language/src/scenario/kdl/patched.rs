@@ -1,22 +1,23 @@
-//! The text as the `kdl` package is given it: of the same bytes at the same places, but for mistakes that
-//! have been told and are blanked, so that what stands behind them is read as well.
+//! The patched copy of a KDL file that the `kdl` crate parses during error recovery. Errors that
+//! have been reported are overwritten with spaces, so that offsets stay valid and the rest of the
+//! file can still be parsed.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-/// A text in which mistakes are mended.
+/// A copy of the source text with its syntax errors patched out.
 pub(super) struct PatchedText {
     bytes: Vec<u8>,
-    /// Where a blank is put in when the text is handed over.
+    /// The offsets before which the parser's input gets an extra space.
     gaps: BTreeSet<usize>,
-    /// Words that stand for what could not be read.
+    /// The offsets of placeholder words that stand in for invalid values.
     placeholders: BTreeSet<usize>,
-    /// How many `}` are missing at the end.
+    /// The number of `}` to append.
     unclosed: usize,
 }
 
 impl PatchedText {
-    /// The text as it is. A byte order mark at its start is taken for blanks.
+    /// Copies the text, replacing a leading byte order mark with spaces.
     pub(super) fn new(text: &str) -> Self {
         let mut patched = Self {
             bytes: text.as_bytes().to_vec(),
@@ -30,20 +31,20 @@ impl PatchedText {
         patched
     }
 
-    /// The text, with as many `}` at its end as are missing.
+    /// Returns the patched text, with the missing `}` appended.
     pub(super) fn text(&self) -> String {
         let mut text = String::from_utf8_lossy(&self.bytes).into_owned();
-        // No comment and no string is open here, only perhaps a line.
+        // No comment or string is open here, but the last line may be unterminated.
         text.push_str(&"\n}".repeat(self.unclosed));
         text
     }
 
-    /// Blanks whole characters.
+    /// Overwrites a range of whole characters with spaces.
     pub(super) fn blank(&mut self, range: Range<usize>) {
         self.fill(range, b' ');
     }
 
-    /// Blanks a line, but for the braces, which belong to others.
+    /// Overwrites a line with spaces, except for braces, which may belong to other nodes.
     pub(super) fn blank_but_braces(&mut self, range: Range<usize>) {
         let braces = |byte: &&mut u8| !b"{}".contains(byte);
         if let Some(bytes) = self.bytes.get_mut(range) {
@@ -54,7 +55,7 @@ impl PatchedText {
         }
     }
 
-    /// Ends the line where a character was.
+    /// Overwrites a character with a line break.
     pub(super) fn break_line(&mut self, range: Range<usize>) {
         self.fill(range, b'\n');
     }
@@ -66,11 +67,11 @@ impl PatchedText {
         }
     }
 
-    /// Blanks whole characters and has a word there stand for a value that could not be read: what is
-    /// missing because of a mistake is not told as well.
+    /// Replaces a range of whole characters with a placeholder word, so that an invalid value is
+    /// not also reported as missing.
     pub(super) fn insert_placeholder(&mut self, range: Range<usize>) {
         self.blank(range.clone());
-        // The word must not run into what stands before it.
+        // The placeholder must not merge with the preceding token.
         let before = range.start.checked_sub(1).map(|at| self.bytes[at]);
         let apart = before.is_none_or(|byte| b" \t\n={;(".contains(&byte));
         let start = if apart { range.start } else { range.start + 1 };
@@ -80,27 +81,27 @@ impl PatchedText {
         }
     }
 
-    /// Has a blank put in before the byte `at`.
+    /// Requests an extra space before offset `at`.
     pub(super) fn insert_space(&mut self, at: usize) {
         self.gaps.insert(at);
     }
 
-    /// Takes away all from the byte `at` on.
+    /// Removes everything from offset `at` on.
     pub(super) fn truncate(&mut self, at: usize) {
         self.bytes.truncate(at);
     }
 
-    /// Has so many `}` added at the end.
+    /// Requests `blocks` more `}` at the end.
     pub(super) fn close(&mut self, blocks: usize) {
         self.unclosed += blocks;
     }
 
-    /// Whether the word at `at` stands for something that could not be read.
+    /// Whether the word at offset `at` is a placeholder for an invalid value.
     pub(super) fn is_placeholder(&self, at: usize) -> bool {
         self.placeholders.contains(&at)
     }
 
-    /// Where blanks are put in.
+    /// The offsets of the extra spaces.
     pub(super) const fn gaps(&self) -> &BTreeSet<usize> {
         &self.gaps
     }

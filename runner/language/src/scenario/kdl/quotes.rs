@@ -1,8 +1,9 @@
-//! Values in single, back or typographic quotes.
+//! A lint for KDL values in single quotes, backticks or typographic quotes.
 //!
-//! To KDL, `'FATAL'` is a bare word that includes its quotes, so a pattern written like that would never
-//! match. Such scenarios have to keep loading, so each case is a warning. In properties and console patterns
-//! the quotes are removed as well. Other values reach guests, and stay as earlier releases read them.
+//! In KDL, `'FATAL'` is a bare word that includes its quotes, so such a pattern would never match.
+//! Existing scenarios must keep loading, so this is a warning. In properties and console patterns
+//! the quotes are also removed. Other values reach the guests and stay as earlier releases read
+//! them.
 
 use crate::scenario::codes;
 use crate::scenario::diag::{Diag, Diags};
@@ -10,7 +11,8 @@ use crate::scenario::source::Span;
 use crate::scenario::tree::{RawValue, TreeEntry, TreeValue};
 use crate::scenario::wording::{clipped, is_other_quote};
 
-/// Warns of such values in `entries`, which were parsed from `text`, and corrects those that checks use.
+/// Warns about such values in `entries`, which were parsed from `text`, and corrects those that
+/// properties and patterns use.
 pub(in crate::scenario) fn check_quotes(text: &str, entries: &mut [TreeEntry], diags: &mut Diags) {
     let mut pass = QuoteChecker { text, diags };
     for entry in entries {
@@ -32,7 +34,7 @@ impl<'a> QuoteChecker<'a> {
             return;
         }
         let is_checked = |key: &str| in_properties || key == "console";
-        // The arguments and properties of the node in the order of the text, without its children.
+        // Collect the node's arguments and properties in source order, without its children.
         let arguments = args.iter_mut().map(|arg| (is_checked(&node.key), arg));
         let properties = (entries.iter_mut())
             .filter(|entry| {
@@ -51,8 +53,8 @@ impl<'a> QuoteChecker<'a> {
         }
     }
 
-    /// Checks the values of one node, each with whether it may be corrected. Returns the places of those
-    /// that became part of an earlier one, as `error'` does in `'disk error'`.
+    /// Checks the values of one node, each paired with whether it may be corrected. Returns the
+    /// spans of values that were merged into an earlier one, like `error'` in `'disk error'`.
     fn values(&mut self, values: &mut [(bool, &mut TreeValue)]) -> Vec<Span> {
         let mut joined = Vec::new();
         let mut first = 0;
@@ -76,7 +78,7 @@ impl<'a> QuoteChecker<'a> {
         joined
     }
 
-    /// The value that closes the quote which the value at `first` opens.
+    /// Returns the index of the value that closes the quote opened by the value at `first`.
     fn closing(&self, values: &[(bool, &mut TreeValue)], first: usize) -> Option<usize> {
         let rest = self.bare(values[first].1)?.strip_prefix(is_other_quote)?;
         if rest.ends_with(is_other_quote) {
@@ -104,7 +106,7 @@ impl<'a> QuoteChecker<'a> {
             "write {meant:?}; if the quotes belong to the text, write {:?}",
             clipped(written, 62)
         );
-        let diag = Diag::warning(codes::OTHER_QUOTES, "only `\"` quotes text in KDL");
+        let diag = Diag::warning(codes::OTHER_QUOTES, "only `\"` quotes a string in KDL");
         self.diags.push(diag.label(span, label).help(help));
     }
 
@@ -113,7 +115,7 @@ impl<'a> QuoteChecker<'a> {
         self.text.get(range).unwrap_or_default()
     }
 
-    /// The text of a value that is written without KDL's own quotes.
+    /// Returns the text of a value if it is a bare word.
     fn bare(&self, value: &TreeValue) -> Option<&'a str> {
         let written = self.written(value.span);
         matches!(&value.raw, RawValue::Str(text) if text == written).then_some(written)

@@ -1,8 +1,9 @@
-//! What may be wrong inside of a string, and what a word was probably meant to be.
+//! Checks of KDL string literals (escapes and multi-line indentation), and classification of bare
+//! words, for syntax error messages.
 
 use super::lexer::{is_newline, is_space};
 
-/// A mistake inside of a string: where in the token, how long, what it is, and what to do.
+/// An error inside a string literal. `at` and `len` give its byte range within the token.
 pub(super) struct StringError {
     pub at: usize,
     pub len: usize,
@@ -24,13 +25,13 @@ fn string_error(
     })
 }
 
-/// Whether a quoted token is written with three quotes.
+/// Whether a quoted token uses triple quotes.
 pub(super) fn is_multiline(token: &str) -> bool {
     let inner = token.trim_matches('#');
     inner.len() >= 6 && inner.starts_with("\"\"\"") && inner.ends_with("\"\"\"")
 }
 
-/// What is wrong inside of a quoted token.
+/// Returns the first error inside a quoted token.
 pub(super) fn check_string(token: &str) -> Option<StringError> {
     let hashes = token.len() - token.trim_start_matches('#').len();
     let quotes = if is_multiline(token) { 3 } else { 1 };
@@ -43,7 +44,7 @@ pub(super) fn check_string(token: &str) -> Option<StringError> {
     }
 }
 
-/// The first escape in `body`, which starts `base` bytes into its token, that is none.
+/// Returns the first invalid escape in `body`, which starts `base` bytes into its token.
 fn escapes(body: &str, base: usize) -> Option<StringError> {
     let mut from = 0;
     while let Some(back) = body[from..].find('\\') {
@@ -58,7 +59,7 @@ fn escapes(body: &str, base: usize) -> Option<StringError> {
                 return string_error(
                     base + at,
                     2,
-                    "`\\u` needs the number of a character in braces",
+                    "`\\u` needs a code point in braces",
                     "e.g. `\\u{e9}` for é",
                 );
             }
@@ -67,7 +68,7 @@ fn escapes(body: &str, base: usize) -> Option<StringError> {
                 return string_error(
                     base + at,
                     1 + c.len_utf8(),
-                    format!("`\\{c}` is not an escape that KDL knows"),
+                    format!("unknown escape `\\{c}`"),
                     "write `\\\\` for a backslash, or use a raw string: #\"...\"#",
                 );
             }
@@ -76,7 +77,7 @@ fn escapes(body: &str, base: usize) -> Option<StringError> {
     None
 }
 
-/// Whether a text begins like `{e9}`.
+/// Whether `text` begins with a valid code point in braces, such as `{e9}`.
 fn is_character(text: &str) -> bool {
     let digits = text.strip_prefix('{').and_then(|t| t.split_once('}'));
     digits.is_some_and(|(digits, _)| {
@@ -86,7 +87,8 @@ fn is_character(text: &str) -> bool {
     })
 }
 
-/// A string of several lines: the indentation of the last line is taken off every line.
+/// Checks the layout of a multi-line string, whose closing line's indentation is removed from every
+/// line.
 fn indentation(body: &str, hashes: usize, base: usize) -> Option<StringError> {
     let body = body.replace("\r\n", "\n").replace(is_newline, "\n");
     let Some(lines) = body.strip_prefix('\n') else {
@@ -94,10 +96,11 @@ fn indentation(body: &str, hashes: usize, base: usize) -> Option<StringError> {
             0,
             base,
             "text on the same line as the opening `\"\"\"`",
-            "nothing may follow `\"\"\"` on its line, not even a space; text on one line goes in `\"`",
+            "nothing may follow `\"\"\"` on its line, not even a space; use `\"` for a \
+             single-line string",
         );
     };
-    // Escaped line breaks are gone before the indentation is looked at.
+    // KDL removes escaped line breaks before it checks the indentation.
     let lines = if hashes == 0 {
         join_escaped_breaks(lines)
     } else {
@@ -109,7 +112,7 @@ fn indentation(body: &str, hashes: usize, base: usize) -> Option<StringError> {
             0,
             base,
             "text on the same line as the closing `\"\"\"`",
-            "put the closing `\"\"\"` on a line of its own; its indentation is taken off every line",
+            "put the closing `\"\"\"` on its own line; its indentation is removed from every line",
         );
     }
     let bad = |line: &str| !line.chars().all(is_space) && !line.starts_with(indent);
@@ -118,7 +121,7 @@ fn indentation(body: &str, hashes: usize, base: usize) -> Option<StringError> {
             0,
             base,
             "a line of this string is indented less than its closing `\"\"\"`",
-            "indent every line at least as much as the closing `\"\"\"`, with the same blanks",
+            "indent every line at least as much as the closing `\"\"\"`, with the same whitespace",
         );
     }
     None
@@ -145,25 +148,25 @@ fn join_escaped_breaks(text: &str) -> String {
     out
 }
 
-/// What an unquoted word is.
+/// The class of an unquoted word.
 #[derive(Debug, PartialEq)]
 pub(super) enum WordClass {
-    /// A keyword, or a number.
+    /// A keyword or a number.
     Value,
-    /// A string without quotes.
+    /// An unquoted string.
     Identifier,
-    /// `true` and its like, which KDL 2 wants with a `#`.
+    /// A keyword without the `#` that KDL 2 requires, such as `true`.
     Bare,
-    /// `#yes` and its like.
+    /// An unknown keyword, such as `#yes`.
     UnknownKeyword,
-    /// Looks like a number, but is none, e.g. `5s`; quotes are missing.
+    /// A word that starts like a number but is not one, such as `5s`. It needs quotes.
     AlmostNumber,
 }
 
 /// The keywords of KDL.
 pub(super) const KEYWORDS: [&str; 6] = ["#true", "#false", "#null", "#inf", "#-inf", "#nan"];
 
-/// Decides what an unquoted word was meant to be.
+/// Classifies an unquoted word.
 pub(super) fn classify_word(text: &str) -> WordClass {
     if text.starts_with('#') {
         return match KEYWORDS.contains(&text) {
@@ -248,8 +251,8 @@ mod tests {
         ] {
             assert_eq!(classify_word(value), WordClass::Value, "{value}");
         }
-        for slip in ["5s", "0x", "1._5", "1e", ".5", "0b2", "-5x"] {
-            assert_eq!(classify_word(slip), WordClass::AlmostNumber, "{slip}");
+        for mistake in ["5s", "0x", "1._5", "1e", ".5", "0b2", "-5x"] {
+            assert_eq!(classify_word(mistake), WordClass::AlmostNumber, "{mistake}");
         }
         for name in ["n1", "-", "+", ".", "-.a", "é"] {
             assert_eq!(classify_word(name), WordClass::Identifier, "{name}");

@@ -1,10 +1,10 @@
-//! What is wrong with the structure of a text, found before the `kdl` package is asked.
+//! The structural check that runs before the `kdl` crate sees a file.
 //!
-//! Strings and comments without an end, braces that don't match, characters that stand where none of
-//! their kind may: these are mistakes in every KDL text. The package would take a stack frame or a search
-//! through the rest of the text for each of some of them, so it is given texts without. It also knows two
-//! rules of KDL 2 less than there are, which are added here, whatever the size of the text: no character
-//! U+007F (nor any other that KDL disallows, in comments), and none behind `#"""` on its line.
+//! It reports and patches out unterminated strings and comments, unbalanced braces and illegal
+//! characters. For each of some of these the crate would use a stack frame or rescan the rest of
+//! the file. This pass also enforces two rules of KDL 2 that the crate lacks: U+007F is disallowed
+//! everywhere (and other disallowed characters also in comments), and nothing may follow `#"""` on
+//! its line.
 
 use std::ops::Range;
 
@@ -16,13 +16,13 @@ use crate::scenario::codes::{self, DiagCode};
 use crate::scenario::diag::{Diag, Diags};
 use crate::scenario::source::{MAX_DEPTH, Span};
 
-/// Tells what is wrong with a text's structure, and returns the text without.
+/// Reports the structural errors of a text and returns a copy with them patched out.
 pub(super) fn recover(text: &str, file: u32, diags: &mut Diags) -> PatchedText {
     let mut pass = StructureChecker {
         text,
         file,
         tokens: tokens(text),
-        draft: PatchedText::new(text),
+        patched: PatchedText::new(text),
         open: Vec::new(),
         line: 0,
         indent: 0,
@@ -39,21 +39,20 @@ pub(super) fn recover(text: &str, file: u32, diags: &mut Diags) -> PatchedText {
         }
     }
     pass.end();
-    pass.draft
+    pass.patched
 }
 
 struct StructureChecker<'a> {
     text: &'a str,
     file: u32,
     tokens: Vec<KdlToken>,
-    draft: PatchedText,
-    /// The blocks that are open, each with the indentation of its line.
+    patched: PatchedText,
+    /// The open blocks, each with the indentation of its line.
     open: Vec<(KdlToken, usize)>,
-    /// Where the line begins that is looked at, and how far it is indented.
+    /// The offset at which the current line starts.
     line: usize,
     indent: usize,
-    /// The first block that was closed by a `}` that by its indentation belongs to an outer one: the
-    /// place of both.
+    /// The `{` and `}` of the first block whose `}` is indented as if it closed an outer block.
     misclosed: Option<(KdlToken, KdlToken)>,
     error_count: usize,
     diags: &'a mut Diags,
@@ -74,7 +73,7 @@ impl<'a> StructureChecker<'a> {
         self.indent = line.len() - line.trim_start_matches([' ', '\t']).len();
     }
 
-    /// Looks at a token and returns the number of the next one.
+    /// Checks one token and returns the index of the next one.
     fn token(&mut self, at: usize, token: KdlToken) -> usize {
         let next = at + 1;
         match token.kind {
@@ -95,10 +94,10 @@ impl<'a> StructureChecker<'a> {
                     self.error(
                         token.start..token.end,
                         "a `}` without a `{`",
-                        "nothing is open here",
-                        "remove it, or look for a `}` above that closes too early",
+                        "no block is open here",
+                        "remove it, or look for an earlier `}` that closes its block too soon",
                     );
-                    self.draft.break_line(token.start..token.end);
+                    self.patched.break_line(token.start..token.end);
                 }
             },
             KdlTokenKind::Slashdash => self.slashdash(at, token),
@@ -136,16 +135,15 @@ impl<'a> StructureChecker<'a> {
         match token.kind {
             KdlTokenKind::Unterminated if text.starts_with("/*") => self.error(
                 range,
-                "this comment has no end",
+                "unterminated comment",
                 "opened here",
-                "close it with `*/`; comments of this kind nest",
+                "close it with `*/`; block comments nest",
             ),
             KdlTokenKind::Unterminated => self.error(
                 range,
-                "this string has no end",
+                "unterminated string",
                 "opened here",
-                "close it with `\"` on the same line; a string of several lines is \
-                 written in `\"\"\"`",
+                "close it with `\"` on the same line, or use `\"\"\"` for a multi-line string",
             ),
             _ if text.starts_with('#') => self.error(
                 range,
@@ -162,26 +160,21 @@ impl<'a> StructureChecker<'a> {
             ),
             _ => {
                 let help = match text.chars().next() {
-                    Some('\\') => "a `\\` continues a line, and stands at its end",
+                    Some('\\') => "a `\\` that continues a line must be at the end of the line",
                     Some('/') => {
-                        "a comment begins with `//` or `/*`, and `/-` makes one of what \
-                        follows; a text with a `/` needs quotes"
+                        "comments begin with `//`, `/*` or `/-`; put text that contains `/` \
+                         in quotes"
                     }
-                    _ => "remove it; in a string it is written as an escape, e.g. `\\u{1}`",
+                    _ => "remove it; inside a string, write it as an escape, e.g. `\\u{1}`",
                 };
                 let shown = text.escape_debug().to_string();
-                self.error(
-                    range,
-                    format!("`{shown}` is unexpected here"),
-                    "unexpected",
-                    help,
-                );
+                self.error(range, format!("unexpected `{shown}`"), "unexpected", help);
             }
         }
     }
 
-    /// Blanks what stands on the line from a mistake on, but not past a block's end. Returns the number
-    /// of the next token.
+    /// Patches out the rest of the line after an error, but not past the end of the block. Returns
+    /// the index of the next token.
     fn skip_line(&mut self, from: usize) -> usize {
         let to = line_end(&self.tokens, from);
         let end = self.tokens.get(to).map_or(self.text.len(), |t| t.start);
@@ -190,14 +183,14 @@ impl<'a> StructureChecker<'a> {
         let before = self.tokens[..from].iter().rev().find(|t| !blanks(t));
         let range = self.tokens[from].start..end;
         match before {
-            // Nothing may stand behind a node's children.
+            // No value may follow a node's children, so leave no placeholder.
             Some(KdlToken {
                 kind: KdlTokenKind::Close,
                 ..
-            }) => self.draft.blank(range),
-            // A comment stands for no value.
-            _ if self.text[range.clone()].starts_with('#') => self.draft.blank(range),
-            _ => self.draft.insert_placeholder(range),
+            }) => self.patched.blank(range),
+            // A comment is not a value, so leave no placeholder.
+            _ if self.text[range.clone()].starts_with('#') => self.patched.blank(range),
+            _ => self.patched.insert_placeholder(range),
         }
         to
     }
@@ -219,13 +212,14 @@ impl<'a> StructureChecker<'a> {
                 token.start..token.start + quotes,
                 "text on the same line as the opening `\"\"\"`",
                 "here",
-                "nothing may follow `\"\"\"` on its line, not even a space; text on one line goes in `\"`",
+                "nothing may follow `\"\"\"` on its line, not even a space; use `\"` for a \
+                 single-line string",
             );
         }
     }
 
-    /// `/-` needs something to comment out, which can't be another `/-`. One that touches what stands
-    /// before it is KDL, but not to the package.
+    /// Checks that `/-` has something to comment out, other than another `/-`. KDL allows `/-`
+    /// directly after a token, but the `kdl` crate needs a space there, so one is inserted.
     fn slashdash(&mut self, at: usize, token: KdlToken) {
         let space = |t: &&KdlToken| {
             matches!(
@@ -247,15 +241,16 @@ impl<'a> StructureChecker<'a> {
                 token.start..token.end,
                 "`/-` has nothing to comment out",
                 "unexpected",
-                "`/-` makes a comment of the node, value, property or block behind it",
+                "`/-` comments out the node, value, property or block that follows it",
             );
-            self.draft.blank(token.start..token.end);
+            self.patched.blank(token.start..token.end);
         } else if at > 0 && !space(&&self.tokens[at - 1]) {
-            self.draft.insert_space(token.start);
+            self.patched.insert_space(token.start);
         }
     }
 
-    /// Tells the first character of a token that KDL allows nowhere.
+    /// Reports the first character of a token that KDL disallows everywhere, and patches out all of
+    /// them.
     fn disallowed(&mut self, token: KdlToken, message: &str, help: &str) {
         let text = self.str(token);
         let mut bad = text.char_indices().filter(|(_, c)| is_disallowed(*c));
@@ -264,7 +259,7 @@ impl<'a> StructureChecker<'a> {
         self.error(range, message, "here", help);
         for (at, c) in text.char_indices().filter(|(_, c)| is_disallowed(*c)) {
             let at = token.start + at;
-            self.draft.blank(at..at + c.len_utf8());
+            self.patched.blank(at..at + c.len_utf8());
         }
     }
 
@@ -272,16 +267,16 @@ impl<'a> StructureChecker<'a> {
         self.error_as(
             codes::TOO_DEEP,
             open.start..open.end,
-            format!("blocks are nested more than {MAX_DEPTH} deep"),
+            format!("blocks are nested more than {MAX_DEPTH} levels deep"),
             "too deep",
-            "the deepest block of the language is five deep; is a `}` missing?",
+            "a scenario needs at most five levels; is a `}` missing?",
         );
-        self.draft.truncate(open.start);
-        self.draft.close(self.open.len());
+        self.patched.truncate(open.start);
+        self.patched.close(self.open.len());
         self.open.clear();
     }
 
-    /// Remembers the first block whose end looks like that of another.
+    /// Records the first block whose `}` is indented less than its opening line.
     fn note_indentation(&mut self, open: KdlToken, indent: usize, close: KdlToken) {
         let before = &self.text[self.line..close.start];
         if self.misclosed.is_none()
@@ -292,7 +287,8 @@ impl<'a> StructureChecker<'a> {
         }
     }
 
-    /// Tells a block without an end: once, since the outer ones have none either then.
+    /// Reports an unclosed block. One error is enough, since the enclosing blocks are then unclosed
+    /// too.
     fn end(&mut self) {
         let Some((open, _)) = self.open.last().copied() else {
             return;
@@ -306,20 +302,20 @@ impl<'a> StructureChecker<'a> {
             .label(range(inner), "opened here")
             .label(
                 range(close),
-                "this closes it, but is indented as the end of an outer block",
+                "this closes it, but is indented like the end of an outer block",
             )
-            .help("add a `}` before that"),
+            .help("add a `}` before that line"),
             None => Diag::error(codes::KDL_UNCLOSED, "this `{` is never closed")
                 .label(range(open), "opened here")
                 .help("add a `}`; the indentation below may show where"),
         };
         self.diags.push(diag);
-        self.draft.close(self.open.len());
+        self.patched.close(self.open.len());
     }
 }
 
-/// The number of the token that ends the line of the token `from`: a line break, a `;`, or the `}` of the
-/// block that it stands in.
+/// Returns the index of the token that ends the node containing token `from`: a line break, a `;`,
+/// or the `}` of the enclosing block.
 pub(super) fn line_end(tokens: &[KdlToken], from: usize) -> usize {
     let mut depth = 0usize;
     let ends = |token: &KdlToken| {

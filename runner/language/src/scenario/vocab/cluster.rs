@@ -1,50 +1,50 @@
-//! Kernels, guests and nodes.
+//! The vocabulary of the cluster: the keys of kernels, guests, nodes, disks and templates.
 
 use super::{KeyDef, NameKind, SectionDef, ValueType, key};
 
-/// A kernel.
+/// The `kernel` block.
 pub static KERNEL: SectionDef = SectionDef {
     name: "kernel",
-    doc: "The kernel to boot: `debian` (Debian's current cloud kernel, unmodified, or \
-        another of Debian's), `tiny` (a small one that boots \
-        faster), `tiny-kcov` (which reports its own coverage), `tiny-kvm` (which never \
-        reads the time stamp counter, for the kvm engine), or a file.",
+    doc: "The kernel to boot: `debian` (Debian's unmodified cloud kernel, or another Debian \
+     kernel), `tiny` (a minimal kernel that boots faster), `tiny-kcov` (the same with KCOV \
+     coverage), `tiny-kvm` (which never reads the time stamp counter, for the `kvm` engine), \
+     or a file.",
     args: &["name"],
     variadic: false,
     groups: &[&[
         key(
             "name",
             ValueType::Text,
-            "`debian`, `tiny`, `tiny-kcov` or `tiny-kvm`. \
-             `debian:version=6.12*,suite=trixie` is `debian` with these keys in one \
-             word, as the command line has it, e.g. for an axis of a matrix.",
+            "`debian`, `tiny`, `tiny-kcov` or `tiny-kvm`. The command-line form \
+             `debian:version=6.12*,suite=trixie` sets the keys below in one string, which is \
+             useful in a matrix axis.",
         ),
         key(
             "package",
             ValueType::Text,
-            "For `debian`: the package that is the kernel or depends on it, e.g. \
-             `linux-image-rt-amd64`, instead of `linux-image-cloud-amd64`.",
+            "For `debian`: the kernel package or metapackage to use instead of \
+             `linux-image-cloud-amd64`, e.g. `linux-image-rt-amd64`.",
         ),
         key(
             "version",
             ValueType::Text,
-            "For `debian`: the package's version, in which `*` stands for anything, \
-             e.g. `6.12*`. The newest of those is taken, also of the kernels that \
-             the package depended on earlier.",
+            "For `debian`: the package version, with `*` as a wildcard, e.g. `6.12*`. The \
+             newest match is used, including kernels that the metapackage depended on \
+             earlier.",
         ),
         key(
             "suite",
             ValueType::Text,
-            "For `debian`: the Debian suite, e.g. \
-             `trixie`, `sid` or `bookworm-backports`, instead of the scenario's. It \
-             is resolved when it is first used; `chaosrun artifact list` tells when \
-             there is a newer one, and `chaosrun artifact build` fetches it.",
+            "For `debian`: the Debian suite to use instead of the scenario's, e.g. `trixie`, \
+             `sid` or `bookworm-backports`. It is resolved on first use; `chaosrun artifact \
+             list` shows when a newer kernel exists, and `chaosrun artifact build` fetches \
+             it.",
         ),
         key(
             "path",
             ValueType::Path,
-            "A kernel of your own: a vmlinux (ELF) or a bzImage. For the engine `kvm` it has to let \
-             programs use I/O ports (CONFIG_X86_IOPL_IOPERM).",
+            "Your own kernel, as a vmlinux (ELF) or a bzImage. For the `kvm` engine it must \
+             let programs use I/O ports (CONFIG_X86_IOPL_IOPERM).",
         ),
         key(
             "initrd",
@@ -54,123 +54,123 @@ pub static KERNEL: SectionDef = SectionDef {
         key(
             "modules",
             ValueType::Texts,
-            "For `debian`: modules that are loaded at the start with what they depend on, such as \
-             `nf_tables`, besides those that nodes need anyway. The package `linux-image-amd64` has \
-             more of them than the cloud kernel.",
+            "For `debian`: additional modules to load at boot with their dependencies, such \
+             as `nf_tables`. The package `linux-image-amd64` has more modules than the cloud \
+             kernel.",
         ),
     ]],
 };
 
-/// A file to add to a guest.
+/// The `file` block of a guest or node.
 pub static FILE: SectionDef = SectionDef {
     name: "file",
-    doc: "A file to add to the guest's file system.",
+    doc: "A file or directory to add to the guest's file system.",
     args: &["path"],
     variadic: false,
     groups: &[&[
-        key(
-            "path",
-            ValueType::Text,
-            "Where the guest sees it: an absolute path.",
-        )
-        .required(),
+        key("path", ValueType::Text, "The absolute path in the guest.").required(),
         key(
             "from",
             ValueType::Path,
-            "The host's file whose content it has, or a directory, which is there with all that is in it. \
-             Scripts get [Unix line ends](SERVICES.md#scripts).",
+            "The host file or directory to copy. Directories are copied recursively, and \
+             scripts get [Unix line endings](SERVICES.md#scripts).",
         ),
         key(
             "content",
             ValueType::Text,
-            "The content itself, for short ones.",
+            "The content of a short file, given inline.",
         ),
         key(
             "build",
             ValueType::Text,
-            "A command of the host that makes the file or directory at `$OUT`. It runs in a copy of \
-             `from`, without folders of reports, and once for each content of that; what it makes \
-             executable stays so: [examples](SERVICES.md#programs-that-are-built).",
+            "A host command that creates the file or directory at `$OUT`. It runs in a copy \
+             of `from` without report directories, once for each distinct content of `from`. \
+             Executable bits are preserved. See the \
+             [examples](SERVICES.md#programs-that-are-built).",
         ),
         key(
             "mode",
             ValueType::Text,
-            "Permissions, in octal: `755`, `0o755` or `\"0755\"`. By default 0755 for a file that is \
-             executable on the host, otherwise 0644.",
+            "The permissions in octal: `755`, `0o755` or `\"0755\"`. The default is 0755 for \
+             a file that is executable on the host, and 0644 otherwise.",
         ),
     ]],
 };
 
-/// When a guest is ready.
+/// The `ready` block of a guest.
 pub static GUEST_READY: SectionDef = SectionDef {
     name: "guest.ready",
-    doc: "How the node's init finds out that the guest is ready to be tested, for programs \
-        that don't call `setup_complete`.",
+    doc: "The probe with which init detects that the guest is ready, for programs that do not \
+     call `setup_complete`.",
     args: &[],
     variadic: false,
     groups: &[&[
         key(
             "port",
             ValueType::Int(1, 65_535),
-            "Something listens at this TCP port.",
+            "Ready when a process listens on this TCP port.",
         ),
         key(
             "command",
             ValueType::Texts,
-            "This command ends with code 0. It is tried ten times a second, as the \
-             guest's user; if there is a `port`, from when something listens there.",
+            "Ready when this command exits with code 0. It runs as the guest's user, ten \
+             times a second. With `port`, it is first run once a process listens there.",
         ),
         key(
             "notify",
             ValueType::Bool,
-            "The program tells so as to systemd, with `READY=1` to the socket that `NOTIFY_SOCKET` \
-             names. Nothing else may be asked for then.",
+            "Ready when the program sends `READY=1` to `NOTIFY_SOCKET`, as it would under \
+             systemd. This can't be combined with `port` or `command`.",
         )
         .default("false"),
     ]],
 };
 
-/// A program.
+/// The `guest` block of a scenario.
 pub static GUEST: SectionDef = SectionDef {
     name: "guest",
-    doc: "A program that nodes run, and what comes with it. It is one of: a cargo crate, \
-        which chaosrun builds; a static binary; a whole initrd; a directory tree that \
-        becomes the root file system; Debian packages, of which chaosrun makes such a \
-        tree; the image of a container.",
+    doc: "A program that nodes run, with its files and settings. It has exactly one source: a \
+     cargo crate that chaosrun builds, a static binary, a complete initrd, a directory that \
+     becomes the root file system, Debian packages, or a container image.",
     args: &["name"],
     variadic: false,
     groups: &[&[
-        key("name", ValueType::Name(NameKind::Definition), "The guest's name."),
+        key(
+            "name",
+            ValueType::Name(NameKind::Definition),
+            "The guest's name.",
+        ),
         key(
             "crate",
             ValueType::Path,
-            "A folder with a Cargo.toml; built statically for the guest.",
+            "A directory with a Cargo.toml. chaosrun builds it as a static binary.",
         ),
         key(
             "bin",
             ValueType::Text,
-            "Which binary of the crate; by default the only one, its `default-run`, \
-             or the one named like the package.",
+            "The crate's binary target. The default is its only binary, its `default-run`, \
+             or the binary named after the package.",
         ),
-        key("features", ValueType::Texts, "Cargo features to turn on.").many(),
+        key("features", ValueType::Texts, "Cargo features to enable.").many(),
         key(
             "covered",
             ValueType::Bool,
-            "If some guests have this, the [coverage](EXPLORING.md#coverage) `cpu` is that of them alone, \
-             with all that they start.",
+            "Restricts `cpu` [coverage](EXPLORING.md#coverage) to the guests that set this \
+             key, and to their child processes.",
         )
         .default("false"),
         key(
             "sancov",
             ValueType::Bool,
-            "Whether the crate is built with SanitizerCoverage, for a [search](EXPLORING.md#coverage).",
+            "Whether to build the crate with SanitizerCoverage, to guide a \
+             [search](EXPLORING.md#coverage).",
         )
         .default("false"),
         key("binary", ValueType::Path, "A static executable."),
         key(
             "initrd",
             ValueType::Path,
-            "A whole initial RAM disk, whose /init is started as it is.",
+            "A complete initial RAM disk, whose own /init is started unchanged.",
         ),
         key(
             "directory",
@@ -180,99 +180,98 @@ pub static GUEST: SectionDef = SectionDef {
         key(
             "packages",
             ValueType::Texts,
-            "Debian packages, with a version or without (`redis-server=5:7.0.15-1`). \
-             With all that they depend on they become the root file system, and \
-             busybox is in it for a shell and the usual commands. They are not \
-             installed: no script of theirs runs.",
+            "Debian packages, optionally with a version (`redis-server=5:7.0.15-1`). They \
+             and their dependencies become the root file system, with busybox for a shell and \
+             common commands. They are only unpacked: maintainer scripts do not run.",
         ),
         key(
             "without",
             ValueType::Texts,
-            "Packages that are left out, with what only they depend on, although \
-             others depend on them; and absolute paths of files and directories that \
-             nobody needs.",
+            "Packages to exclude even though others depend on them, along with the \
+             dependencies that only they need. Absolute paths exclude files and directories.",
         ),
         key(
             "image",
             ValueType::Path,
-            "The image of a container for x86-64, as `docker save app -o app.tar` writes it, \
-             compressed or not. Its entry point, arguments, environment, user and working \
-             directory are what `command`, `args`, `env`, `user` and `cwd` replace.",
+            "An x86-64 container image, as written by `docker save app -o app.tar`, \
+             optionally compressed. `command`, `args`, `env`, `user` and `cwd` override its \
+             entry point, arguments, environment, user and working directory.",
         ),
         key(
             "root",
             ValueType::Choice(&["auto", "memory", "disk"]),
-            "Where nodes have the tree, the packages or the image. On a `disk`, which all nodes \
-             share, it takes none of their memory; what they write there is in their memory and \
-             gone when they restart. `auto` takes the disk for images and for more than 64 MiB, \
-             if the kernel is one of Debian's.",
+            "Where nodes store the directory, packages or image. A `disk` is shared by all \
+             nodes and uses none of their memory; their writes stay in memory and are lost on \
+             restart. `auto` uses a disk for images and for trees above 64 MiB, if the kernel \
+             is a Debian kernel.",
         )
         .default("auto"),
         key(
             "command",
             ValueType::Texts,
-            "The program in the tree that is started, with its arguments; without a \
-             slash it is looked for in `/usr/bin` and the like.",
+            "The program to start inside the tree, with its arguments. A name without a \
+             slash is looked up in `/usr/bin` and the other standard directories.",
         ),
         key(
             "args",
             ValueType::Texts,
-            "Arguments of the program. [Names and addresses](#names-and-addresses) are \
-             filled in here, in `command`, `env` and contents of files.",
+            "The program's arguments. [Placeholders](#names-and-addresses) are expanded \
+             here, in `command`, in `env` and in inline file contents.",
         ),
         key("env", ValueType::Map, "Environment variables.").many(),
         key("file", ValueType::Block(&FILE), "A file to add.").many(),
         key(
             "user",
             ValueType::Text,
-            "Who runs the program: a name, which the node gets if it does not have it, \
-             or numbers of a user and a group, as in `1000:1000`.",
+            "The user to run as: a name, which is created on the node if necessary, or user \
+             and group IDs such as `1000:1000`.",
         )
         .default("root"),
         key(
             "cwd",
             ValueType::Text,
-            "The directory that the program starts in. If it is not there, it is made, \
-             and belongs to the user.",
+            "The working directory. If it does not exist, it is created and owned by the user.",
         )
         .default("/"),
         key(
             "ready",
             ValueType::Block(&GUEST_READY),
-            "How to find out that the guest is ready, if it does not call `setup_complete`.",
+            "The readiness probe, for a guest that does not call `setup_complete`.",
         ),
         key(
             "needs",
             ValueType::Names(NameKind::Process),
-            "Guests on the same node that have to be ready before it starts; each of them has a `ready`.",
+            "Guests on the same node that must be ready before this one starts. Each of them \
+             needs a `ready` probe.",
         ),
         key(
             "tests",
             ValueType::Text,
-            "A directory in the tree with test commands, such as `/opt/antithesis/test/v1`. They \
-             run beside the program once all nodes are ready, drawn and mixed by the seed, and \
-             have to end with code 0: [which names mean what](SERVICES.md#test-commands).",
+            "A directory in the tree that contains test commands, such as \
+             `/opt/antithesis/test/v1`. Once all nodes are ready, they run alongside the \
+             program in an order that the seed determines, and must exit with code 0. See the \
+             [naming rules](SERVICES.md#test-commands).",
         ),
         key(
             "collect",
             ValueType::Texts,
-            "Files and directories of its nodes, or patterns such as `/var/log/*.log`, whose content \
-             when the run is over is in the folder `files` beside the reports.",
+            "Files, directories or glob patterns such as `/var/log/*.log` to copy from the \
+             nodes at the end of the run into the `files` directory next to the reports.",
         ),
         key(
             "restart",
             ValueType::Choice(&["never", "on-failure", "always"]),
-            "What the node's init does when the program exits.",
+            "Whether init restarts the program when it exits.",
         )
         .default("never"),
     ]],
 };
 
-/// A guest on a node.
+/// The `guest` block of a node.
 pub static GUEST_USE: SectionDef = SectionDef {
     name: "node.guest",
-    doc: "A guest that the node runs, with what is special to this node. A node may run \
-        several; each is a process that faults can aim at by the guest's name.",
+    doc: "A guest that the node runs, with settings specific to this node. A node can run several \
+     guests. Each is a process that faults can target by the guest's name.",
     args: &["name"],
     variadic: false,
     groups: &[&[
@@ -285,84 +284,87 @@ pub static GUEST_USE: SectionDef = SectionDef {
         key(
             "args",
             ValueType::Texts,
-            "Arguments, behind those of the guest.",
+            "Arguments to append to those of the guest.",
         ),
         key(
             "env",
             ValueType::Map,
-            "Environment variables, which replace those of the guest.",
+            "Environment variables that override those of the guest.",
         )
         .many(),
     ]],
 };
 
-/// A disk.
+/// The `disk` block of a node.
 pub static DISK: SectionDef = SectionDef {
     name: "disk",
-    doc: "A disk of the node. Writes are durable after a flush only, as on a real disk \
-        with a volatile cache; a power loss forgets or tears the rest.",
+    doc: "A disk of the node. As on a real disk with a volatile cache, writes are durable only \
+     after a flush; a power loss drops or tears the rest.",
     args: &["name"],
     variadic: false,
     groups: &[&[
         key(
             "name",
             ValueType::Name(NameKind::Definition),
-            "The disk's name; the guest finds it as /dev/disk/by-id/virtio-NAME.",
+            "The disk's name. The guest sees it as /dev/disk/by-id/virtio-NAME.",
         ),
         key(
             "size",
             ValueType::Size,
-            "How large it is; by default as large as its image or base.",
+            "The disk's size. The default is the size of its `image` or `base`.",
         ),
         key(
             "image",
             ValueType::Path,
-            "An image that is the disk's content at the start, of any size; it stays \
-             in its file, which must not change while a run lasts.",
+            "An image of any size with the disk's initial content. It is read in place, so \
+             the file must not change during a run.",
         ),
         key(
             "base",
             ValueType::Path,
-            "An image that several disks share; each keeps only what it writes.",
+            "An image that several disks share. Each disk stores only its own writes.",
         ),
         key(
             "read-only",
             ValueType::Bool,
-            "Whether the guest can't write to it.",
+            "Whether the disk is read-only.",
         )
         .default("false"),
         key(
             "cache",
             ValueType::Choice(&["writeback", "writethrough"]),
-            "Whether writes wait in a volatile cache for a flush.",
+            "Whether writes stay in a volatile cache until the next flush (`writeback`) or \
+             are durable at once (`writethrough`).",
         )
         .default("writeback"),
         key(
             "latency",
             ValueType::Duration,
-            "How long each read, write and flush takes. The slower a disk is, the more is under way \
-             when the power fails.",
+            "The latency of each read, write and flush. A slower disk has more operations in \
+             flight when the power fails.",
         )
         .default("100us"),
         key(
             "filesystem",
             ValueType::Choice(&["ext4", "xfs", "btrfs"]),
-            "An empty file system on a disk without an image. ext4 is made on the host. The others \
-             are made by the node at its first start, take one of Debian's kernels, and are never full.",
+            "Formats a disk that has no image. ext4 is created on the host. XFS and Btrfs \
+             are created by the node on its first boot and need a Debian kernel; `disk-full` \
+             can't fill them.",
         ),
         key(
             "mount",
             ValueType::Text,
-            "Where init mounts the disk's file system before it starts programs. At `/`, an ext4 keeps \
-             what the node writes to its root file system, which is gone after a restart otherwise.",
+            "The path at which init mounts the disk before it starts programs. An ext4 disk \
+             mounted at `/` persists the node's writes to its root file system, which a \
+             restart would otherwise discard.",
         ),
     ]],
 };
 
-/// A node's place on a network.
+/// The `network` block of a node.
 pub static NIC: SectionDef = SectionDef {
     name: "node.network",
-    doc: "A network that the node is on.",
+    doc: "Connects the node to a network.",
     args: &["name"],
     variadic: false,
     groups: &[&[
@@ -374,111 +376,120 @@ pub static NIC: SectionDef = SectionDef {
         key(
             "address",
             ValueType::Text,
-            "The node's IPv4 address; by default the next free one of the network's subnet.",
+            "The node's IPv4 address. The default is the next free address of the network's subnet.",
         ),
         key(
             "mac",
             ValueType::Text,
-            "The Ethernet address, e.g. \"52:54:00:00:00:01\"; by default made from the IPv4 address.",
+            "The MAC address, e.g. \"52:54:00:00:00:01\". The default is derived from the \
+             IPv4 address.",
         ),
     ]],
 };
 
-/// A node's clock.
+/// The `clock` block of a node.
 pub static CLOCK: SectionDef = SectionDef {
     name: "clock",
-    doc: "How the node's clocks differ from true (virtual) time from the start.",
+    doc: "The initial error of the node's clocks, relative to true (virtual) time.",
     args: &[],
     variadic: false,
     groups: &[&[
         key(
             "skew",
             ValueType::SignedDuration,
-            "How far ahead (or, with a minus, behind) the clock is at power-on.",
+            "The clock's offset at power-on; negative if it is behind.",
         )
         .default("0"),
         key(
             "drift",
             ValueType::Drift,
-            "How much faster (or slower) it runs.",
+            "How much faster the clock runs; negative for slower.",
         )
         .default("0ppm"),
     ]],
 };
 
-/// How vcpus take turns.
+/// The `interleave` block of a node.
 pub static INTERLEAVE: SectionDef = SectionDef {
     name: "interleave",
-    doc: "How the node's vcpus take turns: `round-robin` with a fixed number of \
-        instructions each, `random` with a number drawn for each turn, or `races` with turns that bring \
-        threads into each other's way: in some phases short ones, in others of any length, of which most \
-        end in front of atomics, futex calls or shared stores. With `pct` (probabilistic concurrency \
-        testing) they have priorities, which are drawn for an epoch and change at a few points of it.",
+    doc: "How the node's vCPUs are scheduled. `round-robin` gives each a fixed number of \
+     instructions, and `random` a random number. `races` provokes data races: it alternates \
+     between short time slices and longer ones that usually end just before an atomic \
+     instruction, a futex call or a store to shared memory. `pct` (probabilistic concurrency \
+     testing) gives the vCPUs random priorities for each epoch and changes them at a few \
+     random points.",
     args: &["mode"],
     variadic: false,
     groups: &[&[
         key(
             "mode",
             ValueType::Choice(&["round-robin", "random", "races", "pct"]),
-            "Fixed or drawn turns.",
+            "The scheduling policy.",
         )
         .default("round-robin"),
         key(
             "quantum",
             ValueType::Int(1, 1_000_000_000),
-            "Instructions per turn, for `round-robin`.",
+            "For `round-robin`: the time slice, in instructions.",
         )
         .default("10000"),
         key(
             "min",
             ValueType::Int(1, 1_000_000_000),
-            "The shortest turn, in instructions, for `random`.",
+            "For `random`: the shortest time slice, in instructions.",
         )
         .default("1"),
         key(
             "max",
             ValueType::Int(1, 1_000_000_000),
-            "The longest turn or epoch, in instructions; by default 20000 for `random`, else 1000000.",
+            "The longest time slice or epoch, in instructions. The default is 20000 for \
+             `random` and 1000000 otherwise.",
         ),
         key(
             "depth",
             ValueType::Int(1, 16),
-            "For `pct`: how many orderings of threads a bug may need.",
+            "For `pct`: the bug depth, which is the number of ordering constraints between \
+             threads that a bug may need.",
         )
         .default("3"),
     ]],
 };
 
-/// What is done with a console.
+/// The `console` block of a node.
 pub static CONSOLE: SectionDef = SectionDef {
     name: "console",
-    doc: "What is kept of the node's serial console.",
+    doc: "How the node's serial console is captured.",
     args: &[],
     variadic: false,
     groups: &[&[
         key(
             "capture",
             ValueType::Bool,
-            "Whether it is written to `consoles/NODE.log`.",
+            "Whether to write the console to `consoles/NODE.log`.",
         )
         .default("true"),
-        key("limit", ValueType::Size, "How much of it is kept at most.").default("16MiB"),
+        key(
+            "limit",
+            ValueType::Size,
+            "The maximum amount of output to store.",
+        )
+        .default("16MiB"),
         key(
             "loglevel",
             ValueType::Int(0, 8),
-            "How much the kernel says: 0 (nothing) to 8 (everything).",
+            "The kernel's log level, from 0 (silent) to 8 (everything).",
         )
         .default("4"),
     ]],
 };
 
-/// What a node or a template can say.
+/// The keys that nodes and templates share.
 const MACHINE: &[KeyDef] = &[
     key(
         "template",
         ValueType::Names(NameKind::Template),
-        "Templates whose settings are taken over, in this order; later ones win, and \
-         the node's own win over all.",
+        "Templates to inherit settings from. Later templates override earlier ones, and the \
+         node's own settings override all of them.",
     ),
     key(
         "guest",
@@ -489,13 +500,13 @@ const MACHINE: &[KeyDef] = &[
     key(
         "kernel",
         ValueType::Block(&KERNEL),
-        "The kernel of this node, if it is not the scenario's.",
+        "The kernel of this node, overriding the scenario's.",
     ),
     key(
         "cmdline",
         ValueType::Text,
-        "Words to add to the kernel's command line, where they win. `debian` has \
-         `mitigations=off init_on_alloc=0 psi=0` there.",
+        "Parameters to append to the kernel command line. They override the defaults, which \
+         for `debian` include `mitigations=off init_on_alloc=0 psi=0`.",
     )
     .many(),
     key(
@@ -513,78 +524,74 @@ const MACHINE: &[KeyDef] = &[
     key(
         "memory",
         ValueType::Size,
-        "RAM, a whole number of 4 KiB pages.",
+        "The RAM size, a multiple of 4 KiB.",
     )
     .default("256MiB"),
-    key(
-        "vcpus",
-        ValueType::Int(1, 8),
-        "How many processors the node has.",
-    )
-    .default("1"),
+    key("vcpus", ValueType::Int(1, 8), "The number of vCPUs.").default("1"),
     key(
         "cpu",
         ValueType::Choice(&["v2", "v3"]),
-        "The level of x86-64 that the processors have. `v3` has AVX2, FMA, BMI2 and the \
-         like, which some programs demand, and which the exact engine has on any host. It is the default, \
-         unless the scenario says `engine \"kvm\"`.",
+        "The x86-64 microarchitecture level. `v3` adds AVX2, FMA, BMI2 and related \
+         extensions, which some programs require and which the exact engine provides on any \
+         host. The default is `v3`, or `v2` with `engine \"kvm\"`.",
     ),
     key(
         "interleave",
         ValueType::Block(&INTERLEAVE),
-        "How the vcpus take turns.",
+        "How the vCPUs are scheduled.",
     ),
     key(
         "speed",
         ValueType::Int(1, 100_000),
-        "Instructions that a vcpu executes per microsecond of virtual time.",
+        "The number of instructions that a vCPU executes per microsecond of virtual time.",
     )
     .default("1000"),
-    key("disk", ValueType::Named(&DISK), "A disk.").many(),
+    key("disk", ValueType::Named(&DISK), "A disk of the node.").many(),
     key(
         "network",
         ValueType::Named(&NIC),
-        "A network that the node is on.",
+        "A network to connect the node to.",
     )
     .many(),
     key(
         "clock",
         ValueType::Block(&CLOCK),
-        "How the node's clock differs from true time.",
+        "The initial skew and drift of the node's clock.",
     ),
     key(
         "tag",
         ValueType::Names(NameKind::Tag),
-        "Labels that faults and properties can aim at: `tag=\"db\"`.",
+        "Labels by which faults and properties can select the node, e.g. `tag=\"db\"`.",
     )
     .many(),
     key(
         "role",
         ValueType::Names(NameKind::Role),
-        "What the node is in the system, e.g. `client`; faults spare no role by themselves.",
+        "The node's function in the system, e.g. `client`, for use in selectors. No role is \
+         exempt from faults by default.",
     )
     .many(),
     key(
         "console",
         ValueType::Block(&CONSOLE),
-        "What is kept of the console.",
+        "How the serial console is captured.",
     ),
     key(
         "engine",
         ValueType::Choice(&["auto", "exact", "kvm"]),
-        "The engine of this node, if it is not the scenario's.",
+        "The engine of this node, overriding the scenario's.",
     ),
     key(
         "pin",
         ValueType::Ints(0, 4095),
-        "Cores of the host that the node's thread is bound to; no effect on the result.",
+        "The host cores to pin the node's thread to. This does not affect results.",
     ),
 ];
 
-/// Settings for several nodes.
+/// The `template` block.
 pub static TEMPLATE: SectionDef = SectionDef {
     name: "template",
-    doc: "Settings that several nodes share. It has the keys of a node, except `replicas`.",
+    doc: "Settings that several nodes share. It takes the same keys as a node, except `replicas`.",
     args: &["name"],
     variadic: false,
     groups: &[
@@ -597,10 +604,10 @@ pub static TEMPLATE: SectionDef = SectionDef {
     ],
 };
 
-/// A machine, or several.
+/// The `node` block.
 pub static NODE: SectionDef = SectionDef {
     name: "node",
-    doc: "A machine of the cluster. With several names, or with `replicas`, there are several alike.",
+    doc: "A machine of the cluster. Several names, or `replicas`, define several identical nodes.",
     args: &["name"],
     variadic: true,
     groups: &[
@@ -608,13 +615,14 @@ pub static NODE: SectionDef = SectionDef {
             key(
                 "name",
                 ValueType::Names(NameKind::Definition),
-                "The name, or names. Letters, digits and `-`; it is also the host name.",
+                "One or more names, made of letters, digits and `-`. A node's name is also \
+                 its host name.",
             ),
             key(
                 "replicas",
                 ValueType::Int(1, 4096),
-                "How many there are: `node \"n\" replicas=3` makes n1, n2 and n3. Where nodes are \
-                 selected, `n` is all of them.",
+                "The number of identical nodes: `node \"n\" replicas=3` defines n1, n2 and \
+                 n3. As a selector, `n` matches all of them.",
             ),
         ],
         MACHINE,

@@ -1,61 +1,70 @@
-//! When things go wrong, and how much at once.
+//! The vocabulary of the `faults` block: triggers, random generators and the budget.
 
 use super::kinds::KINDS;
 use super::{NameKind, SectionDef, ValueType, key};
 
-/// At a moment.
+/// The `at` trigger.
 pub static AT: SectionDef = SectionDef {
     name: "at",
-    doc: "Faults at a moment: all in the block together. Kinds happen in the order of \
-        this table, several of one kind in the order of the file.",
+    doc: "Injects all faults in the block at a fixed time. Different kinds are applied in the \
+     order of this table, and faults of one kind in file order.",
     args: &["time"],
     variadic: false,
     groups: &[
         &[key(
             "time",
             ValueType::Duration,
-            "The moment, counted from when all nodes are ready.",
+            "The time, counted from when all nodes are ready.",
         )
         .required()],
         KINDS,
     ],
 };
 
-/// Over and over.
+/// The `every` trigger.
 pub static EVERY: SectionDef = SectionDef {
     name: "every",
-    doc: "Faults over and over.",
+    doc: "Injects faults periodically.",
     args: &["period"],
     variadic: false,
     groups: &[
         &[
-            key("period", ValueType::Duration, "How far apart.").required(),
+            key(
+                "period",
+                ValueType::Duration,
+                "The interval between occurrences.",
+            )
+            .required(),
             key(
                 "jitter",
                 ValueType::Duration,
-                "How much later each time may be, drawn anew.",
+                "The maximum random delay of each occurrence.",
             )
             .default("0"),
             key(
                 "start",
                 ValueType::Duration,
-                "The first time; by default after one period.",
+                "The time of the first occurrence. The default is one period.",
             ),
             key(
                 "until",
                 ValueType::Duration,
-                "No more from this moment on; by default the quiet period.",
+                "The time at which the trigger stops. The default is the start of the quiet period.",
             ),
-            key("times", ValueType::Int(1, 1_000_000), "How often at most."),
+            key(
+                "times",
+                ValueType::Int(1, 1_000_000),
+                "The maximum number of occurrences.",
+            ),
         ],
         KINDS,
     ],
 };
 
-/// At moments that are drawn.
+/// The `between` trigger.
 pub static BETWEEN: SectionDef = SectionDef {
     name: "between",
-    doc: "Faults at moments that are drawn from a span.",
+    doc: "Injects faults at random times within an interval.",
     args: &["start", "end"],
     variadic: false,
     groups: &[
@@ -63,14 +72,19 @@ pub static BETWEEN: SectionDef = SectionDef {
             key(
                 "start",
                 ValueType::Duration,
-                "The first moment that can be drawn.",
+                "The inclusive start of the interval.",
             )
             .required(),
-            key("end", ValueType::Duration, "The end of the span.").required(),
+            key(
+                "end",
+                ValueType::Duration,
+                "The exclusive end of the interval.",
+            )
+            .required(),
             key(
                 "times",
                 ValueType::Int(1, 1_000_000),
-                "How many moments are drawn.",
+                "The number of occurrences.",
             )
             .default("1"),
         ],
@@ -78,11 +92,11 @@ pub static BETWEEN: SectionDef = SectionDef {
     ],
 };
 
-/// When a guest does something.
+/// The `after` trigger.
 pub static AFTER: SectionDef = SectionDef {
     name: "after",
-    doc: "Faults when something happens in a guest: it sends an SDK event, or its console shows a pattern; \
-        or when another fault has ended.",
+    doc: "Injects faults after a guest sends an SDK event, a console matches a pattern, or \
+     another fault ends.",
     args: &["event"],
     variadic: false,
     groups: &[
@@ -91,148 +105,164 @@ pub static AFTER: SectionDef = SectionDef {
             key(
                 "console",
                 ValueType::Pattern,
-                "What the console shows: a piece of text, or `/a regular \
-                 expression/`. It is seen as soon as it is there, also in a prompt \
-                 whose line does not end, and once in a line; an expression about an \
-                 end (`$`) waits until the line has ended or nothing has followed \
-                 for 100 ms.",
+                "Plain text or a `/regular expression/` to match on the console. It matches \
+                 at most once per line and as soon as the text appears, even in a prompt \
+                 without a line ending. An expression with `$` waits until the line ends or \
+                 has been idle for 100 ms.",
             ),
             key(
                 "fault",
                 ValueType::Names(NameKind::FaultKind),
-                "The end of a fault of these kinds or families, or the moment of one that does not last: \
-                 `after fault=\"partition\" { exec \"n1\" { command \"check\" } }`.",
+                "Fault kinds or families to wait for. The trigger fires when such a fault \
+                 ends, or when an instantaneous one occurs: `after fault=\"partition\" { exec \
+                 \"n1\" { command \"check\" } }`.",
             ),
             key(
                 "on",
                 ValueType::Names(NameKind::Selector),
-                "The nodes where it must happen.",
+                "The nodes to watch.",
             )
             .default("all"),
             key(
                 "delay",
                 ValueType::DurationRange,
-                "How long after that, or a range to draw from.",
+                "The delay before the faults, or a range for a random delay.",
             )
             .default("0"),
-            key("times", ValueType::Int(1, 1_000_000), "How often at most.").default("1"),
+            key(
+                "times",
+                ValueType::Int(1, 1_000_000),
+                "The maximum number of occurrences.",
+            )
+            .default("1"),
         ],
         KINDS,
     ],
 };
 
-/// Faults that are drawn.
+/// The `random` block.
 pub static RANDOM: SectionDef = SectionDef {
     name: "random",
-    doc: "Faults whose kinds, targets and moments are all drawn.",
+    doc: "Injects faults with random kinds, targets and times.",
     args: &["rate"],
     variadic: false,
     groups: &[&[
-        key("rate", ValueType::Rate, "How often, on average.").required(),
+        key("rate", ValueType::Rate, "The average fault rate.").required(),
         key(
             "from",
             ValueType::Names(NameKind::FaultKind),
-            "Which kinds: names of faults, or of families (network, disk, node, process, \
-             clock, memory, interrupt).",
+            "The fault kinds or families to choose from. The families are network, disk, \
+             node, process, clock, memory and interrupt.",
         )
         .default("network,disk,node,clock"),
         key(
             "except",
             ValueType::Names(NameKind::FaultKind),
-            "Which of those not.",
+            "Fault kinds or families to exclude.",
         ),
         key(
             "target",
             ValueType::Names(NameKind::Selector),
-            "Whom they hit.",
+            "The nodes that may be affected.",
         )
         .default("all"),
-        key("start", ValueType::Duration, "From when on.").default("0"),
+        key(
+            "start",
+            ValueType::Duration,
+            "The time at which the generator starts.",
+        )
+        .default("0"),
         key(
             "until",
             ValueType::Duration,
-            "Up to when; by default the quiet period.",
+            "The time at which the generator stops. The default is the start of the quiet period.",
         ),
-        key("for", ValueType::DurationRange, "How long each lasts.").default("100ms..3s"),
+        key(
+            "for",
+            ValueType::DurationRange,
+            "The duration of each fault.",
+        )
+        .default("100ms..3s"),
         key(
             "name",
             ValueType::Text,
-            "What the generator is called in reports, so that its random choices stay \
-             the same when others are added.",
+            "The generator's name in reports. A fixed name keeps its random choices stable \
+             when other generators are added.",
         ),
     ]],
 };
 
-/// How much may go wrong at once.
+/// The `budget` block.
 pub static BUDGET: SectionDef = SectionDef {
     name: "budget",
-    doc: "How much may go wrong at once. A fault that would exceed it waits for the next \
-        occasion, so that a system is never pushed past what it claims to survive and \
-        every failure is a bug.",
+    doc: "Limits on concurrent faults. A fault that would exceed them is postponed. Set them to \
+     what the system claims to tolerate, so that every failure is a bug.",
     args: &[],
     variadic: false,
     groups: &[&[
         key(
             "nodes",
             ValueType::Count,
-            "How many nodes may be down, paused or cut off at once: a number, or `minority`.",
+            "The maximum number of nodes that are down, paused or isolated at once: a \
+             number, or `minority`.",
         ),
         key(
             "disks",
             ValueType::Count,
-            "On how many nodes disks may be damaged, over the whole run: a number, or `minority`.",
+            "The maximum number of nodes whose disks are damaged over the whole run: a \
+             number, or `minority`.",
         ),
         key(
             "faults",
             ValueType::Int(1, 10_000),
-            "How many faults may be active at once.",
+            "The maximum number of faults that are active at once.",
         ),
         key(
             "gap",
             ValueType::Duration,
-            "How long it stays calm after each fault before the next one.",
+            "The minimum pause between one fault and the next.",
         )
         .default("0"),
     ]],
 };
 
-/// What goes wrong.
+/// The `faults` block.
 pub static FAULTS: SectionDef = SectionDef {
     name: "faults",
-    doc: "What goes wrong, and when. All times are virtual and count from when all nodes are ready.",
+    doc: "The faults to inject, and when. All times are virtual and count from when all nodes are ready.",
     args: &[],
     variadic: false,
     groups: &[&[
-        key("at", ValueType::Block(&AT), "Faults at a moment.").many(),
-        key("every", ValueType::Block(&EVERY), "Faults over and over.").many(),
+        key("at", ValueType::Block(&AT), "Faults at a fixed time.").many(),
+        key("every", ValueType::Block(&EVERY), "Periodic faults.").many(),
         key(
             "between",
             ValueType::Block(&BETWEEN),
-            "Faults at drawn moments.",
+            "Faults at random times within an interval.",
         )
         .many(),
         key(
             "after",
             ValueType::Block(&AFTER),
-            "Faults when a guest does something.",
+            "Faults after an event, a console line or another fault.",
         )
         .many(),
         key(
             "random",
             ValueType::Block(&RANDOM),
-            "Faults that are drawn altogether.",
+            "Faults with random kinds, targets and times.",
         )
         .many(),
         key(
             "budget",
             ValueType::Block(&BUDGET),
-            "How much may go wrong at once.",
+            "Limits on concurrent faults.",
         ),
         key(
             "quiet",
             ValueType::Duration,
-            "The end of the run in which nothing goes wrong: all faults are healed, \
-             nodes that are down start, and liveness is judged.",
+            "The length of the fault-free period at the end of the run. When it begins, all \
+             faults are healed, stopped nodes restart, and liveness checks start.",
         )
         .default("0"),
     ]],

@@ -1,7 +1,8 @@
-//! The words of the language: every key, its kind, its default and what it is for.
+//! The vocabulary of the scenario language: a static table of every block and key, with its type,
+//! default and documentation.
 //!
-//! This table is the only place that knows a key. The check of a file, the reference in
-//! `docs/SCENARIOS.md`, the schemas and the random scenarios of the tests are all made from it.
+//! This table is the single definition of the keys. Validation, the reference in
+//! `docs/SCENARIOS.md`, the schemas and the tests' random scenarios are all derived from it.
 
 mod cluster;
 mod fault;
@@ -27,10 +28,10 @@ pub use root::{
 /// The machine model of a scenario that pins none.
 pub const NEWEST_MODEL: u32 = 2;
 
-/// What kind of thing a name refers to.
+/// The kind of item that a name refers to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NameKind {
-    /// The name given to the thing itself.
+    /// The name that the block itself defines.
     Definition,
     /// A node, a tag, a role or a set such as `all`.
     Selector,
@@ -42,48 +43,48 @@ pub enum NameKind {
     Disk,
     /// A template.
     Template,
-    /// A tag, freely chosen.
+    /// A user-defined tag.
     Tag,
-    /// A role, freely chosen.
+    /// A user-defined role.
     Role,
     /// A process inside a node.
     Process,
-    /// Fault kinds or families of them.
+    /// A fault kind or family.
     FaultKind,
-    /// Anything; the meaning is in the key's text.
+    /// Any name; the key's documentation gives its meaning.
     Free,
 }
 
-/// What a key's value may be.
+/// The type of a key's value.
 #[derive(Debug, Clone, Copy)]
 pub enum ValueType {
-    /// True or false; in KDL the key alone means true.
+    /// A boolean. In KDL, a key without a value means true.
     Bool,
-    /// A whole number in a range, both ends included.
+    /// An integer in an inclusive range.
     Int(i64, i64),
-    /// Whole numbers in a range.
+    /// A list of integers in an inclusive range.
     Ints(i64, i64),
-    /// Any text.
+    /// A string.
     Text,
-    /// Any texts, one after another.
+    /// A list of strings.
     Texts,
-    /// What is looked for in a console: a piece of text, or `/a regular expression/`.
+    /// A console pattern: plain text, or a `/regular expression/`.
     Pattern,
-    /// A file or folder, relative to the scenario's.
+    /// A host path, relative to the file that contains it.
     Path,
     /// One name.
     Name(NameKind),
-    /// Names; in one string they are parted by commas.
+    /// A list of names. One string may hold several, separated by commas.
     Names(NameKind),
     /// One of these words.
     Choice(&'static [&'static str]),
-    /// Some of these words.
+    /// A list of these words.
     Choices(&'static [&'static str]),
-    /// A time span.
+    /// A duration.
     Duration,
-    /// A time span, or one before zero.
+    /// A duration that may be negative.
     SignedDuration,
-    /// A time span, or a range of them.
+    /// A duration, or a range of durations.
     DurationRange,
     /// A number of bytes.
     Size,
@@ -91,59 +92,59 @@ pub enum ValueType {
     Bandwidth,
     /// A probability.
     Ratio,
-    /// Events per time.
+    /// Events per unit of time.
     Rate,
-    /// How much faster a clock runs.
+    /// The rate error of a clock.
     Drift,
     /// A range of seeds.
     SeedRange,
     /// A number of nodes, or `minority`.
     Count,
-    /// Freely chosen keys with texts.
+    /// String values under user-defined keys.
     Map,
-    /// Values of any kind, which another key gives the kind.
+    /// Values whose type depends on another key.
     Any,
-    /// A block of keys.
+    /// A nested block.
     Block(&'static SectionDef),
-    /// Blocks that each have a name.
+    /// Nested blocks that each have a name.
     Named(&'static SectionDef),
     /// A date, or an RFC 3339 time.
     Date,
 }
 
-/// One key of a block.
+/// The definition of one key of a block.
 #[derive(Debug, Clone, Copy)]
 pub struct KeyDef {
-    /// The key.
+    /// The key's name.
     pub name: &'static str,
-    /// What its value may be.
+    /// The type of its value.
     pub kind: ValueType,
-    /// Whether it may be written several times.
+    /// Whether the key may be repeated.
     pub many: bool,
-    /// Whether it must be written.
+    /// Whether the key is required.
     pub required: bool,
-    /// What it is when it is not written, in the language's own notation; or "" for nothing.
+    /// The default in scenario syntax, or an empty string if there is none.
     pub default: &'static str,
-    /// What it is for, in one sentence.
+    /// The user documentation, in Markdown.
     pub doc: &'static str,
 }
 
 impl KeyDef {
-    /// Allows the key several times.
+    /// Makes the key repeatable.
     #[must_use]
     pub const fn many(mut self) -> Self {
         self.many = true;
         self
     }
 
-    /// Demands the key.
+    /// Makes the key required.
     #[must_use]
     pub const fn required(mut self) -> Self {
         self.required = true;
         self
     }
 
-    /// Gives the key a default.
+    /// Sets the key's default.
     #[must_use]
     pub const fn default(mut self, default: &'static str) -> Self {
         self.default = default;
@@ -151,7 +152,7 @@ impl KeyDef {
     }
 }
 
-/// A key that is optional, is written at most once, and has no default.
+/// Defines a key that is optional, is not repeatable, and has no default.
 pub(crate) const fn key(name: &'static str, kind: ValueType, doc: &'static str) -> KeyDef {
     KeyDef {
         name,
@@ -163,29 +164,29 @@ pub(crate) const fn key(name: &'static str, kind: ValueType, doc: &'static str) 
     }
 }
 
-/// A block of keys.
+/// The definition of a block and its keys.
 #[derive(Debug)]
 pub struct SectionDef {
-    /// Its name: mostly the key that it is written under.
+    /// The block's name, which is usually its key.
     pub name: &'static str,
-    /// What it is for, in a sentence or two.
+    /// The user documentation, in Markdown.
     pub doc: &'static str,
-    /// The keys that a KDL node's arguments stand for, in order.
+    /// The keys that a KDL node's positional arguments set, in order.
     pub args: &'static [&'static str],
-    /// Whether the last of `args` takes all arguments that are left.
+    /// Whether the last of `args` takes all remaining arguments.
     pub variadic: bool,
-    /// The keys, in groups that several blocks share.
+    /// The keys, in groups that several blocks can share.
     pub groups: &'static [&'static [KeyDef]],
 }
 
 impl SectionDef {
-    /// All keys.
+    /// Iterates over the keys of all groups.
     pub fn keys(&self) -> impl Iterator<Item = &'static KeyDef> + '_ {
         self.groups.iter().flat_map(|group| group.iter())
     }
 
-    /// The key of that name. Where a name has two meanings (`jitter` of a trigger, `jitter` the
-    /// fault), `block` chooses between the plain value and the block.
+    /// Looks up a key by name. If the name has two meanings (`jitter` of a trigger, `jitter` the
+    /// fault), `block` selects between the plain value and the block.
     #[must_use]
     pub fn key(&self, name: &str, block: bool) -> Option<&'static KeyDef> {
         let mut found = self.keys().filter(|k| k.name == name);

@@ -1,184 +1,191 @@
-//! Networks and links.
+//! The vocabulary of `network` and `link` blocks.
 
 use super::{KeyDef, NameKind, SectionDef, ValueType, key};
 
-/// How a link treats frames; a network's are the defaults of its links.
+/// The link settings that a `link` can override. They default to those of the network.
 const SHAPE: &[KeyDef] = &[
     key(
         "latency",
         ValueType::Duration,
-        "How long a frame travels. The smallest latency of all links bounds how far \
-         nodes may run apart, so that a larger one makes runs faster.",
+        "The one-way delay of a frame. The smallest latency of all links limits how far \
+         nodes can run ahead of each other, so larger latencies make runs faster.",
     ),
     key(
         "jitter",
         ValueType::Duration,
-        "How much longer a frame may travel, drawn for each.",
+        "The maximum random delay added to each frame.",
     ),
     key(
         "overtake",
         ValueType::Bool,
-        "Whether frames overtake each other by the jitter, each late by a time of its own.",
+        "Whether jitter may reorder frames.",
     ),
     key(
         "bandwidth",
         ValueType::Bandwidth,
-        "Bits per second; what is faster waits in a queue.",
+        "The link's bandwidth. Excess traffic waits in a queue.",
     ),
     key(
         "queue",
         ValueType::Size,
-        "How much may wait for the link; what is more is dropped.",
+        "The size of the link's queue. Frames that do not fit are dropped.",
     ),
-    key("loss", ValueType::Ratio, "How many frames are lost."),
+    key(
+        "loss",
+        ValueType::Ratio,
+        "The probability that a frame is dropped.",
+    ),
     key(
         "duplicate",
         ValueType::Ratio,
-        "How many frames arrive twice.",
+        "The probability that a frame is delivered twice.",
     ),
     key(
         "corrupt",
         ValueType::Ratio,
-        "How many frames arrive with a bit turned over.",
+        "The probability that a frame has one bit flipped.",
     ),
     key(
         "reorder",
         ValueType::Ratio,
-        "How many frames are overtaken by later ones.",
+        "The probability that a frame is held back, so that later ones overtake it.",
     ),
     key(
         "reorder-window",
         ValueType::Duration,
-        "How long such a frame is held back at most.",
+        "The maximum time for which a reordered frame is held back.",
     ),
 ];
 
-/// A network.
+/// The `network` block of a scenario.
 pub static NETWORK: SectionDef = SectionDef {
     name: "network",
-    doc: "An Ethernet that nodes are on, and how it treats frames.",
+    doc: "A simulated Ethernet network and the default settings of its links.",
     args: &["name"],
     variadic: false,
     groups: &[&[
         key(
             "name",
             ValueType::Name(NameKind::Definition),
-            "The network's name; its traffic is written to NAME.pcapng.",
+            "The network's name. Its traffic is captured in NAME.pcapng.",
         ),
         key(
             "latency",
             ValueType::Duration,
-            "How long a frame travels. The smallest latency of all links bounds how \
-             far nodes may run apart, so that a larger one makes runs faster.",
+            "The one-way delay of a frame. The smallest latency of all links limits how far \
+             nodes can run ahead of each other, so larger latencies make runs faster.",
         )
         .default("1ms"),
         key(
             "jitter",
             ValueType::Duration,
-            "How much longer a frame may travel, drawn for each.",
+            "The maximum random delay added to each frame.",
         )
         .default("0"),
         key(
             "overtake",
             ValueType::Bool,
-            "Whether each frame is late by a jitter of its own, so that frames \
-             overtake each other, as with Linux's netem. Without it they keep their \
-             order: one waits for the one before it, so that where many frames come \
-             within the jitter's time nearly each takes all of it.",
+            "Whether jitter may reorder frames, as with Linux's netem. Otherwise each frame \
+             waits for the one before it, so under heavy traffic nearly every frame gets the \
+             maximum delay.",
         )
         .default("false"),
         key(
             "bandwidth",
             ValueType::Bandwidth,
-            "Bits per second; what is faster waits in a queue.",
+            "The bandwidth of each link. Excess traffic waits in a queue.",
         )
         .default("10Gbit"),
         key(
             "queue",
             ValueType::Size,
-            "How much may wait for a link; what is more is dropped.",
+            "The size of each link's queue. Frames that do not fit are dropped.",
         )
         .default("1MiB"),
-        key("loss", ValueType::Ratio, "How many frames are lost.").default("0%"),
+        key(
+            "loss",
+            ValueType::Ratio,
+            "The probability that a frame is dropped.",
+        )
+        .default("0%"),
         key(
             "duplicate",
             ValueType::Ratio,
-            "How many frames arrive twice.",
+            "The probability that a frame is delivered twice.",
         )
         .default("0%"),
         key(
             "corrupt",
             ValueType::Ratio,
-            "How many frames arrive with a bit turned over.",
+            "The probability that a frame has one bit flipped.",
         )
         .default("0%"),
         key(
             "reorder",
             ValueType::Ratio,
-            "How many frames are overtaken by later ones.",
+            "The probability that a frame is held back, so that later ones overtake it.",
         )
         .default("0%"),
         key(
             "reorder-window",
             ValueType::Duration,
-            "How long such a frame is held back at most.",
+            "The maximum time for which a reordered frame is held back.",
         )
         .default("5ms"),
         key(
             "subnet",
             ValueType::Text,
-            "The network's IPv4 addresses, e.g. \"10.1.0.0/16\"; by default \
-             10.N.0.0/16 for the N-th network.",
+            "The IPv4 subnet, e.g. \"10.1.0.0/16\". The default is 10.N.0.0/16 for the N-th \
+             network in name order.",
         ),
         key(
             "mtu",
             ValueType::Int(68, 9000),
-            "The largest packet, in bytes.",
+            "The maximum packet size, in bytes.",
         )
         .default("1500"),
         key(
             "topology",
             ValueType::Choice(&["mesh", "star", "ring", "line", "links"]),
-            "Which nodes reach each other directly: all (`mesh`), all through the \
-             hub (`star`), neighbours in the order of the file (`ring`, `line`), or \
-             those with a `link` (`links`).",
+            "Which nodes have direct links: all pairs (`mesh`), each node and the hub \
+             (`star`), neighbors in file order (`ring`, `line`), or the pairs that have a \
+             `link` (`links`).",
         )
         .default("mesh"),
         key(
             "hub",
             ValueType::Name(NameKind::Selector),
-            "The node in the middle of a star.",
+            "The central node of a `star`.",
         ),
         key(
             "layer",
             ValueType::Choice(&["ip", "ethernet"]),
-            "What losses, links that are down and faults are about: packets (`ip`), \
-             as with rules of iptables at the nodes, where the frames by which \
-             machines find each other (ARP, IPv6 Neighbor Discovery) pass; or all \
-             frames (`ethernet`), as with a cable, where cutting one direction cuts \
-             the other as soon as addresses are asked for.",
+            "The layer at which losses, downed links and faults apply. `ip` acts like \
+             iptables rules on the nodes, so ARP and IPv6 Neighbor Discovery always pass. \
+             `ethernet` acts like a cable and affects all frames, so cutting one direction \
+             also cuts the other once addresses must be resolved.",
         )
         .default("ip"),
         key(
             "pcap",
             ValueType::Bool,
-            "Whether the traffic is written to a file.",
+            "Whether to capture the traffic in a pcapng file.",
         )
         .default("true"),
         key(
             "link",
             ValueType::Block(&LINK),
-            "What is different between certain nodes.",
+            "Overrides the settings between specific nodes.",
         )
         .many(),
     ]],
 };
 
-/// What is different between certain nodes.
+/// The `link` block of a network.
 pub static LINK: SectionDef = SectionDef {
     name: "link",
-    doc: "What is different between certain nodes: in both directions between two, `link \
-        \"n1\" \"n2\"`, or in one direction with `from` and `to`. Later links win.",
+    doc: "Overrides the network's settings between specific nodes: in both directions with `link \
+     \"n1\" \"n2\"`, or in one direction with `from` and `to`. Later links take precedence.",
     args: &["between"],
     variadic: true,
     groups: &[
@@ -186,19 +193,24 @@ pub static LINK: SectionDef = SectionDef {
             key(
                 "between",
                 ValueType::Names(NameKind::Selector),
-                "The two ends, for both directions.",
+                "The two endpoints of a bidirectional link.",
             ),
             key(
                 "from",
                 ValueType::Names(NameKind::Selector),
-                "The sending end, for one direction.",
+                "The sending nodes of a one-way link.",
             ),
             key(
                 "to",
                 ValueType::Names(NameKind::Selector),
-                "The receiving end.",
+                "The receiving nodes of a one-way link.",
             ),
-            key("down", ValueType::Bool, "Whether nothing gets through.").default("false"),
+            key(
+                "down",
+                ValueType::Bool,
+                "Whether the link drops everything.",
+            )
+            .default("false"),
         ],
         SHAPE,
     ],

@@ -1,36 +1,40 @@
-//! What must hold.
+//! The vocabulary of the `properties` block: the checks that decide whether a run passes.
 
 use super::{KeyDef, NameKind, SectionDef, ValueType, key};
 
 const NAMED: &[KeyDef] = &[key(
     "name",
     ValueType::Text,
-    "The message of the SDK assertion; with `console`, what the property is called.",
+    "The message of the SDK assertion. With `console`, the name of the property.",
 )];
 
 const WHERE: &[KeyDef] = &[
     key(
         "console",
         ValueType::Pattern,
-        "Looked for in the nodes' consoles: a piece of text, or `/a regular \
-         expression/`. What there is of a line is looked at, too, as with `after \
-         console=`.",
+        "Plain text or a `/regular expression/` to match on the nodes' consoles. Incomplete \
+         lines are matched too, as with `after console=`.",
     ),
     key(
         "on",
         ValueType::Names(NameKind::Selector),
-        "The nodes that are looked at.",
+        "The nodes whose consoles are checked.",
     )
     .default("all"),
 ];
 
 const WHEN: &[KeyDef] = &[
-    key("within", ValueType::Duration, "How long it may take.").default("10s"),
+    key(
+        "within",
+        ValueType::Duration,
+        "The deadline, counted from `after`.",
+    )
+    .default("10s"),
     key(
         "after",
         ValueType::Choice(&["start", "quiet", "last-fault"]),
-        "From when on: the start, the beginning of the quiet period, or the end of the \
-         last fault before it.",
+        "The point from which the deadline counts: the start of the run, the start of the \
+         quiet period, or the end of the last fault.",
     )
     .default("quiet"),
 ];
@@ -45,7 +49,7 @@ const VALUE: &[KeyDef] = &[
     key(
         "on",
         ValueType::Names(NameKind::Selector),
-        "The nodes that are compared.",
+        "The nodes whose values are checked.",
     )
     .default("all"),
 ];
@@ -67,14 +71,18 @@ section!(
     "assertions",
     &[],
     false,
-    "Every SDK assertion of the guests counts, or some of them.",
+    "Checks the guests' SDK assertions, each as a property of its own.",
     [&[
         key(
             "only",
             ValueType::Texts,
-            "Only assertions with these messages."
+            "Checks only the assertions with these messages."
         ),
-        key("except", ValueType::Texts, "All but these."),
+        key(
+            "except",
+            ValueType::Texts,
+            "Skips the assertions with these messages."
+        ),
     ]]
 );
 section!(
@@ -82,8 +90,8 @@ section!(
     "always",
     &["name"],
     false,
-    "The SDK assertion of this name must hold whenever it is reached; or every line \
-     of the selected consoles must show the pattern.",
+    "The named SDK assertion must hold whenever it is reached. With `console`, every line of \
+     the selected consoles must match the pattern.",
     [NAMED, WHERE]
 );
 section!(
@@ -91,7 +99,8 @@ section!(
     "never",
     &["name"],
     false,
-    "The SDK assertion must never be reached; or the console must never show the pattern.",
+    "The named SDK assertion must never be reached. With `console`, no line of the selected \
+     consoles may match the pattern.",
     [NAMED, WHERE]
 );
 section!(
@@ -99,8 +108,8 @@ section!(
     "sometimes",
     &["name"],
     false,
-    "The SDK assertion must hold at least once in all runs together; or the console \
-     must show the pattern at least once.",
+    "The named SDK assertion must hold at least once across all runs. With `console`, the \
+     pattern must match at least once.",
     [NAMED, WHERE]
 );
 section!(
@@ -108,10 +117,10 @@ section!(
     "eventually",
     &["name"],
     false,
-    "It must come to hold in time: the SDK assertion, or the pattern on every \
-     selected console. This is how liveness is judged: where `after` is `quiet`, \
-     only what happens in the quiet period counts. What need happen only once, such \
-     as an election, is for `sometimes`, or for an `after` of `start`.",
+    "A liveness check: before the deadline, the named SDK assertion must hold, or the \
+     pattern must match on every selected console. With `after=\"quiet\"`, only the quiet \
+     period counts. For an event that needs to happen only once, such as an election, use \
+     `sometimes` or `after=\"start\"`.",
     [NAMED, WHERE, WHEN]
 );
 section!(
@@ -119,7 +128,7 @@ section!(
     "reachable",
     &["name"],
     false,
-    "The SDK's reachability assertion of this name must be reached at least once in all runs together.",
+    "The named SDK reachability assertion must be reached at least once across all runs.",
     [NAMED]
 );
 section!(
@@ -127,24 +136,24 @@ section!(
     "exit",
     &["on"],
     true,
-    "How the guests' programs must end.",
+    "The guests' programs must exit with an allowed code.",
     [&[
-        key("on", ValueType::Names(NameKind::Selector), "The nodes.").default("all"),
+        key(
+            "on",
+            ValueType::Names(NameKind::Selector),
+            "The nodes to check."
+        )
+        .default("all"),
         key(
             "process",
             ValueType::Name(NameKind::Process),
-            "The guest on those nodes; by default all."
+            "The guest to check. The default is all guests of those nodes."
         ),
-        key(
-            "code",
-            ValueType::Ints(0, 255),
-            "The exit codes that are allowed."
-        )
-        .default("0"),
+        key("code", ValueType::Ints(0, 255), "The allowed exit codes.").default("0"),
         key(
             "required",
             ValueType::Bool,
-            "Whether the program must have ended when the run does."
+            "Whether the program must have exited by the end of the run."
         )
         .default("false"),
     ]]
@@ -154,15 +163,21 @@ section!(
     "no-panic",
     &["enabled"],
     false,
-    "No kernel panics and no program dies by a signal that no fault sent. On by default.",
+    "No kernel may panic, and no program may die from a signal that a fault did not send. \
+     Enabled by default.",
     [&[
         key(
             "enabled",
             ValueType::Bool,
-            "Turns the check off with `#false`."
+            "Set to `#false` to disable the check."
         )
         .default("true"),
-        key("on", ValueType::Names(NameKind::Selector), "The nodes.").default("all"),
+        key(
+            "on",
+            ValueType::Names(NameKind::Selector),
+            "The nodes to check."
+        )
+        .default("all"),
     ]]
 );
 section!(
@@ -170,21 +185,27 @@ section!(
     "no-hang",
     &["enabled"],
     false,
-    "No node spins with interrupts off, or halts for ever, while nothing has been done to it. On by default.",
+    "No node may spin with interrupts disabled or halt forever, unless a fault is affecting \
+     it. Enabled by default.",
     [&[
         key(
             "enabled",
             ValueType::Bool,
-            "Turns the check off with `#false`."
+            "Set to `#false` to disable the check."
         )
         .default("true"),
         key(
             "within",
             ValueType::Duration,
-            "How long a node may be stuck."
+            "How long a node may be stuck before the check fails."
         )
         .default("10s"),
-        key("on", ValueType::Names(NameKind::Selector), "The nodes.").default("all"),
+        key(
+            "on",
+            ValueType::Names(NameKind::Selector),
+            "The nodes to check."
+        )
+        .default("all"),
     ]]
 );
 section!(
@@ -192,7 +213,8 @@ section!(
     "progress",
     &["name"],
     false,
-    "A published value must grow again in time once the faults are over. A first value is not growth.",
+    "A published value must increase before the deadline, once the faults are over. The \
+     first value published does not count as an increase.",
     [VALUE, WHEN]
 );
 section!(
@@ -200,7 +222,7 @@ section!(
     "converge",
     &["name"],
     false,
-    "A published value must become the same on all nodes in time.",
+    "A published value must become equal on all selected nodes before the deadline.",
     [VALUE, WHEN]
 );
 section!(
@@ -208,13 +230,13 @@ section!(
     "unique",
     &["name"],
     false,
-    "At most one node may publish the value for each value of another, e.g. one leader per term.",
+    "At most one node may publish the value for each value of `per`, e.g. one leader per term.",
     [
         VALUE,
         &[key(
             "per",
             ValueType::Text,
-            "The published value that tells the cases apart, e.g. `term`."
+            "The published value that defines the scope of uniqueness, e.g. `term`."
         ),]
     ]
 );
@@ -223,20 +245,20 @@ section!(
     "monotonic",
     &["name"],
     false,
-    "A published value must never go down on a node.",
+    "A published value must never decrease on any node.",
     [
         VALUE,
         &[
             key(
                 "strict",
                 ValueType::Bool,
-                "Whether it may not stay the same, either."
+                "Whether the value must strictly increase."
             )
             .default("false"),
             key(
                 "across-restarts",
                 ValueType::Bool,
-                "Whether it may not go down by a restart, either."
+                "Whether the check also applies across restarts."
             )
             .default("true"),
         ]
@@ -247,13 +269,12 @@ section!(
     "linearizable",
     &["name"],
     false,
-    "The history of operations of this name must be linearizable: some order of the \
-     operations, which agrees with real time, explains every result. Numbers are \
-     compared by value, whatever their size: `1` and `1.0` are equal. A violation \
-     shows the smallest part of the history that no order explains. Of a `set`, \
-     clients record `add`, `remove` and `contains` of an element, and `read`, whose \
-     result is the list of all elements. A history in which no completed operation read anything is \
-     inconclusive.",
+    "The named history must be linearizable: some order of its operations that respects real \
+     time must explain every result. Numbers of any size are compared by value, so `1` equals \
+     `1.0`. A violation shows the smallest part of the history that no order explains. For a \
+     `set`, clients record `add`, `remove` and `contains` of an element, and `read`, which \
+     returns all elements. A history in which no completed operation read anything is \
+     inconclusive. See the [history formats](HISTORIES.md).",
     [&[
         key(
             "name",
@@ -264,7 +285,7 @@ section!(
         key(
             "model",
             ValueType::Choice(&["register", "cas-register", "set", "queue", "kv"]),
-            "What the object is."
+            "The data type that the operations act on."
         )
         .required(),
     ]]
@@ -274,10 +295,11 @@ section!(
     "append-list",
     &["name"],
     false,
-    "The history of transactions that append to lists and read them must be consistent. \
-     `read-committed` forbids G0 and G1; `snapshot-isolation` also G-single, G-nonadjacent and lost updates; \
-     `serializable` also G2-item; `strict-serializable` also cycles through real time. A history in which no \
-     committed transaction read a list is inconclusive.",
+    "The named history of transactions, which append to lists and read them, must satisfy an \
+     isolation level. `read-committed` forbids G0 and G1; `snapshot-isolation` also G-single, \
+     G-nonadjacent and lost updates; `serializable` also G2-item; `strict-serializable` also \
+     cycles through real time. A history in which no committed transaction read a list is \
+     inconclusive. See the [history formats](HISTORIES.md).",
     [&[
         key(
             "name",
@@ -293,85 +315,90 @@ section!(
                 "serializable",
                 "strict-serializable"
             ]),
-            "How consistent."
+            "The isolation level to check."
         )
         .default("strict-serializable"),
     ]]
 );
 
-/// What must hold.
+/// The `properties` block.
 pub static PROPERTIES: SectionDef = SectionDef {
     name: "properties",
-    doc: "What must hold. Each becomes a test case of the report; `no-panic` and \
-        `no-hang` are judged always, unless they are turned off. An SDK assertion that is \
-        violated fails the run even if `assertions` is not there.",
+    doc: "The conditions that a run must satisfy. Each becomes a test case in the report. \
+     `no-panic` and `no-hang` are checked unless you disable them. A violated SDK assertion \
+     fails the run even without `assertions`.",
     args: &[],
     variadic: false,
     groups: &[&[
         key(
             "assertions",
             ValueType::Block(&ASSERTIONS),
-            "SDK assertions of the guests count.",
+            "The guests' SDK assertions hold.",
         ),
         key(
             "always",
             ValueType::Block(&ALWAYS),
-            "Holds whenever it is looked at.",
+            "An assertion or pattern holds every time.",
         )
         .many(),
-        key("never", ValueType::Block(&NEVER), "Never happens.").many(),
+        key(
+            "never",
+            ValueType::Block(&NEVER),
+            "An assertion is never reached, or a pattern never matches.",
+        )
+        .many(),
         key(
             "sometimes",
             ValueType::Block(&SOMETIMES),
-            "Happens at least once.",
+            "An assertion or pattern holds at least once.",
         )
         .many(),
         key(
             "eventually",
             ValueType::Block(&EVENTUALLY),
-            "Comes to hold in time.",
+            "An assertion or pattern holds before a deadline.",
         )
         .many(),
         key(
             "reachable",
             ValueType::Block(&REACHABLE),
-            "Is reached at least once.",
+            "An assertion is reached at least once.",
         )
         .many(),
         key(
             "exit",
             ValueType::Block(&EXIT),
-            "Programs end as they should.",
+            "Programs exit with an allowed code.",
         )
         .many(),
         key(
             "no-panic",
             ValueType::Block(&NO_PANIC),
-            "Nothing panics or crashes.",
+            "No kernel or program panics or crashes.",
         ),
-        key("no-hang", ValueType::Block(&NO_HANG), "Nothing hangs."),
+        key("no-hang", ValueType::Block(&NO_HANG), "No node hangs."),
         key(
             "progress",
             ValueType::Block(&PROGRESS),
-            "A value grows again after the faults.",
+            "A published value increases after the faults.",
         )
         .many(),
         key(
             "converge",
             ValueType::Block(&CONVERGE),
-            "All nodes come to agree.",
+            "All nodes agree on a published value before a deadline.",
         )
         .many(),
         key(
             "unique",
             ValueType::Block(&UNIQUE),
-            "At most one node at a time.",
+            "At most one node publishes a value.",
         )
         .many(),
         key(
             "monotonic",
             ValueType::Block(&MONOTONIC),
-            "A value never goes down.",
+            "A published value never decreases.",
         )
         .many(),
         key(
@@ -383,7 +410,7 @@ pub static PROPERTIES: SectionDef = SectionDef {
         key(
             "append-list",
             ValueType::Block(&APPEND_LIST),
-            "A history of transactions is consistent.",
+            "A history of transactions satisfies an isolation level.",
         )
         .many(),
     ]],

@@ -1,4 +1,5 @@
-//! The scenario itself, how it is run, and how one file becomes several.
+//! The vocabulary of the top-level `scenario` block, and of the blocks that control includes,
+//! readiness, runs, searches, shards and the matrix.
 
 use super::cluster::{GUEST, KERNEL, NODE, TEMPLATE};
 use super::fault::FAULTS;
@@ -6,57 +7,59 @@ use super::network::NETWORK;
 use super::property::PROPERTIES;
 use super::{KeyDef, NameKind, SectionDef, ValueType, key};
 
-/// The keys that a scenario has, and a variant may change.
+/// The keys of a scenario that a variant can override.
 const BODY: &[KeyDef] = &[
     key(
         "description",
         ValueType::Text,
-        "What the scenario is about, in a sentence; shown in reports.",
+        "A one-sentence description, shown in reports.",
     ),
     key(
         "tag",
         ValueType::Names(NameKind::Tag),
-        "Labels of the scenario, for `chaosrun list -E 'tag(=slow)'`.",
+        "Labels for selecting scenarios, as in `chaosrun list -E 'tag(=slow)'`.",
     )
     .many(),
     key(
         "kernel",
         ValueType::Block(&KERNEL),
-        "The kernel that every node boots, unless it names its own.",
+        "The kernel of every node that does not set its own.",
     )
     .default("debian"),
     key(
         "suite",
         ValueType::Text,
-        "The Debian suite that packages and kernels come from, such as `trixie`; `bookworm` on every host \
-         if none is named. With a day, as in `bookworm@2026-12-23`, it is the suite as it was then, so that \
-         a run next year is the same. [More](PACKAGES.md).",
+        "The Debian suite that packages and kernels come from, such as `trixie`. The default \
+         is `bookworm` on every host. A date, as in `bookworm@2026-12-23`, pins the suite to \
+         that day, so that later runs use the same packages. See [packages](PACKAGES.md).",
     ),
     key(
         "model",
         ValueType::Int(1, super::NEWEST_MODEL as i64),
-        "Pins the machine model, so that an upgrade of chaosrun does not change what a seed does. The \
-         default is the newest. [More](COMPATIBILITY.md#machine-models).",
+        "Pins the [machine model](COMPATIBILITY.md#machine-models), so that upgrading \
+         chaosrun does not change the run that a seed produces. The default is the newest \
+         model.",
     ),
     key(
         "engine",
         ValueType::Choice(&["auto", "exact", "kvm"]),
-        "What executes the nodes' instructions: the exact engine, this host's KVM, or what fits.",
+        "The engine that executes guest instructions: the software CPU (`exact`), the host's \
+         KVM (`kvm`), or a choice that suits the host (`auto`).",
     )
     .default("auto"),
     key(
         "date",
         ValueType::Date,
-        "What the nodes' clocks show at power-on: a date (midnight UTC) or an RFC 3339 time such as \
-         `2026-12-26T12:00:00Z`, from 1970 to 2199. The host's date is never used, so set this if \
-         certificates or tokens are not yet valid on the default date.",
+        "The time on the nodes' clocks at power-on: a date (midnight UTC) or an RFC 3339 \
+         time such as `2026-12-26T12:00:00Z`, from 1970 to 2199. The host's date is never \
+         used, so set this if certificates or tokens are not yet valid on the default date.",
     )
     .default("2024-01-01"),
     key("guest", ValueType::Named(&GUEST), "A program that nodes run.").many(),
     key(
         "network",
         ValueType::Named(&NETWORK),
-        "A network that nodes are on.",
+        "A network that nodes can connect to.",
     )
     .many(),
     key(
@@ -68,44 +71,44 @@ const BODY: &[KeyDef] = &[
     key(
         "node",
         ValueType::Named(&NODE),
-        "A machine of the cluster, or several alike.",
+        "One or more identical machines of the cluster.",
     )
     .many(),
     key(
         "leave-out",
         ValueType::Texts,
-        "Names of nodes that are not there after all, although an included file or `replicas` has them.",
+        "Nodes to remove from the cluster, even though an included file or `replicas` defines them.",
     )
     .many(),
     key(
         "ready",
         ValueType::Block(&READY),
-        "When a node counts as started. The times of the scenario begin when all are.",
+        "When a node counts as ready. Scenario time starts when all nodes are ready.",
     ),
-    key("faults", ValueType::Block(&FAULTS), "What goes wrong, and when."),
-    key("properties", ValueType::Block(&PROPERTIES), "What must hold."),
+    key("faults", ValueType::Block(&FAULTS), "The faults to inject, and when."),
+    key("properties", ValueType::Block(&PROPERTIES), "The conditions that a run must satisfy."),
     key(
         "run",
         ValueType::Block(&RUN),
-        "How long a run is, and with which seeds.",
+        "The duration and seeds of the runs.",
     ),
     key(
         "explore",
         ValueType::Block(&EXPLORE),
-        "How to search for other timelines, beyond one run per seed.",
+        "The settings of a search, which goes beyond one run per seed.",
     ),
     key(
         "shard",
         ValueType::Block(&SHARD),
-        "How to divide the work among several CI jobs.",
+        "How `--partition` divides this scenario among CI jobs.",
     ),
 ];
 
-/// A whole scenario.
+/// The top-level `scenario` block.
 pub static ROOT: SectionDef = SectionDef {
     name: "scenario",
-    doc: "One test: a cluster, what goes wrong in it, and what must hold. In KDL it is \
-        the node `scenario`; in TOML it is the file.",
+    doc: "One test: a cluster, the faults to inject, and the properties to check. In KDL it is \
+     the `scenario` node; in TOML it is the whole file.",
     args: &["name"],
     variadic: false,
     groups: &[
@@ -113,47 +116,52 @@ pub static ROOT: SectionDef = SectionDef {
             key(
                 "name",
                 ValueType::Name(NameKind::Definition),
-                "The scenario's name; reports and output folders are named after it.",
+                "The scenario's name, which is used for reports and output directories.",
             )
             .required(),
             key(
                 "schema",
                 ValueType::Int(1, i64::MAX),
-                "The version of this language that the file is written in; there is one so far.",
+                "The version of the scenario language. The only version is 1.",
             )
             .required(),
             key(
                 "include",
                 ValueType::Block(&INCLUDE),
-                "Another file whose settings are taken over; what this file says itself wins.",
+                "Another file to inherit settings from. This file's own settings take precedence.",
             )
             .many(),
             key(
                 "matrix",
                 ValueType::Block(&MATRIX),
-                "Several scenarios from one file.",
+                "Expands the file into several scenarios.",
             ),
         ],
         BODY,
     ],
 };
 
-/// Another file.
+/// The `include` block.
 pub static INCLUDE: SectionDef = SectionDef {
     name: "include",
-    doc: "Takes over the settings of another file, in either language. Nodes, networks, \
-        guests and disks are joined by their names, faults and properties are added, \
-        and any other key of this file replaces the included one. A guest that is made of \
-        something here (`binary`) is not made of what that file says (`crate`).",
+    doc: "Inherits the settings of another KDL or TOML file. Nodes, networks, guests and disks \
+     are merged by name, faults and properties are added, and any other key in this file \
+     replaces the included one. A guest's source here (such as `binary`) replaces its source \
+     there (such as `crate`).",
     args: &["path"],
     variadic: false,
     groups: &[&[
-        key("path", ValueType::Path, "The file, relative to this one.").required(),
+        key(
+            "path",
+            ValueType::Path,
+            "The file to include, relative to this one.",
+        )
+        .required(),
         key(
             "variant",
             ValueType::Text,
-            "Which variant of that file's matrix is taken over, as `chaosrun list` shows it; without \
-             this, the matrix is.",
+            "The variant of the included file's matrix to inherit, named as in `chaosrun \
+             list`. Without it, the whole matrix is inherited.",
         ),
         key(
             "without",
@@ -167,155 +175,162 @@ pub static INCLUDE: SectionDef = SectionDef {
                 "shard",
                 "tag",
             ]),
-            "Blocks of that file that are not taken over.",
+            "Blocks of the included file to ignore.",
         ),
     ]],
 };
 
-/// When a node counts as started.
+/// The `ready` block of a scenario.
 pub static READY: SectionDef = SectionDef {
     name: "ready",
-    doc: "When a node counts as started: when its guest calls `setup_complete`, unless \
-        something else is given here. The clock of the scenario is at zero when all \
-        nodes are ready.",
+    doc: "When a node counts as ready. By default, that is when its guests call `setup_complete`. \
+     Scenario time starts at zero when all nodes are ready.",
     args: &[],
     variadic: false,
     groups: &[&[
         key(
             "within",
             ValueType::Duration,
-            "How long starting may take, in virtual time, before the run ends as an \
-             error. It ends at once when a node can't become ready any more.",
+            "The startup timeout in virtual time, after which the run ends with an error. \
+             The run ends immediately if a node can no longer become ready.",
         )
         .default("60s"),
         key(
             "console",
             ValueType::Pattern,
-            "Ready when the console shows this, for guests without the SDK: a piece \
-             of text, or `/a regular expression/`, in a line or in a prompt whose \
-             line does not end, as with `after console=`.",
+            "Ready when the console matches this plain text or `/regular expression/`, for \
+             guests without the SDK. Prompts without a line ending match too, as with `after \
+             console=`.",
         ),
         key(
             "event",
             ValueType::Text,
-            "Ready when the guest sends the SDK event of this name.",
+            "Ready when a guest sends the SDK event with this name.",
         ),
         key(
             "after",
             ValueType::Duration,
-            "Ready this long after power-on, for guests that tell nothing.",
+            "Ready this long after power-on, for guests that give no signal.",
         ),
         key(
             "seed",
             ValueType::Int(0, i64::MAX),
-            "The seed by which all nodes get ready. The run's own decides from then on, so that runs \
-             with many seeds of servers that start slowly have that done once. Guest kernels reseed \
-             their random generator at that point; a generator that a program seeded earlier keeps its \
-             state.",
+            "A fixed seed to use until all nodes are ready, after which the run's own seed \
+             takes over. Runs with many seeds then share one startup, which helps with slow \
+             servers. Guest kernels reseed their random generator at that point, but a \
+             generator that a program seeded earlier keeps its state.",
         ),
     ]],
 };
 
-/// A run.
+/// The `run` block.
 pub static RUN: SectionDef = SectionDef {
     name: "run",
-    doc: "How long a run is, and with which seeds.",
+    doc: "The duration, seeds and limits of the runs.",
     args: &[],
     variadic: false,
     groups: &[&[
         key(
             "duration",
             ValueType::Duration,
-            "How long the run is, in virtual time, from the moment when all nodes are ready.",
+            "The length of the run in virtual time, counted from when all nodes are ready.",
         )
         .default("30s"),
         key(
             "seed",
             ValueType::Int(0, i64::MAX),
-            "The seed that every random choice is drawn from.",
+            "The seed that determines every random choice.",
         )
         .default("1"),
         key(
             "seeds",
             ValueType::SeedRange,
-            "Several runs, one per seed, both ends included: \"1..20\".",
+            "An inclusive range of seeds, with one run for each, e.g. \"1..20\".",
         ),
         key(
             "hash-every",
             ValueType::Duration,
-            "How often the state of the whole cluster is hashed, to prove that runs are identical.",
+            "The interval at which the state of the whole cluster is hashed, to verify determinism.",
         )
         .default("100ms"),
         key(
             "stop-on-failure",
             ValueType::Bool,
-            "Whether the run ends at the first property that fails.",
+            "Whether the run ends as soon as a property fails.",
         )
         .default("true"),
         key(
             "wall-limit",
             ValueType::Duration,
-            "How long the run may take on the host's clock before it ends as inconclusive.",
+            "The limit on the run's wall-clock time on the host, after which it ends as \
+             inconclusive.",
         )
         .default("10m"),
         key(
             "fork",
             ValueType::Block(&FORK),
-            "From a moment on, other random choices. `chaosrun explore` writes this to say how \
-             it came to what it found.",
+            "Switches to other seeds at a given time. `chaosrun explore` writes forks to \
+             reproduce its findings.",
         )
         .many(),
         key(
             "decide",
             ValueType::Block(&DECIDE),
-            "A single random choice that is made in advance. `chaosrun causes` names those that a \
-             failure needs.",
+            "Fixes the value of one random choice. `chaosrun causes` lists the choices that \
+             a failure depends on.",
         )
         .many(),
         key(
             "redraw",
             ValueType::Block(&REDRAW),
-            "A few random choices that another seed makes. `chaosrun explore` writes this, too.",
+            "Takes a few consecutive random choices from another seed. `chaosrun explore` \
+             writes these too.",
         )
         .many(),
     ]],
 };
 
-/// Decisions of another seed.
+/// The `redraw` block of a run.
 pub static REDRAW: SectionDef = SectionDef {
     name: "redraw",
-    doc: "Random choices in a row that another seed makes. All others stay as they are.",
+    doc: "Takes consecutive choices of one random stream from another seed, and leaves all other \
+     choices unchanged. See [storms, ambushes and redraws](#storms-ambushes-and-redraws).",
     args: &["stream"],
     variadic: false,
     groups: &[&[
         key(
             "stream",
             ValueType::Text,
-            "Their [stream](DETERMINISM.md#streams), e.g. `n1/sdk/moves`.",
+            "The [stream](DETERMINISM.md#streams) to take from another seed, e.g. `n1/sdk/moves`.",
         )
         .required(),
         key(
             "number",
             ValueType::Int(0, i64::MAX),
-            "Which choice of that stream is the first, from 0.",
+            "The 0-based index of the first choice in the stream.",
         )
         .required(),
-        key("count", ValueType::Int(1, i64::MAX), "How many they are.").default("1"),
+        key(
+            "count",
+            ValueType::Int(1, i64::MAX),
+            "The number of choices.",
+        )
+        .default("1"),
         key(
             "seed",
             ValueType::Int(0, i64::MAX),
-            "The seed that makes them.",
+            "The seed that the choices come from.",
         )
         .required(),
     ]],
 };
 
-/// State that is read from consoles.
+/// The `log` block of `explore`.
 pub static LOG: SectionDef = SectionDef {
     name: "log",
-    doc: "State that a program shows in its log, for programs that know nothing of the SDK. To the search \
-        the last match on each node is a published value: what the first group matched, or else the \
-        whole pattern. Whole numbers can be driven by `highest` and `lowest`.",
+    doc: "Extracts state from a program's log, for programs that do not use the SDK. The search \
+     treats the latest match on each node as a published value: the first capture group, or \
+     else the whole match. `highest` and `lowest` can optimize integer values.",
     args: &["name"],
     variadic: false,
     groups: &[&[
@@ -323,262 +338,275 @@ pub static LOG: SectionDef = SectionDef {
         key(
             "console",
             ValueType::Pattern,
-            "What a line shows, e.g. `/became (leader|follower)/`.",
+            "The pattern to match on console lines, e.g. `/became (leader|follower)/`.",
         )
         .required(),
     ]],
 };
 
-/// One decision.
+/// The `decide` block of a run.
 pub static DECIDE: SectionDef = SectionDef {
     name: "decide",
-    doc: "One random choice, whatever the seed: a frame that is lost, a turn of a vCPU, a number of a \
-        program. All others stay as they are. [Which there are](DETERMINISM.md#streams).",
+    doc: "Fixes the value of one random choice regardless of the seed, such as whether a frame is \
+     dropped, the length of a time slice, or a program's random number. All other choices \
+     stay unchanged. See the list of [streams](DETERMINISM.md#streams).",
     args: &["stream"],
     variadic: false,
     groups: &[&[
         key(
             "stream",
             ValueType::Text,
-            "The stream that it is drawn from, e.g. `net/lan/n1->n2/drop`.",
+            "The stream that the choice belongs to, e.g. `net/lan/n1->n2/drop`.",
         )
         .required(),
         key(
             "number",
             ValueType::Int(0, i64::MAX),
-            "Which choice of that stream it is, from 0.",
+            "The 0-based index of the choice in the stream.",
         )
         .required(),
         key(
             "value",
             ValueType::Int(0, i64::MAX),
-            "What comes of it. A value that is not possible counts as the nearest one that is.",
+            "The value of the choice. One that is out of range is clamped.",
         )
         .required(),
     ]],
 };
 
-/// Other decisions from a moment on.
+/// The `fork` block of a run.
 pub static FORK: SectionDef = SectionDef {
     name: "fork",
-    doc: "From a moment on, random choices are drawn from other seeds. Those about which nothing is \
-        said go on as before.",
+    doc: "Takes random choices from other seeds, starting at a given time. Keys that are absent \
+     keep their previous setting.",
     args: &["time"],
     variadic: false,
     groups: &[&[
         key(
             "time",
             ValueType::Duration,
-            "The moment, counted from when all nodes are ready.",
+            "The time of the fork, counted from when all nodes are ready.",
         )
         .required(),
         key(
             "faults",
             ValueType::Int(0, i64::MAX),
-            "The seed of faults, and of what networks and disks do.",
+            "The seed for faults and for random network and disk behavior.",
         ),
         key(
             "inputs",
             ValueType::Int(0, i64::MAX),
-            "The seed of the guests' random numbers.",
+            "The seed for the guests' random numbers.",
         ),
         key(
             "schedule",
             ValueType::Int(0, i64::MAX),
-            "The seed of the turns of vCPUs.",
+            "The seed for vCPU scheduling.",
         ),
         key(
             "steps",
             ValueType::Int(0, 4096),
-            "With `schedule`, on nodes with `interleave \"races\"` or `\"pct\"`: for the next 4,096 \
-            atomic instructions and futex calls vCPUs run by priorities, which change at a few of the first \
-            so many (PCT). With 0 they take turns at each.",
+            "Requires `schedule`, and nodes with `interleave \"races\"` or `\"pct\"`. For \
+             the next 4,096 atomic instructions and futex calls, vCPUs run by priority (PCT), \
+             and priorities change at a few of the first `steps` of them. With 0, the vCPUs \
+             switch at each one.",
         ),
         key(
             "storms",
             ValueType::Bool,
-            "Whether faults that are drawn come in storms: close behind each other, and mostly on one \
-            node. Kinds, targets, windows and the budget hold; `random` draws more than its rate says.",
+            "Whether random faults come in [storms](#storms-ambushes-and-redraws).",
         ),
         key(
             "ambushes",
             ValueType::Bool,
-            "Whether crashes whose moments are drawn wait for a node that has unflushed writes, or has just \
-            told something rare. The same holds as in storms.",
+            "Whether randomly timed crashes become [ambushes](#storms-ambushes-and-redraws).",
         ),
     ]],
 };
 
-/// The search for other timelines.
+/// The `explore` block.
 pub static EXPLORE: SectionDef = SectionDef {
     name: "explore",
-    doc: "Searches for other timelines: forks the cluster at checkpoints and changes \
-        faults, inputs or the interleaving of instructions.",
+    doc: "The settings of a search, which forks the cluster from snapshots and varies faults, \
+     inputs or vCPU scheduling in each branch.",
     args: &[],
     variadic: false,
     groups: &[&[
         key(
             "mode",
             ValueType::Choice(&["hybrid", "faults", "inputs", "schedule", "random"]),
-            "What is changed: fault schedules, the guests' random choices, the \
-             interleaving of vcpus, all three in turn (`hybrid`), or the seed alone \
-             (`random`).",
+            "What the search varies: `faults`, the guests' random choices (`inputs`), vCPU \
+             scheduling (`schedule`), or only the seed (`random`). `hybrid` picks a strategy \
+             at random for each branch, and favors those that have found the most for their \
+             cost.",
         )
         .default("hybrid"),
         key(
             "rounds",
             ValueType::Int(1, 1_000_000_000),
-            "How many rounds of forking and judging.",
+            "The number of rounds.",
         )
         .default("100"),
         key(
             "branches",
             ValueType::Int(1, 65_536),
-            "How many branches each round forks.",
+            "The number of branches per round.",
         )
         .default("8"),
         key(
             "depth",
             ValueType::Int(1, 65_536),
-            "How many forks deep a branch may be.",
+            "The maximum number of forks on the path to a branch.",
         )
         .default("64"),
         key(
             "coverage",
             ValueType::Choices(&["cpu", "kernel", "sancov", "kcov", "none"]),
-            "What counts as new ground, besides what guests show of their state: `cpu` for branches of \
-             programs that go another way than ever before, which the processor itself sees in all \
-             programs, whatever they are written in; `kernel` for those of kernels as well; `sancov` and \
-             `kcov` for what instrumented programs and kernels tell. Several kinds mean the narrowest \
-             one that includes them all. [More](EXPLORING.md#coverage).",
+            "The [code coverage](EXPLORING.md#coverage) that guides the search, in addition \
+             to the state that guests publish. `cpu` uses the branch edges that the emulated \
+             CPU records in user programs of any language, and `kernel` adds those of the \
+             kernel. `sancov` and `kcov` use the edges that instrumented programs and kernels \
+             report. A list selects the narrowest source that includes all of its items.",
         )
         .default("cpu"),
         key(
             "coverage-on",
             ValueType::Names(NameKind::Selector),
-            "The nodes whose coverage counts; without it, all.",
+            "The nodes whose coverage counts. The default is all nodes.",
         ),
-        key("log", ValueType::Block(&LOG), "State that is read from consoles.").many(),
+        key(
+            "log",
+            ValueType::Block(&LOG),
+            "State to extract from console output.",
+        )
+        .many(),
         key(
             "plateau",
             ValueType::Int(1, 1_000_000_000),
-            "Stops after so many rounds in a row that brought nothing new.",
+            "Stops after this many consecutive rounds that find nothing new.",
         ),
         key(
             "highest",
             ValueType::Texts,
-            "Names of published numbers that the search drives up, such as a lag or the length of a queue: \
-             it also goes on from the moments at which any node had the most.",
+            "Published numbers to maximize, such as a replication lag or a queue length. The \
+             search also branches from the snapshots in which any node had the highest value.",
         )
         .many(),
         key(
             "lowest",
             ValueType::Texts,
-            "Names of published numbers that the search drives down, such as free space.",
+            "Published numbers to minimize, such as free space.",
         )
         .many(),
-        key("seed", ValueType::Int(0, i64::MAX), "The seed of the search.").default("1"),
+        key(
+            "seed",
+            ValueType::Int(0, i64::MAX),
+            "The seed of the search.",
+        )
+        .default("1"),
         key(
             "checkpoint-every",
             ValueType::Duration,
-            "How far apart the moments are that can be forked.",
+            "The interval between the snapshots that branches can start from.",
         )
         .default("500ms"),
         key(
             "stop-after",
             ValueType::Int(0, 1_000_000),
-            "Stops after so many distinct findings; 0 goes on to the last round.",
+            "Stops after this many distinct findings. With 0, the search runs all its rounds.",
         )
         .default("1"),
         key(
             "minimize",
             ValueType::Bool,
-            "Whether each finding is reduced to the fewest faults that still show it.",
+            "Whether to reduce each finding to the fewest faults that still reproduce it.",
         )
         .default("true"),
         key(
             "wall-limit",
             ValueType::Duration,
-            "How long the search may take on the host's clock.",
+            "The limit on the search's wall-clock time on the host.",
         )
         .default("1h"),
     ]],
 };
 
-/// Dividing the work.
+/// The `shard` block.
 pub static SHARD: SectionDef = SectionDef {
     name: "shard",
-    doc: "Divides this scenario into `count` parts for `--partition`, which otherwise gives each scenario to \
-        one job. Job m of n runs the parts m, m+n, and so on; without `--partition` all parts run.",
+    doc: "Divides this scenario into `count` shards for `--partition`, which otherwise assigns \
+     each whole scenario to one job. Job m of n runs shards m, m+n, and so on. Without \
+     `--partition`, all shards run.",
     args: &["count"],
     variadic: false,
     groups: &[&[
-        key("count", ValueType::Int(1, 4096), "How many parts there are.").default("1"),
+        key("count", ValueType::Int(1, 4096), "The number of shards.").default("1"),
         key(
             "by",
             ValueType::Choice(&["seed", "variant"]),
-            "What is divided: the seeds (part = seed modulo `count`), or the variants of the matrix.",
+            "What to divide: the seeds (by seed modulo `count`), or the variants of the matrix.",
         )
         .default("seed"),
     ]],
 };
 
-/// Several scenarios from one file.
+/// The `matrix` block.
 pub static MATRIX: SectionDef = SectionDef {
     name: "matrix",
-    doc: "Several scenarios from one file: one per combination of the axes, and one per variant.",
+    doc: "Expands the file into several scenarios: one for each combination of the axes, and one \
+     for each variant.",
     args: &[],
     variadic: false,
     groups: &[&[
         key(
             "axis",
             ValueType::Block(&AXIS),
-            "A setting and the values that it takes in turn.",
+            "A setting and the values to try for it.",
         )
         .many(),
         key(
             "exclude",
             ValueType::Map,
-            "A combination that is left out: the axes' names with the values.",
+            "A combination to skip, given as axis names with values.",
         )
         .many(),
         key(
             "variant",
             ValueType::Named(&VARIANT),
-            "A scenario of its own, with settings that replace those of the file.",
+            "An additional scenario that overrides some of the file's settings.",
         )
         .many(),
     ]],
 };
 
-/// A setting that takes several values in turn.
+/// The `axis` block of a matrix.
 pub static AXIS: SectionDef = SectionDef {
     name: "axis",
-    doc: "A setting and the values that it takes in turn. The path names the keys from \
-        the scenario inwards, e.g. `kernel.name`, `network.lan.loss`, `node.n1.memory`.",
+    doc: "A setting and the values to try for it. The path lists the keys from the scenario down, \
+     e.g. `kernel.name`, `network.lan.loss` or `node.n1.memory`.",
     args: &["path", "values"],
     variadic: true,
     groups: &[&[
         key(
             "path",
             ValueType::Text,
-            "The setting, as keys and names parted by dots.",
+            "The setting, as keys and names separated by dots.",
         )
         .required(),
-        key("values", ValueType::Any, "The values.").required(),
+        key("values", ValueType::Any, "The values to try.").required(),
         key(
             "name",
             ValueType::Text,
-            "What the axis is called in names of variants; by default the last part of the path.",
+            "The axis's label in variant names. The default is the last part of the path.",
         ),
     ]],
 };
 
-/// A scenario of its own.
+/// The `variant` block of a matrix.
 pub static VARIANT: SectionDef = SectionDef {
     name: "variant",
-    doc: "A scenario of its own, made of the file's settings and those in this block, \
-        which win. Joined as by `include`.",
+    doc: "An additional scenario: the file's settings, overridden by those in this block. They \
+     are merged as for `include`.",
     args: &["name"],
     variadic: false,
     groups: &[

@@ -1,4 +1,4 @@
-//! Faults of clocks: what a machine takes for the time.
+//! The vocabulary of clock faults: skew, drift and jumps.
 
 use super::{COMMON, LASTING, TARGET, ValueType, key};
 
@@ -7,12 +7,13 @@ fault!(
     "clock-skew",
     &["target"],
     true,
-    "Clocks are off by a fixed time, also those of nodes that are down or start meanwhile.",
+    "Offsets clocks by a fixed amount, including those of nodes that are down or that start \
+     during the fault.",
     [
         &[key(
             "by",
             ValueType::SignedDuration,
-            "How far ahead, or with a minus behind."
+            "The offset; negative to set clocks back."
         )
         .required(),],
         TARGET,
@@ -26,12 +27,12 @@ fault!(
     "clock-drift",
     &["target"],
     true,
-    "Clocks run too fast or too slow.",
+    "Makes clocks run fast or slow.",
     [
         &[key(
             "by",
             ValueType::Drift,
-            "How much faster, or with a minus slower."
+            "How much faster the clocks run; negative for slower."
         )
         .required(),],
         TARGET,
@@ -45,19 +46,24 @@ fault!(
     "clock-jump",
     &["target"],
     true,
-    "Clocks jump, forward or (with a minus) back, and stay there.",
+    "Steps clocks forward or back, permanently.",
     [
-        &[key("by", ValueType::SignedDuration, "How far.").required(),],
+        &[key(
+            "by",
+            ValueType::SignedDuration,
+            "The size of the step; negative to go back."
+        )
+        .required(),],
         TARGET,
         COMMON
     ]
 );
 
 kinds! {
-    /// What goes wrong with clocks.
+    /// The kinds of clock fault.
     ClockKind {
-        ClockSkew = CLOCK_SKEW, Harm, "Clocks are off.";
-        ClockDrift = CLOCK_DRIFT, Harm, "Clocks run wrong.";
-        ClockJump = CLOCK_JUMP, Harm, "Clocks jump.";
+        ClockSkew = CLOCK_SKEW, Disruption, "Offsets clocks.";
+        ClockDrift = CLOCK_DRIFT, Disruption, "Makes clocks run fast or slow.";
+        ClockJump = CLOCK_JUMP, Disruption, "Steps clocks.";
     }
 }

@@ -1,29 +1,34 @@
-//! Faults of disks: what becomes of reads, writes and flushes.
+//! The vocabulary of disk faults, which affect reads, writes and flushes.
 
 use super::{COMMON, KeyDef, LASTING, NameKind, TARGET, ValueType, key};
 
-/// Which disks a disk fault touches.
+/// The keys that select the affected disk operations.
 const DISKS: &[KeyDef] = &[
     key(
         "disk",
         ValueType::Name(NameKind::Disk),
-        "The disk of those nodes; by default all their disks.",
+        "The affected disk. The default is all disks of the selected nodes.",
     ),
-    key("chance", ValueType::Ratio, "How many operations are hit.").default("100%"),
+    key(
+        "chance",
+        ValueType::Ratio,
+        "The probability that an operation is affected.",
+    )
+    .default("100%"),
     key(
         "times",
         ValueType::Int(1, 1_000_000_000),
-        "How many operations are hit at most; then the fault is over.",
+        "The maximum number of affected operations, after which the fault ends.",
     ),
     key(
         "offset",
         ValueType::Size,
-        "Only operations at or behind this byte of the disk.",
+        "The start of the affected byte range.",
     ),
     key(
         "length",
         ValueType::Size,
-        "Only operations within so many bytes from `offset`.",
+        "The length of the affected byte range.",
     ),
 ];
 
@@ -50,7 +55,7 @@ fault!(
     "torn-write",
     &["disk"],
     false,
-    "Of a write that a crash interrupts, only some sectors are kept.",
+    "A write that a crash interrupts persists only some of its sectors.",
     [DISKS, TARGET, LASTING, COMMON]
 );
 
@@ -59,7 +64,7 @@ fault!(
     "misdirected-write",
     &["disk"],
     false,
-    "Writes land in another place.",
+    "Writes go to the wrong offset.",
     [DISKS, TARGET, LASTING, COMMON]
 );
 
@@ -68,10 +73,15 @@ fault!(
     "bit-flip",
     &["disk"],
     false,
-    "Bits on the disk turn over; later reads see it.",
+    "Flips bits on the disk. Later reads return the corrupted data.",
     [
         DISKS,
-        &[key("bits", ValueType::Int(1, 1_000_000), "How many bits.").default("1"),],
+        &[key(
+            "bits",
+            ValueType::Int(1, 1_000_000),
+            "The number of bits to flip."
+        )
+        .default("1"),],
         TARGET,
         LASTING,
         COMMON
@@ -83,7 +93,7 @@ fault!(
     "lost-flush",
     &["disk"],
     false,
-    "Flushes report success and do nothing.",
+    "Flushes report success without persisting anything.",
     [DISKS, TARGET, LASTING, COMMON]
 );
 
@@ -92,14 +102,13 @@ fault!(
     "disk-full",
     &["disk"],
     false,
-    "No space is left. Where init mounts the disk (`mount`), its file system is \
-     full: what wants a new block or a new file fails with ENOSPC, for root, too, \
-     whatever is deleted meanwhile; what is there can be read and written, and what \
-     was promised to a program is kept. (While there are more free inodes than half \
-     the files that the kernel would have open, one for 20 KiB of memory, empty \
-     files can still be made.) On other disks, and with `chance`, `times`, `offset` \
-     or `length`, the device fails writes to what was never written, as a thin pool \
-     without space does; it can only say EIO.",
+    "The disk runs out of space. If init mounts the disk (`mount`), its file system becomes \
+     full: allocating a block or creating a file fails with ENOSPC, even for root and even \
+     after files are deleted. Existing data can still be read and overwritten, and space \
+     already reserved for a program stays available. (Empty files can still be created while \
+     the free inodes exceed half the kernel's limit of open files, which comes to one per 20 \
+     KiB of memory.) On other disks, or with `chance`, `times`, `offset` or `length`, the \
+     device fails writes to never-written blocks with EIO, like an exhausted thin pool.",
     [DISKS, TARGET, LASTING, COMMON]
 );
 
@@ -108,13 +117,13 @@ fault!(
     "disk-slow",
     &["disk"],
     false,
-    "Operations take longer.",
+    "Adds latency to disk operations.",
     [
         DISKS,
         &[key(
             "by",
             ValueType::DurationRange,
-            "How much longer, or a range to draw from."
+            "The added latency, or a range for a random one."
         )
         .required(),],
         TARGET,
@@ -124,15 +133,15 @@ fault!(
 );
 
 kinds! {
-    /// What goes wrong with operations of disks.
+    /// The kinds of disk fault.
     DiskKind {
-        DiskReadError = DISK_READ_ERROR, Harm, "Reads fail.";
-        DiskWriteError = DISK_WRITE_ERROR, Harm, "Writes fail.";
-        TornWrite = TORN_WRITE, Harm, "Interrupted writes are kept in part.";
-        MisdirectedWrite = MISDIRECTED_WRITE, Harm, "Writes land elsewhere.";
-        BitFlip = BIT_FLIP, Harm, "Bits turn over.";
-        LostFlush = LOST_FLUSH, Harm, "Flushes do nothing.";
-        DiskFull = DISK_FULL, Harm, "No space is left.";
-        DiskSlow = DISK_SLOW, Harm, "Disks are slow.";
+        DiskReadError = DISK_READ_ERROR, Disruption, "Fails reads.";
+        DiskWriteError = DISK_WRITE_ERROR, Disruption, "Fails writes.";
+        TornWrite = TORN_WRITE, Disruption, "Persists only part of an interrupted write.";
+        MisdirectedWrite = MISDIRECTED_WRITE, Disruption, "Sends writes to the wrong offset.";
+        BitFlip = BIT_FLIP, Disruption, "Flips bits on a disk.";
+        LostFlush = LOST_FLUSH, Disruption, "Ignores flushes.";
+        DiskFull = DISK_FULL, Disruption, "Makes a disk run out of space.";
+        DiskSlow = DISK_SLOW, Disruption, "Adds latency to a disk.";
     }
 }

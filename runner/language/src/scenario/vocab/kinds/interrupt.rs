@@ -1,4 +1,4 @@
-//! Faults of interrupts: what comes to processors unasked, or late.
+//! The vocabulary of interrupt faults: spurious and delayed interrupts.
 
 use super::{COMMON, LASTING, TARGET, ValueType, key};
 
@@ -7,12 +7,12 @@ fault!(
     "irq",
     &["target"],
     true,
-    "An interrupt that no device raised.",
+    "Raises an interrupt that no device requested.",
     [
         &[key(
             "line",
             ValueType::Int(0, 23),
-            "The line of the interrupt controller."
+            "The interrupt controller's input line."
         )
         .required(),],
         TARGET,
@@ -25,12 +25,12 @@ fault!(
     "nmi",
     &["target"],
     true,
-    "A non-maskable interrupt.",
+    "Raises a non-maskable interrupt.",
     [
         &[key(
             "vcpu",
             ValueType::Int(0, 7),
-            "Which vcpu gets it; by default the first."
+            "The index of the vCPU that receives it."
         )
         .default("0"),],
         TARGET,
@@ -43,9 +43,9 @@ fault!(
     "spurious-timer",
     &["target"],
     true,
-    "Timer interrupts that were not asked for.",
+    "Raises timer interrupts that the guest did not program.",
     [
-        &[key("rate", ValueType::Rate, "How often.").default("100/s"),],
+        &[key("rate", ValueType::Rate, "The rate of the interrupts.").default("100/s"),],
         TARGET,
         LASTING,
         COMMON
@@ -57,12 +57,12 @@ fault!(
     "delayed-timer",
     &["target"],
     true,
-    "Timer interrupts come late.",
+    "Delays timer interrupts.",
     [
         &[key(
             "by",
             ValueType::DurationRange,
-            "How late, or a range to draw from."
+            "The delay, or a range for a random one."
         )
         .required(),],
         TARGET,
@@ -72,11 +72,11 @@ fault!(
 );
 
 kinds! {
-    /// What goes wrong with interrupts.
+    /// The kinds of interrupt fault.
     InterruptKind {
-        Irq = IRQ, Harm, "A stray interrupt.";
-        Nmi = NMI, Harm, "A non-maskable interrupt.";
-        SpuriousTimer = SPURIOUS_TIMER, Harm, "Stray timer interrupts.";
-        DelayedTimer = DELAYED_TIMER, Harm, "Late timer interrupts.";
+        Irq = IRQ, Disruption, "Raises a spurious interrupt.";
+        Nmi = NMI, Disruption, "Raises a non-maskable interrupt.";
+        SpuriousTimer = SPURIOUS_TIMER, Disruption, "Raises spurious timer interrupts.";
+        DelayedTimer = DELAYED_TIMER, Disruption, "Delays timer interrupts.";
     }
 }

@@ -1,4 +1,4 @@
-//! Faults of memory: how much of it there is.
+//! The vocabulary of memory faults, which reduce the memory available to a node.
 
 use super::{COMMON, LASTING, TARGET, ValueType, key};
 
@@ -7,9 +7,14 @@ fault!(
     "memory-pressure",
     &["target"],
     true,
-    "Nodes run short of memory.",
+    "Reduces the memory that is available to nodes.",
     [
-        &[key("take", ValueType::Size, "How much is taken away.").required(),],
+        &[key(
+            "take",
+            ValueType::Size,
+            "The amount of memory to take away."
+        )
+        .required(),],
         TARGET,
         LASTING,
         COMMON
@@ -17,8 +22,8 @@ fault!(
 );
 
 kinds! {
-    /// What goes wrong with memory.
+    /// The kinds of memory fault.
     MemoryKind {
-        MemoryPressure = MEMORY_PRESSURE, Harm, "Memory runs short.";
+        MemoryPressure = MEMORY_PRESSURE, Disruption, "Reduces the available memory.";
     }
 }

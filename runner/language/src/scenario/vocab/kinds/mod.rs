@@ -1,12 +1,13 @@
-//! The kinds of fault: what goes wrong, and to whom.
+//! The fault kinds of the language, grouped into families such as network and disk.
 //!
-//! Each family has a file with the parameters of its kinds, their defaults, and a table of the kinds.
-//! [`FaultKind`] is made of the tables, so that a kind is written down once; the plan and the director have
-//! a file for each family, too, and the compiler sees to it that none of them leaves out a kind.
+//! Each family has a file with the keys and defaults of its kinds, and a table of the kinds.
+//! [`FaultKind`] is generated from these tables, so each kind is declared once. The plan and the
+//! fault injector also have one file per family, and exhaustive matches ensure that they handle
+//! every kind.
 
 use super::{KeyDef, NameKind, SectionDef, ValueType, key};
 
-/// A kind of fault: its name, positional arguments, documentation and keys.
+/// Defines the block of a fault kind: its name, positional arguments, documentation and keys.
 macro_rules! fault {
     ($id:ident, $name:literal, $args:expr, $variadic:literal, $doc:literal, [$($group:expr),+ $(,)?]) => {
         static $id: super::SectionDef = super::SectionDef {
@@ -19,7 +20,8 @@ macro_rules! fault {
     };
 }
 
-/// The kinds of a family, in the order of the language: for each its section, its role, and a few words.
+/// Defines the enum of a family's kinds, in vocabulary order, each with its block, role and
+/// summary.
 macro_rules! kinds {
     ($(#[$doc:meta])* $family:ident { $($kind:ident = $section:ident, $role:ident, $summary:literal;)+ }) => {
         $(#[$doc])*
@@ -29,10 +31,10 @@ macro_rules! kinds {
         }
 
         impl $family {
-            /// All of them, in the order of the language.
+            /// All kinds of the family, in vocabulary order.
             pub const ALL: &[Self] = &[$(Self::$kind),+];
 
-            /// Its name and its keys.
+            /// The definition of the kind's block.
             #[must_use]
             pub const fn section(self) -> &'static super::SectionDef {
                 match self {
@@ -46,19 +48,19 @@ macro_rules! kinds {
                 }
             }
 
-            pub(super) const fn role(self) -> super::Role {
+            pub(super) const fn role(self) -> super::FaultRole {
                 match self {
-                    $(Self::$kind => super::Role::$role,)+
+                    $(Self::$kind => super::FaultRole::$role,)+
                 }
             }
         }
     };
 }
 
-/// All families, and the kinds of all of them.
+/// Defines the enum of all families and the enum of all kinds.
 macro_rules! families {
     ($($family:ident($kinds:ident) = $name:literal, $doc:literal;)+) => {
-        /// What a fault is about. `random from=` takes families as well as kinds.
+        /// A group of related fault kinds. `random from=` accepts families as well as kinds.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         pub enum Family {
             $(#[doc = $doc] $family,)+
@@ -71,10 +73,10 @@ macro_rules! families {
         }
 
         impl Family {
-            /// All of them, in the order of the language.
+            /// All families, in vocabulary order.
             pub const ALL: &[Self] = &[$(Self::$family),+];
 
-            /// The word of the language.
+            /// The family's name in scenarios.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self {
@@ -84,7 +86,7 @@ macro_rules! families {
         }
 
         impl FaultKind {
-            /// All of them, in the order of the language.
+            /// All kinds, in vocabulary order.
             pub const ALL: &[Self] = &{
                 let mut all = [Self::Network(NetworkKind::Partition); 0 $(+ $kinds::ALL.len())+];
                 let mut count = 0;
@@ -99,7 +101,7 @@ macro_rules! families {
                 all
             };
 
-            /// What it is about.
+            /// The family that the kind belongs to.
             #[must_use]
             pub const fn family(self) -> Family {
                 match self {
@@ -107,7 +109,7 @@ macro_rules! families {
                 }
             }
 
-            /// Its parameters and their defaults.
+            /// The definition of the kind's block, with its keys and defaults.
             #[must_use]
             pub const fn section(self) -> &'static SectionDef {
                 match self {
@@ -121,7 +123,7 @@ macro_rules! families {
                 }
             }
 
-            const fn role(self) -> Role {
+            const fn role(self) -> FaultRole {
                 match self {
                     $(Self::$family(kind) => kind.role(),)+
                 }
@@ -147,28 +149,28 @@ pub use node::NodeKind;
 pub use process::ProcessKind;
 
 families! {
-    Network(NetworkKind) = "network", "Frames.";
-    Disk(DiskKind) = "disk", "Operations of disks.";
-    Node(NodeKind) = "node", "Machines as a whole.";
-    Process(ProcessKind) = "process", "Programs inside a machine.";
-    Clock(ClockKind) = "clock", "What a machine takes for the time.";
-    Memory(MemoryKind) = "memory", "The memory that there is.";
-    Interrupt(InterruptKind) = "interrupt", "What comes to processors, unasked or late.";
+    Network(NetworkKind) = "network", "Faults in the delivery of frames.";
+    Disk(DiskKind) = "disk", "Faults in disk operations.";
+    Node(NodeKind) = "node", "Faults of whole machines.";
+    Process(ProcessKind) = "process", "Faults of programs inside a machine.";
+    Clock(ClockKind) = "clock", "Faults of a machine's clocks.";
+    Memory(MemoryKind) = "memory", "Memory pressure.";
+    Interrupt(InterruptKind) = "interrupt", "Spurious or delayed interrupts.";
 }
 
-/// What a kind is there for.
+/// The purpose of a fault kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Role {
-    /// Harm.
-    Harm,
-    /// The end of other faults of its family before their time.
-    Cure,
-    /// Nothing bad: what operators do, under which the cluster has to hold, too.
-    Task,
+enum FaultRole {
+    /// Disrupts the cluster.
+    Disruption,
+    /// Ends other faults of its family early.
+    Recovery,
+    /// Performs an operator's task, which the cluster must also tolerate.
+    Operation,
 }
 
 impl Family {
-    /// The family of this name.
+    /// Looks up a family by name.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL
@@ -177,7 +179,7 @@ impl Family {
             .find(|family| family.name() == name)
     }
 
-    /// What `random` draws when it draws from the family, in the order of the language.
+    /// The kinds that `random` chooses from for this family, in vocabulary order.
     pub fn random_kinds(self) -> impl Iterator<Item = FaultKind> {
         let all = FaultKind::ALL.iter().copied();
         all.filter(move |kind| kind.family() == self && kind.is_random_candidate())
@@ -185,79 +187,82 @@ impl Family {
 }
 
 impl FaultKind {
-    /// The word of the language, which is that of plans and reports, too.
+    /// The kind's name in scenarios, plans and reports.
     #[must_use]
     pub const fn name(self) -> &'static str {
         self.section().name
     }
 
-    /// The kind of this name.
+    /// Looks up a kind by name.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.iter().copied().find(|kind| kind.name() == name)
     }
 
-    /// Whether `random` can draw it. What only ends other faults has to be written, and so have commands.
+    /// Whether `random` can inject this kind. Commands, and kinds that only end other faults, must
+    /// be scheduled explicitly.
     #[must_use]
     pub const fn is_random_candidate(self) -> bool {
         match self.role() {
-            Role::Harm => true,
-            Role::Cure | Role::Task => false,
+            FaultRole::Disruption => true,
+            FaultRole::Recovery | FaultRole::Operation => false,
         }
     }
 }
 
-/// Whom a fault hits.
+/// The keys that select a fault's nodes.
 const TARGET: &[KeyDef] = &[
     key(
         "target",
         ValueType::Names(NameKind::Selector),
-        "The nodes: names, `tag:NAME`, `role:NAME`, or one of `all`, `any`, `minority`, \
-         `majority`.",
+        "The affected nodes: names, `tag:NAME`, `role:NAME`, or one of `all`, `any`, \
+         `minority` and `majority`.",
     )
     .default("all"),
     key(
         "tag",
         ValueType::Names(NameKind::Tag),
-        "The nodes with one of these tags.",
+        "Restricts the target to nodes with one of these tags.",
     ),
     key(
         "role",
         ValueType::Names(NameKind::Role),
-        "The nodes with one of these roles.",
+        "Restricts the target to nodes with one of these roles.",
     ),
     key(
         "any",
         ValueType::Int(1, 4096),
-        "So many of the selected nodes, drawn each time.",
+        "Affects this many of the selected nodes, chosen at random each time.",
     ),
     key(
         "minority",
         ValueType::Bool,
-        "Fewer than half of the selected nodes, drawn each time.",
+        "Affects fewer than half of the selected nodes, chosen at random each time.",
     ),
     key(
         "majority",
         ValueType::Bool,
-        "More than half of the selected nodes, drawn each time.",
+        "Affects more than half of the selected nodes, chosen at random each time.",
     ),
 ];
 
-/// What every fault has.
+/// The keys that every fault has.
 const COMMON: &[KeyDef] = &[key(
     "name",
     ValueType::Text,
-    "What the fault is called in reports, so that its random choices stay the same when others are added.",
+    "The fault's name in reports. A fixed name keeps its random choices stable when other \
+     faults are added.",
 )];
 
-/// A fault that lasts.
+/// The keys of faults that have a duration.
 const LASTING: &[KeyDef] = &[key(
     "for",
     ValueType::DurationRange,
-    "How long it lasts, or a range to draw from; without it, until the quiet period or a `heal`.",
+    "The duration, or a range for a random one. Without it, the fault lasts until the quiet \
+     period, or until a `heal` or `resume` ends it.",
 )];
 
-/// Every kind of fault, as a key of each trigger.
+/// One key per fault kind, shared by all triggers.
 pub const KINDS: &[KeyDef] = &{
     let mut keys = [key("", ValueType::Bool, ""); FaultKind::ALL.len()];
     let mut i = 0;

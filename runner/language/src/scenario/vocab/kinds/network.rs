@@ -1,46 +1,54 @@
-//! Faults of networks: what becomes of frames.
+//! The vocabulary of network faults, which drop, delay or damage frames.
 
 use super::{COMMON, KeyDef, LASTING, NameKind, SectionDef, ValueType, key};
 
-/// Which frames a network fault touches.
+/// The keys that select the affected frames.
 const FRAMES: &[KeyDef] = &[
     key(
         "network",
         ValueType::Name(NameKind::Network),
-        "The network; by default all.",
+        "The affected network. The default is all networks.",
     ),
     key(
         "from",
         ValueType::Names(NameKind::Selector),
-        "Only frames sent by these nodes.",
+        "Affects only frames sent by these nodes.",
     )
     .default("all"),
     key(
         "to",
         ValueType::Names(NameKind::Selector),
-        "Only frames to these nodes.",
+        "Affects only frames sent to these nodes.",
     )
     .default("all"),
 ];
 
 static SIDE: SectionDef = SectionDef {
     name: "side",
-    doc: "The nodes of one side of a partition. Nodes on no side keep all their links.",
+    doc: "One side of a partition. Nodes that are on no side keep all their links.",
     args: &["node"],
     variadic: true,
-    groups: &[&[key("node", ValueType::Names(NameKind::Selector), "The nodes.").required()]],
+    groups: &[&[key(
+        "node",
+        ValueType::Names(NameKind::Selector),
+        "The nodes on this side.",
+    )
+    .required()]],
 };
 
-const CHANCE: &[KeyDef] = &[key("chance", ValueType::Ratio, "How many frames are hit.").required()];
+const CHANCE: &[KeyDef] = &[key(
+    "chance",
+    ValueType::Ratio,
+    "The probability that a frame is affected.",
+)
+.required()];
 
-/// Of the two kinds of jitter.
+/// The `overtake` key of the `latency` and `jitter` faults.
 const OVERTAKE: KeyDef = key(
     "overtake",
     ValueType::Bool,
-    "Whether each frame is late by a time of its own, so that frames overtake each \
-     other, as with Linux's netem. Without it they keep their order: one waits for \
-     the one before it, so that where many frames come within the jitter's time \
-     nearly each takes all of it.",
+    "Whether jitter may reorder frames, as with Linux's netem. Otherwise each frame waits \
+     for the one before it, so under heavy traffic nearly every frame gets the maximum delay.",
 )
 .default("false");
 
@@ -49,37 +57,44 @@ fault!(
     "partition",
     &["network"],
     false,
-    "Cuts a network between groups of nodes: the given sides, `groups` drawn ones, \
-     or one node off from the rest. Neighbours stay known, as with iptables; see \
-     `layer` of the network.",
+    "Partitions a network: into explicit sides, into random `groups`, or by isolating nodes. \
+     As with iptables rules, ARP and Neighbor Discovery still pass; see the network's \
+     `layer`.",
     [
         &[
             key(
                 "network",
                 ValueType::Name(NameKind::Network),
-                "The network; by default all."
+                "The affected network. The default is all networks."
             ),
-            key("side", ValueType::Block(&SIDE), "The nodes of one side.").many(),
+            key(
+                "side",
+                ValueType::Block(&SIDE),
+                "One side of the partition."
+            )
+            .many(),
             key(
                 "groups",
                 ValueType::Int(2, 4096),
-                "Into how many groups of drawn nodes."
+                "Splits the nodes into this many random groups."
             ),
             key(
                 "isolate",
                 ValueType::Names(NameKind::Selector),
-                "Nodes that are cut off, each from all others: names, `any`, `minority`."
+                "The nodes to cut off, each from all others: names, `any` or `minority`."
             ),
             key(
                 "among",
                 ValueType::Names(NameKind::Selector),
-                "Among whom `groups` and `isolate` cut. All others, such as clients, still reach every node."
+                "The nodes that `groups` and `isolate` apply to. All others, such as \
+                 clients, still reach every node."
             )
             .default("all"),
             key(
                 "one-way",
                 ValueType::Bool,
-                "Whether only frames from the first side (or the isolated nodes) to the others are cut."
+                "Whether to drop only the frames from the first side (or the isolated nodes) \
+                 to the others."
             )
             .default("false"),
         ],
@@ -93,12 +108,12 @@ fault!(
     "heal",
     &["network"],
     false,
-    "Ends network faults before their time.",
+    "Ends the active network faults early.",
     [
         &[key(
             "network",
             ValueType::Name(NameKind::Network),
-            "The network; by default all."
+            "The network to heal. The default is all networks."
         ),],
         COMMON
     ]
@@ -109,15 +124,15 @@ fault!(
     "latency",
     &["network"],
     false,
-    "Frames travel longer.",
+    "Adds a fixed delay to frames.",
     [
         FRAMES,
         &[
-            key("by", ValueType::Duration, "How much longer.").required(),
+            key("by", ValueType::Duration, "The added delay.").required(),
             key(
                 "jitter",
                 ValueType::Duration,
-                "How much more than that, drawn for each frame."
+                "The maximum random delay added to each frame on top of `by`."
             )
             .default("0"),
             OVERTAKE,
@@ -132,11 +147,11 @@ fault!(
     "jitter",
     &["network"],
     false,
-    "Frames travel longer by a time that is drawn for each.",
+    "Adds a random delay to each frame.",
     [
         FRAMES,
         &[
-            key("by", ValueType::Duration, "The longest of those times.").required(),
+            key("by", ValueType::Duration, "The maximum delay.").required(),
             OVERTAKE,
         ],
         LASTING,
@@ -149,15 +164,10 @@ fault!(
     "bandwidth",
     &["network"],
     false,
-    "A network gets slow.",
+    "Limits the bandwidth of a network.",
     [
         FRAMES,
-        &[key(
-            "rate",
-            ValueType::Bandwidth,
-            "How many bits per second are left."
-        )
-        .required(),],
+        &[key("rate", ValueType::Bandwidth, "The remaining bandwidth.").required(),],
         LASTING,
         COMMON
     ]
@@ -168,7 +178,7 @@ fault!(
     "loss",
     &["network"],
     false,
-    "Frames get lost.",
+    "Drops frames.",
     [FRAMES, CHANCE, LASTING, COMMON]
 );
 
@@ -177,7 +187,7 @@ fault!(
     "corrupt",
     &["network"],
     false,
-    "Frames arrive with a bit turned over.",
+    "Flips one bit in frames.",
     [FRAMES, CHANCE, LASTING, COMMON]
 );
 
@@ -186,14 +196,14 @@ fault!(
     "reorder",
     &["network"],
     false,
-    "Frames are overtaken by later ones.",
+    "Holds frames back so that later ones overtake them.",
     [
         FRAMES,
         CHANCE,
         &[key(
             "window",
             ValueType::Duration,
-            "How long such a frame is held back at most."
+            "The maximum time for which a frame is held back."
         )
         .default("5ms"),],
         LASTING,
@@ -206,7 +216,7 @@ fault!(
     "duplicate",
     &["network"],
     false,
-    "Frames arrive twice.",
+    "Delivers frames twice.",
     [FRAMES, CHANCE, LASTING, COMMON]
 );
 
@@ -215,20 +225,20 @@ fault!(
     "flap",
     &["network"],
     false,
-    "Links go down and come up again, over and over.",
+    "Takes links down and up repeatedly.",
     [
         FRAMES,
         &[
             key(
                 "down",
                 ValueType::DurationRange,
-                "How long they are down each time."
+                "How long the links are down in each cycle."
             )
             .default("200ms"),
             key(
                 "up",
                 ValueType::DurationRange,
-                "How long they are up in between."
+                "How long the links are up in each cycle."
             )
             .default("500ms"),
         ],
@@ -238,17 +248,17 @@ fault!(
 );
 
 kinds! {
-    /// What goes wrong with frames.
+    /// The kinds of network fault.
     NetworkKind {
-        Partition = PARTITION, Harm, "Cuts a network between groups of nodes.";
-        Heal = HEAL, Cure, "Ends network faults.";
-        Latency = LATENCY, Harm, "Frames travel longer.";
-        Jitter = JITTER, Harm, "Frames travel longer by a drawn time.";
-        Bandwidth = BANDWIDTH, Harm, "A network gets slow.";
-        Loss = LOSS, Harm, "Frames get lost.";
-        Corrupt = CORRUPT, Harm, "Frames are damaged.";
-        Reorder = REORDER, Harm, "Frames are overtaken.";
-        Duplicate = DUPLICATE, Harm, "Frames arrive twice.";
-        Flap = FLAP, Harm, "Links go down and up.";
+        Partition = PARTITION, Disruption, "Partitions a network.";
+        Heal = HEAL, Recovery, "Ends network faults.";
+        Latency = LATENCY, Disruption, "Delays frames.";
+        Jitter = JITTER, Disruption, "Delays frames by a random amount.";
+        Bandwidth = BANDWIDTH, Disruption, "Limits the bandwidth.";
+        Loss = LOSS, Disruption, "Drops frames.";
+        Corrupt = CORRUPT, Disruption, "Corrupts frames.";
+        Reorder = REORDER, Disruption, "Reorders frames.";
+        Duplicate = DUPLICATE, Disruption, "Duplicates frames.";
+        Flap = FLAP, Disruption, "Takes links down and up repeatedly.";
     }
 }

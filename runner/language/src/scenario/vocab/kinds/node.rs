@@ -1,4 +1,4 @@
-//! Faults of nodes: of a machine as a whole.
+//! The vocabulary of node faults, which affect a whole machine.
 
 use super::{COMMON, LASTING, TARGET, ValueType, key};
 
@@ -7,14 +7,14 @@ fault!(
     "kill",
     &["target"],
     true,
-    "Stops nodes at once. RAM is lost, and so is what the disks had not flushed.",
+    "Stops nodes immediately. Their RAM and their unflushed disk writes are lost.",
     [
         TARGET,
         &[key(
             "restart-after",
             ValueType::DurationRange,
-            "When they start again, or a range to draw from; without it, at the \
-             quiet period or by a `restart`."
+            "The delay before the nodes restart, or a range for a random one. Without it, \
+             they stay down until a `restart` or the quiet period."
         ),],
         COMMON
     ]
@@ -25,7 +25,7 @@ fault!(
     "restart",
     &["target"],
     true,
-    "Starts nodes that are down; nodes that run are reset.",
+    "Starts nodes that are down, and resets nodes that are running.",
     [TARGET, COMMON]
 );
 
@@ -34,7 +34,7 @@ fault!(
     "pause",
     &["target"],
     true,
-    "Nodes stand still, and notice nothing of it but the time.",
+    "Freezes nodes. When they resume, they notice only that time has passed.",
     [TARGET, LASTING, COMMON]
 );
 
@@ -43,7 +43,7 @@ fault!(
     "resume",
     &["target"],
     true,
-    "Ends a `pause` before its time.",
+    "Ends a `pause` early.",
     [TARGET, COMMON]
 );
 
@@ -52,20 +52,20 @@ fault!(
     "power-loss",
     &["target"],
     true,
-    "Nodes lose power together: as `kill`, and writes under way are torn.",
+    "Cuts the power of nodes simultaneously. Like `kill`, but writes in flight are torn.",
     [
         TARGET,
         &[
             key(
                 "restart-after",
                 ValueType::DurationRange,
-                "When they start again, or a range to draw from; without it, at the \
-                 quiet period or by a `restart`."
+                "The delay before the nodes restart, or a range for a random one. Without \
+                 it, they stay down until a `restart` or the quiet period."
             ),
             key(
                 "torn",
                 ValueType::Ratio,
-                "How many of the unflushed writes are kept in part."
+                "The fraction of unflushed writes that are partly persisted."
             )
             .default("50%"),
         ],
@@ -78,23 +78,28 @@ fault!(
     "throttle",
     &["target"],
     true,
-    "Nodes compute slower.",
+    "Slows down the CPUs of nodes.",
     [
         TARGET,
-        &[key("to", ValueType::Ratio, "What is left of their speed.").required(),],
+        &[key(
+            "to",
+            ValueType::Ratio,
+            "The remaining fraction of their speed."
+        )
+        .required(),],
         LASTING,
         COMMON
     ]
 );
 
 kinds! {
-    /// What goes wrong with machines.
+    /// The kinds of node fault.
     NodeKind {
-        Kill = KILL, Harm, "Nodes stop at once.";
-        Restart = RESTART, Harm, "Nodes start again.";
-        Pause = PAUSE, Harm, "Nodes stand still.";
-        Resume = RESUME, Cure, "Nodes go on.";
-        PowerLoss = POWER_LOSS, Harm, "Nodes lose power.";
-        Throttle = THROTTLE, Harm, "Nodes compute slower.";
+        Kill = KILL, Disruption, "Stops nodes immediately.";
+        Restart = RESTART, Disruption, "Starts or resets nodes.";
+        Pause = PAUSE, Disruption, "Freezes nodes.";
+        Resume = RESUME, Recovery, "Resumes paused nodes.";
+        PowerLoss = POWER_LOSS, Disruption, "Cuts the power of nodes.";
+        Throttle = THROTTLE, Disruption, "Slows down nodes.";
     }
 }

@@ -1,12 +1,12 @@
-//! Faults of processes: of programs inside a machine.
+//! The vocabulary of process faults, which affect programs inside a node.
 
 use super::{COMMON, KeyDef, LASTING, NameKind, TARGET, ValueType, key};
 
-/// Whose process it is.
+/// The key that selects the affected process.
 const PROCESS: &[KeyDef] = &[key(
     "process",
     ValueType::Name(NameKind::Process),
-    "The guest whose process it is; by default all of the node.",
+    "The guest whose process is affected. The default is all guests of the node.",
 )];
 
 fault!(
@@ -14,14 +14,15 @@ fault!(
     "process-kill",
     &["target"],
     true,
-    "Kills a program inside nodes and all that it started (SIGKILL).",
+    "Kills a program and all its descendants with SIGKILL.",
     [
         PROCESS,
         TARGET,
         &[key(
             "restart-after",
             ValueType::DurationRange,
-            "When it is started again; without it, as the guest's `restart` says."
+            "The delay before the program restarts. Without it, the guest's `restart` policy \
+             applies."
         ),],
         COMMON
     ]
@@ -32,7 +33,7 @@ fault!(
     "process-pause",
     &["target"],
     true,
-    "Stops a program inside nodes and all that it started (SIGSTOP, later SIGCONT).",
+    "Stops a program and all its descendants with SIGSTOP, and continues them later with SIGCONT.",
     [PROCESS, TARGET, LASTING, COMMON]
 );
 
@@ -41,7 +42,7 @@ fault!(
     "process-restart",
     &["target"],
     true,
-    "Kills a program inside nodes with all that it started, and starts it again.",
+    "Kills a program and all its descendants, and starts it again.",
     [
         PROCESS,
         TARGET,
@@ -49,13 +50,13 @@ fault!(
             key(
                 "grace",
                 ValueType::Duration,
-                "How long it may take to end by itself, after a signal, before it is killed.",
+                "How long the program has to exit after `signal` before it is killed.",
             )
             .default("0"),
             key(
                 "signal",
                 ValueType::Choice(&["TERM", "INT", "QUIT", "HUP"]),
-                "The signal that asks it to end.",
+                "The signal that asks the program to exit.",
             )
             .default("TERM")
         ],
@@ -68,27 +69,28 @@ fault!(
     "exec",
     &["target"],
     true,
-    "Runs a command on nodes, as an operator does: to add a member, to vacuum, to look whether all is well. \
-     It has to end with code 0. What it says is on the node's console.",
+    "Runs a command on nodes as an operator would, for example to add a member, vacuum a \
+     database or check its health. The command must exit with code 0. Its output goes to the \
+     node's console.",
     [
         TARGET,
         &[
             key(
                 "command",
                 ValueType::Texts,
-                "The program with its arguments, in which [names and addresses](#names-and-addresses) are \
-                 filled in."
+                "The program and its arguments. [Placeholders](#names-and-addresses) are expanded."
             )
             .required(),
             key(
                 "guest",
                 ValueType::Name(NameKind::Process),
-                "The guest whose user, environment and directory it has; by default the first of the node."
+                "The guest whose user, environment and working directory the command gets. \
+                 The default is the node's first guest."
             ),
             key(
                 "may-fail",
                 ValueType::Bool,
-                "Whether it may also end with another code."
+                "Whether a non-zero exit code is allowed."
             )
             .default("false"),
         ],
@@ -97,11 +99,11 @@ fault!(
 );
 
 kinds! {
-    /// What goes wrong with programs.
+    /// The kinds of process fault.
     ProcessKind {
-        ProcessKill = PROCESS_KILL, Harm, "A process dies.";
-        ProcessPause = PROCESS_PAUSE, Harm, "A process stands still.";
-        ProcessRestart = PROCESS_RESTART, Harm, "A process starts anew.";
-        Exec = EXEC, Task, "A command is run.";
+        ProcessKill = PROCESS_KILL, Disruption, "Kills a process.";
+        ProcessPause = PROCESS_PAUSE, Disruption, "Freezes a process.";
+        ProcessRestart = PROCESS_RESTART, Disruption, "Restarts a process.";
+        Exec = EXEC, Operation, "Runs a command.";
     }
 }
