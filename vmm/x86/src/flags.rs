@@ -272,7 +272,7 @@ mod tests {
     fn all() -> Vec<LazyFlags> {
         let values = [0u8, 1, 2, 0x7f, 0x80, 0x81, 0xfe, 0xff];
         let pairs = values.map(|a| values.map(|b| (a, b)));
-        let made = pairs.as_flattened().iter().flat_map(|&(a, b)| {
+        let computed = pairs.as_flattened().iter().flat_map(|&(a, b)| {
             let (sum, difference) = (a.wrapping_add(b), a.wrapping_sub(b));
             [
                 LazyFlags::added(sum, b),
@@ -288,7 +288,7 @@ mod tests {
             ]
         });
         let given = (0..1 << 12).map(LazyFlags::from_bits);
-        made.chain(given).collect()
+        computed.chain(given).collect()
     }
 
     #[test]

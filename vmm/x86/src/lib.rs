@@ -4,7 +4,7 @@
 //! its inputs. [`Cpu::run`] executes an exact number of instructions, or returns earlier with a
 //! [`CpuExit`]. It needs:
 //!
-//! - a [`GuestMemory`], the machine's RAM. Several CPUs may share one, and then run one at a time.
+//! - a [`CpuMemory`], the machine's RAM. Several CPUs may share one, and then run one at a time.
 //! - a [`CodeCache`] for decoded and JIT-compiled code. Machines can share JIT code through a
 //!   [`CodeStore`].
 //! - a [`Bus`], which the caller implements, for everything else: MMIO, ports, the local APIC and
@@ -18,28 +18,28 @@
 //! Run a real-mode program that writes a byte to the serial port:
 //!
 //! ```
-//! use chaosrun_x86::{Bus, BusContext, CodeCache, Cpu, CpuExit, CpuModel, GuestMemory};
+//! use chaosrun_x86::{Bus, BusAccess, CodeCache, Cpu, CpuExit, CpuModel, CpuMemory};
 //!
 //! #[derive(Default)]
 //! struct Serial(Vec<u8>);
 //!
 //! impl Bus for Serial {
-//!     fn write_port(&mut self, _: &mut BusContext, port: u16, _size: u8, value: u32) {
+//!     fn write_port(&mut self, _: &mut BusAccess, port: u16, _size: u8, value: u32) {
 //!         if port == 0x3f8 {
 //!             self.0.push(value as u8);
 //!         }
 //!     }
 //!     // The other methods return constants.
-//! #   fn read_port(&mut self, _: &mut BusContext, _: u16, _: u8) -> u32 { 0 }
-//! #   fn read_mmio(&mut self, _: &mut BusContext, _: u64, _: u8) -> u64 { 0 }
-//! #   fn write_mmio(&mut self, _: &mut BusContext, _: u64, _: u8, _: u64) {}
-//! #   fn read_msr(&mut self, _: &mut BusContext, _: u32) -> Option<u64> { None }
-//! #   fn write_msr(&mut self, _: &mut BusContext, _: u32, _: u64) -> bool { false }
-//! #   fn read_tsc(&mut self, _: &mut BusContext) -> u64 { 0 }
-//! #   fn tsc_adjusted(&mut self, _: &mut BusContext, _: u64) {}
-//! #   fn read_cr8(&mut self, _: &mut BusContext) -> u64 { 0 }
-//! #   fn write_cr8(&mut self, _: &mut BusContext, _: u64) {}
-//! #   fn random(&mut self, _: &mut BusContext) -> u64 { 0 }
+//! #   fn read_port(&mut self, _: &mut BusAccess, _: u16, _: u8) -> u32 { 0 }
+//! #   fn read_mmio(&mut self, _: &mut BusAccess, _: u64, _: u8) -> u64 { 0 }
+//! #   fn write_mmio(&mut self, _: &mut BusAccess, _: u64, _: u8, _: u64) {}
+//! #   fn read_msr(&mut self, _: &mut BusAccess, _: u32) -> Option<u64> { None }
+//! #   fn write_msr(&mut self, _: &mut BusAccess, _: u32, _: u64) -> bool { false }
+//! #   fn read_tsc(&mut self, _: &mut BusAccess) -> u64 { 0 }
+//! #   fn tsc_adjusted(&mut self, _: &mut BusAccess, _: u64) {}
+//! #   fn read_cr8(&mut self, _: &mut BusAccess) -> u64 { 0 }
+//! #   fn write_cr8(&mut self, _: &mut BusAccess, _: u64) {}
+//! #   fn random(&mut self, _: &mut BusAccess) -> u64 { 0 }
 //! }
 //!
 //! #[repr(align(4096))]
@@ -47,7 +47,7 @@
 //!
 //! let mut ram = Box::new(Ram([0; 4096]));
 //! // SAFETY: `ram` outlives `memory` and is accessed only through it.
-//! let mut memory = unsafe { GuestMemory::new(ram.0.as_mut_ptr(), 4096, 0) };
+//! let mut memory = unsafe { CpuMemory::new(ram.0.as_mut_ptr(), 4096, 0) };
 //! // mov dx, 0x3f8; mov al, 'A'; out dx, al; hlt
 //! assert!(memory.write(0, &[0xba, 0xf8, 0x03, 0xb0, b'A', 0xee, 0xf4]));
 //!
@@ -117,8 +117,6 @@ mod simd;
 mod snapshot;
 mod state;
 mod tlb;
-#[cfg(test)]
-mod vendor;
 mod watch;
 mod word;
 

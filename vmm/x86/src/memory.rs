@@ -4,7 +4,7 @@
 //! The memory records only where decoded instructions are. The decoded blocks live in a separate
 //! code cache, which asks for the overwritten pages before it executes anything. Memory can
 //! therefore be copied and restored without its code. A caller that replaces the contents directly
-//! must call [`GuestMemory::forget_code`].
+//! must call [`CpuMemory::forget_code`].
 
 /// The size of a page in bytes.
 pub const PAGE_SIZE: u64 = 4096;
@@ -159,9 +159,9 @@ pub(crate) struct ProtectionCursor {
 /// The maximum length of the protection log. Beyond it, all pages are write-protected.
 const PROTECTIONS: usize = 4096;
 
-// SAFETY: the creator of the `GuestMemory` owns the mapping, which outlives it by the contract of
+// SAFETY: the creator of the `CpuMemory` owns the mapping, which outlives it by the contract of
 // `new`. The mapping is modified only through `&mut self` or by the CPU that borrows the
-// `GuestMemory` mutably.
+// `CpuMemory` mutably.
 unsafe impl Send for CpuMemory {}
 
 impl std::fmt::Debug for CpuMemory {
@@ -178,7 +178,7 @@ impl CpuMemory {
     ///
     /// # Safety
     /// `base` must point to a readable and writable mapping of `low + high` bytes that stays valid
-    /// as long as the `GuestMemory` lives. Nothing else may write to it while a CPU runs.
+    /// as long as the `CpuMemory` lives. Nothing else may write to it while a CPU runs.
     ///
     /// # Panics
     /// If `base` or a size is not a multiple of the page size, or `low` exceeds 4 GiB.
@@ -404,7 +404,7 @@ impl CpuMemory {
             offset.is_multiple_of(PAGE_SIZE) && offset < self.size(),
             "there is no page at offset {offset:#x}"
         );
-        // SAFETY: the page lies in the mapping, which nobody writes while the memory is borrowed.
+        // SAFETY: the page lies in the mapping, which is not written while the memory is borrowed.
         unsafe { &*self.base.add(offset as usize).cast() }
     }
 

@@ -84,7 +84,7 @@ fn is_memory_type(kind: u8) -> bool {
 pub struct MsrAccess {
     /// The value read or written; `None` raises #GP(0).
     pub value: Option<u64>,
-    /// Whether the bus asked the CPU to stop; see [`crate::BusContext::stop`].
+    /// Whether the bus asked the CPU to stop; see [`crate::BusAccess::stop`].
     pub stop: bool,
 }
 

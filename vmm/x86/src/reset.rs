@@ -83,9 +83,9 @@ pub(crate) fn power_on(model: &CpuModel) -> CpuState {
 
 /// The state after INIT, which preserves the x87 and SSE state and most MSRs.
 pub(crate) fn init(model: &CpuModel, before: &CpuState) -> CpuState {
-    let kept = cr0::CD | cr0::NW;
+    let preserved = cr0::CD | cr0::NW;
     let mut state = power_on(model);
-    state.cr0 = cr0::ET | before.cr0 & kept;
+    state.cr0 = cr0::ET | before.cr0 & preserved;
     state.xcr0 = before.xcr0;
     state.xmm = before.xmm;
     state.ymm_high = before.ymm_high;

@@ -45,10 +45,10 @@ pub(crate) fn enter(cpu: &mut Cpu, block: *const BasicBlock, rip: u64) -> BlockF
 #[inline(always)]
 pub(crate) fn count_execution(cpu: &mut Cpu, block: *const BasicBlock) {
     // SAFETY: callers pass a block of the cache.
-    let heat = unsafe { &(*block).jit_countdown };
-    if heat.get() != 0 {
-        heat.set(heat.get() - 1);
-        if heat.get() == 0 {
+    let countdown = unsafe { &(*block).jit_countdown };
+    if countdown.get() != 0 {
+        countdown.set(countdown.get() - 1);
+        if countdown.get() == 0 {
             cpu.compile(block);
         }
     }

@@ -94,8 +94,8 @@ pub(crate) fn execute(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcom
     write_results(cpu, native, &frame, linear)?;
     let (changed, defined) = native.effects.flags;
     if changed != 0 {
-        let kept = cpu.lazy.bits() & !changed;
-        cpu.lazy = LazyFlags::from_bits(kept | frame.flags & defined);
+        let preserved = cpu.lazy.bits() & !changed;
+        cpu.lazy = LazyFlags::from_bits(preserved | frame.flags & defined);
     }
     Ok(InsnOutcome::Next)
 }
@@ -262,23 +262,23 @@ pub(crate) fn masked_move(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOu
     let mask = cpu.ymm(number(ins.op1_register()));
     let count = ins.op1_register().size() / size;
     let chosen = (0..count).filter(|index| is_selected(&mask, *index, size));
-    let place =
+    let address =
         |cpu: &Cpu, index: usize| cpu.wrap_linear(linear.wrapping_add((index * size) as u64));
     if ins.op0_kind() == OpKind::Memory {
         let source = cpu.ymm(number(ins.op2_register()));
         // Probe first, so that a fault leaves all elements unwritten.
         for index in chosen.clone() {
-            cpu.probe_write(place(cpu, index), size as u64)?;
+            cpu.probe_write(address(cpu, index), size as u64)?;
         }
         for index in chosen {
             let value = element(&source, index, size);
-            cpu.store_slow(place(cpu, index), size as u64, value)?;
+            cpu.store_slow(address(cpu, index), size as u64, value)?;
         }
         return Ok(InsnOutcome::Next);
     }
     let mut loaded = [0; 4];
     for index in chosen {
-        let value = cpu.load_slow(place(cpu, index), size as u64)?;
+        let value = cpu.load_slow(address(cpu, index), size as u64)?;
         set_element(&mut loaded, index, size, value);
     }
     cpu.set_ymm(number(ins.op0_register()), loaded);

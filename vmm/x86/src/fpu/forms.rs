@@ -37,7 +37,7 @@ pub(super) enum ArithOperands {
     Memory(MemFormat),
 }
 
-/// What a comparison compares ST(0) with.
+/// The operand that a comparison compares ST(0) with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum CompareWith {
     Sti,

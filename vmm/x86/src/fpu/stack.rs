@@ -14,7 +14,7 @@ pub(super) const C3: u16 = 0x4000;
 /// The exceptions that a control word can mask.
 const MASKABLE: u16 = 0x3f;
 
-/// Where the result of an operation goes, which decides what an unmasked overflow or underflow does.
+/// The destination of a result, which determines the response to an unmasked overflow or underflow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ResultDestination {
     Register,

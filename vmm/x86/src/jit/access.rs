@@ -1,4 +1,5 @@
-//! From the guest's addresses to the host's, by the [shortcuts](crate::tlb::FastTlb) at R10.
+//! Inline address translation in JIT code: guest linear addresses to host addresses, through the
+//! [fast TLB](crate::tlb::FastTlb) that R10 points to.
 
 use std::mem::offset_of;
 
@@ -225,8 +226,8 @@ impl Emitter<'_> {
     /// Translates the memory operand of op `index` and returns it as a host operand relative to
     /// RAX. Clobbers RCX and RDX.
     pub(super) fn operand(&mut self, index: usize, mem: MemOperand) -> HostOperand {
-        if let Some(&Some(share)) = self.lookups.get(index) {
-            return self.shared_operand(index, mem, share);
+        if let Some(&Some(lookup)) = self.lookups.get(index) {
+            return self.shared_operand(index, mem, lookup);
         }
         let MemOperand { access, size, .. } = mem;
         self.address(&mem.at, true);
@@ -246,32 +247,32 @@ impl Emitter<'_> {
         &mut self,
         index: usize,
         mem: MemOperand,
-        share: SharedLookup,
+        lookup: SharedLookup,
     ) -> HostOperand {
         assert!(
-            (mem.access, mem.size) == (share.access, share.size),
+            (mem.access, mem.size) == (lookup.access, lookup.size),
             "the access differs from the planned lookup"
         );
-        if share.is_first {
-            let disp = mem.at.disp - i32::from(share.distance);
+        if lookup.is_first {
+            let disp = mem.at.disp - i32::from(lookup.distance);
             self.address(&Op { disp, ..mem.at }, true);
             if mem.is_aligned {
                 asm!(self, test al, mem.size as i8 - 1);
                 self.jump(JNE, ColdPath::Exit(BlockExit::Handler(index)));
             }
-            emit_tlb_lookup(&mut self.asm, mem.access, share.span.into());
+            emit_tlb_lookup(&mut self.asm, mem.access, lookup.span.into());
             self.finish_lookup(
                 JA,
                 index,
                 mem.access,
-                SlowPath::SharedTlbMiss(mem.access, share.span),
+                SlowPath::SharedTlbMiss(mem.access, lookup.span),
             );
-            self.save(RAX, 8, pinned::pointer(share.pointer));
-        } else if self.in_rax != Some(share.pointer) {
-            self.load(RAX, 8, pinned::pointer(share.pointer));
+            self.save(RAX, 8, pinned::pointer(lookup.pointer));
+        } else if self.in_rax != Some(lookup.pointer) {
+            self.load(RAX, 8, pinned::pointer(lookup.pointer));
         }
-        self.in_rax = Some(share.pointer);
-        HostOperand::At(RAX, share.distance.into())
+        self.in_rax = Some(lookup.pointer);
+        HostOperand::At(RAX, lookup.distance.into())
     }
 
     /// Like [`Self::operand`], for the memory operand stored in the op itself.
@@ -286,9 +287,9 @@ impl Emitter<'_> {
 
     /// Loads the host address of a memory operand into RAX.
     pub(super) fn load_host_address(&mut self, index: usize, mem: MemOperand) {
-        let place = self.operand(index, mem);
-        if place != AT_RAX {
-            self.instruction(8, &[0x8d], RAX, place);
+        let operand = self.operand(index, mem);
+        if operand != AT_RAX {
+            self.instruction(8, &[0x8d], RAX, operand);
             self.in_rax = None;
         }
     }

@@ -142,8 +142,8 @@ impl Emitter<'_> {
         size: u64,
         change: impl FnOnce(&mut Self, HostOperand),
     ) {
-        if let Some(home) = pinned_whole(register) {
-            return change(self, HostOperand::Host(home));
+        if let Some(pinned) = pinned_whole(register) {
+            return change(self, HostOperand::Host(pinned));
         }
         self.get(RDX, register, size);
         change(self, HostOperand::Host(RDX));
@@ -160,7 +160,7 @@ impl Emitter<'_> {
             // Use a separate load: some hosts forward a recent store to a plain load without
             // latency, but not to a load-and-operate instruction.
             SecondOperand::Register(from) => HostOperand::Host(self.source(from, size, RCX)),
-            SecondOperand::Memory(place) => place,
+            SecondOperand::Memory(operand) => operand,
         };
         match (first, second) {
             (_, HostOperand::Host(host)) => {

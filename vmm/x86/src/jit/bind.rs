@@ -375,19 +375,13 @@ impl JitBindings {
             // was compiled. No other reference to its ops is live.
             unsafe { (*operation(block, index)).func = compiled_op.entry };
         }
-        let pieces = Arc::clone(&compiled.ops);
+        let ops = Arc::clone(&compiled.ops);
         if self.blocks.len() <= number as usize {
             self.blocks.resize(number as usize + 1, std::ptr::null());
         }
         self.blocks[number as usize] = block;
         self.counts.adopted += 1;
-        self.attached.insert(
-            block,
-            AttachedCode {
-                number,
-                ops: pieces,
-            },
-        );
+        self.attached.insert(block, AttachedCode { number, ops });
     }
 
     /// Whether guest page `index` may be bound to the shared store page `page`.
@@ -427,10 +421,10 @@ impl JitBindings {
 fn taken_follows(block: &BasicBlock) -> bool {
     let [other, taken] = block.links.each_ref().map(|link| {
         // SAFETY: links lead to blocks of the cache, which is not cleared meanwhile.
-        let heat = unsafe { link.get().as_ref() }.map(|next| next.jit_countdown.get());
+        let countdown = unsafe { link.get().as_ref() }.map(|next| next.jit_countdown.get());
         // Rank last both a successor that never executed and one that is already compiled (0 wraps
         // around).
-        heat.unwrap_or(u8::MAX).wrapping_sub(1)
+        countdown.unwrap_or(u8::MAX).wrapping_sub(1)
     });
     taken < other
 }

@@ -97,9 +97,9 @@ impl Emitter<'_> {
 
     /// Pushes the address of the next instruction onto the guest stack.
     pub(super) fn push_return(&mut self, index: usize) {
-        let room = self.reserve_push_slots(index, 1);
+        let slot = self.reserve_push_slots(index, 1);
         self.rip(RCX, self.ops[index].end_offset());
-        self.save(RCX, 8, room);
+        self.save(RCX, 8, slot);
     }
 
     /// Emits the landing pad for the return from a call, which expects the guest's return address
@@ -170,9 +170,9 @@ impl Emitter<'_> {
         self.chain_if(code, first);
         if let Some((counter, step)) = self.counter {
             // ADD to the edge counter, in its short encoding.
-            let last_way =
+            let last_edge =
                 HostOperand::At(R10, counter + offset_of!(BlockCounters, last_edge) as i32);
-            self.with_constant((0x80, 0), 2, last_way, step.into());
+            self.with_constant((0x80, 0), 2, last_edge, step.into());
         }
         self.chain(JMP, last);
     }

@@ -17,8 +17,8 @@ const KERNEL_THRESHOLD: u8 = 1;
 /// A machine's cache of decoded and JIT-compiled guest code, shared by its vCPUs.
 ///
 /// The cache is not machine state: discarding it affects only speed. It is tied to one
-/// [`GuestMemory`] at a time, which reports overwritten code. The cache is flushed when it is used
-/// with another memory, or after [`GuestMemory::forget_code`].
+/// [`CpuMemory`] at a time, which reports overwritten code. The cache is flushed when it is used
+/// with another memory, or after [`CpuMemory::forget_code`].
 pub struct CodeCache {
     pub(crate) blocks: BlockCache,
     pub(crate) jit: JitBindings,

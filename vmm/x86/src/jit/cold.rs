@@ -28,7 +28,7 @@ pub(super) struct AssembledCode {
 type ExitEmitter<'a> = &'a mut dyn FnMut(&mut Emitter<'_>, BlockExit);
 
 impl Emitter<'_> {
-    /// Where jumps from other blocks lead: behind the [doorstep](super::patch::CALL_PROLOGUE).
+    /// The entry point for chained jumps, after the [call prologue](super::patch::CALL_PROLOGUE).
     pub(super) fn entry(&self) -> *const u8 {
         (self.base + 1) as *const u8
     }

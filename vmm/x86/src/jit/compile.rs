@@ -30,7 +30,7 @@ pub(super) struct CompileRequest<'a> {
     pub code: &'a [u8],
     /// The store page in which the block's only instruction ends, if it spans two pages.
     pub second: Option<u32>,
-    /// What each execution adds to its [heat](crate::tlb::BlockCounters).
+    /// The amount that each execution adds to the block's [counters](crate::tlb::BlockCounters).
     pub step: i8,
 }
 
@@ -155,12 +155,12 @@ impl Emitter<'_> {
         liveness: &[FlagLiveness],
         cold: *mut u8,
     ) -> Vec<CompiledOp> {
-        let piece = |op: &Op| CompiledOp {
+        let interpreted = |op: &Op| CompiledOp {
             handler: op.func,
             entry: op.func,
             code: 0,
         };
-        let mut compiled_ops: Vec<_> = self.ops.iter().map(piece).collect();
+        let mut compiled_ops: Vec<_> = self.ops.iter().map(interpreted).collect();
         // The interpreter can enter at the first op, and after any op that may fall back to it.
         let mut enterable = true;
         let mut index = 0;
@@ -187,9 +187,9 @@ impl Emitter<'_> {
         flag_liveness: FlagLiveness,
     ) -> usize {
         self.flags_in_host &= jit_ops[index].is_some_and(JitOp::preserves_host_flags);
-        if let Some(row) = StackRun::at_start(&jit_ops[index..], &self.ops[index..]) {
-            self.stack_run(index, row);
-            return row.len();
+        if let Some(run) = StackRun::at_start(&jit_ops[index..], &self.ops[index..]) {
+            self.stack_run(index, run);
+            return run.len();
         }
         match jit_ops[index] {
             None => self.fall_back(index),

@@ -1,8 +1,9 @@
-//! The pieces that the code of an operation is put together from.
+//! The JIT's [`Emitter`] and its basic building blocks: register moves, address computation and
+//! jumps to cold code.
 //!
-//! Between two operations nothing is in the host's registers but RDI, the CPU, and what
-//! has a [home](super::pinned) there. The host's flags may be the guest's: what goes by them has no entry for
-//! handlers, and is left to its own by those who come from one.
+//! Between two ops, the only live host registers are RDI, which points to the CPU, and the
+//! [pinned](super::pinned) ones. The host flags may also hold the guest flags. An op that relies on
+//! that has no entry point from the interpreter.
 
 use dynasmrt::x64::X64Relocation;
 use dynasmrt::{DynasmApi, VecAssembler};
@@ -216,14 +217,14 @@ impl<'a> Emitter<'a> {
 
     /// Reads the guest's register at a byte offset, zero-extended from `size` bytes.
     pub(super) fn get(&mut self, host: u8, from: u8, size: u64) {
-        let place = self.guest_operand(from);
-        self.load(host, size, place);
+        let operand = self.guest_operand(from);
+        self.load(host, size, operand);
     }
 
     /// Like [`Self::get`], but sign-extends to 64 bits.
     pub(super) fn get_signed(&mut self, host: u8, from: u8, size: u64) {
-        let place = self.guest_operand(from);
-        self.load_signed(host, 8, size, place);
+        let operand = self.guest_operand(from);
+        self.load_signed(host, 8, size, operand);
     }
 
     /// Returns a host register whose low `size` bytes hold the guest register: its pinned register,

@@ -176,8 +176,9 @@ impl Emitter<'_> {
         self.put(dst, sum, 4);
     }
 
-    /// ADOX or ADCX, by an ADC, so that the host need not have them. OF and CF are each the lowest bit of a
-    /// byte of their own where [flags](super::eflags) are kept, so that neither chain waits for the other.
+    /// Emits ADOX or ADCX using ADC, so that the host need not support ADX. In the
+    /// [stored flags](super::eflags), OF and CF are bit 0 of separate bytes, so the two carry chains
+    /// do not depend on each other.
     pub(super) fn add_by_flag(
         &mut self,
         index: usize,
@@ -224,8 +225,8 @@ impl Emitter<'_> {
 
     /// Compares a host register with a guest register.
     fn compare(&mut self, host: u8, with: u8, size: u64) {
-        let place = self.guest_operand(with);
-        self.instruction(size, &[0x3b], host, place);
+        let operand = self.guest_operand(with);
+        self.instruction(size, &[0x3b], host, operand);
     }
 
     pub(super) fn read_segment(&mut self, dst: u8, segment: usize, size: u64) {

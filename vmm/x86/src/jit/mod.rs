@@ -64,16 +64,20 @@
 //!   overwrites code, it is repeated.
 //! - **`Cpu::store_delta`** is recomputed on entering a page, after binding a page, and before each
 //!   chain of blocks. Overwriting code ends the chain.
-//! - **Overwritten pages** ([`GuestMemory::take_overwritten`](crate::GuestMemory)) are invalidated
+//! - **Overwritten pages** ([`CpuMemory::take_overwritten`](crate::CpuMemory)) are invalidated
 //!   as part of the write if a CPU wrote them. After a write by a device or an interrupt injection,
 //!   the next CPU to run invalidates them first. Nothing else can write while a CPU runs, because
 //!   the CPU borrows the memory. A different memory, or one after
-//!   [`forget_code`](crate::GuestMemory::forget_code), has a cache ID that does not match, so the
+//!   [`forget_code`](crate::CpuMemory::forget_code), has a cache ID that does not match, so the
 //!   cache is flushed ([`CodeCache::sync`]).
 //! - **`unbind_counts`** and the execution counters are only heuristics.
 //! - The vCPUs of a machine run one at a time, and each compares the binding epoch and the
 //!   generation when it starts. Machines share only the store, whose metadata is guarded by its
 //!   mutex and whose code by its execution lock.
+//!
+//! [`JitBindings::unbind`]: bind::JitBindings::unbind
+//! [`JitBindings::compile_cross_page`]: bind::JitBindings::compile_cross_page
+//! [`JitBindings::invalidate`]: bind::JitBindings::invalidate
 
 #![expect(
     clippy::useless_conversion,

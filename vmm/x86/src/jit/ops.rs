@@ -246,7 +246,7 @@ impl Emitter<'_> {
                 self.require(index, JitFeature::Ymm);
                 asm!(self, vzeroupper);
             }
-            JitOp::Helper(errand) => self.call_helper(index, errand),
+            JitOp::Helper(helper) => self.call_helper(index, helper),
             JitOp::SwapGs => self.swap_gs(index),
             JitOp::ClearDirection => asm!(self, and DWORD [rdi + field::RFLAGS], !flags::DF as i32),
             _ => self.stack(index, jit_op, flags),

@@ -1,8 +1,8 @@
-//! The guest's registers that are in the host's while compiled code runs.
+//! Guest registers that are pinned to host registers while JIT code runs.
 //!
-//! Compiled code is entered and left by stubs that move them there and back, so that whoever is not compiled
-//! finds all registers in the CPU. Besides them R9 has the budget, and R10 the
-//! [shortcuts](crate::tlb::FastTlb).
+//! The entry and exit stubs load and store them, so Rust code always finds all registers in the
+//! `Cpu` struct. In addition, R9 holds the instruction budget and R10 points to the
+//! [fast TLB](crate::tlb::FastTlb).
 
 use dynasmrt::{DynasmApi, DynasmLabelApi, dynasm};
 
@@ -38,8 +38,8 @@ const PINNED: [(usize, u8); 8] = [
 
 /// The host register pinned to the guest register that contains byte offset `offset`, if any.
 pub(super) fn pinned_register(offset: u8) -> Option<u8> {
-    let mut homes = PINNED.iter();
-    let found = homes.find(|(register, _)| *register == usize::from(offset / 8));
+    let mut pairs = PINNED.iter();
+    let found = pairs.find(|(register, _)| *register == usize::from(offset / 8));
     found.map(|(_, host)| *host)
 }
 

@@ -277,7 +277,7 @@ impl JitOp {
             | Self::IncDec { memory, .. }
             | Self::MultiplyBy { memory, .. }
             | Self::Cmov { memory, .. } => memory,
-            Self::MultiplyPair { by: place, .. } => place.in_memory(),
+            Self::MultiplyPair { by: operand, .. } => operand.in_memory(),
             Self::Crc32 { from, .. } | Self::Scan { from, .. } | Self::CountOnes { from, .. } => {
                 from.in_memory()
             }

@@ -111,7 +111,7 @@ impl SseOp {
         for n in 0..ins.op_count() {
             match (ins.op_kind(n), code.op_kind(n)) {
                 (OpKind::Immediate8, _) => op.immediate = Some(ins.immediate8()),
-                (OpKind::Memory, _) => op.mem = Some(touch(ins, n, &shape)?),
+                (OpKind::Memory, _) => op.mem = Some(mem_operand(ins, n, &shape)?),
                 (_, Kind::xmm_reg | Kind::r32_reg | Kind::r64_reg) => op.register = field(ins, n),
                 _ => op.other = Some(field(ins, n)),
             }
@@ -136,7 +136,7 @@ fn field(ins: &Instruction, n: u32) -> ModRmField {
     }
 }
 
-fn touch(ins: &Instruction, n: u32, shape: &SimdShape) -> Option<MemOperand> {
+fn mem_operand(ins: &Instruction, n: u32, shape: &SimdShape) -> Option<MemOperand> {
     let access = if n == 0 {
         MemAccess::Write
     } else {
@@ -157,9 +157,9 @@ impl Emitter<'_> {
         }
         let mut other = match (op.other, op.mem) {
             (Some(field), _) => HostOperand::Host(self.host_for(field)),
-            (None, touch) => self.operand(
+            (None, mem) => self.operand(
                 index,
-                touch.expect("the second operand is a register or memory"),
+                mem.expect("the second operand is a register or memory"),
             ),
         };
         if op.takes_lengths {
@@ -176,12 +176,12 @@ impl Emitter<'_> {
         self.instruction(if op.is_wide { 8 } else { 4 }, opcode, register, other);
         self.asm.extend(op.immediate.as_slice());
         if let Some(to) = op.written() {
-            let made = if op.gives_index {
+            let result = if op.gives_index {
                 RCX
             } else {
                 dest_register(to, 8, RCX)
             };
-            self.put(to, made, 8);
+            self.put(to, result, 8);
         }
         if flags && op.sets_flags {
             self.capture_flags();

@@ -432,13 +432,11 @@ impl StoreInner {
         unsafe {
             for (number, old) in self.pending_traces.drain(..) {
                 let CompiledBlock {
-                    target,
-                    incoming: aimed,
-                    ..
+                    target, incoming, ..
                 } = &mut self.blocks[number as usize];
                 forward(old, target.entry);
-                aimed.retain(|site| (**site).is_chained_to(target.store_addr));
-                aimed
+                incoming.retain(|site| (**site).is_chained_to(target.store_addr));
+                incoming
                     .iter()
                     .for_each(|site| (**site).chain(target.store_addr, target.entry));
             }

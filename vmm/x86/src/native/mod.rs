@@ -320,7 +320,7 @@ fn uses_mxcsr(ins: &Instruction) -> bool {
 /// The flags that an instruction changes, and those that it defines.
 fn flags(ins: &Instruction) -> (u64, u64) {
     let bits = |flags: u32| {
-        let places = [
+        let positions = [
             (RflagsBits::CF, 0),
             (RflagsBits::PF, 2),
             (RflagsBits::AF, 4),
@@ -328,8 +328,8 @@ fn flags(ins: &Instruction) -> (u64, u64) {
             (RflagsBits::SF, 7),
             (RflagsBits::OF, 11),
         ];
-        let set = places.into_iter().filter(|(flag, _)| flags & flag != 0);
-        set.fold(0, |all, (_, place)| all | 1 << place)
+        let set = positions.into_iter().filter(|(flag, _)| flags & flag != 0);
+        set.fold(0, |all, (_, position)| all | 1 << position)
     };
     let changed = bits(ins.rflags_modified());
     (changed, changed & !bits(ins.rflags_undefined()))

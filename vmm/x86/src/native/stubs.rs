@@ -56,12 +56,12 @@ pub(super) fn stub(
     let mut encoder = Encoder::new(64);
     encoder.encode(&ins, 0).ok()?;
     let code = wrap_instruction(&encoder.take_buffer(), operands, is_vector);
-    let place = STORE
+    let address = STORE
         .lock()
         .unwrap_or_else(PoisonError::into_inner)
         .put(code)?;
     // SAFETY: a complete function has been written at this address and is never removed.
-    Some(unsafe { std::mem::transmute::<*const u8, Stub>(place) })
+    Some(unsafe { std::mem::transmute::<*const u8, Stub>(address) })
 }
 
 /// Wraps an encoded instruction in code that loads its operands and stores its results.
@@ -75,14 +75,14 @@ fn wrap_instruction(instruction: &[u8], operands: &[NativeOperand; 4], is_vector
     };
     let vector = |n: u8| offset_of!(NativeFrame, vectors) + 32 * usize::from(n);
     let general = |n: u8| offset_of!(NativeFrame, general) + 8 * usize::from(n);
-    let places = |wanted: fn(&NativeOperand) -> bool| {
+    let positions = |wanted: fn(&NativeOperand) -> bool| {
         let numbered = (0..).zip(operands);
         numbered
             .filter(move |(_, operand)| wanted(operand))
             .map(|(n, _)| n)
     };
-    let vectors = || places(|operand| matches!(operand, NativeOperand::Vector(_)));
-    let generals = || places(|operand| matches!(operand, NativeOperand::General(_)));
+    let vectors = || positions(|operand| matches!(operand, NativeOperand::Vector(_)));
+    let generals = || positions(|operand| matches!(operand, NativeOperand::General(_)));
     if is_vector {
         // STMXCSR and LDMXCSR.
         at(&[0x0f, 0xae], 3, offset_of!(NativeFrame, host_mxcsr));

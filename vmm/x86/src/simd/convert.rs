@@ -124,7 +124,7 @@ fn packed(code: Code) -> Option<SimdPrim> {
         Code::Cvttps2pi_mm_xmmm64 => low_half::<Cvttps2dq>,
         Code::Cvtpd2pi_mm_xmmm128 => float::<Cvtpd2dq>,
         Code::Cvttpd2pi_mm_xmmm128 => float::<Cvttpd2dq>,
-        _ => return hosted(code),
+        _ => return native_prim(code),
     })
 }
 

@@ -45,7 +45,7 @@ pub(super) trait IntOp {
 }
 
 /// Declares host instructions that ignore MXCSR, the guest forms that each one implements, and a
-/// function `hosted` that looks them up.
+/// function `native_prim` that looks them up.
 macro_rules! int_ops {
     ($($name:ident $op:literal { $($code:ident: $form:ident),+ $(,)? })+) => {
         $(
@@ -70,7 +70,7 @@ macro_rules! int_ops {
         )+
 
         /// The primitive of an instruction form that is one host instruction.
-        fn hosted(code: iced_x86::Code) -> Option<$crate::simd::SimdPrim> {
+        fn native_prim(code: iced_x86::Code) -> Option<$crate::simd::SimdPrim> {
             Some(match code {
                 $($(iced_x86::Code::$code => $form::<$name>,)+)+
                 _ => return None,

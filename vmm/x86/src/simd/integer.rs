@@ -11,7 +11,7 @@ pub(super) fn prim(code: Code) -> Option<SimdPrim> {
         Code::Packuswb_mm_mmm64 => Some(concatenated::<Packuswb>),
         Code::Packssdw_mm_mmm64 => Some(concatenated::<Packssdw>),
         Code::Mpsadbw_xmm_xmmm128_imm8 => Some(mpsadbw),
-        _ => hosted(code),
+        _ => native_prim(code),
     }
 }
 

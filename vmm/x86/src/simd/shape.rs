@@ -34,23 +34,23 @@ pub(crate) struct SimdMemory {
 pub(crate) enum ImplicitSource {
     /// No implicit operand.
     None,
-    /// XMM0, into `Frame::xmm0`.
+    /// XMM0, into `SimdFrame::xmm0`.
     Xmm0,
-    /// RAX and RDX, into `Frame::gpr`; forms that use EAX and EDX ignore their high halves.
+    /// RAX and RDX, into `SimdFrame::gpr`; forms that use EAX and EDX ignore their high halves.
     Lengths,
 }
 
-/// Where the result goes, apart from flags (`Frame::flags`) and MXCSR.
+/// The destination of the result, apart from flags (`SimdFrame::flags`) and MXCSR.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SimdOutput {
-    /// `Frame::dst` goes to [`SimdShape::dst`].
+    /// `SimdFrame::dst` goes to [`SimdShape::dst`].
     Dst,
-    /// `Frame::xmm0` goes to XMM0.
+    /// `SimdFrame::xmm0` goes to XMM0.
     Xmm0,
-    /// `Frame::rcx` goes to RCX.
+    /// `SimdFrame::rcx` goes to RCX.
     Rcx,
-    /// MASKMOVQ and MASKMOVDQU: byte `i` of `Frame::dst` goes to memory at DS:rDI + `i` if bit `i` of
-    /// `Frame::rcx` is set. [`SimdShape::memory`] has the number of bytes.
+    /// MASKMOVQ and MASKMOVDQU: byte `i` of `SimdFrame::dst` goes to memory at DS:rDI + `i` if bit `i` of
+    /// `SimdFrame::rcx` is set. [`SimdShape::memory`] has the number of bytes.
     Masked,
     /// Only flags or MXCSR are written.
     Nothing,
@@ -63,13 +63,13 @@ pub(crate) struct SimdShape {
     /// register is written back in full. A memory destination is not read, and receives the low
     /// bytes.
     pub dst: SimdLocation,
-    /// The source, which is zero-extended into `Frame::src`.
+    /// The source, which is zero-extended into `SimdFrame::src`.
     pub src: SimdLocation,
     /// The memory operand, if there is one.
     pub memory: Option<SimdMemory>,
     /// The implicit source operand.
     pub extra: ImplicitSource,
-    /// Where the result goes.
+    /// The destination of the result.
     pub output: SimdOutput,
     /// Whether the SSE checks apply: #UD if CR0.EM is set or CR4.OSFXSR is clear, and #NM if CR0.TS
     /// is set. MOVNTI is the only instruction with neither this nor `mmx` set.
@@ -78,7 +78,7 @@ pub(crate) struct SimdShape {
     /// pending. It marks all x87 registers as valid and makes TOP zero; writing an MM register sets
     /// the register's sign and exponent bits (Intel SDM vol. 1, 9.6.2).
     pub mmx: bool,
-    /// The instruction uses MXCSR: it can raise #XM, and `Frame::mxcsr` is loaded and written back.
+    /// The instruction uses MXCSR: it can raise #XM, and `SimdFrame::mxcsr` is loaded and written back.
     pub mxcsr: bool,
 }
 
@@ -164,7 +164,7 @@ fn extra(instr: &Instruction) -> ImplicitSource {
     }
 }
 
-/// Where the result goes.
+/// The destination of the result.
 fn output(instr: &Instruction) -> SimdOutput {
     match instr.mnemonic() {
         Mnemonic::Pcmpestri | Mnemonic::Pcmpestri64 | Mnemonic::Pcmpistri => SimdOutput::Rcx,

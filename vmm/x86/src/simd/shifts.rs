@@ -9,7 +9,7 @@ pub(super) fn prim(code: Code) -> Option<SimdPrim> {
     match code {
         Code::Pslldq_xmm_imm8 => Some(pslldq),
         Code::Psrldq_xmm_imm8 => Some(psrldq),
-        _ => hosted(code),
+        _ => native_prim(code),
     }
 }
 

@@ -6,7 +6,7 @@ use iced_x86::Code;
 
 /// The primitive of a shuffle.
 pub(super) fn prim(code: Code, imm: u8, from_memory: bool) -> Option<SimdPrim> {
-    hosted(code)
+    native_prim(code)
         .or_else(|| shuffle(code))
         .or_else(|| blend(code))
         .or_else(|| element(code, imm, from_memory))

@@ -1,4 +1,5 @@
-//! Makes one concrete case of an instruction form: registers, immediates, prefixes, memory.
+//! Generator of one random test case for an instruction form: registers, immediates, prefixes and
+//! memory.
 
 use iced_x86::{
     Code, Decoder, DecoderOptions, Encoder, FlowControl, Instruction, Mnemonic, OpCodeInfo,
@@ -30,15 +31,15 @@ pub const RSI: usize = 6;
 /// See [`RAX`].
 pub const RDI: usize = 7;
 
-/// The status flags and DF, the flags that a case starts with at random.
+/// The flags that are randomized at the start of a case: the status flags and DF.
 const RANDOM_FLAGS: u64 = 0xcd5;
 const TRAP_FLAG: u64 = 1 << 8;
 const ALIGNMENT_CHECK: u64 = 1 << 18;
 const ID_FLAG: u64 = 1 << 21;
 
-/// A case while it is being made.
+/// A case under construction.
 pub struct CaseBuilder {
-    /// Where every choice comes from.
+    /// The source of all random choices.
     pub random: Gen,
     /// The form.
     pub op: &'static OpCodeInfo,
@@ -54,8 +55,7 @@ pub struct CaseBuilder {
     pub pinned: u32,
 }
 
-/// Makes case `index` of `form`, or `None` if no encoding of the form was found, which means that
-/// the generator doesn't know how to make one.
+/// Generates case `index` of `form`, or `None` if the generator found no encoding of the form.
 pub fn generate(form: Code, seed: u64, index: u64) -> Option<DiffCase> {
     let op = form.op_code();
     let bits = mode_of(op);
@@ -89,8 +89,8 @@ pub fn generate(form: Code, seed: u64, index: u64) -> Option<DiffCase> {
     None
 }
 
-/// What only new forms see. Which access of theirs checks alignment is not modelled, nor what they leave in
-/// MXCSR when an exception is not masked that is found behind the computation.
+/// Sets up the state that only x86-64-v3 forms use. Two things are not modeled for them: which
+/// accesses check alignment, and MXCSR after an unmasked post-computation exception.
 fn fill_v3_state(random: &mut Gen, regs: &mut Regs, likely: Option<Lanes>) {
     regs.fp.ymm_high = std::array::from_fn(|_| {
         let lanes = random.lanes(likely);
@@ -100,7 +100,7 @@ fn fill_v3_state(random: &mut Gen, regs: &mut Regs, likely: Option<Lanes>) {
     regs.fp.mxcsr |= 0x1c00;
 }
 
-/// The mode to test a form in: 64-bit mode if it exists there on an Intel processor.
+/// The mode in which to test a form: 64-bit mode if Intel CPUs have it there.
 fn mode_of(op: &OpCodeInfo) -> u32 {
     if op.mode64() && op.intel_decoder64() {
         64
@@ -189,8 +189,7 @@ impl CaseBuilder {
         }
     }
 
-    /// Adds prefixes that don't change what the instruction is. Whether they really don't is left
-    /// to the decoder, which looks at the result.
+    /// Adds prefixes that should not change the instruction. The decoder verifies that afterwards.
     fn add_redundant_prefixes(&mut self, mut bytes: Vec<u8>) -> Vec<u8> {
         let branch = !matches!(self.op.code().flow_control(), FlowControl::Next);
         if self.random.chance(8) {
@@ -215,8 +214,8 @@ impl CaseBuilder {
         bytes
     }
 
-    /// Whether every explicit memory operand stays where nothing of the host can be hit, and the
-    /// instruction does not branch to itself for ever.
+    /// Whether no explicit memory operand can reach the test process's own memory, and the
+    /// instruction does not branch to itself.
     fn is_safe(&self) -> bool {
         let branch = self.instruction.near_branch_target();
         if branch != 0 && self.outside_instruction(branch) != branch {
@@ -302,7 +301,7 @@ impl CaseBuilder {
         self.patches.push((address, bytes.to_vec()));
     }
 
-    /// A place to jump to: mostly an INT3 in the code, sometimes a page that can't be executed.
+    /// A branch target: usually an INT3 in the code, sometimes a non-executable page.
     pub fn code_target(&mut self) -> u64 {
         if self.random.chance(6) {
             return self.random.pick(&[

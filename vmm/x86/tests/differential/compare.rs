@@ -1,11 +1,11 @@
-//! Compares what the processor and the emulated CPU made of a case, except for what the manual
-//! leaves undefined.
+//! Comparison of the host's and the emulator's outcome of a case, ignoring what the SDM leaves
+//! undefined.
 
 use iced_x86::{Instruction, Mnemonic as M, OpKind, RflagsBits};
 
 use crate::builder::{self, RCX, RSP};
 use crate::state::{CaseOutcome, DiffCase, Fp};
-use crate::vendor::{Vendor, host};
+use chaosrun_cpu_vendor::{Vendor, host};
 
 const CF: u64 = 1;
 const PF: u64 = 1 << 2;
@@ -14,12 +14,12 @@ const ZF: u64 = 1 << 6;
 const SF: u64 = 1 << 7;
 const OF: u64 = 1 << 11;
 
-/// What not to compare.
+/// The parts of an outcome that are not compared.
 #[derive(Debug, Default)]
 struct IgnoredState {
     flags: u64,
     status_word: u16,
-    /// The last bits of x87 results, which each design rounds in its own way.
+    /// The last bits of x87 results, which differ between CPU models.
     last_places: bool,
     /// Ranges of memory: start and length.
     memory: Vec<(u64, u64)>,
@@ -27,8 +27,8 @@ struct IgnoredState {
     approximate: bool,
     /// All of memory.
     window: bool,
-    /// Bits of the address of a page fault, for instructions that make several accesses in an order
-    /// of their own.
+    /// Bits of the page fault address, for instructions whose accesses have an
+    /// implementation-defined order.
     fault_address: u64,
     /// The x87 stack.
     stack: bool,
@@ -60,8 +60,8 @@ pub fn compare(
     let ignored = ignored(case, &instruction, native);
     let mut native = native.clone();
     if native.vector == 13 && matches!(instruction.mnemonic(), M::Xrstor | M::Xrstor64) {
-        // Some processors load the x87 unit before they find a reserved bit of MXCSR set, such as those of
-        // signature 0x50654. The emulated one has to leave it alone, as others do.
+        // Some CPUs, such as those with signature 0x50654, load the x87 state before they detect a
+        // reserved MXCSR bit. The emulator must leave it unchanged, as other CPUs do.
         let (before, after) = (&case.regs.fp, &mut native.regs.fp);
         (after.control, after.status) = (before.control, before.status);
         (after.tags, after.st) = (before.tags, before.st);
@@ -69,8 +69,8 @@ pub fn compare(
     differences(case.bits, &native, emulated, &ignored)
 }
 
-/// Lists the differences between two outcomes of a sequence of instructions, of which the last
-/// writers left the flags of `undefined` undefined.
+/// Lists the differences between two outcomes of an instruction sequence, ignoring the flags in
+/// `undefined`.
 pub fn compare_sequence(
     case: &DiffCase,
     native: &CaseOutcome,
@@ -99,7 +99,7 @@ fn differences(
         if (native ^ emulated) & !ignore != 0 {
             found.push(StateDifference {
                 kind: kind.to_owned(),
-                detail: format!("{kind}: processor {native:#x}, emulated {emulated:#x}"),
+                detail: format!("{kind}: host {native:#x}, emulated {emulated:#x}"),
             });
         }
     };
@@ -116,7 +116,7 @@ fn differences(
     check("rip", n.rip, e.rip, 0);
     check("rflags", n.rflags, e.rflags, ignored.flags);
     for i in 0..16 {
-        // What mode switches do with the upper halves is undefined.
+        // The upper halves of registers are undefined after a mode switch.
         let ignore = if bits == 32 { !0xffff_ffff } else { 0 };
         let ignore = if ignored.general { u64::MAX } else { ignore };
         check(
@@ -140,8 +140,8 @@ fn differences(
     found
 }
 
-/// Whether both sides faulted, but where the order of an instruction's accesses or of their checks
-/// is the implementation's own (Intel SDM vol. 3, table 7-2).
+/// Whether both sides faulted in a way that depends on the implementation-defined order of the
+/// instruction's accesses or checks (Intel SDM vol. 3, table 7-2).
 fn order_of_faults_differs(
     instruction: &Instruction,
     native: &CaseOutcome,
@@ -159,8 +159,8 @@ fn order_of_faults_differs(
     }
 }
 
-/// A selector as it is after a return from the kernel, which on AMD processors clears the RPL of a
-/// null selector. The native side has been through one.
+/// A selector as it appears after a return from the kernel, which on AMD clears the RPL of a null
+/// selector. The native side has made such a return.
 fn visible(selector: u16) -> u16 {
     if selector <= 3 { 0 } else { selector }
 }
@@ -220,8 +220,8 @@ fn near(a_mantissa: u64, a_top: u16, b_mantissa: u64, b_top: u16) -> bool {
     close && (low == high || high - low == 1 && neighbours)
 }
 
-/// Whether the singles of two quadwords agree within the 1.5 * 2^-12 of RCPPS and RSQRTPS. On
-/// either side of the exact value, so twice that between them.
+/// Whether the singles in two quadwords agree within the error bound of RCPPS and RSQRTPS. Each may
+/// be 1.5 * 2^-12 from the exact value, so they may differ by twice that.
 fn approximately(a: u64, b: u64) -> bool {
     [0, 32].into_iter().all(|shift| {
         let (a, b) = (
@@ -261,8 +261,8 @@ fn compare_window(
     }
 }
 
-/// These access their memory in an order of the processor's own, so that which byte of a page faults first
-/// is not defined.
+/// Instructions that access memory in an implementation-defined order, so that the first faulting
+/// byte is undefined.
 const IN_ANY_ORDER: [M; 23] = [
     M::Vmaskmovps,
     M::Vmaskmovpd,
@@ -289,7 +289,7 @@ const IN_ANY_ORDER: [M; 23] = [
     M::Xsaveopt64,
 ];
 
-/// These store in several steps, and what was stored before a fault is not defined.
+/// Instructions that store in several steps, so that the data stored before a fault is undefined.
 const STORED_IN_STEPS: [M; 9] = [
     M::Fxsave,
     M::Fxsave64,
@@ -328,11 +328,12 @@ fn ignored(case: &DiffCase, instruction: &Instruction, native: &CaseOutcome) -> 
         | M::Fyl2x
         | M::Fyl2xp1 => {
             ignored.last_places = true;
-            // C1 tells which way the result was rounded, and precision whether it was.
+            // C1 reports the rounding direction, and the precision flag whether the result was
+            // rounded.
             ignored.status_word |= 1 << 9 | 1 << 5 | 1 << 7 | 1 << 15;
         }
-        // What Intel's processors do to C1, which the SDM has them clear and reports have them keep,
-        // and to the flags with an unmasked invalid operation, was not recorded yet.
+        // Not verified on Intel CPUs: C1 (the SDM says cleared, reports say preserved), and the
+        // flags after an unmasked invalid operation.
         M::Fcomi | M::Fcomip | M::Fucomi | M::Fucomip if host() == Vendor::Intel => {
             ignored.status_word |= 1 << 9;
             let fp = &native.regs.fp;
@@ -372,7 +373,7 @@ fn ignored(case: &DiffCase, instruction: &Instruction, native: &CaseOutcome) -> 
     }
     // POPA may have loaded some registers before it faults.
     ignored.general = faulted && matches!(instruction.mnemonic(), M::Popa | M::Popad);
-    // How far above its elements a gather that faulted has changed its registers is the processor's own.
+    // After a gather faults, the register bits above its elements are implementation-defined.
     ignored.upper = faulted && format!("{:?}", instruction.mnemonic()).contains("gather");
     ignored.window = faulted && STORED_IN_STEPS.contains(&instruction.mnemonic());
     ignored

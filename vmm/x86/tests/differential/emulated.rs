@@ -1,5 +1,5 @@
-//! Runs a case on the emulated CPU, in a machine whose user mode looks like that of the native
-//! side: the same addresses, selectors and control bits.
+//! Execution of a case on the emulated CPU, in a machine whose user mode mirrors the native side:
+//! the same addresses, selectors and control bits.
 
 use chaosrun_x86::{
     ActivityState, Bus, BusAccess, CodeCache, Cpu, CpuExit, CpuMemory, CpuModel, CpuState, F80,
@@ -28,16 +28,16 @@ mod physical {
     pub const READ_ONLY: u64 = 0x3_4000;
 }
 
-/// Where the supervisor sees physical address zero.
+/// The linear address at which the supervisor maps physical address zero.
 const KERNEL: u64 = 0xffff_8000_0000_0000;
 
 /// The distance between the handlers of two vectors.
 const HANDLER_STEP: u64 = 16;
 
-/// More than any case takes, and little enough that one that never ends is noticed soon.
+/// The instruction budget: enough for any case, yet small enough to detect an endless one quickly.
 const BUDGET: u64 = 100_000;
 
-/// The descriptors that Linux gives to user mode, at the same places.
+/// The user-mode descriptors of Linux, at the same GDT indices.
 const DESCRIPTORS: [(u64, u64); 6] = [
     (1, 0x00cf_9b00_0000_ffff),
     (2, 0x00af_9b00_0000_ffff),
@@ -47,7 +47,7 @@ const DESCRIPTORS: [(u64, u64); 6] = [
     (6, 0x00af_fb00_0000_ffff),
 ];
 
-/// A bus on which there is nothing. A case that reaches it is wrong.
+/// A bus without devices. A case that accesses it is a bug.
 #[derive(Debug, Default)]
 struct EmptyBus {
     reached: Option<String>,
@@ -125,7 +125,7 @@ impl EmulatedCpu {
         Self::with(CpuModel::default())
     }
 
-    /// Sets up a machine whose processor has what x86-64-v3 has.
+    /// Sets up a machine with an x86-64-v3 CPU.
     pub fn v3() -> Self {
         let mut emulated = Self::with(CpuModel::v3());
         emulated.base.xcr0 = 7;
@@ -150,7 +150,7 @@ impl EmulatedCpu {
         }
     }
 
-    /// Sets after how many executions code is compiled that is loaded from now on; 0 for never.
+    /// Sets the JIT threshold for code loaded from now on; 0 disables the JIT.
     pub fn compile_after(&mut self, executions: u8) {
         self.code.compile_after(executions);
     }
@@ -177,8 +177,8 @@ impl EmulatedCpu {
         self.put(physical::CODE + offset, &vec![0xcc; visible]);
     }
 
-    /// Runs a case whose code is in memory, in pieces: `piece` sees the state before each of them
-    /// and says how many instructions it has, or that this goes too far.
+    /// Runs a loaded case in slices. `piece` receives the state before each slice and returns its
+    /// length in instructions, or aborts the run.
     pub fn execute(
         &mut self,
         case: &DiffCase,
@@ -188,7 +188,7 @@ impl EmulatedCpu {
         self.execute_with_window(case, background, |state, _| piece(state))
     }
 
-    /// As `execute`; `piece` sees the data window, too.
+    /// Like `execute`, but `piece` also receives the data window.
     pub fn execute_with_window(
         &mut self,
         case: &DiffCase,
@@ -229,7 +229,7 @@ impl EmulatedCpu {
         }
     }
 
-    /// Everything that decides what the CPU would do next.
+    /// All state that determines what the CPU does next.
     pub fn fingerprint(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
         self.cpu

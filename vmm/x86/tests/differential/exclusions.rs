@@ -1,19 +1,18 @@
-//! The forms that are not compared with the processor, each with the reason.
+//! The instruction forms that are not compared with the host CPU, each with the reason.
 
 use iced_x86::{Code, Mnemonic as M};
 
 use crate::forms;
-use crate::vendor::{Quirk, Vendor, host};
+use chaosrun_cpu_vendor::{Quirk, Vendor, host};
 
-/// What this test does with an instruction form.
+/// How the test treats an instruction form.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FormPolicy {
     /// The results are compared.
     Compare,
-    /// Only the refusal in user mode is compared; what the form does in the kernel is for
-    /// bare-metal guests.
+    /// Only the fault in user mode is compared. The system tests cover kernel-mode behavior.
     Refusal,
-    /// The modelled processor doesn't have the form, whatever the host has: it must raise #UD.
+    /// The CPU model lacks the form, so it must raise #UD even if the host has it.
     Absent,
     /// The form can't be run here, for this reason.
     Excluded(&'static str),
@@ -66,7 +65,7 @@ const REFUSED: &[M] = &[
     M::Sti,
 ];
 
-/// Far pointers of 80 bits and the reserved no-operations are not AMD's.
+/// Forms that differ on AMD: 80-bit far pointers and the reserved NOPs.
 const AMD_DIFFERS: &[Code] = &[
     Code::Call_m1664,
     Code::Jmp_m1664,

@@ -1,5 +1,5 @@
-//! Gives instructions inputs with which something happens: a divisor that fits, a string that
-//! compares equal, a return address that leads to code.
+//! Input fix-ups that make random cases reach interesting behavior: a quotient that fits, strings
+//! that compare equal, a return address that points to code.
 
 use iced_x86::{MemorySize, Mnemonic as M, OpCodeOperandKind as Kind, OpKind, Register};
 
@@ -11,13 +11,13 @@ use crate::layout::{WINDOW, WINDOW_SIZE};
 use crate::operands::{access_size, far_selector};
 use crate::values::Lanes;
 
-/// Selectors for data segments: null, the user's, and such as must be refused.
+/// Data segment selectors: null, the user's, and some that must be rejected.
 const DATA_SELECTORS: [u16; 12] = [
     0, 1, 3, 0x2b, 0x2b, 0x2b, 0x28, 0x33, 0x10, 0x18, 0xfff8, 0x2f,
 ];
 
-/// Selectors that LAR, LSL, VERR and VERW look up. Those of the host's per-CPU segment are absent,
-/// because its limit holds the number of the processor.
+/// Selectors for LAR, LSL, VERR and VERW. The host's per-CPU segment is excluded, because its limit
+/// holds the CPU number.
 const LOOKED_UP: [u16; 14] = [
     0, 3, 0x08, 0x10, 0x18, 0x20, 0x23, 0x28, 0x2b, 0x30, 0x33, 0x40, 0x4b, 0xfff8,
 ];
@@ -47,7 +47,7 @@ pub fn before_memory(b: &mut CaseBuilder, in_memory: bool) {
         | M::Xsaveopt64
         | M::Xsavec
         | M::Xsavec64 => {
-            // The host has more components than x87 and SSE; they are not asked for.
+            // The host has more XSAVE components than x87 and SSE; do not request them.
             b.regs.gpr[RAX] &= 3;
             b.regs.gpr[RDX] &= if b.random.chance(50) { 0 } else { !0xffff_ffff };
             b.pinned |= 1 << RAX | 1 << RDX;
@@ -60,7 +60,8 @@ pub fn before_memory(b: &mut CaseBuilder, in_memory: bool) {
             b.regs.gpr[RCX] = b.regs.gpr[RCX] & !0x1f | b.random.below(17);
             b.pinned |= 1 << RCX;
         }
-        // RET FAR looks at the stack on both sides of its immediate in an order of its own.
+        // RET FAR reads the stack on both sides of its immediate in an implementation-defined
+        // order.
         M::Retf => {
             b.regs.gpr[RSP] = inside(b);
             if b.op.op_count() > 0 {
@@ -104,7 +105,7 @@ pub fn before_memory(b: &mut CaseBuilder, in_memory: bool) {
     }
 }
 
-/// Has XLAT look up a byte of the window.
+/// Makes XLAT read a byte of the window.
 fn prepare_table(b: &mut CaseBuilder) {
     let target = b.target(1, false);
     let segment = match b.instruction.segment_prefix() {
@@ -254,7 +255,7 @@ fn prepare_count(b: &mut CaseBuilder) {
     b.regs.gpr[RCX] = b.random.below(3) | high;
 }
 
-/// Prepares memory, when the addresses of the operands are known. `None` gives the attempt up.
+/// Prepares memory once the operand addresses are known. `None` abandons the attempt.
 pub fn after_encoding(b: &mut CaseBuilder) -> Option<()> {
     prepare_stack(b);
     let Some(i) =
@@ -266,8 +267,8 @@ pub fn after_encoding(b: &mut CaseBuilder) -> Option<()> {
         return Some(());
     };
     let bytes = operand_bytes(b);
-    // Targets of branches must not be left to chance, and neither must MXCSR, of which processors have bits
-    // that others do not have.
+    // Branch targets must not be random. Neither must MXCSR, because some CPUs have bits that
+    // others lack.
     let needed = matches!(
         b.op.mnemonic(),
         M::Jmp | M::Call | M::Fxrstor | M::Fxrstor64 | M::Xrstor | M::Xrstor64 | M::Ldmxcsr
@@ -278,7 +279,7 @@ pub fn after_encoding(b: &mut CaseBuilder) -> Option<()> {
     Some(())
 }
 
-/// What a memory operand holds.
+/// The contents of a memory operand.
 fn operand_bytes(b: &mut CaseBuilder) -> Vec<u8> {
     let size = access_size(b) as usize;
     let last = b.op.op_count() - 1;
@@ -426,7 +427,7 @@ fn packed_decimal(b: &mut CaseBuilder) -> Vec<u8> {
     bytes
 }
 
-/// What RET, POP and their relatives find on the stack.
+/// Prepares the stack for RET, POP and similar instructions.
 fn prepare_stack(b: &mut CaseBuilder) {
     let word = match b.op.operand_size() {
         16 => 2,
@@ -473,6 +474,6 @@ fn stack_flags(b: &mut CaseBuilder) -> u64 {
     } else {
         1 << 8 | 1 << 18
     };
-    // Bits that the host's privileges protect may be anything; they must not get through.
+    // Privileged bits may have any value; the instruction must ignore them.
     random & 0xffff_ffff & !rare
 }

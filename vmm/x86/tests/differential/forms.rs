@@ -1,8 +1,8 @@
-//! The instruction forms of the modelled processor, as far as user mode can execute them.
+//! The instruction forms of the CPU model that user mode can execute.
 
 use iced_x86::{Code, CpuidFeature as F, EncodingKind, Mnemonic as M};
 
-/// The extensions of the modelled processor, x86-64-v2 with XSAVE (Intel SDM vol. 1, chapter 5).
+/// The extensions of the CPU model: x86-64-v2 with XSAVE (Intel SDM vol. 1, chapter 5).
 const FEATURES: &[F] = &[
     F::INTEL8086,
     F::INTEL186,
@@ -43,8 +43,7 @@ const FEATURES: &[F] = &[
     F::MONITOR,
 ];
 
-/// Extensions whose encodings an older processor executes as no-operations or as the instruction
-/// without their prefix.
+/// Extensions whose encodings an older CPU executes as NOPs or as the unprefixed instruction.
 const HINTS: &[F] = &[
     F::CET_IBT,
     F::CET_SS,
@@ -57,8 +56,8 @@ const HINTS: &[F] = &[
     F::BMI1,
 ];
 
-/// Every form that the modelled processor is expected to have and that 64-bit mode, or failing
-/// that compatibility mode, can encode.
+/// Every form that the CPU model should have and that can be encoded in 64-bit or compatibility
+/// mode.
 pub fn expected() -> Vec<Code> {
     Code::values().filter(|code| is_expected(*code)).collect()
 }
@@ -72,7 +71,8 @@ fn is_expected(code: Code) -> bool {
         && has_features(code, FEATURES)
 }
 
-/// What x86-64-v3 has beyond that, but for LZCNT and TZCNT, which are instructions there and here.
+/// The additional extensions of x86-64-v3. LZCNT and TZCNT are omitted, because their encodings are
+/// valid in both models.
 const V3_FEATURES: &[F] = &[
     F::AVX,
     F::AVX2,
@@ -96,12 +96,12 @@ pub fn is_v3(code: Code) -> bool {
         && has_features(code, V3_FEATURES)
 }
 
-/// All such forms.
+/// All forms that only x86-64-v3 has.
 pub fn v3_forms() -> Vec<Code> {
     Code::values().filter(|code| is_v3(*code)).collect()
 }
 
-/// Whether the modelled processor does something with the form other than raising #UD.
+/// Whether the CPU model implements the form, rather than raising #UD.
 pub fn is_modelled(code: Code) -> bool {
     let hint = code.op_code().encoding() == EncodingKind::Legacy && has_features(code, HINTS);
     has_features(code, FEATURES)
@@ -126,7 +126,7 @@ fn has_features(code: Code, features: &[F]) -> bool {
     !of_form.is_empty() && of_form.iter().all(|feature| features.contains(feature))
 }
 
-/// Whether the form is of an extension that even some hosts of x86-64-v3 lack, as this one does.
+/// Whether the form belongs to an extension that this host lacks, although it is x86-64-v3.
 pub fn host_lacks(code: Code) -> bool {
     code.cpuid_features().iter().any(|feature| match feature {
         F::SHA => !is_x86_feature_detected!("sha"),

@@ -1,4 +1,4 @@
-//! Cases that the host's processor or kernel must not be given, each with the reason.
+//! Cases that cannot be run on the host CPU or kernel, each with the reason.
 
 use std::sync::OnceLock;
 
@@ -7,15 +7,15 @@ use iced_x86::{CpuidFeature, Instruction, Mnemonic as M, OpKind};
 use crate::builder::{self, RSP};
 use crate::layout::WINDOW;
 use crate::state::{DiffCase, apply_patches};
-use crate::vendor::{Quirk, Vendor, host};
+use chaosrun_cpu_vendor::{Quirk, Vendor, host};
 
-/// The size of a cache line, which a locked access must not leave where the kernel looks for that.
+/// The size of a cache line. A locked access must not cross one if the kernel detects split locks.
 const LINE: u64 = 64;
 
 /// The alignment check flag.
 const AC: u64 = 1 << 18;
 
-/// Why `case` is not run on the processor, if it is not.
+/// The reason why `case` is not run on the host, if any.
 pub fn skip_reason(case: &DiffCase, background: &[u8]) -> Option<&'static str> {
     let instruction = builder::decode(&case.native_bytes(), case.regs.rip, case.bits);
     if returns_to_checks(case, &instruction, background) {
@@ -35,14 +35,15 @@ pub fn skip_reason(case: &DiffCase, background: &[u8]) -> Option<&'static str> {
     )
 }
 
-/// Whether the host goes on where the modelled processor faults, so that there is no result to compare with.
+/// Whether the host accepts a misaligned SHA operand on which the emulator faults, so that there is
+/// nothing to compare.
 pub fn takes_misaligned_digest(instruction: &Instruction, address: u64) -> bool {
     instruction.cpuid_features() == [CpuidFeature::SHA]
         && !address.is_multiple_of(16)
         && host() == Vendor::Amd
 }
 
-/// Whether an IRET finds AC in the flags that it pops, and its stack misaligned.
+/// Whether an IRET pops flags with AC set from a misaligned stack.
 fn returns_to_checks(case: &DiffCase, instruction: &Instruction, background: &[u8]) -> bool {
     let size = match instruction.mnemonic() {
         M::Iret => 2,
@@ -61,7 +62,7 @@ fn returns_to_checks(case: &DiffCase, instruction: &Instruction, background: &[u
     checks && size > 2 && !stack.is_multiple_of(size)
 }
 
-/// Whether an instruction makes a locked access that leaves its cache line, on a host where that matters.
+/// Whether the instruction makes a split-lock access on a host that detects them.
 pub fn splits_lock(instruction: &Instruction, address: u64) -> bool {
     let exchanges = instruction.mnemonic() == M::Xchg && instruction.op0_kind() == OpKind::Memory;
     let locked = instruction.has_lock_prefix() || exchanges;
@@ -72,8 +73,9 @@ pub fn splits_lock(instruction: &Instruction, address: u64) -> bool {
 fn host_detects_split_locks() -> bool {
     static DETECTS: OnceLock<bool> = OnceLock::new();
     *DETECTS.get_or_init(|| {
-        let said = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
-        said.split_whitespace()
+        let cpuinfo = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
+        cpuinfo
+            .split_whitespace()
             .any(|word| word == "split_lock_detect")
     })
 }

@@ -1,11 +1,11 @@
-//! Where a case finds its code and its data: the same linear addresses on the processor and in the
-//! emulated machine.
+//! The addresses of a case's code and data, which are the same on the host and in the emulated
+//! machine.
 
 /// The size of a page in bytes.
 pub const PAGE: u64 = 4096;
 
-/// The first address that the native side keeps free of anything else, so that an access a little
-/// outside the window can only fault.
+/// The start of the range that the native side reserves, so that an access just outside the window
+/// can only fault.
 pub const RESERVE_START: u64 = 0x0ff0_0000;
 /// The end of that range.
 pub const RESERVE_END: u64 = 0x1020_0000;

@@ -1,11 +1,11 @@
-//! Checks every implemented instruction form against the processor that the test runs on.
+//! Differential tests of every implemented instruction form against the host CPU.
 //!
-//! Each case is one instruction with random operands, registers and memory. It is executed twice,
-//! in this process and by the emulated CPU, and whatever the manual defines must be equal:
-//! registers, flags, memory, and the exception that ends it. Environment variables choose other
-//! cases: `DIFF_FORM` (an iced-x86 code), `DIFF_CASES` (how many per form), `DIFF_SEED`,
-//! `DIFF_CASE` (only this one), `DIFF_LENIENT` (no single-stepping, no comparison of RF) and
-//! `DIFF_REPORT` (a file for the whole report).
+//! Each case is one instruction with random operands, registers and memory. It is executed natively
+//! in this process and by the emulated CPU, and everything that the SDM defines must be equal:
+//! registers, flags, memory and the final exception. Environment variables select other cases:
+//! `DIFF_FORM` (an iced-x86 code), `DIFF_CASES` (the number per form), `DIFF_SEED`, `DIFF_CASE` (a
+//! single case), `DIFF_LENIENT` (no single-stepping, no comparison of RF) and `DIFF_REPORT` (a file
+//! for the full report).
 
 mod builder;
 mod compare;
@@ -23,8 +23,6 @@ mod report;
 mod sequences;
 mod state;
 mod values;
-#[path = "../../src/vendor.rs"]
-mod vendor;
 
 use std::collections::BTreeMap;
 use std::hash::Hasher;
@@ -34,14 +32,14 @@ use std::time::Duration;
 
 use iced_x86::Code;
 
+use chaosrun_cpu_vendor::{self as vendor, QuirkCounts};
 use emulated::EmulatedCpu;
 use exclusions::FormPolicy;
 use native::NativeCpu;
 use report::DiffReport;
 use state::{CaseOutcome, DiffCase};
-use vendor::QuirkCounts;
 
-/// The seed of a run that nobody chose one for.
+/// The seed if `DIFF_SEED` is not set.
 const DEFAULT_SEED: u64 = 1;
 
 fn setting(name: &str) -> Option<u64> {
@@ -73,9 +71,9 @@ struct CpuPair {
     native: NativeCpu,
     emulated: EmulatedCpu,
     background: Vec<u8>,
-    /// In what the host's processor is expected to depart from Intel's.
-    met: QuirkCounts,
-    /// How many cases were not given to the host's processor, by reason.
+    /// The host's expected differences from Intel.
+    quirks_seen: QuirkCounts,
+    /// The number of cases not run on the host, by reason.
     obstacles: BTreeMap<&'static str, u64>,
 }
 
@@ -85,13 +83,13 @@ impl CpuPair {
             native: NativeCpu::acquire(),
             emulated: EmulatedCpu::new(),
             background: values::background(),
-            met: QuirkCounts::default(),
+            quirks_seen: QuirkCounts::default(),
             obstacles: BTreeMap::new(),
         }
     }
 
-    /// The kinds of the differences, and their description; both empty if there are none. The case is
-    /// interpreted first and compiled then.
+    /// Runs a case interpreted and then compiled. Returns the kinds of the differences and their
+    /// description; both are empty if there are none.
     fn differences(&mut self, case: &DiffCase, absent: bool) -> (Vec<String>, String) {
         if !absent && let Some(why) = host_limits::skip_reason(case, &self.background) {
             *self.obstacles.entry(why).or_default() += 1;
@@ -109,8 +107,8 @@ impl CpuPair {
         (vec![], String::new())
     }
 
-    /// As `differences`, for code that is compiled or not as the emulated CPU is set. `native` keeps what
-    /// the processor does.
+    /// Like `differences`, with the emulated CPU's current JIT setting. `native` caches the host's
+    /// outcome.
     fn differences_once(
         &mut self,
         case: &DiffCase,
@@ -150,7 +148,7 @@ impl CpuPair {
         let native = native.as_ref().expect("it was run just now");
         let (expected, quirk) = quirks::expected(case, &self.background, &emulated);
         if let Some(quirk) = quirk {
-            self.met.record(quirk);
+            self.quirks_seen.record(quirk);
         }
         let found = compare::compare(case, native, &expected);
         let mut kinds: Vec<String> = found
@@ -170,8 +168,8 @@ fn first_words(text: &str) -> String {
     text.split([':', ' ']).next().unwrap_or_default().to_owned()
 }
 
-/// Runs `cases` cases of every form that can be tested; returns what was found, the forms for which no case
-/// could be made, and what was particular about the host.
+/// Runs `cases` cases of every testable form. Returns the report, the forms for which no case could
+/// be generated, and notes on the host's quirks.
 fn run(
     mut pair: CpuPair,
     forms: &[Code],
@@ -211,22 +209,22 @@ fn run(
                 report.fail(&case, index, seed, &kinds, &details);
             }
             if kinds == ["hang"] {
-                // One case of a form that hangs is waited for, not all.
+                // Wait for only one hanging case per form.
                 break;
             }
         }
     }
-    let mut particular = pair.met.text();
+    let mut host_notes = pair.quirks_seen.text();
     for (why, count) in &pair.obstacles {
-        particular += &format!("    not run on this host, {count} times: {why}\n");
+        host_notes += &format!("    not run on this host, {count} times: {why}\n");
     }
-    (report, impossible, particular)
+    (report, impossible, host_notes)
 }
 
 fn check(cases: u64) {
     let forms = implemented();
     vendor::announce();
-    let (report, impossible, particular) = run(CpuPair::new(), &forms, cases, exclusions::policy);
+    let (report, impossible, host_notes) = run(CpuPair::new(), &forms, cases, exclusions::policy);
     let excluded: Vec<(Code, &str)> = forms
         .iter()
         .filter_map(|form| match exclusions::policy(*form) {
@@ -253,7 +251,7 @@ fn check(cases: u64) {
     for (form, why) in &excluded {
         println!("    {form:?}: {why}");
     }
-    println!("where this host's processor is expected to depart from Intel's:\n{particular}");
+    println!("expected differences between the host CPU and Intel's:\n{host_notes}");
     if let Ok(path) = std::env::var("DIFF_REPORT") {
         std::fs::write(path, report.text()).expect("the report can be written");
     }
@@ -269,7 +267,7 @@ fn check(cases: u64) {
     );
 }
 
-/// Whether the host has what x86-64-v3 has; says so if not.
+/// Whether the host is x86-64-v3. Prints a notice if not.
 fn has_v3() -> bool {
     let model = chaosrun_x86::CpuModel::v3();
     let missing = model.missing();
@@ -293,9 +291,9 @@ fn every_new_form_of_x86_64_v3_agrees_with_the_processor() {
     if !lacked.is_empty() {
         println!("NOT CHECKED: this host lacks {lacked:?}");
     }
-    let (report, impossible, particular) = run(pair, &forms, 60, |_| FormPolicy::Compare);
+    let (report, impossible, host_notes) = run(pair, &forms, 60, |_| FormPolicy::Compare);
     println!(
-        "{} forms in {} cases\n{particular}",
+        "{} forms in {} cases\n{host_notes}",
         forms.len(),
         report.cases()
     );
@@ -304,10 +302,10 @@ fn every_new_form_of_x86_64_v3_agrees_with_the_processor() {
     assert!(failed == 0, "{failed} forms differ\n{}", report.text());
 }
 
-/// What the emulated processor made of the new forms of x86-64-v3 on an AMD EPYC of family 25 and on a Xeon
-/// of signature 0x50654, a line for each: its name, and a hash of everything that came of twenty cases. The
-/// own instructions of all hosts have to give the same. The lines of SHA and ADX are from the EPYC alone.
-const V3_GOLDEN: &str = include_str!("../written_down/v3.txt");
+/// Golden results of the x86-64-v3 forms, recorded on an AMD EPYC of family 25 and a Xeon with
+/// signature 0x50654 (SHA and ADX on the EPYC only). Each line has a form's name and a hash of the
+/// outcomes of twenty cases. Every host must produce the same.
+const V3_GOLDEN: &str = include_str!("../golden/v3.txt");
 
 #[test]
 fn new_forms_of_x86_64_v3_are_the_same_on_every_host() {
@@ -334,15 +332,15 @@ fn new_forms_of_x86_64_v3_are_the_same_on_every_host() {
 }
 
 #[test]
-fn a_host_without_x86_64_v3_or_sha_makes_the_same_of_its_forms() {
+fn hosts_without_v3_or_sha_give_the_same_results() {
     for level in ["v2", "v3"] {
         let output = std::process::Command::new(std::env::current_exe().unwrap())
             .arg("new_forms_of_x86_64_v3_are_the_same_on_every_host")
             .env("CHAOSRUN_HOST_CPU", level)
             .env_remove("DIFF_WRITE")
             .output();
-        let said = String::from_utf8(output.unwrap().stdout).unwrap();
-        assert!(said.contains("ok. 1 passed"), "{said}");
+        let stdout = String::from_utf8(output.unwrap().stdout).unwrap();
+        assert!(stdout.contains("ok. 1 passed"), "{stdout}");
     }
 }
 
@@ -394,7 +392,8 @@ fn zeros_are_counted_as_by_the_processor() {
 
 /// A case with nothing but an instruction and two registers.
 fn plain_case(bytes: &[u8], rax: u64, rcx: u64) -> DiffCase {
-    let mut case = builder::generate(Code::Nopd, DEFAULT_SEED, 0).expect("NOP can be made");
+    let mut case =
+        builder::generate(Code::Nopd, DEFAULT_SEED, 0).expect("a NOP case can be generated");
     case.bytes = bytes.to_vec();
     case.regs.rip = layout::CODE;
     case.regs.rflags = 0x202;
@@ -415,9 +414,9 @@ fn a_case_that_never_ends_is_ended_by_the_watchdog() {
     let hang = native.run_for(&case, &values::background(), Duration::from_millis(20));
     assert_eq!(
         hang.expect_err("it jumps to itself").to_string(),
-        "the processor did not end `Nopd` within 20ms"
+        "the host CPU did not finish `Nopd` within 20ms"
     );
-    // The processor is as it was.
+    // The host CPU is still usable.
     let case = plain_case(&[0x48, 0x01, 0xc8], 1, 1);
     let outcome = native.run(&case, &values::background());
     assert_eq!(outcome.expect("it ends at once").regs.gpr[0], 2);
@@ -433,7 +432,7 @@ fn native_addition_overflows_into_sign_and_overflow_flags() {
 }
 
 #[test]
-fn native_load_behind_the_window_reports_the_page_fault() {
+fn native_load_beyond_the_window_reports_the_page_fault() {
     let case = plain_case(
         &[0x48, 0x8b, 0x01],
         7,

@@ -1,8 +1,8 @@
-//! Runs a case on the processor itself, in this process.
+//! Native execution of a case on the host CPU, inside the test process.
 //!
-//! The case's registers are loaded and IRETQ jumps to its code. Whatever happens there ends in an
-//! exception, at the latest in the INT3 that follows the instruction; the kernel reports it as a
-//! signal with all registers, and the signal's return goes back to the harness.
+//! The harness loads the case's registers and jumps to its code with IRETQ. Every case ends in an
+//! exception, at the latest the INT3 after the instruction. The kernel reports it as a signal with
+//! all registers, and the signal handler returns to the harness.
 
 mod watchdog;
 
@@ -20,14 +20,16 @@ use crate::state::{AREA, CaseOutcome, DiffCase, Fp, Regs, Selectors, apply_patch
 pub use watchdog::CaseHang;
 use watchdog::CaseWatchdog;
 
-/// What no case takes, whatever else the host is doing: a thousand times a time slice, and more.
+/// The timeout of a case: over a thousand scheduler time slices, so that a busy host does not
+/// trigger it.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What the trampolines, the signal handler and the harness share. The assembly knows the layout.
+/// The data shared by the trampolines, the signal handler and the harness. The assembly depends on
+/// this layout.
 #[repr(C, align(64))]
 struct SharedFrame {
     area: [u8; AREA],
-    /// The components that the host has, of x87, SSE and AVX.
+    /// The XSAVE components among x87, SSE and AVX that the host has.
     components: u64,
     entry: [u64; 20],
     host_rsp: u64,
@@ -70,8 +72,8 @@ static SHARED: SharedCell = SharedCell(UnsafeCell::new(SharedFrame {
     ended: false,
 }));
 
-/// The address of the writable mapping of the code, zero before there is one. Whoever holds the
-/// lock is the only one to run cases.
+/// The address of the code's writable mapping, or zero before it exists. Only the holder of this
+/// lock may run cases.
 static CODE_ALIAS: Mutex<usize> = Mutex::new(0);
 
 /// Loads the case's registers and jumps to it. It returns when the handler has sent the thread to
@@ -137,8 +139,8 @@ unsafe extern "C" fn resume() {
     )
 }
 
-/// The signal handler's first instructions: it puts back what compiled code relies on (alignment
-/// checks off, the thread pointer) before any compiled code runs.
+/// The signal handler's entry point. It restores the state that Rust code relies on (alignment
+/// checks off, the thread pointer) before any of it runs.
 #[unsafe(naked)]
 unsafe extern "C" fn handler(signal: c_int, info: *mut libc::siginfo_t, context: *mut c_void) {
     std::arch::naked_asm!(
@@ -182,7 +184,7 @@ unsafe extern "C" fn handle(signal: c_int, _info: *mut libc::siginfo_t, context:
     };
     let watchdog = signal == libc::SIGALRM;
     if shared.in_guest == 0 && watchdog {
-        // The case has ended, or has not begun: the timer comes again.
+        // The case has ended or not yet begun; the timer will fire again.
         return;
     }
     if shared.in_guest == 0 {
@@ -195,8 +197,8 @@ unsafe extern "C" fn handle(signal: c_int, _info: *mut libc::siginfo_t, context:
     shared.ended = watchdog;
     let machine = &mut context.uc_mcontext;
     shared.gregs.copy_from_slice(&machine.gregs);
-    // SAFETY: the kernel always saves the floating-point state, in the layout of XSAVE where the processor
-    // has AVX, and of FXSAVE where it has not.
+    // SAFETY: the kernel always saves the floating-point state: in XSAVE layout if the CPU has AVX,
+    // and in FXSAVE layout otherwise.
     let image = unsafe {
         let area = machine.fpregs.cast::<u8>();
         let length = if shared.components & 4 != 0 {
@@ -216,7 +218,7 @@ unsafe extern "C" fn handle(signal: c_int, _info: *mut libc::siginfo_t, context:
     machine.gregs[libc::REG_CSGSFS as usize] = i64::from(USER_CS) | i64::from(USER_SS) << 48;
 }
 
-/// The processor as an executor of cases. Only one thread at a time has it.
+/// The host CPU as an executor of cases. Only one thread at a time can hold it.
 pub struct NativeCpu {
     code: *mut u8,
     watchdog: CaseWatchdog,
@@ -224,8 +226,8 @@ pub struct NativeCpu {
 }
 
 impl NativeCpu {
-    /// Waits until no other thread has the processor, maps the window and the code if nobody has
-    /// yet, and takes over the signals of exceptions.
+    /// Waits for exclusive access, maps the window and the code on first use, and installs the
+    /// signal handlers.
     ///
     /// # Panics
     /// If the host refuses a mapping or does not let user mode write the FS and GS bases.
@@ -242,7 +244,7 @@ impl NativeCpu {
         }
     }
 
-    /// Runs a case with `background`, but for the case's patches, as the contents of the data window.
+    /// Runs a case. The data window holds `background` with the case's patches applied.
     ///
     /// # Errors
     /// [`CaseHang`] if the case does not end.
@@ -250,14 +252,14 @@ impl NativeCpu {
         self.run_for(case, background, TIMEOUT)
     }
 
-    /// As [`Self::run`], for as long as `patience`.
+    /// Like [`Self::run`], with the given `timeout`.
     pub fn run_for(
         &mut self,
         case: &DiffCase,
         background: &[u8],
         timeout: Duration,
     ) -> Result<CaseOutcome, CaseHang> {
-        // SAFETY: `new` mapped the window, and nobody holds a reference into it.
+        // SAFETY: `acquire` mapped the window, and no reference into it is live.
         let window =
             unsafe { std::slice::from_raw_parts_mut(WINDOW as *mut u8, WINDOW_SIZE as usize) };
         window.copy_from_slice(background);
@@ -291,7 +293,7 @@ impl NativeCpu {
         if ended {
             return Err(CaseHang {
                 form: case.form,
-                patience: timeout,
+                timeout,
             });
         }
         let [es, ds, fs, gs] = selectors;
@@ -502,7 +504,7 @@ fn install_handlers() {
             let mut action: libc::sigaction = std::mem::zeroed();
             action.sa_sigaction = handler as *const () as usize;
             action.sa_flags = libc::SA_SIGINFO | libc::SA_ONSTACK;
-            // A case has one end.
+            // A case ends only once.
             libc::sigaddset(&raw mut action.sa_mask, libc::SIGALRM);
             assert!(libc::sigaction(signal, &raw const action, std::ptr::null_mut()) == 0);
         }

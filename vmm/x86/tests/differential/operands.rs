@@ -1,12 +1,11 @@
-//! Chooses the operands of an instruction by the kinds that its encoding allows.
+//! Random choice of an instruction's operands, according to the kinds that its encoding allows.
 
 use iced_x86::{Mnemonic, OpCodeOperandKind as Kind, OpKind, Register};
 
 use crate::builder::{CaseBuilder, RSP};
 use crate::layout::{CODE, CODE_SIZE};
 
-/// Sets operand `i`, which is not an explicit memory operand. `None` means that this attempt can't
-/// go on.
+/// Sets operand `i`, which is not an explicit memory operand. `None` abandons the attempt.
 pub fn set(b: &mut CaseBuilder, i: u32, kind: Kind) -> Option<()> {
     use Kind as K;
     let general = if b.bits == 64 { 16 } else { 8 };
@@ -300,7 +299,7 @@ pub fn set_gather(b: &mut CaseBuilder, i: u32, kind: Kind) -> Option<()> {
         _ => return None,
     };
     let base = number(b, 4);
-    // Some elements are behind the window.
+    // Some elements lie beyond the window.
     b.regs.gpr[base as usize] = crate::layout::WINDOW + 0x1000;
     let index = number(b, 16);
     let mut quad = || {

@@ -1,5 +1,6 @@
-//! What a processor of the host's make does with a case, made of what the emulated one does, which is
-//! Intel's. Nothing is ignored: each departure is carried out on the outcome, which is compared then.
+//! Conversion of the emulator's outcome, which follows Intel, into the outcome expected from the
+//! host's vendor. No difference is ignored: each known quirk is applied to the outcome, which is
+//! then compared in full.
 
 mod access;
 mod dot;
@@ -10,17 +11,17 @@ use iced_x86::{Code, Instruction, Mnemonic as M, OpKind};
 use crate::builder::{self, RSP};
 use crate::layout::{CODE, CODE_SIZE, WINDOW, WINDOW_SIZE};
 use crate::state::{CaseOutcome, DiffCase};
-use crate::vendor::{Quirk, Vendor, host};
 use access::{CaseAccess, fault};
+use chaosrun_cpu_vendor::{Quirk, Vendor, host};
 pub use dot::sum_differs;
 
-/// The only bits of RFLAGS that departures are about.
+/// The RFLAGS bits that quirks affect.
 const TF: u64 = 1 << 8;
 const TF_TO_RF: u64 = 1 << 16;
 const UNORDERED: u64 = 0x45;
 
-/// What the host's processor is expected to make of `case`, of which the emulated one made `emulated`, and
-/// in what that departs from it.
+/// The outcome expected from the host for `case`, given the `emulated` one, and the quirk that
+/// applies.
 pub fn expected(
     case: &DiffCase,
     background: &[u8],
@@ -36,7 +37,7 @@ pub fn expected(
     (outcome, quirk)
 }
 
-/// A case and what follows from it.
+/// A case with the data derived from it.
 struct CaseInput<'a> {
     case: &'a DiffCase,
     instruction: Instruction,
@@ -76,18 +77,18 @@ impl<'a> CaseInput<'a> {
         Some(page.get(at..at.checked_add(size)?)?.to_vec())
     }
 
-    /// Whether no part of the instruction lies behind the code.
+    /// Whether the whole instruction lies within the mapped code.
     fn is_fetched(&self) -> bool {
         self.case.regs.rip + self.instruction.len() as u64 <= CODE + CODE_SIZE
     }
 
-    /// Whether the instruction, which does not branch, has completed. What ended the case then is a trap, the
-    /// INT3 behind it, or that nothing is behind it.
+    /// Whether the instruction, which does not branch, completed. The case then ended with a trap,
+    /// with the following INT3, or with a fault on the next fetch.
     fn completed(&self, outcome: &CaseOutcome) -> bool {
         outcome.regs.rip != self.case.regs.rip
     }
 
-    /// The case as it is if its instruction faults.
+    /// The outcome if the instruction faults.
     fn faulted(&self, (vector, error, cr2): (u8, u64, u64)) -> CaseOutcome {
         let mut regs = self.case.regs.clone();
         regs.rflags |= TF_TO_RF;
@@ -114,7 +115,7 @@ impl<'a> CaseInput<'a> {
         }
     }
 
-    /// Puts the fault of an access that Intel's processors do not make into `outcome`, if it has one.
+    /// If an access that only AMD makes would fault, puts that fault into `outcome`.
     fn apply_fault(&self, address: u64, size: u64, access: CaseAccess, outcome: &mut CaseOutcome) {
         if let Some(fault) = fault(self.case, address, size, access) {
             *outcome = self.faulted(fault);
@@ -122,7 +123,7 @@ impl<'a> CaseInput<'a> {
     }
 }
 
-/// Carries a departure out, if the case is one of those.
+/// Applies the quirk that affects this case, if any.
 fn apply_quirk(before: &CaseInput, outcome: &mut CaseOutcome) -> Option<Quirk> {
     let instruction = &before.instruction;
     let mnemonic = instruction.mnemonic();
@@ -165,8 +166,8 @@ fn apply_quirk(before: &CaseInput, outcome: &mut CaseOutcome) -> Option<Quirk> {
     }
 }
 
-/// The mask of elements of `SIZE` bytes that is left by a gather that faults: from the element on that could
-/// not be read it is as it was.
+/// The mask of `SIZE`-byte elements after a gather faults: unchanged from the unreadable element
+/// on.
 fn gathered<const SIZE: usize>(before: &CaseInput, outcome: &mut CaseOutcome) -> Option<Quirk> {
     if before.completed(outcome) || !before.is_fetched() {
         return None;
@@ -182,7 +183,7 @@ fn gathered<const SIZE: usize>(before: &CaseInput, outcome: &mut CaseOutcome) ->
     let pending = new.chunks(SIZE).position(|element| element[0] == 0xff)?;
     let signs = old.chunks(SIZE).take(pending);
     if before.case.regs.rflags & TF != 0 && signs.clone().any(|one| one[SIZE - 1] >> 7 != 0) {
-        // A single step ends behind the last element that was read.
+        // A single step ends after the last element that was read.
         (outcome.vector, outcome.error, outcome.cr2) = (1, 0, 0);
         outcome.regs.rflags &= !TF_TO_RF;
         outcome.regs.fp.ymm_high = before.case.regs.fp.ymm_high;
@@ -270,7 +271,7 @@ fn returned_stack(before: &CaseInput, outcome: &mut CaseOutcome) -> Option<Quirk
     Some(Quirk::IretCheckOrder)
 }
 
-/// ST(0) is what FSIN has of its operand; FSINCOS has pushed the cosine.
+/// The sine is in ST(0) after FSIN; FSINCOS has pushed the cosine on top of it.
 fn sine_of_least_normal(before: &CaseInput, outcome: &mut CaseOutcome) -> Option<Quirk> {
     const LEAST: u64 = 1 << 63;
     let (mantissa, top) = before.case.regs.fp.st[0];

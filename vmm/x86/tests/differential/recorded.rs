@@ -1,6 +1,6 @@
-//! What Intel processors (Sapphire and Emerald Rapids) were seen to do in cases in which processors of
-//! different makes differ: of each form that was found, a case, and the values in which the makes did. The
-//! emulated processor has to do the same on every host.
+//! Outcomes recorded on Intel CPUs (Sapphire Rapids and Emerald Rapids) for cases in which vendors
+//! differ. There is one case per affected form, with the values that differed. The emulator must
+//! reproduce them on every host.
 
 use iced_x86::Code;
 
@@ -10,7 +10,7 @@ use crate::layout::WINDOW;
 use crate::state::CaseOutcome;
 use crate::values;
 
-/// A value of an outcome that was seen.
+/// One recorded value of an outcome.
 #[derive(Debug, Clone, Copy)]
 enum RecordedValue {
     Vector(u8),
@@ -38,8 +38,8 @@ use RecordedValue::*;
 /// The seed of the cases.
 const SEED: u64 = 1;
 
-/// The form, the number of the case, its bytes (by which a change of the generator would be noticed),
-/// and what was seen.
+/// The form, the case number, its bytes (to detect changes of the generator), and the recorded
+/// values.
 #[rustfmt::skip]
 const CASES: &[(Code, u64, &[u8], &[RecordedValue])] = &[
     // push es
@@ -165,7 +165,8 @@ fn the_emulated_processor_does_what_intel_processors_were_seen_to_do() {
     for compiled in [0, 1] {
         emulated.compile_after(compiled);
         for (form, index, bytes, seen) in CASES {
-            let case = builder::generate(*form, SEED, *index).expect("the form can be made");
+            let case = builder::generate(*form, SEED, *index)
+                .expect("a case of the form can be generated");
             assert_eq!(case.bytes, *bytes, "{form:?}: another case");
             let outcome = emulated.run(&case, &background).expect("it ends");
             for value in *seen {

@@ -1,4 +1,4 @@
-//! Collects the differences by form and prints them.
+//! The report of a differential run: failures grouped by instruction form.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -16,7 +16,7 @@ struct FormFailures {
     first: Option<String>,
 }
 
-/// What a run found, by form.
+/// The failures of a run, by form.
 #[derive(Debug, Default)]
 pub struct DiffReport {
     forms: BTreeMap<u32, FormFailures>,

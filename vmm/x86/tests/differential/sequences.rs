@@ -1,11 +1,10 @@
-//! Checks short programs against the processor that the test runs on.
+//! Differential tests of short random programs against the host CPU.
 //!
-//! Single instructions show neither flags that are computed later than they are set, nor
-//! comparisons joined with the branch behind them, nor blocks that lead to each other. Each program
-//! is executed by the processor and, from the same state, by the emulated CPU four times: an
-//! instruction at a time, as a whole, interpreted and compiled, and in random pieces. Everything that
-//! the manual defines must be equal, and the emulated runs must agree in everything. `DIFF_SEED`,
-//! `DIFF_CASES` and `DIFF_CASE` choose other programs.
+//! Single instructions cannot exercise lazy flags, fused compare-and-branch pairs or block
+//! chaining. Each program is executed once by the host and, from the same state, four times by the
+//! emulator: single-stepped, interpreted as a whole, compiled as a whole, and in random slices.
+//! Everything that the SDM defines must match the host, and the emulated runs must match each other
+//! exactly. `DIFF_SEED`, `DIFF_CASES` and `DIFF_CASE` select other programs.
 
 mod forms;
 mod generate;
@@ -23,13 +22,13 @@ use crate::emulated::EmulatedCpu;
 use crate::native::NativeCpu;
 use crate::state::{CaseOutcome, DiffCase};
 use crate::values::{self, Gen};
-use crate::vendor::{self, Quirk};
 use crate::{DEFAULT_SEED, builder, compare, setting};
+use chaosrun_cpu_vendor::{self as vendor, Quirk};
 
-/// The stream of random numbers for programs, and that for the pieces they are cut into.
+/// The random streams for generating programs and for slicing them.
 const STREAMS: [u64; 2] = [8, 9];
 
-/// How many programs a run checks. Without optimisation the generator itself takes its time.
+/// The number of programs per run. The generator is slow in unoptimized builds.
 const PROGRAMS: u64 = if cfg!(debug_assertions) {
     3_000
 } else {
@@ -40,25 +39,25 @@ const PROGRAMS: u64 = if cfg!(debug_assertions) {
 const OVERFLOW_MASK: u32 = 1 << 10;
 const UNDERFLOW_MASK: u32 = 1 << 11;
 
-/// More than any program takes, and its exception with it.
+/// A budget that covers any program and its final exception.
 const WHOLE: u64 = 10_000;
 
-/// How often a program is repaired that reads undefined flags.
+/// The maximum number of repairs to a program that reads undefined flags.
 const REPAIRS: usize = 24;
 
-/// Both sides, and what programs are made of.
+/// The host CPU, the emulated CPU and the instruction forms for generating programs.
 struct SequenceTester {
     native: NativeCpu,
     emulated: EmulatedCpu,
     background: Vec<u8>,
     forms: [FormCatalog; 2],
-    /// Whether the processor has what x86-64-v3 has.
+    /// Whether the CPU model is x86-64-v3.
     v3: bool,
-    /// How many instructions were left out of programs because of what the host is.
+    /// The number of instructions removed from programs because of host quirks.
     left_out: u64,
 }
 
-/// What one program showed.
+/// The result of checking one program.
 struct ProgramResult {
     trace: ProgramTrace,
     differences: Vec<String>,
@@ -76,14 +75,14 @@ impl SequenceTester {
         }
     }
 
-    /// Makes program `index`, with the flags that it reads defined.
+    /// Generates program `index`, ensuring that it reads no undefined flags.
     fn program(&mut self, seed: u64, index: u64) -> Result<SequenceProgram, RejectReason> {
         let mut random = Gen::new(seed, STREAMS[0], index);
         let bits = if random.chance(80) { 64 } else { 32 };
         let forms = &self.forms[usize::from(bits == 64)];
         let mut program = generate::generate(&mut random, forms, bits);
         if self.v3 {
-            // Of the new instructions these exceptions are known only as they are when masked.
+            // The x86-64-v3 instructions model these exceptions only when they are masked.
             program.regs.fp.mxcsr |= OVERFLOW_MASK | UNDERFLOW_MASK;
         }
         for _ in 0..REPAIRS {
@@ -102,7 +101,7 @@ impl SequenceTester {
             let position = match result {
                 Ok(_) => return Ok(program),
                 Err(RejectReason::ReadsUndefined(at)) => place(at),
-                Err(RejectReason::Departs(at)) => {
+                Err(RejectReason::HostQuirk(at)) => {
                     self.left_out += 1;
                     program = program.without(place(at));
                     continue;
@@ -115,7 +114,7 @@ impl SequenceTester {
         Err(RejectReason::TooLong)
     }
 
-    /// Runs a program in every way.
+    /// Runs a program natively and in all emulated modes, and compares the outcomes.
     fn check(
         &mut self,
         program: &SequenceProgram,
@@ -135,7 +134,7 @@ impl SequenceTester {
         emulated.load(&case);
         let whole = emulated.execute(&case, background, |_| Some(WHOLE));
         let print = emulated.fingerprint();
-        // Half of the programs find what was decoded for the run before.
+        // Half of the programs reuse the blocks decoded in the previous run.
         if cuts.chance(50) {
             emulated.load(&case);
         }
@@ -174,7 +173,7 @@ impl SequenceTester {
         Ok(ProgramResult { trace, differences })
     }
 
-    /// As `check`; a panic of the emulated CPU is a difference too.
+    /// Like `check`, but reports a panic of the emulator as a difference.
     fn check_catching_panics(
         &mut self,
         program: &SequenceProgram,
@@ -189,7 +188,7 @@ impl SequenceTester {
         }
     }
 
-    /// Drops instructions from a program that fails, as long as it goes on failing.
+    /// Removes instructions from a failing program as long as it still fails.
     fn shrink(
         &mut self,
         mut program: SequenceProgram,
@@ -208,7 +207,7 @@ impl SequenceTester {
                 && !found.is_empty()
             {
                 (program, differences) = (shorter, found);
-                // What was needed before may not be now.
+                // An instruction that was needed before may be removable now.
                 position = program.items.len();
             }
         }

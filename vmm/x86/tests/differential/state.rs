@@ -1,4 +1,4 @@
-//! What goes into a case and what comes out of it, on either side.
+//! The inputs and outcomes of a differential test case, for both the host and the emulator.
 
 use iced_x86::{Code, Mnemonic};
 
@@ -23,7 +23,7 @@ pub struct Fp {
 
 /// The length of an XSAVE area with x87, SSE and AVX (Intel SDM vol. 1, 13.4).
 pub const AREA: usize = 832;
-/// Where it has the header, and the upper halves.
+/// The offsets of the XSAVE header and of the upper halves of the YMM registers.
 const HEADER: usize = 512;
 const UPPER: usize = 576;
 
@@ -134,13 +134,13 @@ pub struct DiffCase {
     pub bytes: Vec<u8>,
     /// The registers at the start.
     pub regs: Regs,
-    /// What the data window holds where it differs from the background.
+    /// The parts of the data window that differ from the background.
     pub patches: Vec<(u64, Vec<u8>)>,
 }
 
 impl DiffCase {
-    /// The bytes for the processor. It may have LZCNT and TZCNT; one that does not have them
-    /// executes BSR and BSF, which is what the prefix that changes nothing makes of them.
+    /// The bytes to execute natively. The host may have LZCNT and TZCNT, which the x86-64-v2 model
+    /// executes as BSR and BSF, so their prefix is replaced with a neutral one.
     pub fn native_bytes(&self) -> Vec<u8> {
         let mut bytes = self.bytes.clone();
         if matches!(self.form.mnemonic(), Mnemonic::Lzcnt | Mnemonic::Tzcnt)

@@ -1,4 +1,4 @@
-//! Random values that lean towards the corners where instructions go wrong.
+//! Random operand values, biased towards corner cases.
 
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
@@ -237,7 +237,7 @@ impl Gen {
     }
 }
 
-/// What the data window holds before a case's patches. Runs of equal bytes give the string
+/// The contents of the data window before a case's patches. Runs of equal bytes give string
 /// instructions something to compare.
 pub fn background() -> Vec<u8> {
     let mut random = Gen::new(0, 1, 0);
@@ -254,7 +254,7 @@ pub fn background() -> Vec<u8> {
     bytes
 }
 
-/// What the read-only page holds.
+/// The contents of the read-only page.
 pub fn read_only_page() -> Vec<u8> {
     let mut random = Gen::new(0, 2, 0);
     (0..PAGE / 8)

@@ -1,4 +1,4 @@
-//! The bytes of cases: pure noise, and instructions that are valid or nearly so.
+//! Generator of the fuzzer's code: random bytes, and valid or nearly valid instructions.
 
 use iced_x86::{Code, EncodingKind, MandatoryPrefix, OpCodeInfo, OpCodeTableKind};
 use rand_chacha::ChaCha8Rng;
@@ -6,7 +6,7 @@ use rand_chacha::rand_core::{Rng, SeedableRng};
 
 use crate::values::CaseRng;
 
-/// The bytes in front of the code: the mode and the seed of the machine.
+/// The length of the header before the code, which holds the mode and the machine's seed.
 pub const HEADER: usize = 9;
 
 /// How many modes the first byte chooses from.
@@ -81,7 +81,8 @@ fn prefixes(op: &OpCodeInfo, values: &mut CaseRng) -> Vec<u8> {
     bytes
 }
 
-/// A VEX prefix of three bytes, now and then behind another prefix, and the opcode (Intel SDM vol. 2, 2.3.5).
+/// A three-byte VEX prefix, sometimes after another prefix, and the opcode (Intel SDM vol. 2,
+/// 2.3.5).
 fn vex(op: &OpCodeInfo, values: &mut CaseRng) -> Vec<u8> {
     let map = match op.table() {
         OpCodeTableKind::T0F => 1,
@@ -127,8 +128,8 @@ fn opcode(op: &OpCodeInfo) -> Vec<u8> {
     bytes
 }
 
-/// A ModRM byte, an address and immediates, whether the instruction has them or not: what is too
-/// much becomes the next instruction.
+/// A ModRM byte, an address and immediates. Bytes that the instruction does not need become the
+/// next instruction.
 fn operands(op: &OpCodeInfo, values: &mut CaseRng) -> Vec<u8> {
     let mut bytes = Vec::new();
     if op.is_group() || op.op_count() > 0 && values.chance(90) {

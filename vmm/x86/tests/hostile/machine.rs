@@ -1,4 +1,5 @@
-//! A machine that is hostile all over, and what has to hold in it nevertheless.
+//! A machine with random memory, registers and devices, and the invariants that the CPU must keep
+//! in it.
 
 use std::ffi::c_void;
 
@@ -11,12 +12,12 @@ use crate::values::CaseRng;
 pub const LOW: u64 = 0x4_0000;
 /// RAM above 4 GiB.
 pub const HIGH: u64 = 0x1_0000;
-/// Where that starts.
+/// The start of the high RAM.
 pub const HIGH_START: u64 = 1 << 32;
 /// The inaccessible memory on either side of the RAM.
 const GUARD: usize = 64 << 20;
 
-/// RAM between two guards.
+/// RAM between two guard regions.
 struct GuardedRam(*mut u8);
 
 impl GuardedRam {
@@ -64,13 +65,13 @@ impl Drop for GuardedRam {
     }
 }
 
-/// A bus that answers anything, and checks that it is asked for nothing improper.
+/// A bus that returns random values and checks that every request is well-formed.
 #[derive(Debug, Clone)]
 pub struct RandomBus {
     values: CaseRng,
     /// How often, in percent, the CPU is asked to stop.
     stops: u64,
-    /// Everything that was asked for: what, the size, and the instructions retired before.
+    /// A log of all requests: the kind, the size and the instructions retired before.
     asked: Vec<(u64, u8, u64)>,
 }
 
@@ -215,7 +216,7 @@ impl HostileMachine {
         }
     }
 
-    /// Sets after how many executions code is compiled; 0 for never.
+    /// Sets the JIT threshold; 0 disables the JIT.
     pub fn compile_after(&mut self, executions: u8) {
         self.code.compile_after(executions);
     }
@@ -243,8 +244,8 @@ impl HostileMachine {
         exit
     }
 
-    /// Runs for `total` instructions in pieces of what `piece` makes of the rest, unless something
-    /// that is not a request of the bus ends the run.
+    /// Runs `total` instructions in slices whose length `piece` computes from the remainder. Ends
+    /// early on any exit other than a stop request from the bus.
     pub fn run_for(&mut self, total: u64, mut piece: impl FnMut(u64) -> u64) -> CpuExit {
         let mut left = total;
         loop {
@@ -253,14 +254,14 @@ impl HostileMachine {
             left -= self.cpu.retired().wrapping_sub(before);
             match exit {
                 CpuExit::Stop | CpuExit::Budget if left > 0 => {}
-                // What stops behind the last instruction depends on where the pieces end.
+                // A stop request after the last instruction depends on where the slices end.
                 CpuExit::Stop => return CpuExit::Budget,
                 exit => return exit,
             }
         }
     }
 
-    /// Takes the CPU's state and gives it back, which must change nothing.
+    /// Reads and rewrites the CPU's state, which must change nothing.
     pub fn reload(&mut self) {
         let state = self.cpu.state();
         self.cpu.set_state(&state);
@@ -290,7 +291,7 @@ impl HostileMachine {
         );
         let pairs = self.bus.asked.iter().zip(&other.bus.asked);
         let first = pairs.enumerate().find(|(_, (ours, theirs))| ours != theirs);
-        assert_eq!(first, None, "what reached the bus differs");
+        assert_eq!(first, None, "the bus accesses differ");
         assert_eq!(
             self.bus.asked.len(),
             other.bus.asked.len(),

@@ -1,10 +1,10 @@
-//! Code, tables and registers that mean harm.
+//! Robustness fuzzing of the CPU with malicious code, tables and registers.
 //!
-//! Random bytes and damaged instructions are executed in every mode, with page tables, descriptor
-//! tables, control registers and devices that hold anything at all. Whatever they do, the CPU must
-//! not panic, must return when its budget is used up, and must not touch the host's memory outside
-//! of guest RAM, which has inaccessible pages around it. A case is a function of its bytes;
-//! `HOSTILE_SEED`, `HOSTILE_CASES` and `HOSTILE_CASE` choose other cases.
+//! Random bytes and corrupted instructions are executed in every mode, with arbitrary page tables,
+//! descriptor tables, control registers and devices. The CPU must not panic, must return when its
+//! budget is used up, and must not touch host memory outside guest RAM, which is surrounded by
+//! guard pages. A case is determined by its bytes; `HOSTILE_SEED`, `HOSTILE_CASES` and
+//! `HOSTILE_CASE` select other cases.
 
 mod code;
 mod machine;
@@ -26,10 +26,10 @@ const CASES: u64 = if cfg!(debug_assertions) {
     12_000
 };
 
-/// The seed of a run that nobody chose one for.
+/// The seed if `HOSTILE_SEED` is not set.
 const DEFAULT_SEED: u64 = 1;
 
-/// Seconds after which a case that does not return is taken for one that never will.
+/// Seconds after which a case counts as hung.
 const TIMEOUT_SECONDS: u32 = 240;
 
 /// How many instructions a case that is executed twice may take.
@@ -38,7 +38,7 @@ const COMPARED: u64 = 300;
 /// The cases that the two tests are executing, for the signal handler.
 static CURRENT: [AtomicU64; 2] = [const { AtomicU64::new(0) }; 2];
 
-/// Says which cases were being executed when the process got a signal that ends it.
+/// Prints the cases that were executing when the process received a fatal signal.
 extern "C" fn on_signal(signal: libc::c_int) {
     let mut text = *b"signal .. in hostile case .......... or, of the comparison, ..........\n";
     let mut put = |at: usize, width: usize, mut value: u64| {
@@ -77,7 +77,7 @@ fn watch() {
 fn fuzz_one(data: &[u8]) {
     let mut values = CaseRng::of(data);
     let mut machine = HostileMachine::new(&mut values, data);
-    // Everything is compiled at once, nothing is, or what is executed more than once.
+    // Compile everything, nothing, or only code that executes more than once.
     machine.compile_after(data.len() as u8 % 3);
     for _ in 0..1 + values.below(8) {
         let budget = values.pick(&[0, 1, 2, 3, 17, 64, 300, 2000]);
@@ -87,7 +87,7 @@ fn fuzz_one(data: &[u8]) {
     }
 }
 
-/// Does what a machine does between two runs. Returns whether there may be another one.
+/// Applies the events that a VMM causes between two runs. Returns whether the CPU can run again.
 fn disturb(machine: &mut HostileMachine, values: &mut CaseRng) -> bool {
     machine.reload();
     let cpu = &mut machine.cpu;
@@ -108,8 +108,8 @@ fn disturb(machine: &mut HostileMachine, values: &mut CaseRng) -> bool {
     true
 }
 
-/// Executes one case as a whole, interpreted and compiled, and then in pieces, which must come to the
-/// same.
+/// Executes one case in a single run, interpreted and compiled, and then in slices. All must reach
+/// the same state.
 fn compare_one(data: &[u8]) {
     let mut whole = HostileMachine::new(&mut CaseRng::of(data), data);
     whole.compile_after(0);

@@ -1,5 +1,5 @@
-//! What a hostile machine's memory and registers hold at the start: tables that mostly work, so
-//! that code gets somewhere, with damage all over.
+//! The initial memory and registers of a fuzzed machine: mostly valid tables, so that code makes
+//! progress, with random corruption throughout.
 
 use chaosrun_x86::{CpuMemory, CpuState, F80, SegmentRegister, TableRegister};
 
@@ -49,7 +49,7 @@ const EFER_LONG: u64 = 1 << 8 | 1 << 10;
 const EFER_NXE: u64 = 1 << 11;
 const EFER_SCE: u64 = 1;
 
-/// Fills RAM: noise, tables, and the case's code in several places.
+/// Fills RAM with random bytes, tables, and several copies of the case's code.
 pub fn fill_memory(memory: &mut CpuMemory, values: &mut CaseRng, data: &[u8]) {
     let mut put = |gpa: u64, bytes: &[u8]| assert!(memory.write(gpa, bytes), "{gpa:#x} is RAM");
     for page in 0..(LOW + HIGH) / 4096 {
@@ -59,7 +59,7 @@ pub fn fill_memory(memory: &mut CpuMemory, values: &mut CaseRng, data: &[u8]) {
         } else {
             start - LOW + HIGH_START
         };
-        // Noise everywhere would take too long; what code finds there hardly matters.
+        // Filling all of RAM would take too long, and its content hardly matters.
         for _ in 0..16 {
             put(gpa + values.below(511) * 8, &values.bits().to_le_bytes());
         }
@@ -250,7 +250,7 @@ fn code_address(values: &mut CaseRng) -> u64 {
     }
 }
 
-/// An address that code can do something with.
+/// A random address that is likely to be mapped.
 fn pointer(values: &mut CaseRng) -> u64 {
     match values.below(20) {
         0..6 => STACK + values.below(0x4000),

@@ -1,11 +1,11 @@
-//! Numbers that are a function of a case's bytes, quick to make.
+//! A fast random number generator, seeded from a case's bytes.
 
 /// A generator of numbers (xorshift64*).
 #[derive(Debug, Clone)]
 pub struct CaseRng(u64);
 
 impl CaseRng {
-    /// The numbers of a case: its second to ninth bytes are the seed.
+    /// The generator for a case, seeded with its second to ninth bytes.
     pub fn of(data: &[u8]) -> Self {
         let mut seed = [0; 8];
         for (slot, byte) in seed.iter_mut().zip(data.iter().skip(1)) {
@@ -14,7 +14,7 @@ impl CaseRng {
         Self::new(u64::from_le_bytes(seed))
     }
 
-    /// The numbers that follow from a seed.
+    /// The generator for a seed.
     pub fn new(seed: u64) -> Self {
         Self(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1)
     }

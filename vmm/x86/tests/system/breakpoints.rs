@@ -1,4 +1,4 @@
-//! Debug registers and hardware breakpoints (Intel SDM vol. 3, chapter 17).
+//! Tests of debug registers and hardware breakpoints (Intel SDM vol. 3, chapter 17).
 
 use chaosrun_x86::{CpuExit, WatchSet, Watchpoint};
 use iced_x86::code_asm::*;
@@ -17,7 +17,7 @@ fn enable(n: u64, condition: u64, length: u64) -> u64 {
     1 << (2 * n + 1) | condition << (16 + 4 * n) | code << (18 + 4 * n)
 }
 
-/// The bits of DR6 that say what happened.
+/// The bits of DR6 that identify the cause.
 fn cause(m: &TestMachine) -> u64 {
     m.cpu.state().dr[6] & 0xe00f
 }
@@ -41,7 +41,7 @@ fn execution_breakpoint_faults_before_the_instruction_and_rf_lets_it_pass() {
         assert_eq!(
             e.rflags & flag::RF,
             0,
-            "the handler decides whether it goes on"
+            "the handler decides whether to resume"
         );
         m.poke64(e.frame + 16, e.rflags | flag::RF);
         m.halt();
@@ -111,7 +111,7 @@ fn execution_breakpoint_on_hlt_hits_once() {
 }
 
 #[test]
-fn data_breakpoints_trap_behind_the_access() {
+fn data_breakpoints_trap_after_the_access() {
     let cases = [
         (WRITE, true, true),
         (WRITE, false, false),
@@ -203,7 +203,7 @@ fn stack_accesses_and_read_modify_writes_hit_data_breakpoints() {
 }
 
 #[test]
-fn repeated_instruction_traps_behind_the_iteration_that_hits() {
+fn repeated_instruction_traps_after_the_iteration_that_hits() {
     let (mut m, p) = TestMachine::kernel(|a| {
         a.mov(edi, FREE as u32)?;
         a.mov(ecx, 100)?;
@@ -330,9 +330,9 @@ fn host_breakpoints_exit_without_an_exception() {
         data: vec![written],
     });
     assert_eq!(m.run(100), CpuExit::Watched(Some(0)));
-    assert_eq!(m.cpu.state().rip, p.at(2), "behind the write");
+    assert_eq!(m.cpu.state().rip, p.at(2), "after the write");
     assert_eq!(m.run(100), CpuExit::Watched(None));
-    assert_eq!(m.cpu.state().rip, p.at(3), "in front of the instruction");
+    assert_eq!(m.cpu.state().rip, p.at(3), "before the instruction");
     assert_eq!((m.run(100), m.gpr(reg::RAX)), (CpuExit::Halt, 7));
 }
 
@@ -363,7 +363,7 @@ fn only_writes_to_tracked_pages_are_reported() {
             write(a)?;
             a.jmp(again)
         });
-        // By then it is compiled, and its stores are not looked at.
+        // By now the loop is compiled, and its stores take the fast path.
         assert_eq!(m.run(50_000), CpuExit::Budget);
         m.cpu.track_writes(&[PAGE + 0xff0]);
         for _ in 0..2 {

@@ -1,6 +1,6 @@
-//! An execution does not depend on how it is split: the same bytes describe the CPU, the same bytes
-//! are in memory and the same accesses reached the bus after the same number of instructions,
-//! whatever the budgets were. And a budget is used up exactly.
+//! Tests that execution does not depend on how it is split into budgets: after the same number of
+//! instructions, the CPU state, memory and bus accesses are identical. Each budget must also be
+//! used up exactly.
 
 use chaosrun_x86::{CpuExit, PAGE_SIZE};
 use iced_x86::code_asm::*;
@@ -12,7 +12,7 @@ use crate::harness::layout::*;
 use crate::harness::{ScriptedBus, TestMachine};
 use crate::workload;
 
-/// Everything that the machine is.
+/// The complete state of a machine.
 #[derive(PartialEq, Eq, Clone)]
 struct MachineDump {
     cpu: Vec<u8>,
@@ -58,7 +58,7 @@ fn length() -> u64 {
 }
 
 #[test]
-fn workload_does_what_it_is_for() {
+fn workload_exercises_all_its_features() {
     let mut m = workload::machine();
     assert_eq!(run_to(&mut m, 10_000_000, || u64::MAX), CpuExit::Halt);
     let turns = 12;
@@ -165,7 +165,7 @@ fn saved_state_continues_to_the_same_end() {
         let mut first = workload::machine();
         let at = 1 + random.next_u64() % (end - 1);
         assert_eq!(run_to(&mut first, at, || u64::MAX), CpuExit::Budget);
-        // Another machine takes over with the state and the memory, without code or translations.
+        // Another machine continues from the state and memory, with an empty code cache and TLB.
         let mut second = TestMachine::new();
         let state = first.cpu.state();
         let seen = dump(&first);
@@ -238,14 +238,14 @@ fn repeated_stores_are_charged_one_instruction_and_one_more_for_64_bytes() {
     assert_eq!(retired(&[63]), 0);
     assert_eq!(retired(&[64]), 1);
     assert_eq!(retired(&[5000]), 5000 / 64);
-    // What is left over counts for the next one, so that no guest stores for nothing.
+    // The remainder carries over to the next instruction, so that no store is free.
     assert_eq!(retired(&[40, 40]), 1);
     assert_eq!(retired(&[63; 64]), 63);
 }
 
 #[test]
 fn shadows_of_sti_and_mov_ss_do_not_depend_on_cuts() {
-    // MOV SS holds interrupts off for an instruction only if STI in front of it does not.
+    // MOV SS starts an interrupt shadow only if it is not in the shadow of an STI.
     let make = || {
         let program = |a: &mut CodeAssembler| {
             a.mov(eax, ss)?;

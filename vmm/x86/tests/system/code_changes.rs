@@ -1,5 +1,5 @@
-//! Code that changes while it is executed (Intel SDM vol. 3, 11.6): a store takes effect on the
-//! next instruction.
+//! Tests of self-modifying code (Intel SDM vol. 3, 11.6): a store takes effect on the next
+//! instruction.
 
 use chaosrun_x86::{ActivityState, Cpu, CpuExit, CpuModel};
 use iced_x86::code_asm::*;
@@ -9,7 +9,7 @@ use crate::harness::{TestMachine, reg};
 
 #[test]
 fn store_into_the_same_block_changes_the_next_instruction() {
-    // The immediate of the instruction right behind the store.
+    // The immediate of the instruction directly after the store.
     let (mut m, p) = TestMachine::kernel(|a| {
         a.mov(byte_ptr(CODE + 8 + 1), 7)?;
         a.mov(eax, 1)?;
@@ -161,7 +161,7 @@ fn instruction_across_pages_follows_a_new_mapping_of_its_second_page() {
         a.ret()
     });
     m.event();
-    // Another page with another end of the instruction, and the same RET behind it.
+    // Another page with a different end of the instruction, followed by the same RET.
     m.poke(FREE + 0x2000, &[0x99, 0x99, 0xc3]);
     m.map(FREE + 4096, (FREE + 0x2000) | page::P | page::W);
     m.halt();
@@ -217,8 +217,8 @@ fn other_cpu_sees_changed_code_even_while_it_loops_there() {
     assert_eq!(other.state().gpr[reg::RAX], 1);
 }
 
-/// A machine that calls `mov eax, value; ret` so often that it is compiled, and halts. Again from the start
-/// if it goes on.
+/// A machine that calls `mov eax, value; ret` until it is compiled, and halts. When resumed, it
+/// starts over.
 fn calls(value: u32) -> TestMachine {
     let (mut m, _) = TestMachine::kernel(|a| {
         let (mut start, mut again) = (a.create_label(), a.create_label());

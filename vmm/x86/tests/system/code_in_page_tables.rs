@@ -1,4 +1,5 @@
-//! Code in pages of page tables: to note that a page is accessed may overwrite it, between two blocks, too.
+//! Tests of code that shares a page with page tables, where setting an accessed bit overwrites
+//! code, even between two blocks.
 
 use iced_x86::code_asm::*;
 
@@ -6,12 +7,13 @@ use crate::harness::layout::*;
 use crate::harness::{TestMachine, reg};
 use crate::modes::{ALL_CUTS, check, repeat};
 
-/// Mapped where a test wants it, with an entry that has code beside it.
+/// An address that tests remap. Its page-table entry is next to code.
 const ALIAS: u64 = FREE + 0x8000;
-/// What is mapped there.
+/// The page that is mapped at `ALIAS`.
 const FUNCTION: u64 = FREE + 0x2000;
 
-/// Maps `ALIAS`, which nobody has accessed, and puts a function beside its entry; where that is.
+/// Maps `ALIAS` with a clear accessed bit and puts a function next to its entry. Returns the
+/// function's address.
 fn alias(m: &mut TestMachine) -> u64 {
     m.map(ALIAS, FUNCTION | page::P | page::W);
     let beside = m.slot(ALIAS, 1) + 8;
@@ -24,8 +26,8 @@ fn alias(m: &mut TestMachine) -> u64 {
 
 #[test]
 fn walk_between_two_blocks_spares_other_translations() {
-    // `data` is mapped to `first`, and to `second` without anybody being told: the TLB still has the
-    // first. As there is code in that page, stores look at it each time.
+    // `data` is mapped to `first` and then, without invalidation, to `second`, so the TLB still has
+    // `first`. That page holds code, so every store takes the slow path.
     let (data, first, second) = (FREE + 0x4000, FREE + 0x3000, FREE + 0x5000);
     let build = || {
         let mut m = TestMachine::new();
@@ -87,9 +89,9 @@ fn walk_between_two_instructions_is_no_step() {
 
 #[test]
 fn instruction_whose_own_bytes_note_that_its_second_page_is_accessed() {
-    // A page of page tables ends with the beginning of an instruction, and it is mapped twice, in front
-    // of the same page. The entry that maps that the second time is beside the instruction and has not
-    // been accessed when the instruction has been decoded.
+    // A page table ends with the first bytes of an instruction, and is mapped twice, both times
+    // before the same page. The entry for the second mapping of that page is next to the
+    // instruction, and is still unaccessed when the instruction is decoded.
     let (one, other) = (0x1f_9000, 0x1f_c000);
     let build = || {
         let mut m = TestMachine::new();

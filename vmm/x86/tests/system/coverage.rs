@@ -1,4 +1,4 @@
-//! What is counted of the ways that branches go.
+//! Tests of edge coverage counting.
 
 use chaosrun_x86::{CodeStore, CoverageScope};
 use iced_x86::code_asm::*;
@@ -6,7 +6,7 @@ use iced_x86::code_asm::*;
 use crate::harness::TestMachine;
 use crate::harness::layout::{CODE, flag};
 
-/// A loop whose branch is taken so often, and once not.
+/// A loop whose branch is taken the given number of times and then falls through.
 fn rounds(a: &mut CodeAssembler, taken: u32) -> Result<(), IcedError> {
     let mut again = a.create_label();
     a.mov(ecx, taken + 1)?;

@@ -1,5 +1,5 @@
-//! Faults during the delivery of faults (Intel SDM vol. 3, 6.15, table 6-5), and the error codes of
-//! a broken IDT.
+//! Tests of faults during the delivery of faults (Intel SDM vol. 3, 6.15, table 6-5), and of the
+//! error codes for a broken IDT.
 
 use chaosrun_x86::{ActivityState, CpuExit};
 use iced_x86::code_asm::*;
@@ -92,7 +92,7 @@ fn software_interrupt_faults_name_the_gate_without_the_external_bit() {
     m.change(|state| state.idtr.limit = 0x80 * 16 + 14);
     assert_eq!(m.event().summary(), (vector::GP, idt(0x80, false), p.at(0)));
 
-    // A call gate is nothing for the IDT.
+    // A call gate is invalid in the IDT.
     let (mut m, p) = TestMachine::kernel(|a| a.int(0x80));
     m.change_gate(0x80, |gate| gate & !(0xf << 40) | 0xc << 40);
     assert_eq!(m.event().summary(), (vector::GP, idt(0x80, false), p.at(0)));

@@ -1,4 +1,4 @@
-//! Every exception: its vector, its error code and the RIP that it pushes (Intel SDM vol. 3, 6.15).
+//! Tests of every exception's vector, error code and saved RIP (Intel SDM vol. 3, 6.15).
 
 use iced_x86::code_asm::*;
 
@@ -35,7 +35,7 @@ fn divide_overflow_leaves_the_operands() {
 }
 
 #[test]
-fn breakpoint_is_a_trap_that_points_behind() {
+fn breakpoint_is_a_trap_that_points_to_the_next_instruction() {
     let (mut m, p) = TestMachine::kernel(|a| {
         a.int3()?;
         a.hlt()
@@ -54,7 +54,7 @@ fn int_3_in_its_long_form_is_vector_3() {
 }
 
 #[test]
-fn int1_is_a_debug_exception_that_points_behind_and_leaves_dr6() {
+fn int1_is_a_debug_trap_that_preserves_dr6() {
     let (mut m, p) = TestMachine::kernel(|a| {
         a.int1()?;
         a.hlt()
@@ -374,7 +374,7 @@ fn faults_push_rf_and_traps_do_not() {
 }
 
 #[test]
-fn handlers_run_without_tf_nt_rf_and_behind_interrupt_gates_without_if() {
+fn handlers_run_without_tf_nt_rf_and_after_interrupt_gates_without_if() {
     let set = flag::IF | flag::NT | flag::DF | flag::ID | flag::CF;
     let trap_gate = |low: u64| low | 1 << 40;
     for (is_trap_gate, kept) in [(false, 0), (true, flag::IF)] {

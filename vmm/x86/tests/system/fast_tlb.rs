@@ -1,4 +1,5 @@
-//! What compiled code knows of where pages are, when that changes or a guest aims at what stands for nothing.
+//! Tests of the JIT's fast TLB: pages that are remapped or changed, and guest addresses that
+//! collide with the encoding of empty entries.
 
 use iced_x86::IcedError;
 use iced_x86::code_asm::*;
@@ -7,7 +8,7 @@ use crate::harness::layout::*;
 use crate::harness::{TestMachine, reg};
 use crate::modes::{check, repeat, skip_faulting};
 
-/// Half of them are more than it takes until code is compiled and its jumps are aimed.
+/// Half of these rounds are enough to compile the code and chain its jumps.
 const ROUNDS: u32 = 600;
 const HALF: u64 = ROUNDS as u64 / 2;
 /// Where the second page of an instruction begins.
@@ -91,8 +92,7 @@ fn an_instruction_in_two_pages_faults_once_its_operand_is_gone() {
     assert_eq!(m.gpr(reg::RBX), HALF);
 }
 
-/// A jump that is aimed at position 1 of a page adds 4,094 to its target, and a page without a shortcut has
-/// 0.
+/// A jump chained to offset 1 of a page adds 4,094 to its target, and an empty code entry is 0.
 #[test]
 fn no_jump_target_matches_an_empty_code_entry() {
     const LAST_PAGE: u64 = 0x1000_u64.wrapping_neg();
@@ -117,7 +117,7 @@ fn no_jump_target_matches_an_empty_code_entry() {
     assert_eq!(m.gpr(reg::RBX), 0x1_0001 * HALF);
 }
 
-/// Its place is 0, like that of a block that is not remembered.
+/// Its store address is 0, like that of an empty jump cache entry.
 #[test]
 fn the_start_of_a_page_that_is_not_bound_is_no_compiled_block() {
     let build = || {
@@ -154,7 +154,7 @@ fn only_a_crowded_tlb_is_flushed_at_hlt() {
         m.poke64(FREE, 1);
         m.poke64(FREE + 0x1000, 2);
         m.halt();
-        // Without INVLPG it is seen only if the translation was forgotten.
+        // Without INVLPG, the change is visible only if the TLB was flushed.
         m.map(MANY, (FREE + 0x1000) | page::P);
         m.interrupt(0x40);
         m.event();

@@ -1,4 +1,4 @@
-//! Random programs with loops, calls and branches of all kinds.
+//! Generator of random bare-metal programs with loops, calls and branches.
 
 use iced_x86::code_asm::*;
 use iced_x86::{
@@ -12,14 +12,15 @@ use crate::harness::layout::*;
 use crate::harness::{TestMachine, reg, seg};
 use crate::modes;
 
-/// Where the program's functions are, each in a page of its own, and how many there are.
+/// The address and number of the program's functions, each in its own page.
 const FUNCTIONS: u64 = FREE;
 const COUNT: u64 = 4;
 
-/// How often the loop is executed; more than it takes until something is compiled.
+/// The number of loop iterations; enough to exceed the JIT threshold.
 const ROUNDS: u32 = 28;
 
-/// The instructions' registers: neither RSP nor R15, which counts, nor R14, which points to memory.
+/// The registers that instructions may use: all but RSP, R15 (the loop counter) and R14 (the data
+/// pointer).
 const REGISTERS: [u8; 9] = [0, 1, 2, 3, 6, 7, 8, 9, 13];
 
 /// Whether programs have instructions of this kind, conditional ones apart.
@@ -182,7 +183,7 @@ pub fn forms_of(wanted: impl Fn(Code) -> bool) -> Vec<Code> {
         .collect()
 }
 
-/// Forms of all that x86-64-v3 has beyond x86-64-v2, as far as there are operands for them.
+/// The x86-64-v3 forms whose operands the generator supports.
 pub fn forms_of_v3() -> Vec<Code> {
     use iced_x86::CpuidFeature::*;
     let new = [
@@ -297,7 +298,7 @@ impl ProgramGenerator {
         }
     }
 
-    /// Memory that is RAM mostly, at times of two pages.
+    /// A memory operand that is usually in RAM and sometimes spans two pages.
     fn memory(&mut self, ins: &mut Instruction) {
         let displacement = match self.below(30) {
             0 => 0xffc,
@@ -323,7 +324,7 @@ impl ProgramGenerator {
         loop {
             let index = self.below(self.forms.len() as u64) as usize;
             let code = self.forms[index];
-            // Faults are dear.
+            // Faults are slow.
             if matches!(code.mnemonic(), Mnemonic::Div | Mnemonic::Idiv) && self.below(4) != 0 {
                 continue;
             }
@@ -437,7 +438,7 @@ impl ProgramGenerator {
         }
     }
 
-    /// Branches forward over pieces of code, calls functions behind `callees`.
+    /// Emits forward branches over code fragments, and calls of the functions after `callees`.
     fn body(
         &mut self,
         a: &mut CodeAssembler,

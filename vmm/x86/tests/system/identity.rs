@@ -1,4 +1,4 @@
-//! The time stamp counter, random numbers and CPUID.
+//! Tests of the time stamp counter, RDRAND and CPUID.
 
 use chaosrun_x86::{Cpu, CpuExit, CpuModel, OpenPorts};
 use iced_x86::code_asm::*;
@@ -81,7 +81,7 @@ fn tsd_keeps_the_counter_from_users_only() {
 }
 
 #[test]
-fn rdpid_tells_tsc_aux_even_if_time_is_not_to_be_read() {
+fn rdpid_returns_tsc_aux_even_with_tsd() {
     for model in [CpuModel::v3(), CpuModel::default()] {
         let has_it = model.avx2;
         let (mut m, p) = TestMachine::user(|a| {

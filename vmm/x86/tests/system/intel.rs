@@ -1,5 +1,5 @@
-//! What Intel's processors do where those of other makes do otherwise. The values are written down, so that
-//! they are checked on every host; `differential` compares with the host's processor.
+//! Tests that the emulator follows Intel where vendors differ. The expected values are fixed, so
+//! they are checked on every host; the `differential` tests compare with the host CPU instead.
 
 use iced_x86::code_asm::*;
 
@@ -253,7 +253,7 @@ fn a_non_canonical_call_writes_the_return_address() {
         assert_eq!(e.summary(), (vector::GP, Some(0), p.at(2)));
         assert_eq!(e.rsp, STACK, "the stack pointer is as it was");
     }
-    // On a stack of its own, so that the handler's frame does not lie over it.
+    // Use a separate stack, so that the handler's frame does not overwrite the return address.
     let (mut m, p) = TestMachine::user(|a| {
         a.mov(rax, 0x8000_0000_0000u64)?;
         a.call(rax)?;

@@ -1,5 +1,5 @@
-//! External interrupts: when they are taken, what holds them off, HLT, NMI (Intel SDM vol. 3,
-//! chapter 6).
+//! Tests of external interrupts: when they are accepted, what blocks them, HLT and NMI (Intel SDM
+//! vol. 3, chapter 6).
 
 use chaosrun_x86::{ActivityState, CpuExit};
 use iced_x86::code_asm::*;
@@ -71,7 +71,7 @@ fn interrupt_may_come_between_the_iterations_of_a_repeated_instruction() {
 }
 
 #[test]
-fn hlt_waits_for_an_interrupt_and_goes_on_behind_itself() {
+fn hlt_waits_for_an_interrupt_and_resumes_after_itself() {
     let (mut m, p) = TestMachine::kernel(|a| {
         a.sti()?;
         a.hlt()?;
@@ -113,8 +113,8 @@ fn sti_shadows_one_instruction() {
 }
 
 #[test]
-fn sti_shadows_nmis_wherever_a_run_ends_behind_it() {
-    // Nobody has asked for a window, and the next instruction is a plain one.
+fn sti_shadows_nmis_wherever_a_run_ends_after_it() {
+    // No interrupt window is requested, and the next instruction has a specialized handler.
     let (mut m, p) = TestMachine::kernel(|a| {
         a.nop()?;
         a.sti()?;
@@ -211,7 +211,7 @@ fn window_opens_where_interrupts_become_acceptable_and_not_later() {
         m.cpu.request_interrupt_window(true);
         assert_eq!(m.run(100), CpuExit::InterruptWindow, "{name}");
         assert_eq!(m.cpu.state().rip, p.end() - 6, "{name}");
-        // The wish is fulfilled once.
+        // A request opens the window only once.
         m.halt();
     }
 }

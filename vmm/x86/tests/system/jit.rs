@@ -1,5 +1,5 @@
-//! Code that is compiled does what it does when it is interpreted, where the two could part: when code
-//! changes or moves, when returns lead elsewhere, when something faults in the middle.
+//! Tests that the JIT matches the interpreter where they are most likely to diverge: modified or
+//! remapped code, mismatched returns, and faults within a block.
 
 use chaosrun_x86::CpuExit;
 use iced_x86::IcedError;
@@ -10,7 +10,7 @@ use crate::harness::layout::*;
 use crate::harness::{TestMachine, reg};
 use crate::modes::{self, ALL_CUTS, all_equal, check, repeat};
 
-/// More than it takes until something is compiled.
+/// Enough iterations to exceed the JIT threshold.
 const ROUNDS: u32 = 40;
 
 fn nothing(_: &mut TestMachine) {}
@@ -42,7 +42,7 @@ fn code_that_changes_itself_in_the_same_block() {
     assert_eq!(m.cpu.state().gpr[14], sum);
 }
 
-/// Calls a function whose constant is changed behind every `every`th call.
+/// Calls a function whose constant changes after every `every`th call.
 fn changing(at: u64, every: u32) -> TestMachine {
     let (mut m, _) = TestMachine::kernel(|a| {
         repeat(a, ROUNDS, |a| {
@@ -80,7 +80,7 @@ fn functions_that_change_between_calls() {
 }
 
 #[test]
-fn functions_that_change_behind_the_call_that_they_return_to() {
+fn functions_that_change_after_the_call_that_they_return_to() {
     // The function changes the instruction that it returns to, which is in the caller's page.
     let build = || {
         let (mut m, p) = TestMachine::kernel(|a| {
@@ -110,7 +110,7 @@ fn functions_that_change_behind_the_call_that_they_return_to() {
     assert_eq!(m.gpr(reg::RBX), sum);
 }
 
-/// Remaps the page of a function, of the code behind a call, or of a jump's target, in every eighth round.
+/// Remaps the page of a function, of a return address or of a jump target in every eighth round.
 fn remapped(reload: bool, also_caller: bool) -> TestMachine {
     const PLACE: u64 = 0x6000_0000_0000;
     let mut m = TestMachine::new();
@@ -123,7 +123,7 @@ fn remapped(reload: bool, also_caller: bool) -> TestMachine {
             a.add(rbx, add)?;
             a.ret()
         });
-        // Calls whoever RSI points to from the page that goes away, and returns.
+        // Calls the function in RSI from the page that gets remapped, and returns.
         m.place(at + 0x80, 64, |a| {
             a.call(rsi)?;
             a.add(rbx, add * 2)?;
@@ -227,8 +227,7 @@ fn returns_that_lead_elsewhere() {
 
 #[test]
 fn return_addresses_that_share_a_landing() {
-    // The addresses behind the calls are at the same place of the stack, and at the same offset of their
-    // pages.
+    // The return addresses have the same stack slot and the same page offset.
     let places = [FREE, FREE + 0x4_0000, FREE + 0x1000, FREE + 0x8_0000];
     let build = || {
         let (mut m, _) = TestMachine::kernel(|a| {
@@ -258,8 +257,8 @@ fn return_addresses_that_share_a_landing() {
 
 #[test]
 fn nested_calls_that_share_a_landing() {
-    // The inner call's stack has the same hash as that of the outer one, whose return
-    // finds where the inner one went on.
+    // The inner call's stack slot collides with the outer one's in the return cache, so the outer
+    // return finds the inner landing pad.
     let build = || {
         let (mut m, _) = TestMachine::kernel(|a| {
             a.mov(rsp, FREE + 0xf_0000)?;
@@ -291,7 +290,7 @@ fn nested_calls_that_share_a_landing() {
 
 #[test]
 fn interrupts_are_enabled_at_the_end_of_a_block() {
-    // STI is the last instruction of its page, so that the budget may end right behind its block.
+    // STI is the last instruction of its page, so the budget can end directly after its block.
     let build = || {
         let mut m = TestMachine::new();
         m.load(CODE + 0xff8, 64, |a| {
@@ -322,7 +321,7 @@ fn interrupts_are_enabled_at_the_end_of_a_block() {
         a.rep().lodsb()
     });
     check("sti and a string", string, nothing, &ALL_CUTS);
-    // MOV SS holds interrupts off only if STI in front of it does not.
+    // MOV SS starts an interrupt shadow only if it is not in the shadow of an STI.
     let stack = program(|a| {
         a.mov(eax, ss)?;
         a.cli()?;
@@ -339,7 +338,7 @@ fn segment_bases_are_added_to_addresses_but_not_by_lea() {
     let make = || {
         let body = |a: &mut CodeAssembler| {
             repeat(a, ROUNDS, |a| {
-                // The TLB knows what is at the addresses without the bases, too.
+                // The TLB also has entries for the addresses without the bases.
                 a.inc(qword_ptr(rbx + 8))?;
                 a.mov(rax, qword_ptr(rbx + 16).fs())?;
                 a.add(qword_ptr(rbx + 8).gs(), rax)?;
@@ -486,7 +485,7 @@ fn interrupts_are_enabled_for_the_window_at_the_same_instruction() {
         a.sti()
     };
     check("sti", program(body), nothing, &ALL_CUTS);
-    // Somebody waits for interrupts, from the start and again whenever the window was there.
+    // Request an interrupt window at the start, and again each time it opens.
     let wanted = || {
         let mut m = program(body)();
         m.cpu.request_interrupt_window(true);

@@ -1,5 +1,5 @@
-//! Compiled instructions that the interpreter executes from their decoded form: quotients, scans, long
-//! shifts, CMPXCHG16B, the base of GS. Where they fault, the interpreter reports it.
+//! JIT tests of instructions without a specialized interpreter handler: division, bit scans, double
+//! shifts, CMPXCHG16B and SWAPGS. Their faults fall back to the interpreter.
 
 use iced_x86::IcedError;
 use iced_x86::code_asm::*;
@@ -89,7 +89,7 @@ fn quotients_that_fit_and_others() {
                 a.setle(bl)?;
                 a.lea(r8, qword_ptr(r8 + rax))?;
                 a.xor(r9, rdx)?;
-                // An address that is none at the end.
+                // The last case has a non-canonical address.
                 a.idiv(dword_ptr(rcx * 2 + 4))
             })
         };
@@ -124,7 +124,7 @@ fn products_of_the_accumulator() {
 }
 
 #[test]
-fn scans_leave_what_they_do_not_find() {
+fn bit_scans_of_zero_preserve_the_destination() {
     let sources = [
         0,
         1,

@@ -1,5 +1,5 @@
-//! What compiled code does when the machine around it interferes: faults in the middle of a block,
-//! breakpoints, devices, and another CPU that has the code dropped.
+//! JIT tests of external interference: faults within a block, breakpoints, devices that write code,
+//! and another CPU that flushes the code cache.
 
 use chaosrun_x86::{CodeCache, Cpu, CpuExit, CpuMemory, CpuModel};
 use iced_x86::code_asm::*;
@@ -11,7 +11,7 @@ use crate::harness::layout::*;
 use crate::harness::{ScriptedBus, TestMachine, reg, seg};
 use crate::modes::{ALL_CUTS, all_equal, check, machines, skip_faulting};
 
-/// More than it takes until something is compiled.
+/// Enough iterations to exceed the JIT threshold.
 const ROUNDS: u32 = 40;
 
 /// Not canonical.
@@ -55,7 +55,8 @@ fn faults_in_the_middle_of_a_block() {
             a.jnz(again)?;
             a.hlt()
         });
-        // Places that are RAM, across a page's end, unaligned, absent, and no addresses.
+        // Addresses that are in RAM, cross a page boundary, are unaligned, are unmapped, or are not
+        // canonical.
         let places = [
             DATA + 0x100,
             FREE + 0xffc,
@@ -143,7 +144,7 @@ fn sse_that_is_switched_off_and_on() {
         });
         m
     };
-    // #NM, whose handler's return is moved behind the instruction.
+    // #NM; the handler is made to return past the instruction.
     let skip = |m: &mut TestMachine| {
         let event = m.reported();
         assert_eq!(event.vector, vector::NM);
@@ -250,7 +251,8 @@ fn devices_that_write_code_when_they_are_asked() {
         m.bus.answer = 0x1_0203;
         m
     };
-    // What comes behind the OUT, which is part of its block, and the function that was called before.
+    // The device overwrites the code after the OUT, in the same block, and a function that was
+    // called before.
     let write = |m: &mut TestMachine| {
         let round = m.bus.seen.len() as u8;
         let at = m.cpu.state().rip;
@@ -264,7 +266,7 @@ fn devices_that_write_code_when_they_are_asked() {
 /// A CPU that changes its own code so often that the cache is cleared, and one that calls meanwhile.
 fn sharing() -> TestMachine {
     let (mut m, p) = TestMachine::kernel(|a| {
-        // Sixty instructions that are decoded anew every time, because the first of them changes the
+        // Sixty instructions that are decoded again in each round, because the first changes the
         // second one's constant.
         let mut again = a.create_label();
         a.set_label(&mut again)?;
@@ -307,7 +309,7 @@ fn sharing() -> TestMachine {
     m
 }
 
-/// What both are like from time to time.
+/// The states of both CPUs, sampled periodically.
 fn sampled_states(mut m: TestMachine, seed: u64) -> Vec<Vec<u8>> {
     let mut other = Cpu::new(1, CpuModel::default());
     let mut state = m.cpu.state();
@@ -402,7 +404,7 @@ fn code_beyond_two_gibibytes() {
         };
         assert!(start != libc::MAP_FAILED);
         let _ram = LargeRam(start, size);
-        // SAFETY: the mapping lives longer than the memory, and nobody else touches it.
+        // SAFETY: the mapping outlives the memory and is not accessed otherwise.
         let mut memory = unsafe { CpuMemory::new(start.cast(), low, HIGH) };
         let mut code = CodeCache::new();
         code.compile_after(mode);

@@ -1,5 +1,5 @@
-//! Flags that nobody asks for, unless an access behind the operation that sets them faults: RFLAGS are in the
-//! frame that the handler gets.
+//! JIT tests of deferred flags: flags that are dead unless a later access faults, in which case the
+//! handler sees them in the saved RFLAGS.
 
 use iced_x86::IcedError;
 use iced_x86::code_asm::*;
@@ -8,11 +8,11 @@ use crate::harness::TestMachine;
 use crate::harness::layout::*;
 use crate::modes::{check, skip_faulting};
 
-/// More than it takes until something is compiled.
+/// Enough iterations to exceed the JIT threshold.
 const ROUNDS: u32 = 30;
 /// Not canonical.
 const NON_CANONICAL: u64 = 0x8000_0000_0000;
-/// Where the flags that handlers were shown add up.
+/// The address at which the handler accumulates the flags that it sees.
 const FLAG_SUM: u64 = DATA + 0x200;
 
 type Operation = fn(&mut CodeAssembler) -> Result<(), IcedError>;
@@ -72,7 +72,7 @@ fn faults_show_the_flags_of_all_operations_before() {
                     a.mov(rdx, qword_ptr(rsi))?;
                     other(a)?;
                     a.mov(qword_ptr(rsi), rdx)?;
-                    // What the flags were computed from is gone.
+                    // Destroy the registers from which the flags could be recomputed.
                     a.lea(rbx, qword_ptr(rax + 1))?;
                     a.mov(rax, qword_ptr(rsi))?;
                     a.mov(qword_ptr(rsi + 8), rdx)?;

@@ -1,4 +1,4 @@
-//! Repeated string instructions and RDTSC, for which compiled code calls functions.
+//! JIT tests of the helper calls for REP string instructions and RDTSC.
 
 use iced_x86::code_asm::*;
 
@@ -6,7 +6,7 @@ use crate::harness::TestMachine;
 use crate::harness::layout::*;
 use crate::modes::{ALL_CUTS, check, repeat, skip_faulting};
 
-/// From where, to where, and how many elements.
+/// The source, destination and element count of each case.
 const CASES: [[u64; 3]; 12] = [
     [FREE + 0x200, FREE + 0x1200, 5],
     [FREE + 0x200, FREE + 0x1200, 60],
@@ -19,7 +19,7 @@ const CASES: [[u64; 3]; 12] = [
     [FREE + 0x200, FREE + 0x1ff0, 2],
     [FREE + 0xffc, FREE + 0x1200, 7],
     [FREE + 0x200, FREE + 0x1ffc, 7],
-    // To what is read-only, more than can be counted in bytes, and beside code.
+    // A read-only destination, a byte count that overflows, and a destination next to code.
     [FREE + 0x200, FREE + 0x3100, 3],
     [FREE + 0x2000, FREE + 0x3008, (1 << 61) + 1],
     [FREE + 0x200, CODE + 0x800, 3],
@@ -47,7 +47,7 @@ fn strings_are_moved_and_charged_as_by_their_handlers() {
     }
 }
 
-/// One that goes through all cases several times, and sums up what they leave and when.
+/// A machine that runs all cases several times and sums up their results and timestamps.
 fn machine(form: &[u8]) -> TestMachine {
     let rounds = 4 * CASES.len();
     let (mut m, _) = TestMachine::kernel(|a| {

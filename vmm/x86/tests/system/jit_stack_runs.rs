@@ -1,5 +1,5 @@
-//! Compiled pushes and pops in a row, flags that branches take from the host, and accesses that the TLB does
-//! not know.
+//! JIT tests of runs of pushes and pops, of branches on host flags, and of accesses that miss the
+//! TLB.
 
 use iced_x86::code_asm::*;
 
@@ -10,10 +10,10 @@ use crate::modes::{ALL_CUTS, check, repeat, skip_faulting};
 /// Not canonical.
 const NON_CANONICAL: u64 = 0x8000_0000_0000;
 
-/// More than it takes until something is compiled.
+/// Enough iterations to exceed the JIT threshold.
 const ROUNDS: u32 = 80;
 
-/// A machine whose handlers need no stack of the program's.
+/// A machine whose fault handlers have their own stacks.
 fn with_stacks_for_faults(mut m: TestMachine) -> TestMachine {
     for vector in 12..=14 {
         m.open_gate(vector, 0, 1);
@@ -21,8 +21,8 @@ fn with_stacks_for_faults(mut m: TestMachine) -> TestMachine {
     m
 }
 
-/// Where the stack is: in the middle of a page, at its end, across it, in front of pages that are absent or
-/// read-only, at a device, and nowhere.
+/// Stack pointers to test: in the middle of a page, at and across its end, next to absent and
+/// read-only pages, in MMIO space, and non-canonical.
 fn stacks() -> Vec<u64> {
     let mut all = vec![
         STACK,
@@ -60,7 +60,7 @@ fn runs_of_pushes_and_pops() {
                 a.pop(rcx)?;
                 a.pop(rbp)?;
                 a.pop(r11)?;
-                // What was RSP before it was pushed.
+                // The value of RSP before the push.
                 a.sub(r11, rsp)?;
                 a.add(r10, rbp)?;
                 a.add(r12, r11)?;
@@ -93,7 +93,7 @@ fn runs_of_pushes_and_pops() {
         m
     };
     let m = check("rows", build, skip_faulting, &ALL_CUTS);
-    // Rows went into both of two pages, and into the last page before one that is absent.
+    // Runs wrote to both of two pages, and to the last page before an absent one.
     for end in [FREE + 0x2ff8, FREE + 0x3020, 0x20_0000] {
         assert!((0..6).any(|n| m.peek64(end - 8 * n) != 0), "{end:#x}");
     }
@@ -107,7 +107,7 @@ fn flags_of_memory_that_the_tlb_does_not_know() {
                 let (mut one, mut two, mut three) =
                     (a.create_label(), a.create_label(), a.create_label());
                 a.mov(rsi, qword_ptr(r15 * 8 + DATA))?;
-                // Every second time nothing is known.
+                // The TLB is empty in every second round.
                 a.test(r15d, 1)?;
                 a.jz(one)?;
                 a.mov(rax, cr3)?;
@@ -203,8 +203,8 @@ fn code_beside_the_page_table_that_notes_its_accesses() {
 
 #[test]
 fn code_that_is_a_page_table_entry() {
-    // The page's entry is executed: ADD EAX, EAX as long as the page has not been accessed, and AND EAX, EAX
-    // from then on. The block that it is in accesses the page just in front of it.
+    // The page's entry is executed as code: ADD EAX, EAX until the page is accessed, and AND EAX,
+    // EAX afterwards. The preceding instruction of the same block accesses the page.
     const PAGE: u64 = FREE + 0xc000;
     const NEAR: u64 = DATA + 0x800;
     let build = || {
@@ -235,6 +235,6 @@ fn code_that_is_a_page_table_entry() {
         m
     };
     let m = check("entry", build, skip_faulting, &ALL_CUTS);
-    // It was executed as it is from the very round on in which the page is accessed.
+    // The changed instruction took effect in the very round that accessed the page.
     assert_eq!(m.gpr(8), 61 * 2 * NEAR + 19 * NEAR);
 }

@@ -1,4 +1,5 @@
-//! Compiled instructions of x86-64-v3 on processors that have them, have them switched off, or have none.
+//! JIT tests of x86-64-v3 instructions on CPUs that have them enabled, have them disabled, or lack
+//! them.
 
 use chaosrun_x86::{CodeStore, CpuModel};
 use iced_x86::code_asm::*;
@@ -7,7 +8,7 @@ use crate::harness::layout::*;
 use crate::harness::{TestMachine, reg};
 use crate::modes::{ALL_CUTS, check, repeat};
 
-/// More than it takes until something is compiled.
+/// Enough iterations to exceed the JIT threshold.
 const ROUNDS: u32 = 64;
 /// The instructions of each round that need AVX.
 const AVX_INSTRUCTIONS: u64 = 5;
@@ -31,7 +32,8 @@ fn switch_task_at_times(a: &mut CodeAssembler) -> Result<(), IcedError> {
     a.mov(cr0, rax)
 }
 
-/// In 8 of 32 rounds CR0.TS is set, and in 16 XCR0 is without AVX. RSI counts what is executed or not.
+/// CR0.TS is set in 8 of 32 rounds, and XCR0 disables AVX in 16. RSI records which instructions
+/// executed.
 fn switching(model: CpuModel) -> TestMachine {
     let v3 = model.avx2;
     let mut m = TestMachine::with_model(model);
@@ -65,7 +67,7 @@ fn switching(model: CpuModel) -> TestMachine {
     m
 }
 
-/// Has the handler of #UD and #NM return behind the instruction, and counts them at `FAULTS`.
+/// Makes the #UD and #NM handlers skip the instruction and count the faults at `FAULTS`.
 fn skip(m: &mut TestMachine) {
     let event = m.reported();
     assert!(matches!(event.vector, 6 | 7), "{event:?}");
@@ -89,12 +91,12 @@ fn avx_that_is_switched_off_and_on() {
     // Where XCR0 allows it, TS is set in every other eight rounds.
     let faults = u64::from(ROUNDS) / 4 * 3 * AVX_INSTRUCTIONS;
     assert_eq!(m.peek64(FAULTS), faults);
-    // What is left executed all of them.
+    // The remaining rounds executed all of them.
     assert_eq!(m.peek64(DATA + 0x40), 0x1_0001 * u64::from(ROUNDS) / 4);
 }
 
 #[test]
-fn processors_with_and_without_it_share_their_code() {
+fn v2_and_v3_cpus_share_their_code() {
     if !host_has_v3() {
         return;
     }

@@ -1,4 +1,4 @@
-//! Compiled SSE: under the guest's own MXCSR, and on strings.
+//! JIT tests of SSE: non-default MXCSR modes and string comparisons.
 
 use std::collections::BTreeSet;
 
@@ -9,11 +9,11 @@ use crate::harness::layout::*;
 use crate::harness::{TestMachine, reg};
 use crate::modes::{ALL_CUTS, check, repeat, skip_faulting};
 
-/// Enough for a trace.
+/// Enough iterations to build a trace.
 const ROUNDS: u32 = 400;
 
-/// Sums up thirds, denormals and what underflows. In between, compiled code calls for the time and for a
-/// translation.
+/// Sums thirds, denormals and underflowing values. In between, JIT code calls helpers for RDTSC and
+/// a TLB miss.
 fn summing(mxcsr: u64) -> TestMachine {
     let (mut m, _) = TestMachine::kernel(|a| {
         a.ldmxcsr(dword_ptr(DATA))?;
@@ -43,7 +43,7 @@ fn summing(mxcsr: u64) -> TestMachine {
 
 #[test]
 fn each_mode_of_mxcsr_is_in_force_for_the_guest_alone() {
-    // The usual ones, denormals are zeros, flush to zero, and the three other ways of rounding.
+    // The default modes, DAZ, FTZ, and the three other rounding modes.
     let all = [0x1f80, 0x1fc0, 0x9f80, 0x3f80, 0x5f80, 0x7f80];
     let sums = all.map(|mxcsr| {
         let m = check("modes", || summing(mxcsr), |_| assert_usual_modes(), &[7]);

@@ -1,5 +1,5 @@
-//! Bare-metal guest programs that hold the CPU's privileged and system behaviour against the Intel
-//! SDM, and that show that it is deterministic.
+//! System tests: bare-metal guest programs that check the CPU's privileged behavior against the
+//! Intel SDM, check that it is deterministic, and compare the JIT with the interpreter.
 
 mod breakpoints;
 mod budgets;
@@ -7,10 +7,11 @@ mod code_changes;
 mod code_in_page_tables;
 mod coverage;
 mod double_fault;
+mod eager_jit;
 mod exceptions;
 mod fast_tlb;
-#[allow(dead_code, reason = "the golden chains have more forms")]
 mod generator;
+mod golden;
 mod harness;
 mod identity;
 mod intel;
@@ -19,6 +20,7 @@ mod jit;
 mod jit_decoded;
 mod jit_faults;
 mod jit_flags;
+mod jit_fuzz;
 mod jit_helpers;
 mod jit_stack_runs;
 mod jit_v3;

@@ -1,4 +1,5 @@
-//! Machines that differ in nothing but when code is compiled, and whether anybody can tell.
+//! Test support that runs one program under several JIT configurations in lockstep and checks that
+//! the results are identical.
 
 use chaosrun_x86::{CodeStore, CpuExit};
 use iced_x86::code_asm::*;
@@ -9,11 +10,10 @@ use rand_chacha::rand_core::{Rng, SeedableRng};
 use crate::harness::TestMachine;
 use crate::harness::compare::{assert_same, assert_same_cpu};
 
-/// After how many executions code is compiled, and whether the code is shared with the others for which that
-/// is so.
+/// The configurations: the JIT threshold, and whether the machine uses the shared code store.
 const MODES: [(u8, bool); 5] = [(0, false), (1, false), (24, false), (24, true), (2, true)];
 
-/// A machine of each mode. The first never compiles anything.
+/// One machine per configuration. The first only interprets.
 pub fn machines(build: impl Fn() -> TestMachine) -> [TestMachine; MODES.len()] {
     let store = CodeStore::default();
     MODES.map(|(after, shares)| {
@@ -49,7 +49,7 @@ pub fn repeat(
     a.hlt()
 }
 
-/// Lets the handler that has just reported return behind the instruction that faulted.
+/// Makes the handler that just reported return past the faulting instruction.
 pub fn skip_faulting(m: &mut TestMachine) {
     let event = m.reported();
     if !matches!(event.vector, 0 | 6 | 12..=14 | 17 | 19) {
@@ -95,8 +95,9 @@ pub fn side_by_side(
     panic!("{what}: no end");
 }
 
-/// Runs machines of all modes side by side, cut in all sorts of ways. They must be the same after every
-/// piece, and come to the same end however they are cut. Returns the interpreted one of the whole run.
+/// Runs all configurations in lockstep with various slice lengths. They must be equal after every
+/// slice, and reach the same final state for every slicing. Returns the interpreted machine of the
+/// unsliced run.
 #[track_caller]
 pub fn check(
     what: &str,
@@ -121,5 +122,5 @@ pub fn check(
     whole
 }
 
-/// The budgets that cut a loop of any length everywhere.
+/// Budgets that together interrupt a loop of any length at every instruction.
 pub const ALL_CUTS: [u64; 12] = [1, 2, 3, 4, 5, 6, 7, 11, 13, 17, 29, 64];

@@ -1,4 +1,4 @@
-//! Code at the ends of pages, and what the compiler remembers of it when the page changes or is left.
+//! JIT tests of code at the end of a page, and of cached references to it after the page changes.
 
 use iced_x86::code_asm::*;
 
@@ -6,7 +6,7 @@ use crate::harness::layout::*;
 use crate::harness::{TestMachine, reg};
 use crate::modes::{ALL_CUTS, check};
 
-/// More often than it takes until code is compiled.
+/// Enough calls to exceed the JIT threshold.
 const OFTEN: u32 = 100;
 
 /// Calls a function so often that it is compiled.
@@ -19,8 +19,9 @@ fn call_often(a: &mut CodeAssembler, function: u64) -> Result<(), iced_x86::Iced
     a.jnz(again)
 }
 
-/// A call that ends with its page cannot know where its return arrives. Another return with the same hash
-/// arrives there when the page is not bound any more and its blocks are gone.
+/// A call at the very end of a page cannot know the page that it returns to. Here another return
+/// with the same hash reaches its landing pad after the page was unbound and its blocks were
+/// dropped.
 #[test]
 fn a_stale_return_cache_entry_does_not_misdirect_a_return() {
     let (once, last, other, function) = (FREE + 0x1b, FREE + 0x3ff9, FREE + 0x2000, FREE + 0x1000);
@@ -28,7 +29,7 @@ fn a_stale_return_cache_entry_does_not_misdirect_a_return() {
         let (mut m, _) = TestMachine::kernel(|a| {
             call_often(a, last)?;
             a.mov(byte_ptr(FREE + 0x3000), 1)?;
-            // What is bound now has the compiler forget the blocks of the page that changed.
+            // Binding another page makes the JIT drop the blocks of the changed page.
             call_often(a, other)?;
             a.jmp(once)
         });
@@ -60,9 +61,9 @@ fn a_stale_return_cache_entry_does_not_misdirect_a_return() {
     assert_eq!((m.gpr(reg::RSI), m.gpr(reg::RDI)), (count, count));
 }
 
-/// A block ends in front of a repeated string instruction. If that becomes something else, which the
-/// block did itself, a block that starts at the same place is longer from then on, with the same
-/// content of the page.
+/// A block ends before a REP string instruction. If the block replaces that with another
+/// instruction, the block at the same address becomes longer, even though the page later has the
+/// same content.
 #[test]
 fn a_block_is_invalidated_when_the_next_instruction_changes() {
     let build = || {
@@ -72,7 +73,7 @@ fn a_block_is_invalidated_when_the_next_instruction_changes() {
             a.call(FREE)?;
             a.mov(edi, DATA as u32)?;
             call_often(a, FREE)?;
-            // The page goes, and comes back with the content that it had.
+            // The page is unbound, and then bound again with its earlier content.
             a.inc(byte_ptr(FREE + 0x800))?;
             a.dec(byte_ptr(FREE + 0x800))?;
             call_often(a, FREE)?;

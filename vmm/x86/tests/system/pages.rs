@@ -1,4 +1,4 @@
-//! Large pages, and the paging modes outside of long mode (Intel SDM vol. 3, 4.3 to 4.5).
+//! Tests of large pages and of the paging modes outside long mode (Intel SDM vol. 3, 4.3 to 4.5).
 
 use chaosrun_x86::{CpuExit, CpuState};
 use iced_x86::code_asm::*;
@@ -131,7 +131,7 @@ fn protected(state: &mut CpuState, root: u64, features: u64) {
     state.cr4 = features;
 }
 
-/// Where the tables of the other paging modes are.
+/// The root of the page tables for the other paging modes.
 const ROOT: u64 = 0x10_0000;
 
 fn program32(m: &mut TestMachine) {

@@ -1,5 +1,5 @@
-//! Page faults: every bit of the error code, CR2, accessed and dirty bits, and the TLB (Intel SDM
-//! vol. 3, chapter 4).
+//! Tests of paging: every bit of the page fault error code, CR2, accessed and dirty bits, and the
+//! TLB (Intel SDM vol. 3, chapter 4).
 
 use iced_x86::IcedError;
 use iced_x86::code_asm::*;
@@ -60,7 +60,7 @@ fn try_access(
 const FRAME: u64 = 0x5_0000;
 
 #[test]
-fn error_code_tells_present_write_user_and_fetch() {
+fn error_code_reports_present_write_user_and_fetch() {
     use page::*;
     let cases: [(bool, Emit, u64, Option<u32>); 18] = [
         (false, load, 0, Some(0)),
@@ -404,9 +404,9 @@ fn global_translations_outlast_loading_cr3_while_cr4_says_so() {
     assert_eq!(remapped(0, PGE, |a| a.mov(cr3, rdx)), (0x101, 2));
 }
 
-/// Reads the same page three times, while its entry, which has `flags`, is changed behind the second
-/// read: the first two results, and the third, which comes after `invalidate`. RDX, RSI and RDI hold CR3,
-/// CR4 and CR0; `control` is added to what CR4 is.
+/// Reads the same page three times, and changes its entry (which has `flags`) in between. Returns
+/// the first two results, and the third, which comes after `invalidate`. RDX, RSI and RDI hold CR3,
+/// CR4 and CR0; `control` is added to CR4.
 fn remapped(flags: u64, control: u64, invalidate: Emit) -> (u64, u64) {
     let (mut m, _) = TestMachine::kernel(|a| {
         a.mov(al, byte_ptr(rbx))?;

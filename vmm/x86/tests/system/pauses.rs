@@ -1,4 +1,5 @@
-//! Pauses in front of atomic instructions of programs, their calls of futex and their stores to shared pages.
+//! Tests of preemption points in user code: before atomic instructions, futex calls and stores to
+//! shared pages.
 
 use chaosrun_x86::{CodeStore, CpuExit};
 use iced_x86::code_asm::*;
@@ -18,8 +19,8 @@ fn body(a: &mut CodeAssembler) -> Result<(), IcedError> {
     a.jmp(again)
 }
 
-/// Where a program pauses for the first times, with the instructions that it has retired, if it is run in
-/// pieces of so many instructions.
+/// The first few pauses of a program, as addresses and retired counts, when it runs in slices of
+/// the given length.
 fn pauses(piece: u64, compile_after: u8) -> Vec<(u64, u64)> {
     let (mut m, p) = TestMachine::user(body);
     m.change(|state| state.gpr[reg::RSP] -= 64);
@@ -45,7 +46,7 @@ fn pauses(piece: u64, compile_after: u8) -> Vec<(u64, u64)> {
 }
 
 #[test]
-fn programs_pause_in_front_of_each_atomic_instruction_however_they_are_run() {
+fn programs_pause_before_each_atomic_instruction_however_they_are_run() {
     let expected = pauses(1000, 0);
     let between = |pair: &[(u64, u64)]| pair[1].0 - pair[0].0;
     let gaps: Vec<u64> = expected.windows(2).map(between).take(4).collect();
@@ -74,7 +75,7 @@ fn only_user_code_pauses_and_only_on_request() {
 }
 
 #[test]
-fn programs_pause_in_front_of_futex_and_of_no_other_system_call() {
+fn programs_pause_before_futex_and_no_other_system_call() {
     for (number, pauses) in [(202, true), (449, true), (0, false)] {
         let (mut m, p) = TestMachine::user(|a| {
             a.mov(eax, number)?;
@@ -89,7 +90,7 @@ fn programs_pause_in_front_of_futex_and_of_no_other_system_call() {
 }
 
 #[test]
-fn programs_pause_in_front_of_stores_to_pages_that_another_cpu_has_read() {
+fn programs_pause_before_stores_to_pages_that_another_cpu_has_read() {
     let (mut other, _) = TestMachine::user(|a| a.mov(rax, qword_ptr(USER_DATA + 64)));
     assert_eq!(other.run(1), CpuExit::Budget);
     for (piece, compile_after) in [(1, 0), (1000, 0), (2, 1), (1000, 1)] {

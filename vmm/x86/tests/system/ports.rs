@@ -1,4 +1,4 @@
-//! I/O ports: the privilege level, the permission bitmap and the bus (Intel SDM vol. 1, 19.5).
+//! Tests of port I/O: IOPL, the permission bitmap and the bus (Intel SDM vol. 1, 19.5).
 
 use chaosrun_x86::{Cpu, CpuExit, CpuModel, OpenPorts};
 use iced_x86::code_asm::*;
@@ -76,7 +76,7 @@ fn input_whose_store_would_fault_does_not_read_the_port() {
 }
 
 #[test]
-fn stop_takes_effect_behind_the_access() {
+fn stop_takes_effect_after_the_access() {
     let (mut m, p) = TestMachine::kernel(|a| {
         a.mov(eax, 1)?;
         a.out(0x80, al)?;
@@ -103,7 +103,7 @@ fn permitted(port: u16, size: u32, setup: impl FnOnce(&mut TestMachine)) -> bool
         a.int(0x80)
     });
     m.open_gate(0x80, 3, 0);
-    // A bitmap of all ports behind the TSS, with a byte of ones behind it.
+    // A bitmap of all ports after the TSS, followed by a byte of ones.
     m.poke(TSS + 0x68, &[0; 0x200]);
     m.change(|state| state.tr.limit = 0x68 + 0x200);
     setup(&mut m);
@@ -184,7 +184,7 @@ fn io_privilege_level_makes_the_bitmap_unnecessary() {
     assert!(permitted(0x10, 4, privileged));
 }
 
-/// Gives the machine another processor, in the same state.
+/// Replaces the machine's CPU with one that has open ports, in the same state.
 fn has_open_ports(m: &mut TestMachine, from: u16, count: u16) {
     let model = CpuModel {
         open_ports: Some(OpenPorts {
@@ -223,7 +223,7 @@ fn hypercalls_of_programs_write_to_the_first_open_port() {
             a.int(0x80)
         });
         m.open_gate(0x80, 3, 0);
-        // As a processor that has no open ports.
+        // A CPU without open ports.
         let same = m.cpu.state();
         assert_eq!(m.event().summary(), (vector::UD, None, p.at(1)));
         has_open_ports(&mut m, 0x150, 8);

@@ -1,4 +1,4 @@
-//! Random programs with loops, calls and branches of all kinds: compiled or not, they do the same.
+//! Tests that the JIT matches the interpreter on random programs with loops, calls and branches.
 
 use std::ops::Range;
 
@@ -28,7 +28,8 @@ fn random_programs_do_the_same_compiled() {
     compare(TestMachine::new, &forms, 0..40);
 }
 
-/// The old forms and the new ones. Of these the few that go by general registers and flags count many times.
+/// The x86-64-v2 and v3 forms. The few v3 forms that use general registers and flags are weighted
+/// more heavily.
 fn mixed_forms() -> Vec<Code> {
     use CpuidFeature::{ADX, BMI1, BMI2, SHA};
     let new = forms_of_v3();
@@ -47,13 +48,13 @@ fn random_programs_of_x86_64_v3_do_the_same_compiled() {
 }
 
 #[test]
-fn they_do_so_on_hosts_without_it_or_without_sha() {
+fn jit_matches_on_hosts_without_v3_or_sha() {
     for level in ["v2", "v3"] {
         let mut again = std::process::Command::new(std::env::current_exe().unwrap());
         again.args(["random_programs_of_x86_64_v3_do", "sha_and_adx_fault"]);
         let output = again.env("CHAOSRUN_HOST_CPU", level).output().unwrap();
-        let said = String::from_utf8(output.stdout).unwrap();
-        assert!(said.contains("ok. 2 passed"), "{said}");
+        let stdout = String::from_utf8(output.stdout).unwrap();
+        assert!(stdout.contains("ok. 2 passed"), "{stdout}");
     }
 }
 

@@ -1,4 +1,4 @@
-//! Model-specific, control and extended control registers: what can be written and what faults.
+//! Tests of MSRs, control registers and XCR0: which values can be written and which fault.
 
 use iced_x86::code_asm::*;
 

@@ -1,5 +1,5 @@
-//! What segments refuse outside of 64-bit mode: accesses through null selectors, writes where there may
-//! only be reads, and accesses beyond the limit (Intel SDM vol. 3, 5.3 to 5.5).
+//! Tests of segment protection outside 64-bit mode: null selectors, writes to read-only segments,
+//! and limits (Intel SDM vol. 3, 5.3 to 5.5).
 
 use chaosrun_x86::SegmentRegister;
 use iced_x86::IcedError;
@@ -27,7 +27,7 @@ fn segment(access: u16, limit: u32) -> SegmentRegister {
     }
 }
 
-/// Runs a 32-bit instruction with a segment register as it is said: the exception, if there is one.
+/// Runs a 32-bit instruction with the given segment register. Returns the exception, if any.
 fn outcome(
     index: usize,
     content: SegmentRegister,
@@ -54,7 +54,7 @@ fn outcome(
     }
 }
 
-/// The same with a segment of which only the access rights are particular.
+/// Like `outcome`, for a flat segment with the given access rights.
 fn with_rights(index: usize, access: u16, write: Emit) -> Option<(u8, Option<u32>)> {
     outcome(index, segment(access, u32::MAX), write)
 }
@@ -77,7 +77,7 @@ fn a_null_segment_refuses_every_access() {
         assert_eq!(outcome(index, null, write), Some(GP), "case {n}");
         assert_eq!(with_rights(index, READ_WRITE, write), None, "case {n}");
     }
-    // What does not access memory, and what accesses it through another segment.
+    // Instructions that access no memory, or use another segment.
     let harmless: [Emit; 4] = [
         |a| a.lea(eax, dword_ptr(DATA)),
         |a| a.nop_1(dword_ptr(DATA)),
@@ -151,7 +151,7 @@ fn limits_count_bytes_of_the_operand() {
             outcome(seg::DS, segment(READ_WRITE, last - 1), write),
             Some(GP)
         );
-        // Segments that grow downwards have what lies above the limit.
+        // Expand-down segments allow the offsets above the limit.
         let first = DATA as u32;
         assert_eq!(outcome(seg::DS, segment(DOWNWARDS, first - 1), write), None);
         assert_eq!(outcome(seg::DS, segment(DOWNWARDS, first), write), Some(GP));

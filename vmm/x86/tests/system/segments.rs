@@ -1,5 +1,5 @@
-//! Loads of segment and table registers, far transfers, LAR, LSL, VERR and VERW (Intel SDM vol. 3,
-//! chapters 3 and 5).
+//! Tests of segment and table register loads, far transfers, LAR, LSL, VERR and VERW (Intel SDM
+//! vol. 3, chapters 3 and 5).
 
 use iced_x86::IcedError;
 use iced_x86::code_asm::*;
@@ -104,7 +104,7 @@ fn stack_segments_are_writable_and_of_the_same_privilege() {
             Some((vector::SS, u32::from(SPARE))),
         ),
         (false, selector::BEYOND, 0, gp(selector::BEYOND)),
-        // A null SS is for 64-bit code inside of level 3, with its own level.
+        // A null SS is allowed only in 64-bit mode below level 3, with a matching RPL.
         (false, 0, 0, None),
         (false, 3, 0, Some((vector::GP, 0))),
         (true, 3, 0, Some((vector::GP, 0))),
@@ -480,7 +480,7 @@ fn probe(user: bool, selector: u16, descriptor: u64) -> (Option<u64>, Option<u64
 }
 
 #[test]
-fn lar_lsl_verr_and_verw_tell_what_can_be_accessed() {
+fn lar_lsl_verr_and_verw_report_access_rights() {
     let nothing = (None, None, false, false);
     let whole = Some(0xffff_ffff);
     let cases = [

@@ -1,5 +1,5 @@
-//! The shadow of STI, MOV SS and POP SS, which holds off what would come between two instructions (Intel SDM
-//! vol. 3, 6.8.3 and 18.3.1.1), and what it does to traps.
+//! Tests of the interrupt shadow after STI, MOV SS and POP SS, and of its effect on debug traps
+//! (Intel SDM vol. 3, 6.8.3 and 18.3.1.1).
 
 use chaosrun_x86::CpuExit;
 use iced_x86::code_asm::*;
@@ -16,14 +16,14 @@ fn watch(m: &mut TestMachine) {
     m.poke64(DATA, u64::from(selector::DATA));
 }
 
-/// The bits of DR6 that say what happened.
+/// The bits of DR6 that identify the cause.
 fn cause(m: &TestMachine) -> u64 {
     m.cpu.state().dr[6] & 0xe00f
 }
 
 #[test]
 fn each_instruction_holds_off_what_it_should_for_one_instruction() {
-    // The instruction, and whether an interrupt and an NMI are acceptable behind it.
+    // The instruction, and whether an interrupt and an NMI are accepted after it.
     let cases: [(&str, Emit, bool, bool); 8] = [
         ("STI", |a| a.sti(), false, false),
         ("MOV SS, AX", |a| a.mov(ss, eax), false, false),
@@ -62,7 +62,7 @@ fn each_instruction_holds_off_what_it_should_for_one_instruction() {
         });
         assert_eq!(m.run(1), CpuExit::Budget, "{name}");
         let acceptable = (m.cpu.interruptible(), m.cpu.nmi_acceptable());
-        assert_eq!(acceptable, (interrupt, nmi), "behind {name}");
+        assert_eq!(acceptable, (interrupt, nmi), "after {name}");
         assert_eq!(m.run(1), CpuExit::Budget);
         let acceptable = (m.cpu.interruptible(), m.cpu.nmi_acceptable());
         assert_eq!(acceptable, (name != "CLI", true), "one instruction later");
@@ -145,7 +145,7 @@ fn sti_does_not_hold_off_single_steps_and_mov_ss_does() {
 }
 
 #[test]
-fn int1_tells_of_a_watched_mov_ss_in_the_same_exception() {
+fn int1_reports_a_watched_mov_ss_in_the_same_exception() {
     let (mut m, p) = TestMachine::kernel(|a| {
         a.mov(ss, word_ptr(DATA))?;
         a.db(&[0x2e, 0x2e, 0xf1])?;
@@ -175,7 +175,7 @@ fn int1_alone_leaves_dr6() {
 }
 
 #[test]
-fn software_interrupts_behind_a_watched_mov_ss_are_followed_by_the_trap() {
+fn software_interrupts_after_a_watched_mov_ss_are_followed_by_the_trap() {
     // The trap comes at the handler's first instruction.
     for number in [1u8, 3] {
         let (mut m, p) = TestMachine::kernel(|a| {

@@ -1,5 +1,5 @@
-//! Machines that share compiled code do not disturb each other, whatever they do to the pages that it was
-//! made from, and wherever the code is forgotten.
+//! Tests that machines sharing a code store do not affect each other, however they modify their
+//! code and whenever the store is flushed.
 
 use std::thread;
 
@@ -13,8 +13,8 @@ use crate::modes::{ALL_CUTS, check, repeat};
 
 const ROUNDS: u32 = 600;
 
-/// Two functions of equal content in pages of their own. The second changes each time that the low bits of
-/// the round are those of `phase`, and the page of the first gets data behind the code.
+/// Two identical functions in separate pages. The second changes whenever the low bits of the round
+/// equal `phase`. The first one's page receives data after the code.
 fn twins(phase: u32) -> TestMachine {
     let (first, second) = (FREE, FREE + 0x1000);
     let (mut m, _) = TestMachine::kernel(|a| {
@@ -52,7 +52,7 @@ fn shared(m: &mut TestMachine, store: &CodeStore, after: u8) {
     m.code.share(store);
 }
 
-/// The machine at its end, with nothing compiled.
+/// The final state of the machine without the JIT.
 fn interpreted(phase: u32) -> TestMachine {
     let mut m = twins(phase);
     m.code.compile_after(0);
@@ -108,7 +108,7 @@ fn machines_on_several_threads_share_code_while_some_of_them_change_theirs() {
             let phase = (number + round) % 3;
             let mut m = twins(phase);
             shared(&mut m, &store, 1 + number as u8);
-            // Short turns, so that the others' changes come in between.
+            // Short time slices, so that other machines' changes interleave.
             while m.run(500) == CpuExit::Budget {}
             assert_same(&interpreted(phase), &m, "on a thread");
             if number == 0 {

@@ -1,5 +1,5 @@
-//! Two CPUs that share a memory, interleaved at any granularity: atomic operations lose nothing,
-//! others do.
+//! Tests of two CPUs that share memory and interleave at any granularity: atomic operations never
+//! lose updates, and non-atomic ones do.
 
 use chaosrun_x86::{Cpu, CpuExit, CpuModel};
 use iced_x86::code_asm::*;
@@ -142,7 +142,7 @@ fn each_cpu_has_its_own_translations() {
     other.set_state(&m.cpu.state());
     assert_eq!(m.run(1), CpuExit::Budget);
     m.map(linear, 0x5_1000 | page::P);
-    // The first keeps what it has; the second has not looked yet.
+    // The first CPU keeps its cached translation; the second has none yet.
     m.halt();
     assert_eq!(
         other.run(&mut m.memory, &mut m.code, &mut m.bus, 10),

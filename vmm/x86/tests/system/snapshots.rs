@@ -1,4 +1,4 @@
-//! CPUs that are saved and put back, with what they remember of page tables, and pages that are put back.
+//! Tests of saving and restoring CPUs, including their TLBs, and of restoring memory pages.
 
 use chaosrun_x86::{Cpu, CpuExit, CpuModel, PageBytes, PageContent};
 use iced_x86::code_asm::{byte_ptr, dword_ptr, eax, ebx, ecx, ptr, rax, rbx};
@@ -10,7 +10,7 @@ use super::harness::layout::{CODE, DATA, FREE, page, vector};
 use super::harness::{TestMachine, reg};
 use super::workload;
 
-/// Saves the CPU, lets it forget, and puts it back.
+/// Saves the CPU, resets its state, and restores it.
 fn round_trip(m: &mut TestMachine) {
     let saved = m.cpu.save();
     m.change(|state| state.gpr = [7; 16]);
@@ -50,7 +50,7 @@ fn the_tlb_is_restored() {
         m.poke64(DATA, 1);
         m.poke64(FREE, 2);
         m.run(1);
-        // The CPU is not told, so that it may go on as before.
+        // The TLB is not invalidated, so the CPU may keep using the old translation.
         m.remap(DATA, |entry| entry - DATA + FREE);
         if restored {
             round_trip(&mut m);
@@ -135,7 +135,7 @@ fn restored_write_entries_still_detect_stores_to_code() {
     };
     m.run(1);
     let saved = m.cpu.save();
-    // Once to decode it, once more to hear that it was decoded.
+    // Once to decode the code, and once more to apply the resulting write protection.
     assert_eq!([call(&mut m), call(&mut m)], [2, 2]);
     m.cpu.restore(&saved);
     m.halt();

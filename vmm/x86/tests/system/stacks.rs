@@ -1,5 +1,5 @@
-//! The stacks of handlers: alignment, privilege changes and the interrupt stack table (Intel SDM
-//! vol. 3, 6.14), and what IRETQ makes of the frames.
+//! Tests of exception stacks (alignment, privilege changes and the interrupt stack table; Intel SDM
+//! vol. 3, 6.14) and of IRETQ.
 
 use iced_x86::code_asm::*;
 
@@ -64,7 +64,8 @@ fn interrupt_stacks_apply_with_and_without_a_privilege_change() {
 
 #[test]
 fn handlers_stack_is_written_as_supervisor() {
-    // The user's own stack is read-only for nobody here, but the task's stack is not the user's.
+    // The TSS stack is not accessible to user mode, so the frame must be written with supervisor
+    // rights.
     let (mut m, _) = TestMachine::user(|a| a.ud2());
     assert_eq!(m.entry(STACK0 - 8) & page::U, 0);
     assert_eq!(m.event().vector, vector::UD);
@@ -160,7 +161,7 @@ fn iretq_checks_the_code_segment() {
 fn iretq_checks_the_stack_segment() {
     let user = selector::USER_CODE64;
     let cases = [
-        // A null SS is for 64-bit code inside of level 3.
+        // A null SS is allowed only in 64-bit mode below level 3.
         (user, 3, vector::GP, 0),
         (user, 0, vector::GP, 0),
         (

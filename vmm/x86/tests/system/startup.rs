@@ -1,4 +1,4 @@
-//! From the reset and the start-up IPI to long mode, as an operating system does it.
+//! Tests of CPU start-up, from reset and the start-up IPI to long mode.
 
 use chaosrun_x86::{ActivityState, Cpu, CpuExit, CpuModel};
 use iced_x86::code_asm::*;
@@ -9,7 +9,7 @@ use crate::harness::{BusEvent, TestMachine, reg, seg};
 const VECTOR: u8 = 0x90;
 const START: u64 = (VECTOR as u64) << 12;
 
-/// Puts an application processor into the machine's place.
+/// Replaces the machine's CPU with an application processor.
 fn application_processor(m: &mut TestMachine) {
     m.cpu = Cpu::new(1, CpuModel::default());
 }
@@ -150,7 +150,7 @@ fn nmi_in_real_mode_is_blocked_until_iret() {
     assert!(m.cpu.nmi_acceptable());
 }
 
-/// Where the parts of the trampoline are, from its start.
+/// The offsets of the parts of the trampoline.
 const PROTECTED: u64 = 0x100;
 const LONG: u64 = 0x200;
 const TABLE: u64 = 0x300;

@@ -1,4 +1,4 @@
-//! Single-stepping (Intel SDM vol. 3, 17.3.1.4) and the shadow of MOV SS.
+//! Tests of single-stepping (Intel SDM vol. 3, 17.3.1.4) and the MOV SS shadow.
 
 use iced_x86::code_asm::*;
 
@@ -19,7 +19,7 @@ fn expect_steps(m: &mut TestMachine, addresses: &[u64]) {
 }
 
 #[test]
-fn every_instruction_traps_behind_itself() {
+fn every_instruction_traps_after_itself() {
     let (mut m, p) = TestMachine::kernel(|a| {
         a.nop()?;
         a.cmp(eax, 1)?;
@@ -41,7 +41,7 @@ fn every_instruction_traps_behind_itself() {
 }
 
 #[test]
-fn popf_that_sets_tf_traps_behind_the_next_instruction() {
+fn popf_that_sets_tf_traps_after_the_next_instruction() {
     let (mut m, p) = TestMachine::kernel(|a| {
         a.int(0x80)?;
         a.pushfq()?;
@@ -80,7 +80,7 @@ fn software_interrupts_swallow_the_trap_and_handlers_run_freely() {
     assert_eq!((e.vector, e.rip), (0x80, p.at(1)));
     assert_ne!(e.rflags & flag::TF, 0);
     assert_eq!(m.cpu.state().rflags & flag::TF, 0);
-    // IRETQ restores TF, so that the trap is behind the NOP.
+    // IRETQ restores TF, so the trap comes after the NOP.
     expect_steps(&mut m, &[p.at(2)]);
 }
 
@@ -101,7 +101,7 @@ fn faulting_instructions_are_stepped_when_they_are_repeated() {
 }
 
 #[test]
-fn repeated_instructions_trap_behind_every_iteration() {
+fn repeated_instructions_trap_after_every_iteration() {
     let programs: [Emit; 5] = [
         |a| a.rep().movsb(),
         |a| a.rep().stosq(),
@@ -189,7 +189,7 @@ fn mov_ss_holds_off_execution_breakpoints_and_delays_data_breakpoints() {
     m.change(|state| {
         state.dr[0] = p.at(1);
         state.dr[1] = DATA;
-        // An execution breakpoint behind the MOV, a data breakpoint on its operand.
+        // An execution breakpoint after the MOV, and a data breakpoint on its operand.
         state.dr[7] = 1 | 1 << 2 | 3 << 20;
     });
     assert_eq!(m.event().summary(), (vector::DB, None, p.at(2)));

@@ -1,4 +1,4 @@
-//! SYSCALL, SYSRET, SYSENTER, SYSEXIT and SWAPGS (Intel SDM vol. 2).
+//! Tests of SYSCALL, SYSRET, SYSENTER, SYSEXIT and SWAPGS (Intel SDM vol. 2).
 
 use iced_x86::code_asm::*;
 
@@ -127,7 +127,7 @@ fn sysret_that_sets_tf_traps_at_once() {
 }
 
 #[test]
-fn syscall_under_tf_traps_behind_it_unless_tf_is_masked() {
+fn syscall_under_tf_traps_after_it_unless_tf_is_masked() {
     let (mut m, p) = TestMachine::user(|a| a.syscall());
     m.place(ENTRY, 64, |a| a.hlt());
     with_syscall(&mut m, 0);

@@ -1,6 +1,6 @@
-//! Random programs of what traces count on, and in which each of that fails now and then: branches that
-//! seldom turn, short functions that return elsewhere or lose their page, fields that slide across the ends
-//! of pages, pages that displace each other in the TLB.
+//! Tests of JIT traces with random programs that occasionally violate each assumption of a trace:
+//! branches that rarely change direction, short functions that return elsewhere or are unmapped,
+//! fields that move across page boundaries, and pages that evict each other from the TLB.
 
 use std::ops::Range;
 
@@ -16,14 +16,14 @@ use crate::modes::{check, repeat, skip_faulting};
 
 type Done = Result<(), IcedError>;
 
-/// Enough for traces of those who compile late.
+/// Enough iterations to build traces even with a high JIT threshold.
 const ROUNDS: u32 = 400;
 const POINTERS: [AsmRegister64; 3] = [rsi, rbx, r9];
 const VALUES: [AsmRegister64; 4] = [rax, rdx, r8, r10];
 const FUNCTIONS: u64 = 4;
 /// Four pages, of which the last is read-only.
 const FIELDS: u64 = FREE + 0x1_0000;
-/// So far from them are others, whose entries of the TLB are the same.
+/// The distance to other pages that use the same TLB slots.
 const CONFLICTING: u64 = 1 << 30;
 
 /// Every second one is in the page of the main loop.
@@ -94,7 +94,7 @@ impl TraceProgramWriter {
         (0..1 + self.below(4)).try_for_each(|_| self.instruction(a))
     }
 
-    /// Something that is executed in some rounds only.
+    /// Emits code that executes only in some rounds.
     fn at_times(
         &mut self,
         a: &mut CodeAssembler,

@@ -1,4 +1,5 @@
-//! What the CPU lacks ends the run with an error that says what and where; nothing is skipped.
+//! Tests that an unimplemented feature ends the run with an error that names the instruction and
+//! its address, instead of being skipped.
 
 use chaosrun_x86::{CpuExit, Unimplemented};
 use iced_x86::code_asm::rax;

@@ -1,6 +1,7 @@
-//! A program that mixes everything that could make an execution depend on how it is split: loops,
-//! calls, repeated string instructions of odd sizes, faults that handlers repair, changing code,
-//! accesses and instructions across pages, system calls, floating point, ports, single-stepping.
+//! A test program that mixes everything that could make execution depend on how it is sliced:
+//! loops, calls, REP string instructions of odd sizes, repaired faults, self-modifying code,
+//! page-crossing accesses and instructions, system calls, floating point, ports and
+//! single-stepping.
 
 use iced_x86::IcedError;
 use iced_x86::code_asm::*;
@@ -8,13 +9,13 @@ use iced_x86::code_asm::*;
 use crate::harness::layout::*;
 use crate::harness::{TestMachine, seg};
 
-/// Where handlers of the workload's own are.
+/// The address of the workload's own handlers.
 const HANDLERS_AT: u64 = CODE + 0x1000;
 const ROUTINES: u64 = CODE + 0x2000;
 const ENTRY: u64 = CODE + 0x3000;
 /// An instruction that spans this page and the next one.
 const SPANNING: u64 = FREE + 0x1_0000 - 3;
-/// A page that the workload takes away from itself again and again.
+/// A page that the workload repeatedly unmaps.
 const UNMAPPED_OFTEN: u64 = FREE + 0x2_0000;
 const BUFFER: u64 = FREE + 0x3_0000;
 

@@ -8,7 +8,7 @@ use super::operands::X87Rng;
 use super::{decode, encodings};
 use crate::fpu::{EnvFormat, FpuEffect, FpuMemOperand, FpuOp, execute, restore, save};
 use crate::state::{F80, X87};
-use crate::vendor::{self, Quirk, QuirkCounts, Vendor};
+use chaosrun_cpu_vendor::{self as vendor, Quirk, QuirkCounts, Vendor};
 use iced_x86::Code;
 
 pub(super) const WIDE: EnvFormat = EnvFormat {

@@ -37,7 +37,7 @@ pub(super) fn compile(
             trace.jit_ops[index],
             Some(JitOp::Sse(_) | JitOp::Native(_) | JitOp::Guard(TraceGuard::Return { .. }))
         );
-        !asks_more && lookups[index].is_some_and(|share| !share.is_first)
+        !asks_more && lookups[index].is_some_and(|lookup| !lookup.is_first)
     };
     let liveness = liveness::analyze(&trace.jit_ops, &trace.ops, &is_safe);
     let mut emitter = Emitter::new(&trace.ops, trace.sources[0].block.origin, buffers)?;
@@ -140,13 +140,10 @@ impl Emitter<'_> {
                 self.jump(JNE, ColdPath::Exit(BlockExit::Handler(index)));
                 asm!(self, add Rq(STACK), BYTE 8);
             }
-            TraceGuard::Page {
-                to,
-                store_addr: place,
-            } => {
-                self.rip(RCX, to + i64::from(to_page_end(place)));
+            TraceGuard::Page { to, store_addr } => {
+                self.rip(RCX, to + i64::from(to_page_end(store_addr)));
                 let back = self.here();
-                asm!(self, cmp rcx, QWORD [r10 + FastTlb::CODE + 8 * (place / PAGE_SIZE as u32) as i32]);
+                asm!(self, cmp rcx, QWORD [r10 + FastTlb::CODE + 8 * (store_addr / PAGE_SIZE as u32) as i32]);
                 self.jump(JNE, ColdPath::PageGuardMiss { index, back });
             }
         }
@@ -210,7 +207,7 @@ impl TraceExits<'_> {
                 // A moving access crosses the page boundary only briefly, so continue in the
                 // block's own code and keep the trace.
                 if needs_only_refund(&bailout)
-                    && emitter.lookups[index].is_some_and(|share| share.moves)
+                    && emitter.lookups[index].is_some_and(|lookup| lookup.moves)
                 {
                     let code = self.store.block(source.block.number).ops[source.index].code;
                     assert_ne!(
@@ -238,21 +235,21 @@ impl TraceExits<'_> {
     fn to_handler(&self, at: usize) -> TraceBailout {
         let trace = self.trace;
         let OpSource {
-            block: leg,
+            block,
             index,
             precharged,
             ..
         } = trace.sources[at];
         let fallback = Fallback {
-            number: leg.number,
-            position: leg.origin.position(0) as u16,
+            number: block.number,
+            position: block.origin.position(0) as u16,
             index: index as u8,
             has_deferred_flags: false,
         };
         TraceBailout {
             head: trace.sources[0].block.start() as u16,
             precharged,
-            page: leg.origin.page,
+            page: block.origin.page,
             deferred_flags: liveness::deferred_before(
                 at,
                 self.liveness,
@@ -261,12 +258,12 @@ impl TraceExits<'_> {
             )
             .into(),
             next: AfterBailout::Handler(fallback, trace.ops[at].func),
-            failure: leg.caller.map(|caller| (GuardFailure::Call, caller)),
+            failure: block.caller.map(|caller| (GuardFailure::Call, caller)),
         }
     }
 
     fn guard_failure(&self, emitter: &mut Emitter<'_>, index: usize) -> TraceBailout {
-        let (bailout, leg) = (self.to_handler(index), self.trace.sources[index].block);
+        let (bailout, block) = (self.to_handler(index), self.trace.sources[index].block);
         match self.trace.jit_ops[index] {
             Some(JitOp::Guard(TraceGuard::Branch {
                 taken,
@@ -277,20 +274,20 @@ impl TraceExits<'_> {
                     store_flags(&mut emitter.cold);
                 }
                 let then = AfterBailout::Block(
-                    leg.start() + off_trace_target(&self.trace.ops[index], taken),
+                    block.start() + off_trace_target(&self.trace.ops[index], taken),
                 );
                 TraceBailout {
                     deferred_flags: Box::default(),
                     next: then,
-                    failure: Some((GuardFailure::Branch, leg.number)),
+                    failure: Some((GuardFailure::Branch, block.number)),
                     ..bailout
                 }
             }
             Some(JitOp::Guard(TraceGuard::Page { to, .. })) => {
-                let blame = Some((GuardFailure::Call, leg.caller.unwrap_or(leg.number)));
+                let failure = Some((GuardFailure::Call, block.caller.unwrap_or(block.number)));
                 TraceBailout {
-                    next: AfterBailout::Block(leg.start() + to),
-                    failure: blame,
+                    next: AfterBailout::Block(block.start() + to),
+                    failure,
                     ..bailout
                 }
             }

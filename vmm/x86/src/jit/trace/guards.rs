@@ -68,28 +68,28 @@ pub(super) struct Trace<'a> {
 impl<'a> Trace<'a> {
     /// Builds the trace for a path that was just selected on `cpu`.
     pub(super) fn from_path(path: &'a TracePath, cpu: &mut Cpu) -> Self {
-        let exit = |leg: &PathBlock| match leg.profile.miss_percent() {
+        let exit = |path_block: &PathBlock| match path_block.profile.miss_percent() {
             0 => GuardExit::Bail,
             _ if path.is_loop => GuardExit::SideExit,
             _ => GuardExit::Jump,
         };
         let (mut trace, mut guarded, mut precharged) = (Self::default(), Vec::new(), 0);
-        for (number, leg) in path.blocks.iter().enumerate() {
-            let (ops, jit_ops) = decode(leg, cpu);
+        for (number, path_block) in path.blocks.iter().enumerate() {
+            let (ops, jit_ops) = decode(path_block, cpu);
             let source = |index, precharged| OpSource {
-                block: leg,
+                block: path_block,
                 index,
                 precharged,
                 feeds_branch: false,
             };
             if precharged == 0 {
-                let mut stretches =
-                    path.blocks[number..].split_inclusive(|leg| exit(leg) == GuardExit::Jump);
+                let mut stretches = path.blocks[number..]
+                    .split_inclusive(|path_block| exit(path_block) == GuardExit::Jump);
                 precharged = stretches
                     .next()
                     .into_iter()
                     .flatten()
-                    .map(|leg| leg.profile.len)
+                    .map(|path_block| path_block.profile.len)
                     .sum();
                 trace.push(
                     ops[0],
@@ -97,7 +97,7 @@ impl<'a> Trace<'a> {
                     source(0, 0),
                 );
             }
-            precharged -= leg.profile.len;
+            precharged -= path_block.profile.len;
             let last = jit_ops
                 .iter()
                 .position(Option::is_none)
@@ -110,9 +110,9 @@ impl<'a> Trace<'a> {
                 trace.push(op, jit_ops[last], source);
                 break;
             };
-            let to = next.start() - leg.start();
-            trace.join(op, jit_ops[last], source, to, exit(leg));
-            if next.origin.page != leg.origin.page && !guarded.contains(&next.origin.page) {
+            let to = next.start() - path_block.start();
+            trace.join(op, jit_ops[last], source, to, exit(path_block));
+            if next.origin.page != path_block.origin.page && !guarded.contains(&next.origin.page) {
                 guarded.push(next.origin.page);
                 trace.push(
                     op,
@@ -203,13 +203,13 @@ impl<'a> Trace<'a> {
 }
 
 /// Decodes a block again, since this machine may not have it cached, and selects its [`JitOp`]s.
-fn decode(leg: &PathBlock, cpu: &mut Cpu) -> (Vec<Op>, Vec<Option<JitOp>>) {
+fn decode(path_block: &PathBlock, cpu: &mut Cpu) -> (Vec<Op>, Vec<Option<JitOp>>) {
     let mode = cpu.mode;
-    let bytes =
-        &cpu.memory().page(leg.offset & !(PAGE_SIZE - 1))[(leg.offset % PAGE_SIZE) as usize..];
-    let block = code::build(bytes, leg.offset << 4 | MODE, mode, usize::MAX, true);
+    let bytes = &cpu.memory().page(path_block.offset & !(PAGE_SIZE - 1))
+        [(path_block.offset % PAGE_SIZE) as usize..];
+    let block = code::build(bytes, path_block.offset << 4 | MODE, mode, usize::MAX, true);
     let block = block
-        .filter(|block| block.len == leg.profile.len)
+        .filter(|block| block.len == path_block.profile.len)
         .expect("a bound page contains the code that was compiled");
     let jit_ops = compile::select_ops(&block.ops, &bytes[..block.bytes.into()]);
     (block.ops, jit_ops)

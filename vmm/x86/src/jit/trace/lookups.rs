@@ -28,7 +28,7 @@ const MOVING_SPAN: i64 = 256;
 /// One op's part in a shared lookup.
 #[derive(Clone, Copy)]
 pub(in crate::jit) struct SharedLookup {
-    /// The number of the [pointer](crate::jit::pinned::pointer) that has the lowest byte.
+    /// The number of the [cached pointer](crate::jit::pinned::pointer) to the start of the range.
     pub pointer: u8,
     /// The operand's offset in the range, in bytes.
     pub distance: u16,
@@ -125,17 +125,17 @@ fn groups(trace: &Trace) -> Vec<AccessGroup> {
             & !(1 << gpr::RSP),
     );
     while let Some(&Some(jit_op)) = trace.jit_ops.get(index) {
-        let (op, leg) = (&trace.ops[index], trace.sources[index].block);
+        let (op, block) = (&trace.ops[index], trace.sources[index].block);
         let run = StackRun::at_start(&trace.jit_ops[index..], &trace.ops[index..]);
         let count = run.map_or(1, StackRun::len);
-        values.0[slot::RIP].offset = leg.start();
+        values.0[slot::RIP].offset = block.start();
         if let Some(mem) = mem_operand(jit_op, op, count)
             && let Some((key, constant)) = values.address(&mem)
         {
             let member = (index, constant, mem.size);
             let mut fitting = groups[open..].iter_mut().filter(|group| group.key == key);
             if !fitting.any(|group| group.try_add(member))
-                && !leg.profile.has(GuardFailure::CrossesPage)
+                && !block.profile.has(GuardFailure::CrossesPage)
             {
                 let bytes = (constant, constant + i64::from(mem.size));
                 groups.push(AccessGroup {

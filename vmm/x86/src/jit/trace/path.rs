@@ -45,7 +45,7 @@ impl PathBlock {
                 return_to: distance,
                 ..
             } => distance,
-            BlockEnding::Branch(ways) => ways[usize::from(self.profile.is_taken())],
+            BlockEnding::Branch(targets) => targets[usize::from(self.profile.is_taken())],
             BlockEnding::Open | BlockEnding::Return => return None,
         };
         Some(self.linear.wrapping_add_signed(distance))

@@ -96,7 +96,7 @@ impl BranchProfile {
         } else {
             [last, other]
         };
-        self.edge_counts = [0, 1].map(|way| self.edge_counts[way].saturating_add(seen[way]));
+        self.edge_counts = [0, 1].map(|edge| self.edge_counts[edge].saturating_add(seen[edge]));
     }
 
     pub(super) fn has_enough_samples(&self) -> bool {

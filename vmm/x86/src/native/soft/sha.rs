@@ -19,8 +19,8 @@ const STEPS: [(Mnemonic, ShaStep); 7] = [
     (Mnemonic::Sha256rnds2, |[cdgh, abef, xmm0], _| {
         rounds_256(cdgh, abef, [xmm0[0], xmm0[1]])
     }),
-    (Mnemonic::Sha256msg1, |[words, behind, _], _| {
-        let next = [words[1], words[2], words[3], behind[0]];
+    (Mnemonic::Sha256msg1, |[words, following, _], _| {
+        let next = [words[1], words[2], words[3], following[0]];
         from_fn(|n| words[n].wrapping_add(small_sigma(next[n], [7, 18, 3])))
     }),
     (Mnemonic::Sha256msg2, |[begun, last, _], _| {

@@ -5,7 +5,7 @@ use super::native::{HostSimd, SimdState, emulate, instruction};
 use crate::simd::float::{Addpd, Addps, Mulpd, Mulps};
 use crate::simd::host::apply;
 use crate::simd::shuffles::{doubles, from_doubles};
-use crate::vendor::{self, Quirk, QuirkCounts, Vendor};
+use chaosrun_cpu_vendor::{self as vendor, Quirk, QuirkCounts, Vendor};
 use iced_x86::{Code, Instruction, Mnemonic, OpKind};
 
 /// A random state with all exceptions masked.

@@ -7,7 +7,7 @@ use super::native::{SimdState, emulate, instruction};
 use iced_x86::Code;
 
 /// One line per form: its name and the digest of its results.
-const GOLDEN: &str = include_str!("../../../tests/written_down/simd.txt");
+const GOLDEN: &str = include_str!("../../../tests/golden/simd.txt");
 
 /// How many states each form starts from.
 const STATES: usize = 256;

@@ -1,32 +1,32 @@
-//! Ends what would not end: a timer whose signal goes to the thread that runs a case.
+//! A watchdog timer that signals the thread running a case, to abort cases that hang.
 
 use std::time::Duration;
 
 use iced_x86::Code;
 
-/// A case that the processor did not end.
+/// A case that did not end on the host CPU.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CaseHang {
     /// The form of its instruction.
     pub form: Code,
-    /// How long it was waited for.
-    pub patience: Duration,
+    /// The timeout that expired.
+    pub timeout: Duration,
 }
 
 impl std::fmt::Display for CaseHang {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self {
-            form,
-            patience: timeout,
-        } = self;
-        write!(f, "the processor did not end `{form:?}` within {timeout:?}")
+        let Self { form, timeout } = self;
+        write!(
+            f,
+            "the host CPU did not finish `{form:?}` within {timeout:?}"
+        )
     }
 }
 
-/// A timer of the thread that made it. The handler of SIGALRM decides what its signal does.
+/// A timer that sends SIGALRM to the thread that created it.
 pub struct CaseWatchdog(libc::timer_t);
 
-/// How soon the signal comes again, should it have come a moment too early.
+/// The interval at which the signal repeats, in case it arrived too early.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(1);
 
 impl CaseWatchdog {
@@ -44,12 +44,12 @@ impl CaseWatchdog {
         Self(timer)
     }
 
-    /// Has the signal come after `patience`, and again and again from then on.
+    /// Arms the timer to fire after `timeout`, and periodically from then on.
     pub fn start(&mut self, timeout: Duration) {
         self.set(timeout, REPEAT_INTERVAL);
     }
 
-    /// Has it not come any more.
+    /// Disarms the timer.
     pub fn stop(&mut self) {
         self.set(Duration::ZERO, Duration::ZERO);
     }
@@ -71,7 +71,7 @@ impl CaseWatchdog {
 
 impl Drop for CaseWatchdog {
     fn drop(&mut self) {
-        // SAFETY: nobody uses the timer any more.
+        // SAFETY: the timer is no longer used.
         unsafe { libc::timer_delete(self.0) };
     }
 }

@@ -1,10 +1,10 @@
-//! Which fault an access to a case's memory has.
+//! Prediction of the fault that an access to a case's memory raises.
 
 use crate::builder;
 use crate::layout::{CODE, CODE_SIZE, PAGE, READ_ONLY, WINDOW};
 use crate::state::DiffCase;
 
-/// What an access does, which decides its error code.
+/// The kind of an access, which determines its error code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CaseAccess {
     Read,

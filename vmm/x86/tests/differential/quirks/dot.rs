@@ -1,5 +1,5 @@
-//! DPPS and DPPD as AMD's processors execute them: with the lanes added in ascending order. The arithmetic is
-//! the host's, whose MULPS, ADDPS, MULPD and ADDPD agree with the emulated ones, as tests of their own show.
+//! DPPS and DPPD as AMD CPUs execute them, adding the lanes in ascending order. The arithmetic uses
+//! the host's MULPS, ADDPS, MULPD and ADDPD, which other tests show to match the emulated ones.
 
 use std::arch::asm;
 
@@ -7,7 +7,7 @@ use iced_x86::{Instruction, Mnemonic as M, OpKind};
 
 use super::CaseInput;
 use crate::state::CaseOutcome;
-use crate::vendor::{Quirk, Vendor, host};
+use chaosrun_cpu_vendor::{Quirk, Vendor, host};
 
 /// A vector as its low and high quadwords.
 type Quads = [u64; 2];
@@ -18,7 +18,7 @@ macro_rules! arithmetic {
     ($($name:ident $op:literal)+) => {
         $(fn $name(mut a: Quads, b: Quads, mxcsr: u32) -> Quads {
             let (mut host, guest) = (0_u32, mxcsr & 0xffff | 0x1f80);
-            // SAFETY: it accesses the two values and the two words, and puts MXCSR back.
+            // SAFETY: the code accesses only the two values and the two words, and restores MXCSR.
             unsafe {
                 asm!(
                     "stmxcsr [{host}]",
@@ -65,7 +65,7 @@ fn selected(value: Quads, bits: u8, wide: bool) -> Quads {
     [half(value[0], bits), half(value[1], bits >> 2)]
 }
 
-/// The result of Intel's and that of AMD's processors.
+/// The results on Intel and on AMD.
 fn both(wide: bool, dst: Quads, src: Quads, imm: u8, mxcsr: u32) -> [Quads; 2] {
     let (dst, src) = (selected(dst, imm >> 4, wide), selected(src, imm >> 4, wide));
     if wide {
@@ -114,7 +114,7 @@ pub(super) fn apply_quirk(before: &CaseInput, outcome: &mut CaseOutcome) -> Opti
     for (lane, result) in results.into_iter().enumerate().take(lanes) {
         let imm = instruction.immediate8();
         let [intel, amd] = both(wide, own[lane], source[lane], imm, mxcsr);
-        // What is wrong with both is for the comparison to find.
+        // If the outcome matches neither vendor, leave it for the comparison to report.
         if *result == intel {
             *result = amd;
         }
@@ -127,8 +127,8 @@ fn quads(bytes: &[u8]) -> Quads {
     [half(0), half(8)]
 }
 
-/// Whether the host's processor has another result than Intel's for a DPPS or DPPD in a program, whose
-/// operands are `dst` and `src`.
+/// Whether the host's result differs from Intel's for a DPPS or DPPD with the operands `dst` and
+/// `src`.
 pub fn sum_differs(instruction: &Instruction, dst: Quads, src: Quads, mxcsr: u32) -> bool {
     if host() == Vendor::Intel || !matches!(instruction.mnemonic(), M::Dpps | M::Dppd) {
         return false;

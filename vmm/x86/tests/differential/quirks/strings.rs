@@ -1,14 +1,14 @@
-//! Repeated string instructions, between whose iterations makes differ.
+//! Vendor differences in the state between iterations of repeated string instructions.
 
 use iced_x86::{Mnemonic as M, OpKind};
 
 use super::{CaseInput, TF_TO_RF};
 use crate::builder::{RAX, RCX, RDI, RSI};
 use crate::state::CaseOutcome;
-use crate::vendor::Quirk;
+use chaosrun_cpu_vendor::Quirk;
 
-/// Carries out what differs in a repeated string instruction. A case shows one thing at a time, but for a
-/// trap behind an iteration of a comparison, which shows both RF and the flags.
+/// Applies the quirks of a repeated string instruction. A case shows at most one, except that a
+/// trap after an iteration of a comparison affects both RF and the flags.
 pub fn apply_quirk(before: &CaseInput, outcome: &mut CaseOutcome) -> Option<Quirk> {
     let narrow = narrow(before, outcome);
     let unfinished = outcome.regs.rip == before.case.regs.rip;
@@ -67,7 +67,7 @@ fn narrow(before: &CaseInput, outcome: &mut CaseOutcome) -> Option<Quirk> {
     Some(Quirk::NarrowRepetition)
 }
 
-/// The arithmetic flags of the comparison that was made last.
+/// The arithmetic flags of the last comparison.
 fn flags_of_last(before: &CaseInput, outcome: &CaseOutcome) -> Option<u64> {
     let size = before.instruction.memory_size().size();
     let step = if before.case.regs.rflags & 1 << 10 == 0 {
@@ -104,7 +104,7 @@ fn flags_of_last(before: &CaseInput, outcome: &CaseOutcome) -> Option<u64> {
     Some(flags_of_difference(a, b, 8 * size as u32))
 }
 
-/// CF, PF, AF, ZF, SF and OF of `a - b` in so many bits.
+/// CF, PF, AF, ZF, SF and OF of `a - b` at the given width.
 fn flags_of_difference(a: u64, b: u64, bits: u32) -> u64 {
     let mask = u64::MAX >> (64 - bits);
     let (a, b) = (a & mask, b & mask);

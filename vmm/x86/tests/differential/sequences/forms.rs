@@ -1,11 +1,11 @@
-//! The instruction forms that sequences are made of.
+//! The instruction forms from which random programs are generated.
 
 use iced_x86::{
     Code, CpuidFeature as F, EncodingKind, FlowControl, Mnemonic as M, OpCodeOperandKind as Kind,
 };
 
-/// Forms by what they are for. Each inner list holds the forms of one mnemonic, so that a mnemonic
-/// with many forms is not more likely than others.
+/// Instruction forms grouped by role. Each inner list holds the forms of one mnemonic, so that
+/// mnemonics with many forms are not chosen more often.
 pub struct FormCatalog {
     /// Classes of general instructions.
     pub general: Vec<Vec<Vec<Code>>>,
@@ -17,7 +17,7 @@ pub struct FormCatalog {
     pub define: Vec<Vec<Code>>,
     /// Conditional branches, short and near.
     pub conditional: Vec<Code>,
-    /// Pushes and pops of something else than flags.
+    /// Pushes and pops of anything but the flags.
     pub stack: Vec<Vec<Code>>,
 }
 
@@ -162,8 +162,8 @@ impl FormCatalog {
 
 fn is_vector(code: Code, v3: bool) -> bool {
     let features = code.cpuid_features();
-    // Approximations are each design's own; MASKMOVDQU stores to an address of its own; LDMXCSR
-    // refuses most of what it may find.
+    // Approximations differ between CPU models, MASKMOVDQU stores to an implicit address, and
+    // LDMXCSR rejects most random values.
     !matches!(
         code.mnemonic(),
         M::Rcpps | M::Rcpss | M::Rsqrtps | M::Rsqrtss | M::Maskmovdqu | M::Ldmxcsr
@@ -175,7 +175,7 @@ fn is_vector(code: Code, v3: bool) -> bool {
             | M::Vrsqrtss
             | M::Vmaskmovdqu
             | M::Vldmxcsr
-            // Makes of processors add scalar products in different orders.
+            // Vendors add the terms of dot products in different orders.
             | M::Vdpps
             | M::Vdppd
     ) && features.iter().all(|feature| match feature {
@@ -205,11 +205,10 @@ fn exists(code: Code, bits: u32) -> bool {
         }
 }
 
-/// Whether the generator can make the form's operands, and the form has one meaning on all
-/// processors.
+/// Whether the generator supports the form's operands, and the form behaves the same on all CPUs.
 fn is_usable(code: Code, bits: u32) -> bool {
     use Kind as K;
-    // A double shift of 16 bits by more has no defined result, nor has BSWAP of 16 bits.
+    // 16-bit double shifts by more than 16, and 16-bit BSWAP, have undefined results.
     let undefined = matches!(
         code,
         Code::Shld_rm16_r16_imm8

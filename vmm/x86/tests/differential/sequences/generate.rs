@@ -1,5 +1,5 @@
-//! Makes random programs that end: straight lines, forward branches, short counted loops and calls
-//! of local procedures.
+//! Generator of random terminating programs: straight-line code, forward branches, short counted
+//! loops and calls of local procedures.
 
 use iced_x86::{Code, Instruction, Mnemonic as M, OpCodeOperandKind as Kind, OpKind, Register};
 
@@ -16,14 +16,14 @@ const DATA_SIZE: u64 = PAGE;
 /// Where the stack pointer starts, above all data and with room on both sides.
 const STACK: u64 = WINDOW + 0x1900;
 
-/// Where the generator is.
+/// The context of the code being generated.
 #[derive(Debug, Clone, Copy)]
 struct GeneratorContext {
     /// Whether the stack may be used: not within a procedure, which has its return address there.
     stack: bool,
     /// Whether loops and procedures may start here.
     nests: bool,
-    /// The label behind the current run of instructions.
+    /// The label after the current run of instructions.
     end: u32,
 }
 
@@ -34,7 +34,7 @@ struct InsnGroup {
     skip: Option<(usize, usize)>,
 }
 
-/// A program while it is being made.
+/// A program under construction.
 pub struct SequenceGenerator<'a> {
     random: &'a mut Gen,
     forms: &'a FormCatalog,
@@ -49,11 +49,11 @@ pub struct SequenceGenerator<'a> {
     next_id: u32,
 }
 
-/// Makes a program.
+/// Generates a program.
 pub fn generate(random: &mut Gen, forms: &FormCatalog, bits: u32) -> SequenceProgram {
     let mut regs = builder::random_regs(random, bits, None);
     let (pointers, index, counter) = choose_roles(random, bits);
-    // Neither single steps nor alignment checks, which the tests of instructions have.
+    // Disable single-stepping and alignment checks, which the single-instruction tests cover.
     regs.rflags &= !(1 << 8 | 1 << 18);
     for to in 0..16 {
         if random.chance(15) {
@@ -157,7 +157,7 @@ impl SequenceGenerator<'_> {
         }
     }
 
-    /// An instruction that one of the mnemonics' forms makes.
+    /// An instruction in one of the forms of these mnemonics.
     fn single(&mut self, forms: &[Vec<Code>]) -> InsnGroup {
         let instruction = self.one_of(forms);
         InsnGroup {
@@ -229,7 +229,7 @@ impl SequenceGenerator<'_> {
         }
     }
 
-    /// A conditional branch forward, mostly behind a comparison.
+    /// A conditional forward branch, usually after a comparison.
     fn branch(&mut self, compares: bool) -> InsnGroup {
         let forms = self.forms;
         let mut items = Vec::new();
@@ -300,7 +300,7 @@ impl SequenceGenerator<'_> {
         InsnGroup { items, skip: None }
     }
 
-    /// A call of a procedure, which lies right behind it and is jumped over afterwards.
+    /// A call of a procedure that directly follows it and is jumped over afterwards.
     fn procedure(&mut self) -> InsnGroup {
         let (call, jump, ret) = if self.bits == 64 {
             (Code::Call_rel32_64, Code::Jmp_rel8_64, Code::Retnq)
@@ -374,8 +374,7 @@ impl SequenceGenerator<'_> {
         }
     }
 
-    /// Pushes some flags and pops them, all but those that would make a trap of every instruction
-    /// or alignment checks.
+    /// Pushes and pops random flags, excluding TF and AC.
     fn load_flags(&mut self) -> InsnGroup {
         let flags = 2 | self.random.bits() as i32 & 0x20_0ed5;
         let (push, pop) = if self.bits == 64 {

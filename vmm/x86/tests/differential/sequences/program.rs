@@ -1,14 +1,14 @@
-//! A short program: instructions with labels, and its encoding.
+//! Short test programs: labeled instructions and their encoding.
 
 use iced_x86::{Code, Encoder, Instruction, OpKind};
 
 use crate::layout::{CODE, CODE_SIZE};
 use crate::state::{DiffCase, Regs};
 
-/// The label behind the last instruction.
+/// The label after the last instruction.
 pub const END: u32 = u32::MAX;
 
-/// An instruction and what names it.
+/// An instruction with its label.
 #[derive(Debug, Clone)]
 pub struct LabeledInsn {
     /// The label of this instruction.
@@ -17,8 +17,8 @@ pub struct LabeledInsn {
     pub instruction: Instruction,
     /// The label that a direct branch goes to.
     pub target: Option<u32>,
-    /// What it shares with the instructions without which it must not be: those of a loop's count,
-    /// or those of a call and its return. Without its count, a loop may never end.
+    /// Identifies instructions that must be removed together: those of a loop counter, or a call
+    /// and its return. A loop without its counter might never end.
     pub frame: Option<u32>,
 }
 
@@ -79,8 +79,8 @@ impl SequenceProgram {
         Some(encoder.take_buffer())
     }
 
-    /// The program without instruction `index` and those that belong to it; branches to them go to
-    /// what is behind them.
+    /// The program without instruction `index` and those tied to it. Branches to them are
+    /// redirected to the next instruction.
     pub fn without(&self, index: usize) -> Self {
         let mut shorter = self.clone();
         let frame = self.items[index].frame;
@@ -102,7 +102,7 @@ impl SequenceProgram {
         }
     }
 
-    /// Puts `instruction` in front of instruction `index`, also for those who branch there.
+    /// Inserts `instruction` before instruction `index`, and redirects branches there to it.
     pub fn insert(&mut self, index: usize, instruction: Instruction) {
         let fresh = self.items.iter().map(|item| item.id + 1).max().unwrap_or(0);
         let id = std::mem::replace(&mut self.items[index].id, fresh);

@@ -1,5 +1,5 @@
-//! Follows a program instruction by instruction on the emulated CPU, to know where it goes and
-//! which flags are undefined where.
+//! Single-steps a program on the emulated CPU to find its path and the flags that are undefined at
+//! each point.
 
 use chaosrun_x86::CpuState;
 use iced_x86::{Instruction, Mnemonic as M, OpKind, Register, RflagsBits};
@@ -7,8 +7,8 @@ use iced_x86::{Instruction, Mnemonic as M, OpKind, Register, RflagsBits};
 use crate::builder::{self, RCX};
 use crate::emulated::EmulatedCpu;
 use crate::state::{CaseOutcome, DiffCase};
-use crate::vendor::{Vendor, host};
 use crate::{host_limits, quirks};
+use chaosrun_cpu_vendor::{Vendor, host};
 
 const CF: u64 = 1;
 const PF: u64 = 1 << 2;
@@ -18,10 +18,10 @@ const SF: u64 = 1 << 7;
 const OF: u64 = 1 << 11;
 const ALL: u64 = CF | PF | AF | ZF | SF | OF;
 
-/// More instructions than a program executes that ends by itself.
+/// More instructions than any terminating program executes.
 const MAX_STEPS: u64 = 500;
 
-/// What following a program to its end found out.
+/// The result of stepping through a program.
 #[derive(Debug, Clone)]
 pub struct ProgramTrace {
     /// How it ended.
@@ -37,15 +37,15 @@ pub struct ProgramTrace {
 pub enum RejectReason {
     /// The instruction at this address reads an undefined flag.
     ReadsUndefined(u64),
-    /// It leaves its code, or takes too long.
+    /// The program leaves its code or runs too long.
     Escapes(u64),
-    /// It is too long for its place.
+    /// The program does not fit into the code area.
     TooLong,
     /// The emulated CPU didn't end in an exception, for this reason.
     Broken(String),
-    /// The host's processor does something else than the modelled one in the instruction at this address, or
-    /// its kernel does: the instruction's own test knows what.
-    Departs(u64),
+    /// The host's CPU or kernel differs from the model for the instruction at this address. The
+    /// single-instruction test covers the difference.
+    HostQuirk(u64),
 }
 
 /// Follows the program of `case`, which has been loaded.
@@ -55,14 +55,15 @@ pub fn follow(
     background: &[u8],
 ) -> Result<ProgramTrace, RejectReason> {
     let mut undefined = 0;
-    // What is undefined once the current instruction has retired, which it doesn't if it faults.
+    // The flags that are undefined once the current instruction retires, which it does not if it
+    // faults.
     let mut next = 0;
     let mut steps = 0;
     let mut reject = None;
     let result = emulated.execute_with_window(case, background, |state, window| {
         let at = state.rip.wrapping_sub(case.regs.rip) as usize;
         if at > case.bytes.len() {
-            // What follows is the handler of an exception.
+            // The following instructions belong to an exception handler.
             if state.rip < 1 << 63 {
                 reject = Some(RejectReason::Escapes(state.rip));
                 return None;
@@ -79,7 +80,7 @@ pub fn follow(
             return None;
         }
         if has_host_quirk(&instruction, state, window) {
-            reject = Some(RejectReason::Departs(state.rip));
+            reject = Some(RejectReason::HostQuirk(state.rip));
             return None;
         }
         steps += 1;
@@ -94,7 +95,7 @@ pub fn follow(
         (Some(reject), _) => Err(reject),
         (None, Err(why)) => Err(RejectReason::Broken(why)),
         (None, Ok(outcome)) => Ok(ProgramTrace {
-            // A single-step trap comes behind the instruction.
+            // A single-step trap follows the instruction.
             undefined: if outcome.vector == 1 { next } else { undefined },
             outcome,
             steps,
@@ -143,7 +144,7 @@ fn has_host_quirk(
     quirks::sum_differs(instruction, dst, src, state.mxcsr)
 }
 
-/// The flags that are undefined behind an instruction if those of `before` were in front of it.
+/// The flags that are undefined after an instruction, given those undefined `before` it.
 pub fn undefined_after(instruction: &Instruction, rcx: u64, before: u64) -> u64 {
     if let Some((count, size)) = shift(instruction, rcx) {
         let overflow = if count > 1 { OF } else { 0 };
@@ -152,7 +153,7 @@ pub fn undefined_after(instruction: &Instruction, rcx: u64, before: u64) -> u64 
             return before;
         }
         if matches!(instruction.mnemonic(), M::Rcl | M::Rcr) && count % (size + 1) == 0 {
-            // All the way round: the carry flag is back where it was.
+            // A full rotation leaves the carry flag unchanged.
             return before | overflow;
         }
         if rotates {

@@ -1,4 +1,4 @@
-//! The machine around the CPU: a scripted bus that records what reaches it.
+//! A scripted [`Bus`] for tests, which records all accesses.
 
 use chaosrun_x86::{Bus, BusAccess};
 
@@ -11,7 +11,7 @@ pub const BUS_MSR: u32 = 0x1b;
 /// The ticks of the time stamp counter per retired instruction.
 pub const TSC_RATE: u64 = 3;
 
-/// Something that reached the bus.
+/// A recorded bus access.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum BusEvent {
     /// A read of a port: number and size.
@@ -24,12 +24,12 @@ pub enum BusEvent {
     Store(u64, u8, u64),
 }
 
-/// The bus. Its answers depend on nothing but the accesses so far.
+/// A bus whose responses depend only on the previous accesses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ScriptedBus {
-    /// What reached the bus, without the handlers' reports.
+    /// The recorded accesses, excluding the handlers' reports.
     pub seen: Vec<BusEvent>,
-    /// What ports and addresses outside RAM read as.
+    /// The value that ports and MMIO reads return.
     pub answer: u64,
     /// The register behind [`BUS_MSR`].
     pub msr: u64,
@@ -123,7 +123,7 @@ impl Bus for ScriptedBus {
     }
 }
 
-/// Whatever a guest has in MXCSR, functions of the host compute as Rust promises.
+/// Asserts that the host's MXCSR has the default modes that Rust requires, whatever the guest uses.
 pub fn assert_usual_modes() {
     let mut mxcsr = 0_u32;
     // SAFETY: it writes these four bytes and nothing else.

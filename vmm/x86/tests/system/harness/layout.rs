@@ -1,4 +1,5 @@
-//! Where things are in the test machine. The first 2 MiB are mapped to themselves by 4 KiB pages.
+//! The memory layout and constants of the test machine. The first 2 MiB are identity-mapped with 4
+//! KiB pages.
 
 /// Bytes of RAM.
 pub const RAM: u64 = 4 << 20;
@@ -6,7 +7,7 @@ pub const RAM: u64 = 4 << 20;
 pub const GDT: u64 = 0x1000;
 pub const IDT: u64 = 0x2000;
 pub const TSS: u64 = 0x3000;
-/// Room for an I/O permission bitmap behind the 104 bytes of the TSS.
+/// Leaves room for an I/O permission bitmap after the 104 bytes of the TSS.
 pub const TSS_LIMIT: u32 = 0x67;
 pub const PML4: u64 = 0x4000;
 /// Further page tables are handed out from here.
@@ -46,7 +47,7 @@ pub mod selector {
     pub const USER_DATA: u16 = 0x2b;
     pub const USER_CODE64: u16 = 0x33;
     pub const TSS: u16 = 0x38;
-    /// Sixteen bytes for a test's own descriptor, and more behind them.
+    /// Sixteen bytes for a test's own descriptor, followed by more free space.
     pub const SPARE: u16 = 0x50;
     /// The last descriptor of the table.
     pub const LAST: u16 = 0x1f8;
@@ -54,7 +55,7 @@ pub mod selector {
     pub const BEYOND: u16 = 0x200;
 }
 
-/// The descriptors behind the selectors.
+/// The descriptors for these selectors.
 pub mod descriptor {
     pub const CODE64: u64 = 0x00af_9b00_0000_ffff;
     pub const DATA: u64 = 0x00cf_9300_0000_ffff;

@@ -21,9 +21,8 @@ pub use program::{Emit, GuestProgram};
 /// More instructions than any of the short programs takes.
 const MAX_INSTRUCTIONS: u64 = 1_000_000;
 
-/// Whether all code is compiled when it is executed for the first time, instead of when it was executed
-/// often: these tests are built both ways.
-const ALL_COMPILED: bool = matches!(env!("CARGO_CRATE_NAME").as_bytes(), b"system_compiled");
+/// If this environment variable is set, machines compile every block on its first execution.
+pub const EAGER_JIT: &str = "CHAOSRUN_TEST_EAGER_JIT";
 
 /// Positions in `CpuState::gpr`.
 pub mod reg {
@@ -46,7 +45,7 @@ pub mod seg {
     pub const GS: usize = 5;
 }
 
-/// What a handler found: an interrupt or exception and the frame that it pushed.
+/// An interrupt or exception as its handler saw it, with the pushed frame.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HandlerEntry {
     pub vector: u8,
@@ -73,11 +72,11 @@ impl HandlerEntry {
 pub struct TestMachine {
     pub cpu: Cpu,
     pub memory: CpuMemory,
-    /// What its CPUs have made of the code in memory.
+    /// The decoded and JIT-compiled code.
     pub code: CodeCache,
     pub bus: ScriptedBus,
     next_table: u64,
-    /// What `memory` refers to.
+    /// The buffer that `memory` points into.
     _ram: Vec<u8>,
 }
 
@@ -88,8 +87,7 @@ impl TestMachine {
         Self::with_model(CpuModel::default())
     }
 
-    /// As [`Self::new`], with a processor of x86-64-v3 that has AVX switched on.
-    #[allow(dead_code, reason = "not all tests that share the harness have AVX")]
+    /// Like [`Self::new`], with an x86-64-v3 CPU that has AVX enabled.
     pub fn with_avx() -> Self {
         let mut machine = Self::with_model(CpuModel::v3());
         machine.change(|state| {
@@ -99,7 +97,7 @@ impl TestMachine {
         machine
     }
 
-    /// As [`Self::new`], with a processor of the given identity.
+    /// Like [`Self::new`], with the given CPU model.
     pub fn with_model(model: CpuModel) -> Self {
         let mut ram = vec![0u8; RAM as usize + 4096];
         let start = ram.as_ptr().align_offset(4096);
@@ -107,7 +105,7 @@ impl TestMachine {
         // not touched in any other way.
         let memory = unsafe { CpuMemory::new(ram[start..].as_mut_ptr(), RAM, 0) };
         let mut code = CodeCache::new();
-        if ALL_COMPILED {
+        if std::env::var_os(EAGER_JIT).is_some() {
             code.compile_after(1);
         }
         let cpu = Cpu::new(0, model);
@@ -231,7 +229,7 @@ impl TestMachine {
             .run(&mut self.memory, &mut self.code, &mut self.bus, budget)
     }
 
-    /// Runs until a handler reports, and returns what it reports. Running on returns from the
+    /// Runs until a handler reports, and returns its report. Running again returns from the
     /// handler.
     #[track_caller]
     pub fn event(&mut self) -> HandlerEntry {
@@ -256,7 +254,7 @@ impl TestMachine {
         }
     }
 
-    /// What the handler that has just reported found.
+    /// The event of the handler that has just reported.
     #[track_caller]
     pub fn reported(&self) -> HandlerEntry {
         let state = self.cpu.state();

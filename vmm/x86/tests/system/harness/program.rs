@@ -3,7 +3,7 @@
 use iced_x86::code_asm::CodeAssembler;
 use iced_x86::{BlockEncoderOptions, IcedError};
 
-/// Something that emits instructions.
+/// A closure that emits instructions.
 pub type Emit = fn(&mut CodeAssembler) -> Result<(), IcedError>;
 
 /// An assembled program.
@@ -47,7 +47,7 @@ impl GuestProgram {
         self.starts[n]
     }
 
-    /// The address behind the last instruction.
+    /// The address after the last instruction.
     pub fn end(&self) -> u64 {
         self.base + self.bytes.len() as u64
     }

@@ -9,7 +9,7 @@ pub fn has_error_code(vector: u8) -> bool {
 }
 
 impl TestMachine {
-    /// Writes everything that the machine starts with.
+    /// Writes the initial tables and handlers.
     pub(super) fn install(&mut self) {
         self.install_descriptors();
         self.install_tss();
@@ -122,7 +122,7 @@ impl TestMachine {
         table + index(linear, level) * 8
     }
 
-    /// Changes the entry of the 4 KiB page at `linear`; the CPU is not told.
+    /// Changes the entry of the 4 KiB page at `linear` without invalidating the TLB.
     pub fn remap(&mut self, linear: u64, change: impl FnOnce(u64) -> u64) {
         let slot = self.slot(linear, 1);
         let entry = change(self.peek64(slot));

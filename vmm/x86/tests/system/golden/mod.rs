@@ -1,33 +1,20 @@
-//! Golden chains: what a handful of guests come to, step by step, is the same on every make of processor,
-//! interpreted and compiled.
+//! Golden hash chains: a set of guests must pass through the same states on every host, both
+//! interpreted and JIT-compiled.
 //!
-//! Other tests compare the emulated CPU with itself or with the host's. These compare hosts with each other:
-//! the chains were written on one of them, and `chains.txt` is checked in. Each link is a hash of the
-//! architectural state, which is the registers and the RAM, every [`chain::STEP`] instructions. The state of
-//! caches is not in there: a larger TLB changes no link.
+//! Other tests compare the emulator with itself or with the host CPU. These compare hosts with each
+//! other, through the checked-in `tests/golden/chains.txt`. Each link is a hash of the registers
+//! and RAM, taken every [`chain::STEP`] instructions. Caches are excluded, so a larger TLB would
+//! change no link.
 //!
-//! `CHAOSRUN_WRITE_GOLDEN=1` has the file written anew instead of compared; `just golden` does that. It is
-//! right only if the guests changed on purpose, or what an instruction does.
+//! `CHAOSRUN_WRITE_GOLDEN=1` regenerates the file instead of comparing it, as `just golden` does.
+//! Do that only after an intended change to the guests or to an instruction's behavior.
 //!
 //! ```text
-//! CHAOSRUN_WRITE_GOLDEN=1 cargo test -p chaosrun-x86 --release --test golden
+//! CHAOSRUN_WRITE_GOLDEN=1 cargo test -p chaosrun-x86 --release --test system golden::
 //! ```
 
 mod chain;
-#[path = "../system/generator.rs"]
-#[allow(dead_code, reason = "the guests choose their instructions themselves")]
-mod generator;
 mod guests;
-#[path = "../system/harness/mod.rs"]
-#[allow(
-    dead_code,
-    unused_imports,
-    reason = "the harness has more than these guests need"
-)]
-mod harness;
-#[path = "../system/modes.rs"]
-#[allow(dead_code, reason = "only the loop is needed")]
-mod modes;
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -37,7 +24,7 @@ use std::path::{Path, PathBuf};
 use chain::{ChainLink, STEP};
 use guests::GUESTS;
 
-/// After how many executions code is compiled; 0 for never.
+/// The JIT thresholds to test; 0 disables the JIT.
 const COMPILE_AFTER: [u8; 3] = [0, 1, 24];
 
 /// The chains, by the names of their guests.
@@ -47,7 +34,7 @@ fn file() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/chains.txt")
 }
 
-/// A line for each guest, and one for each link of its chain.
+/// Formats the chains with one line per guest and one per link.
 fn format_chains(chains: &Chains) -> String {
     let mut text = String::new();
     for (name, links) in chains {
@@ -65,14 +52,14 @@ fn read(text: &str) -> Chains {
     for line in text.lines() {
         match (line.strip_prefix("  "), &mut links) {
             (Some(link), Some(links)) => links.push(link.to_owned()),
-            (Some(_), None) => panic!("{}: a link in front of a name", file().display()),
+            (Some(_), None) => panic!("{}: a link before the first guest name", file().display()),
             (None, _) => links = Some(chains.entry(line.to_owned()).or_default()),
         }
     }
     chains
 }
 
-/// The first link that differs, in words.
+/// Describes the first link that differs.
 fn difference(name: &str, golden: &[String], links: &[ChainLink]) -> Option<String> {
     let same = golden.iter().zip(links);
     let same = same.take_while(|(golden, link)| **golden == link.to_string());
@@ -82,10 +69,10 @@ fn difference(name: &str, golden: &[String], links: &[ChainLink]) -> Option<Stri
         return more.then(|| format!("{name}: it ends after {} links", links.len()));
     };
     let place = if link.retired == 0 {
-        "at its start: the guest itself is another one".to_owned()
+        "at its start: the guest itself has changed".to_owned()
     } else {
         let from = link.retired.saturating_sub(STEP);
-        format!("behind instruction {from} and before {}", link.retired)
+        format!("after instruction {from} and before {}", link.retired)
     };
     let (program, found) = (link.program, golden.get(position));
     let expected = found.map_or("the end", String::as_str);
@@ -147,7 +134,7 @@ fn the_first_link_that_differs_is_named() {
     let message = difference("a", &golden, &links).unwrap();
     assert!(message.contains("link 1"), "{message}");
     assert!(
-        message.contains("behind instruction 0 and before 400"),
+        message.contains("after instruction 0 and before 400"),
         "{message}"
     );
     golden[0].push('0');

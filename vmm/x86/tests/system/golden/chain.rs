@@ -1,4 +1,5 @@
-//! The chain of a guest.
+//! Computation of a guest's hash chain: a hash of its registers and RAM at fixed instruction
+//! intervals.
 
 use std::fmt;
 use std::hash::Hasher;
@@ -14,18 +15,18 @@ use crate::harness::layout::{PML4, TABLES, TABLES_END, page};
 /// Instructions between two links.
 pub const STEP: u64 = 400;
 
-/// The programs of a guest, and the most links that one of them adds.
+/// The number of programs per guest, and the maximum number of links per program.
 const PROGRAMS: u64 = 6;
 const LINKS: usize = 12;
 
-/// A machine with the program of this number.
+/// Creates a machine with the program of this number.
 pub type Guest = fn(u64) -> TestMachine;
 
-/// The state that a guest has come to.
+/// One link of a chain: a hash of the guest's state at some point.
 pub struct ChainLink {
     /// The number of the program.
     pub program: u64,
-    /// Instructions of the program that are retired.
+    /// The instructions retired so far.
     pub retired: u64,
     /// A hash of registers and RAM.
     pub hash: u64,
@@ -42,7 +43,7 @@ impl fmt::Display for ChainLink {
     }
 }
 
-/// The chain of a guest whose code is compiled after so many executions.
+/// Computes a guest's chain with the given JIT threshold.
 pub fn of(guest: Guest, compile_after: u8) -> Vec<ChainLink> {
     let mut links = Vec::new();
     for program in 0..PROGRAMS {
@@ -75,7 +76,7 @@ fn note_accesses(m: &mut TestMachine) {
     }
 }
 
-/// Executes as many instructions as there are between two links, and tells if the guest has halted.
+/// Executes the instructions between two links. Returns whether the guest has halted.
 fn step(m: &mut TestMachine) -> bool {
     let end = m.cpu.retired() + STEP;
     loop {
@@ -88,10 +89,10 @@ fn step(m: &mut TestMachine) -> bool {
     }
 }
 
-/// Lets the handler that has just reported return behind the instruction that faulted.
+/// Makes the handler that just reported return past the faulting instruction.
 fn skip_faulting(m: &mut TestMachine) {
     let event = m.reported();
-    // Traps are reported behind the instruction.
+    // Traps are reported after the instruction.
     if matches!(event.vector, 1 | 3 | 4 | 0x20..) {
         return;
     }

@@ -1,15 +1,15 @@
-//! A machine with two CPUs that change the code that both execute.
+//! A machine with two CPUs that modify the code that both execute.
 
 use chaosrun_x86::{ActivityState, Cpu, CpuExit, CpuMemory, CpuState};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng;
 
-use crate::actions;
-use crate::code::FunctionWriter;
+use super::actions;
+use super::code::FunctionWriter;
+use super::layout::*;
 use crate::harness::compare::memory;
 use crate::harness::layout::{CODE, PML4, TSS, TSS_LIMIT, USER_STACK, flag, page};
 use crate::harness::{ScriptedBus, TestMachine, reg};
-use crate::layout::*;
 
 /// A machine and its second CPU.
 pub struct TwoCpuGuest {
@@ -20,7 +20,7 @@ pub struct TwoCpuGuest {
 }
 
 impl TwoCpuGuest {
-    /// The guest of a seed. `turn` decides the order in which it does things.
+    /// Creates the guest for a seed. `turn` determines the order of its actions.
     pub fn new(seed: u64, turn: u64, after: u8) -> Self {
         let mut g = FunctionWriter {
             random: ChaCha8Rng::seed_from_u64(seed),
@@ -55,7 +55,7 @@ impl TwoCpuGuest {
         guest
     }
 
-    /// Lets a CPU start the main program anew.
+    /// Restarts the main program on a CPU.
     pub fn restart(&mut self, number: usize, turn: u64) {
         let mut state = self.start.clone();
         let cpu = self.cpu(number).0;
@@ -93,19 +93,20 @@ impl TwoCpuGuest {
         cpu.run(&mut machine.memory, &mut machine.code, bus, budget)
     }
 
-    /// Interrupts a CPU if that is possible; whether it was, and did not go wrong.
+    /// Interrupts a CPU if it accepts interrupts. Returns whether the interrupt was delivered
+    /// successfully.
     pub fn interrupt(&mut self, number: usize) -> Option<bool> {
         let (cpu, memory, bus) = self.cpu(number);
         let possible = cpu.interruptible() && cpu.activity() == ActivityState::Running;
         possible.then(|| cpu.inject_interrupt(memory, bus, VECTOR).is_none())
     }
 
-    /// What a CPU is.
+    /// The architectural state of a CPU.
     pub fn state(&mut self, number: usize) -> CpuState {
         self.cpu(number).0.state()
     }
 
-    /// Everything that a CPU is, TLB included.
+    /// The complete state of a CPU, including the TLB.
     pub fn fingerprint(&mut self, number: usize) -> Vec<u8> {
         let mut bytes = Vec::new();
         let cpu = self.cpu(number).0;
@@ -118,7 +119,7 @@ impl TwoCpuGuest {
         self.machine.cpu.retired() + self.second.retired()
     }
 
-    /// Fails with what differs from another guest.
+    /// Asserts that two guests are equal, and shows the difference otherwise.
     pub fn assert_same(&mut self, other: &mut Self, what: &str) {
         for number in 0..2 {
             assert_eq!(
@@ -131,11 +132,8 @@ impl TwoCpuGuest {
                 "{what}: CPU {number}: the translations differ"
             );
         }
-        assert_eq!(
-            self.machine.bus, other.machine.bus,
-            "{what}: what reached the bus"
-        );
-        assert_eq!(self.bus, other.bus, "{what}: what reached the other bus");
+        assert_eq!(self.machine.bus, other.machine.bus, "{what}: bus accesses");
+        assert_eq!(self.bus, other.bus, "{what}: accesses to the other bus");
         let (one, two) = (memory(&self.machine), memory(&other.machine));
         let differs = one.iter().zip(&two).position(|(x, y)| x != y);
         assert_eq!(differs, None, "{what}: memory differs at this address");
@@ -148,7 +146,7 @@ fn install_functions(g: &mut FunctionWriter, m: &mut TestMachine) {
         for (number, bytes) in (0..).zip(&forms) {
             m.poke(form(level, number), bytes);
         }
-        // Some pages are equal: the second half is like the first at first.
+        // Some pages have equal content: initially, the second half duplicates the first.
         let half: Vec<_> = (0..COUNT / 2).map(|_| g.below(FORMS) as usize).collect();
         for page in 0..COUNT {
             let bytes = &forms[half[(page % (COUNT / 2)) as usize]];
@@ -159,7 +157,7 @@ fn install_functions(g: &mut FunctionWriter, m: &mut TestMachine) {
         let at = PAGES + number * 0x1000;
         m.map(at, at | page::P | page::W | page::U);
     }
-    // Behind the last page.
+    // After the last page.
     m.poke(
         PAGES + COUNT * 0x1000,
         &[0x90, 0x90, 0x90, 0x90, 0x90, 0xc3],
@@ -178,7 +176,7 @@ fn install_functions(g: &mut FunctionWriter, m: &mut TestMachine) {
     });
 }
 
-/// Maps the pages in the regions, in other orders in the two address spaces.
+/// Maps the code pages into the alias regions, in a different order in each address space.
 fn install_tables(g: &mut FunctionWriter, m: &mut TestMachine) {
     let rights = page::P | page::W | page::U;
     let mut root = vec![0; 4096];
@@ -192,7 +190,8 @@ fn install_tables(g: &mut FunctionWriter, m: &mut TestMachine) {
         m.poke64(upper + 0x1000, TABLES[space] | rights);
         for region in 0..REGIONS {
             for number in 0..MAPPED {
-                // Mostly in order, so that what goes on in the next page finds what belongs there.
+                // Mostly in order, so that code that crosses into the next page finds its
+                // continuation.
                 let target = match g.below(4) {
                     0 => g.below(COUNT),
                     _ => (number + region) % COUNT,

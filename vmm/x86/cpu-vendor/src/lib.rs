@@ -9,7 +9,7 @@ use std::io::Write as _;
 
 /// A CPU vendor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Vendor {
+pub enum Vendor {
     /// Intel, or an unknown vendor, which is expected to behave like Intel.
     Intel,
     /// AMD, or Hygon, whose CPUs are AMD designs.
@@ -17,7 +17,7 @@ pub(crate) enum Vendor {
 }
 
 /// The vendor of the host CPU.
-pub(crate) fn host() -> Vendor {
+pub fn host() -> Vendor {
     match vendor_string().as_str() {
         "AuthenticAMD" | "HygonGenuine" => Vendor::Amd,
         _ => Vendor::Intel,
@@ -34,7 +34,7 @@ fn vendor_string() -> String {
 
 /// Prints the host CPU that a test compares with. Writes directly to stderr, because the test
 /// harness hides the output of passing tests.
-pub(crate) fn announce() {
+pub fn announce() {
     let signature = core::arch::x86_64::__cpuid(1).eax;
     let test = std::thread::current();
     let _ = writeln!(
@@ -48,8 +48,7 @@ pub(crate) fn announce() {
 
 /// A case in which AMD CPUs behave differently from Intel CPUs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[allow(dead_code, reason = "no test binary uses all variants")]
-pub(crate) enum Quirk {
+pub enum Quirk {
     /// PUSH of a segment register with an operand size of 32 bits.
     PushedSelector,
     /// POP of a segment register.
@@ -94,7 +93,7 @@ pub(crate) enum Quirk {
 
 impl Quirk {
     /// Describes what Intel CPUs do, and what tests expect of AMD CPUs instead.
-    pub(crate) fn reason(self) -> &'static str {
+    pub fn reason(self) -> &'static str {
         match self {
             Self::GatheredMask => {
                 "Intel widens the mask's sign bits to whole elements before reading; AMD \
@@ -168,16 +167,16 @@ impl Quirk {
 
 /// How often a test encountered each quirk of the host's vendor.
 #[derive(Debug, Default)]
-pub(crate) struct QuirkCounts(BTreeMap<Quirk, u64>);
+pub struct QuirkCounts(BTreeMap<Quirk, u64>);
 
 impl QuirkCounts {
     /// Counts one case in which the host is expected to differ from Intel.
-    pub(crate) fn record(&mut self, quirk: Quirk) {
+    pub fn record(&mut self, quirk: Quirk) {
         *self.0.entry(quirk).or_default() += 1;
     }
 
     /// Formats one line per quirk.
-    pub(crate) fn text(&self) -> String {
+    pub fn text(&self) -> String {
         let line = |(quirk, count): (&Quirk, &u64)| {
             format!("    {quirk:?}, {count} times: {}\n", quirk.reason())
         };

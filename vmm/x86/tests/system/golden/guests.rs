@@ -1,11 +1,11 @@
-//! The guests. Their bytes depend on nothing but the number of the program.
+//! The guests of the golden hash chains. Their bytes depend only on the program number.
 
 use iced_x86::code_asm::*;
 use iced_x86::{Code, IcedError, Mnemonic};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
-use crate::chain::Guest;
+use super::chain::Guest;
 use crate::generator::{self, forms, forms_of};
 use crate::harness::layout::*;
 use crate::harness::{TestMachine, enter_user, reg};
@@ -22,7 +22,7 @@ pub const GUESTS: &[(&str, Guest)] = &[
     ("x87", x87),
 ];
 
-/// Programs of different guests differ in more than their instructions.
+/// Separates the seeds of different guests, so that their programs differ in structure too.
 const SEEDS: u64 = 1000;
 
 type Done = Result<(), IcedError>;
@@ -56,7 +56,7 @@ fn is_approximation(code: Code) -> bool {
     matches!(code.mnemonic(), Rcpps | Rcpss | Rsqrtps | Rsqrtss)
 }
 
-/// RCPPS, RSQRTPS and their kind, whose results are each design's own.
+/// RCPPS, RSQRTPS and their scalar forms, whose results differ between real CPUs.
 fn approximations(program: u64) -> TestMachine {
     use Mnemonic::*;
     let forms = forms_of(|code| {
@@ -91,7 +91,7 @@ fn next_number(a: &mut CodeAssembler) -> Done {
     a.shr(rax, 32)
 }
 
-/// A loop in the kernel that begins with a number of its own.
+/// A kernel-mode loop with its own initial number.
 fn kernel(program: u64, rounds: u32, body: impl FnOnce(&mut CodeAssembler) -> Done) -> TestMachine {
     let (mut m, _) = TestMachine::kernel(|a| {
         repeat(a, rounds, |a| {
@@ -198,7 +198,7 @@ fn traps(program: u64) -> TestMachine {
     });
     m.open_gate(0x80, 3, 0);
     if program == 2 {
-        // A program of user mode, which may do none of this.
+        // A user-mode program, for which all of this is forbidden.
         m.load(USER_CODE, 64, |a| {
             let mut again = a.create_label();
             a.set_label(&mut again)?;
@@ -222,7 +222,8 @@ fn traps(program: u64) -> TestMachine {
     m
 }
 
-/// Code that changes: in the block that is executed, in another page, at the border of two, copied.
+/// Self-modifying code: in the current block, in another page, across a page boundary, and by
+/// copying.
 fn self_modifying(program: u64) -> TestMachine {
     let functions = [0, 1, 2].map(|n| FREE + 0x1000 * n);
     let [own, other, copy] = functions;
@@ -252,7 +253,7 @@ fn self_modifying(program: u64) -> TestMachine {
     m.place(other, 64, add);
     m.place(border, 64, add);
     m.place(own, 64, |a| {
-        // The store is seven bytes long, and the constant is one byte behind it.
+        // The store is seven bytes long, and the constant starts one byte after it.
         a.mov(byte_ptr(own + 8), cl)?;
         add(a)
     });

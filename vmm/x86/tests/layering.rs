@@ -1,22 +1,24 @@
-//! The order of the parts that the documentation of the crate states: no part imports one behind it.
+//! Checks the module layers listed in the crate documentation: no module may import from a higher
+//! layer.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Arrows that go up, which the documentation explains: a CPU has fields for what belongs to later parts.
+/// The allowed upward imports: `Cpu` has fields for higher layers, as the crate documentation
+/// explains.
 const KNOWN: [(&str, &str); 3] = [("cpu", "block"), ("cpu", "op"), ("cpu", "jit")];
 
 fn source() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("src")
 }
 
-/// What stands between backticks.
+/// The spans between backticks.
 fn quoted(line: &str) -> impl Iterator<Item = &str> {
     line.split('`').skip(1).step_by(2)
 }
 
-/// The numbers of the parts, by the list in the documentation.
+/// The layer of each module, from the list in the crate documentation.
 fn documented(lib: &str) -> BTreeMap<String, u32> {
     let mut order = BTreeMap::new();
     let mut number = 0;
@@ -38,7 +40,7 @@ fn documented(lib: &str) -> BTreeMap<String, u32> {
     order
 }
 
-/// What `lib.rs` exports, and the parts that it is from.
+/// Maps each name that `lib.rs` exports to its module.
 fn exported(lib: &str) -> BTreeMap<String, String> {
     let uses = lib.lines().filter_map(|line| line.strip_prefix("pub use "));
     uses.filter_map(|line| line.split_once("::"))
@@ -60,7 +62,7 @@ fn files(directory: &Path, found: &mut Vec<PathBuf>) {
     }
 }
 
-/// The names behind `crate::`, in braces or not.
+/// The names that follow `crate::`, with or without braces.
 fn imports(text: &str) -> Vec<String> {
     let mut names = Vec::new();
     let code = text.lines().filter(|line| !line.trim().starts_with("//"));
@@ -95,8 +97,7 @@ fn no_module_imports_a_higher_layer() {
         let inside = path.strip_prefix(source()).unwrap();
         let first = inside.iter().next().unwrap().to_string_lossy();
         let part = first.trim_end_matches(".rs");
-        // `make` is for tests.
-        if ["lib", "make"].contains(&part) {
+        if part == "lib" {
             continue;
         }
         let Some(own) = order.get(part) else {

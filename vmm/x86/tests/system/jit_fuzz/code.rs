@@ -1,23 +1,23 @@
-//! The functions of a guest that changes its code.
+//! Generator of the random functions of a self-modifying guest.
 
 use iced_x86::IcedError;
 use iced_x86::code_asm::*;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::Rng;
 
+use super::layout::*;
 use crate::harness::program::GuestProgram;
-use crate::layout::*;
 
 type Done = Result<(), IcedError>;
 
-/// Makes functions.
+/// Generates functions.
 pub struct FunctionWriter {
     pub random: ChaCha8Rng,
-    /// Whether they may have instructions of x86-64-v3.
+    /// Whether functions may use x86-64-v3 instructions.
     pub v3: bool,
 }
 
-/// The page that functions are assembled for: they are the same in any other.
+/// The page for which functions are assembled. They work unchanged in any other page.
 const PAGE: u64 = PAGES + 0x4000;
 
 impl FunctionWriter {
@@ -29,7 +29,7 @@ impl FunctionWriter {
         [rax, rcx, rdx, rbx, rsi, rdi, rbp, r8, r9, r10, r11, r12][self.below(12) as usize]
     }
 
-    /// Where a page is mapped: itself, or in one of the regions.
+    /// An address of a code page: its identity mapping or an alias.
     pub fn page(&mut self) -> u64 {
         match self.below(REGIONS + 1) {
             REGIONS => PAGES + self.below(COUNT) * 0x1000,
@@ -37,7 +37,7 @@ impl FunctionWriter {
         }
     }
 
-    /// A form of the function of a level.
+    /// Generates one variant of the function at a level.
     pub fn function(&mut self, level: usize) -> Vec<u8> {
         loop {
             let (position, size) = SLOTS[level];
@@ -66,7 +66,7 @@ impl FunctionWriter {
         GuestProgram::new(base, 64, |a| write(self, a)).bytes
     }
 
-    /// A function that does the same in compatibility mode.
+    /// A function that also works in compatibility mode.
     fn plain(&mut self) -> Vec<u8> {
         let mut code = Vec::new();
         for _ in 0..1 + self.below(12) {
@@ -88,8 +88,8 @@ impl FunctionWriter {
         code
     }
 
-    /// A block that ends in front of a repeated string instruction, at the end of a line of 64 bytes,
-    /// and at times makes that two others or the other way round.
+    /// A block that ends at a 64-byte line boundary, before a REP string instruction. It sometimes
+    /// replaces that instruction with two others, or the reverse.
     fn before_rep_string(&mut self, base: u64) -> Vec<u8> {
         let bit = 1 << self.below(30);
         let program = |pad: u64| {
@@ -119,7 +119,8 @@ impl FunctionWriter {
         program.bytes
     }
 
-    /// A function in a page of page tables, which accesses what these are of, so that its page changes.
+    /// A function inside a page table. It accesses the pages that the table maps, so the page walk
+    /// modifies its own page.
     pub fn beside_table(&mut self) -> Vec<u8> {
         self.assemble(BESIDE_TABLE, |g, a| {
             a.mov(rbp, rsp)?;
@@ -141,8 +142,8 @@ impl FunctionWriter {
         })
     }
 
-    /// What is at the start of a page: comes here from the page in front of it, too, in the middle of an
-    /// instruction perhaps.
+    /// The code at the start of a page. Execution also falls into it from the preceding page,
+    /// possibly in the middle of an instruction.
     fn first(&mut self) -> Vec<u8> {
         let mut code = match self.below(4) {
             // Any byte of these may be the first.
@@ -161,7 +162,7 @@ impl FunctionWriter {
         code
     }
 
-    /// What ends with its page, or does not end there.
+    /// Code that ends exactly at the end of its page, or runs across it.
     fn last(&mut self) -> Vec<u8> {
         let (position, size) = SLOTS[LAST];
         let end = PAGE + 0x1000;
@@ -222,7 +223,7 @@ impl FunctionWriter {
         code
     }
 
-    /// The position of a function that one of a level may call.
+    /// The offset of a function that a function at this level may call.
     fn callee(&mut self, level: usize) -> u64 {
         let least = if level >= LAST { FIRST + 1 } else { level + 1 };
         let level = least + self.below((SLOTS.len() - least) as u64) as usize;
@@ -261,7 +262,7 @@ impl FunctionWriter {
         Ok(())
     }
 
-    /// An instruction of x86-64-v3, with some of these operands.
+    /// An x86-64-v3 instruction that uses some of these operands.
     fn of_v3(
         &mut self,
         a: &mut CodeAssembler,
@@ -278,7 +279,7 @@ impl FunctionWriter {
             5 => a.vptest(one, other),
             6 => a.vmovq(to, xmm1),
             7 => a.vzeroupper(),
-            // It stays with its handler.
+            // This one is not compiled.
             8 => a.vrcpps(one, other),
             9 => a.sha256rnds2(xmm1, xmm2),
             10 => a.mulx(to, from, qword_ptr(at)),
@@ -288,7 +289,7 @@ impl FunctionWriter {
         }
     }
 
-    /// Pieces of code that fall through.
+    /// Code fragments that fall through.
     fn body(&mut self, a: &mut CodeAssembler, level: usize, pieces: u64) -> Done {
         for _ in 0..pieces {
             match self.below(16) {
@@ -345,7 +346,7 @@ impl FunctionWriter {
         a.pop(rcx)
     }
 
-    /// A call within the page or to one beside it.
+    /// A call within the page or to a neighboring page.
     fn call_near(&mut self, a: &mut CodeAssembler, level: usize) -> Done {
         let page =
             PAGE.wrapping_add([0, 0, 0x1000, 0u64.wrapping_sub(0x1000)][self.below(4) as usize]);
@@ -363,7 +364,7 @@ impl FunctionWriter {
         a.call(qword_ptr(r14 + 0x300))
     }
 
-    /// Writes where nobody executes anything, but for the other CPU's data.
+    /// Writes to the other CPU's data, which is never executed.
     fn write_other_cpu_data(&mut self, a: &mut CodeAssembler) -> Done {
         let at = DATA_OF[self.below(2) as usize] + 8 * self.below(64);
         a.lock().add(qword_ptr(at), rax)
@@ -386,10 +387,10 @@ impl FunctionWriter {
         a.xor(byte_ptr(rdi + at), 1)
     }
 
-    /// Changes an operand behind or in front of itself.
+    /// Changes an operand of a later or an earlier instruction.
     fn change_itself(&mut self, a: &mut CodeAssembler) -> Done {
         if self.below(3) != 0 {
-            // Not each time: that would keep it from being compiled.
+            // Only occasionally, or the code would never be compiled.
             let mut skip = a.create_label();
             a.test(r13d, 7 << self.below(20))?;
             a.jne(skip)?;
@@ -426,7 +427,7 @@ impl FunctionWriter {
         a.rep().stosb()
     }
 
-    /// Goes on behind a function that nobody called: a return that belongs to no call.
+    /// Returns to an address that no call pushed.
     fn return_elsewhere(&mut self, a: &mut CodeAssembler) -> Done {
         let mut behind = a.create_label();
         a.lea(rax, ptr(behind))?;

@@ -1,4 +1,5 @@
-//! Machines of one program on two threads, each interpreted and compiled side by side.
+//! The fuzzer's driver: runs the machines of one program on two threads, each interpreted and
+//! JIT-compiled in lockstep.
 
 use std::thread;
 
@@ -6,17 +7,17 @@ use chaosrun_x86::{ActivityState, CodeStore, CpuExit};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
-use crate::guest::TwoCpuGuest;
-use crate::layout::*;
+use super::guest::TwoCpuGuest;
+use super::layout::*;
 
-/// Machines on each thread, and how many instructions each retires at least.
+/// The number of machines per thread, and the minimum number of instructions that each retires.
 const MACHINES: u64 = 2;
 const INSTRUCTIONS: u64 = 60_000;
 
-/// A guest that fails so often has lost itself.
+/// A guest that has crashed this often is considered broken.
 const RESTARTS: u64 = 60;
 
-/// What happened.
+/// Counts of the events that the fuzzer provoked.
 #[derive(Debug, Default)]
 pub struct FuzzStats {
     programs: u64,
@@ -34,11 +35,11 @@ pub struct FuzzStats {
     pages_unbound: u64,
     stores_forgotten: u64,
     foreign_returns: u64,
-    stale_shortcuts_forgotten: u64,
+    code_entries_cleared: u64,
 }
 
 impl FuzzStats {
-    /// Adds what happened elsewhere.
+    /// Adds the counts of another run.
     pub fn add(&mut self, other: &Self) {
         self.programs += other.programs;
         self.guests += other.guests;
@@ -55,10 +56,10 @@ impl FuzzStats {
         self.pages_unbound += other.pages_unbound;
         self.stores_forgotten += other.stores_forgotten;
         self.foreign_returns += other.foreign_returns;
-        self.stale_shortcuts_forgotten += other.stale_shortcuts_forgotten;
+        self.code_entries_cleared += other.code_entries_cleared;
     }
 
-    /// Fails if something never happened that the guests are there for.
+    /// Fails if an event that the guests are designed to provoke never happened.
     pub fn assert_all_happened(&self) {
         let rare = [
             self.interrupts,
@@ -66,17 +67,17 @@ impl FuzzStats {
             self.writes_from_outside,
             self.stores_forgotten,
             self.foreign_returns,
-            self.stale_shortcuts_forgotten,
+            self.code_entries_cleared,
         ];
         assert!(rare.iter().all(|&count| count > 100), "{self:#?}");
-        // Most of it is executed compiled, and most guests do what they were made for.
+        // Most execution must be in JIT code, and most guests must work as designed.
         assert!(self.blocks_compiled > 100 * self.guests, "{self:#?}");
         assert!(self.pages_unbound > 50 * self.guests, "{self:#?}");
         assert!(self.restarts < 20 * self.guests, "{self:#?}");
     }
 }
 
-/// Tells the seed if the thread panics.
+/// Prints the seed if the thread panics.
 struct SeedOnPanic(u64);
 
 impl Drop for SeedOnPanic {
@@ -90,10 +91,10 @@ impl Drop for SeedOnPanic {
     }
 }
 
-/// Runs the machines of the program of a seed.
+/// Runs all machines of the program generated from `seed`.
 pub fn fuzz_seed(seed: u64) -> FuzzStats {
     let store = CodeStore::default();
-    let mut numbers = FuzzStats {
+    let mut stats = FuzzStats {
         programs: 1,
         ..FuzzStats::default()
     };
@@ -101,22 +102,22 @@ pub fn fuzz_seed(seed: u64) -> FuzzStats {
         let store = &store;
         let work = |number| {
             move || {
-                let _told = SeedOnPanic(seed);
+                let _guard = SeedOnPanic(seed);
                 run_thread(seed, number, store)
             }
         };
         let threads = [0, 1].map(|number| scope.spawn(work(number)));
         for thread in threads {
             match thread.join() {
-                Ok(more) => numbers.add(&more),
+                Ok(more) => stats.add(&more),
                 Err(panic) => std::panic::resume_unwind(panic),
             }
         }
     });
-    numbers
+    stats
 }
 
-/// A guest, interpreted and compiled.
+/// Two copies of a guest, one interpreted and one JIT-compiled.
 struct GuestPair {
     plain: TwoCpuGuest,
     compiled: TwoCpuGuest,
@@ -128,13 +129,13 @@ struct GuestPair {
 
 fn run_thread(seed: u64, thread: u64, store: &CodeStore) -> FuzzStats {
     let mut random = ChaCha8Rng::seed_from_u64(seed ^ (thread + 1) << 56);
-    let mut numbers = FuzzStats::default();
+    let mut stats = FuzzStats::default();
     let mut pairs: Vec<_> = (0..MACHINES)
         .map(|_| {
             let turn = random.next_u64();
             let after = [1, 2, 2, 5, 24][(random.next_u64() % 5) as usize];
             let mut compiled = TwoCpuGuest::new(seed, turn, after);
-            // One in four machines has its code for itself.
+            // One in four machines has a private code store.
             if !random.next_u64().is_multiple_of(4) {
                 compiled.machine.code.share(store);
             }
@@ -151,7 +152,7 @@ fn run_thread(seed: u64, thread: u64, store: &CodeStore) -> FuzzStats {
     while pairs.iter().any(|pair| !pair.done) {
         let number = (random.next_u64() % MACHINES) as usize;
         if !pairs[number].done {
-            pairs[number].step(&mut random, &mut numbers);
+            pairs[number].step(&mut random, &mut stats);
         }
         if random.next_u64().is_multiple_of(400) {
             store.flush();
@@ -160,32 +161,32 @@ fn run_thread(seed: u64, thread: u64, store: &CodeStore) -> FuzzStats {
     for mut pair in pairs {
         pair.plain.assert_same(&mut pair.compiled, "at the end");
         let counts = pair.compiled.machine.code.counts();
-        numbers.guests += 1;
-        numbers.instructions += pair.compiled.retired();
-        numbers.pieces += pair.pieces;
-        numbers.compared_completely += 1;
-        numbers.restarts += pair.restarts;
-        // A guest that lost itself may have written anything there.
+        stats.guests += 1;
+        stats.instructions += pair.compiled.retired();
+        stats.pieces += pair.pieces;
+        stats.compared_completely += 1;
+        stats.restarts += pair.restarts;
+        // A crashed guest may have written anything there.
         let steps = pair.compiled.machine.peek64(STEPS);
-        numbers.steps += if steps <= pair.compiled.retired() {
+        stats.steps += if steps <= pair.compiled.retired() {
             steps
         } else {
             0
         };
-        numbers.blocks_compiled += counts.compiled;
-        numbers.blocks_adopted += counts.adopted;
-        numbers.pages_bound += counts.bound;
-        numbers.pages_unbound += counts.unbound;
-        numbers.stores_forgotten += counts.starts_over;
-        numbers.foreign_returns += counts.foreign_returns;
-        numbers.stale_shortcuts_forgotten += counts.shortcuts_forgotten;
+        stats.blocks_compiled += counts.compiled;
+        stats.blocks_adopted += counts.adopted;
+        stats.pages_bound += counts.bound;
+        stats.pages_unbound += counts.unbound;
+        stats.stores_forgotten += counts.starts_over;
+        stats.foreign_returns += counts.foreign_returns;
+        stats.code_entries_cleared += counts.shortcuts_forgotten;
     }
-    numbers
+    stats
 }
 
 impl GuestPair {
-    /// A piece of the execution of one CPU, and what comes from outside then.
-    fn step(&mut self, random: &mut ChaCha8Rng, numbers: &mut FuzzStats) {
+    /// Runs one CPU for a time slice, then applies an external event.
+    fn step(&mut self, random: &mut ChaCha8Rng, stats: &mut FuzzStats) {
         let cpu = (random.next_u64() & 1) as usize;
         let most = 2 << (random.next_u64() % 11);
         let budget = 1 + random.next_u64() % most;
@@ -199,22 +200,22 @@ impl GuestPair {
         }
         if self.pieces.is_multiple_of(128) {
             self.plain.assert_same(&mut self.compiled, "in between");
-            numbers.compared_completely += 1;
+            stats.compared_completely += 1;
         }
         match exit {
-            CpuExit::Budget => self.disturb(cpu, random, numbers),
-            // It faulted, or lost itself in some other way.
+            CpuExit::Budget => self.disturb(cpu, random, stats),
+            // The guest faulted or crashed in some other way.
             _ => self.restart(cpu),
         }
         let lost = self.restarts > RESTARTS;
         self.done |= lost || self.compiled.retired() > INSTRUCTIONS;
     }
 
-    fn disturb(&mut self, cpu: usize, random: &mut ChaCha8Rng, numbers: &mut FuzzStats) {
+    fn disturb(&mut self, cpu: usize, random: &mut ChaCha8Rng, stats: &mut FuzzStats) {
         if random.next_u64().is_multiple_of(6) {
             let done = self.plain.interrupt(cpu);
             assert_eq!(self.compiled.interrupt(cpu), done, "interrupt");
-            numbers.interrupts += u64::from(done == Some(true));
+            stats.interrupts += u64::from(done == Some(true));
             if done == Some(false) {
                 self.restart(cpu);
             }
@@ -229,7 +230,7 @@ impl GuestPair {
                 assert!(guest.machine.memory.read(from, &mut bytes));
                 guest.machine.poke(page + position, &bytes);
             }
-            numbers.writes_from_outside += 1;
+            stats.writes_from_outside += 1;
         }
     }
 

@@ -1,17 +1,17 @@
-//! What the main program of a guest does again and again, in an order that its data decide.
+//! The actions that a fuzzed guest's main loop performs, in an order determined by its data.
 
 use iced_x86::IcedError;
 use iced_x86::code_asm::*;
 
-use crate::code::FunctionWriter;
+use super::code::FunctionWriter;
+use super::layout::*;
 use crate::harness::TestMachine;
 use crate::harness::layout::{CODE, PML4, USER_CODE, flag, page, selector, vector};
 use crate::harness::program::GuestProgram;
-use crate::layout::*;
 
 type Done = Result<(), IcedError>;
 
-/// Puts the main program and all actions into memory.
+/// Writes the main program and all actions to memory.
 pub fn install(g: &mut FunctionWriter, m: &mut TestMachine) {
     m.place(CODE, 64, |a| {
         let mut again = a.create_label();
@@ -85,7 +85,7 @@ fn action(
     a.ret()
 }
 
-/// What `body` emits, several times, counted on the stack.
+/// Emits `body` in a loop whose counter is on the stack.
 fn repeatedly(
     g: &mut FunctionWriter,
     a: &mut CodeAssembler,
@@ -113,7 +113,7 @@ fn call(g: &mut FunctionWriter, a: &mut CodeAssembler) -> Done {
     })
 }
 
-/// Puts another form of a function into a page, in one of several ways.
+/// Replaces a function with another variant, using one of several kinds of stores.
 fn patch(g: &mut FunctionWriter, a: &mut CodeAssembler) -> Done {
     let level = g.below(SLOTS.len() as u64) as usize;
     let from = form(level, g.below(FORMS));
@@ -139,7 +139,7 @@ fn patch(g: &mut FunctionWriter, a: &mut CodeAssembler) -> Done {
             a.dec(ecx)?;
             a.jnz(again)
         }
-        // Only what differs.
+        // Write only the bytes that differ.
         _ => {
             let (mut again, mut same) = (a.create_label(), a.create_label());
             a.mov(ecx, size as u32 / 4)?;
@@ -155,7 +155,7 @@ fn patch(g: &mut FunctionWriter, a: &mut CodeAssembler) -> Done {
     }
 }
 
-/// Changes a page and makes it what it was, with calls in between or without.
+/// Changes a page and then restores it, optionally with calls in between.
 fn toggle(g: &mut FunctionWriter, a: &mut CodeAssembler) -> Done {
     let page = PAGES + g.below(COUNT) * 0x1000;
     let at = DATA_IN_PAGE + 0x60 + g.below(0x20);
@@ -167,7 +167,7 @@ fn toggle(g: &mut FunctionWriter, a: &mut CodeAssembler) -> Done {
     a.xor(byte_ptr(page + at), 1)
 }
 
-/// Maps another page somewhere in the regions, and tells the CPU or not.
+/// Maps a different page into one of the alias regions, with or without invalidating the TLB.
 fn remap(g: &mut FunctionWriter, a: &mut CodeAssembler) -> Done {
     let table = TABLES[g.below(2) as usize];
     a.mov(rax, r13)?;
@@ -229,7 +229,7 @@ fn in_compatibility_mode(
     a.db(&[0x48, 0xcb])
 }
 
-/// Calls a function as a user, which comes back by an interrupt.
+/// Calls a function in user mode, which returns through an interrupt.
 fn as_user(g: &mut FunctionWriter, a: &mut CodeAssembler) -> Done {
     let target = g.page() + SLOTS[PLAIN].0;
     a.mov(qword_ptr(r14 + SAVED as i32), rsp)?;
@@ -245,7 +245,7 @@ fn as_user(g: &mut FunctionWriter, a: &mut CodeAssembler) -> Done {
     a.iretq()
 }
 
-/// Calls a function with a trap behind each instruction.
+/// Calls a function while single-stepping.
 fn step_by_step(g: &mut FunctionWriter, a: &mut CodeAssembler) -> Done {
     let level = FIRST + g.below((SLOTS.len() - FIRST) as u64) as usize;
     let callee = g.page() + SLOTS[level].0;
@@ -271,7 +271,7 @@ fn on_a_stack_in_code(g: &mut FunctionWriter, a: &mut CodeAssembler) -> Done {
     a.mov(rsp, qword_ptr(r14 + 0x400))
 }
 
-/// Returns to the start of a page without having been called from the one in front of it.
+/// Returns to the start of a page without a matching call from the preceding page.
 fn to_starts_of_pages(g: &mut FunctionWriter, a: &mut CodeAssembler) -> Done {
     let target = g.page();
     repeatedly(g, a, |_, a| {
@@ -286,7 +286,7 @@ fn to_starts_of_pages(g: &mut FunctionWriter, a: &mut CodeAssembler) -> Done {
     })
 }
 
-/// Calls functions that come back to behind another call than their own.
+/// Calls functions that return to a different call site.
 fn other_return(g: &mut FunctionWriter, a: &mut CodeAssembler) -> Done {
     let callee = g.page() + SLOTS[PLAIN].0;
     let (mut start, mut stub, mut behind) = (a.create_label(), a.create_label(), a.create_label());
