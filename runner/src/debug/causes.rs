@@ -1,69 +1,83 @@
-//! When a failure became likely: from moments on the way to it, the run goes on many times by other
-//! decisions, and it is counted how often it fails all the same.
+//! The analyses of `chaosrun causes`: when a recorded failure became likely, and which faults it needs.
 //!
-//! A step of that curve is where something was decided. There more moments are looked at.
+//! From several snapshots on the path to the failure, the run is continued many times with new
+//! seeds, and the failures are counted. A step in the resulting curve marks where a relevant random
+//! decision was made, so more snapshots are sampled there. Faults are examined by ablation: the run is
+//! repeated without one or two of them, with all other decisions unchanged.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-use chaosrun_vmm::tape::Tape;
+use chaosrun_vmm::tape::{Stream, Tape};
 
-use super::root_cause::{self, RootCause, SearchWindow};
-use crate::explore::ground::{Asked, ClusterSpec, ExecutorError, StopCheck, begin, each, go};
+use super::faults::RecordedFault;
+use super::root_cause::{self, BranchPoint, RootCause, SearchWindow};
+use crate::executor::{
+    BranchExecutor, BranchRequest, ClusterSpec, Executor, ExecutorError, PathStep, RunRequest,
+    SegmentTape, StopCheck, execute_all, execute_runs,
+};
 use crate::explore::strategy::Strategy;
 use crate::outcome::event::RunEvent;
 use crate::outcome::time::seconds_millis;
-use crate::run::{BranchRunner, BranchSnapshot, RunEndReason};
+use crate::plan::Plan;
+use crate::run::batch::BatchObserver;
+use crate::run::{RunEndReason, RunOutcome};
 
-/// How many moments there are at first.
+/// The number of evenly spaced snapshots sampled first.
 const INITIAL_POINTS: u64 = 8;
-/// How many more are looked at, where the curve is steepest.
+/// The number of further snapshots sampled where the curve is steepest.
 const REFINEMENTS: usize = 6;
-/// A run that is to fail again may go on for so much longer than the recorded one, in nanoseconds.
+/// A fixed allowance for a continued run to fail later than the recorded one, in nanoseconds. A
+/// quarter of the time to the failure is added to it.
 const EXTRA_TIME_NS: u64 = 2_000_000_000;
-/// The columns of a bar.
+/// The width of a bar, in columns.
 const BAR_WIDTH: u64 = 20;
+/// Only this many of the last faults before the failure are removed one at a time.
+const MAX_FAULTS: usize = 12;
+/// Only this many of the last faults are removed in pairs.
+const MAX_PAIRED: usize = 8;
 
-/// What is asked.
+/// The failure to analyze, and the sampling parameters.
 #[derive(Debug, Clone, Copy)]
 pub struct CauseQuery<'a> {
-    /// The property.
+    /// The name of the violated property.
     pub property: &'a str,
-    /// When it was violated, in nanoseconds of virtual time since power-on.
+    /// The time of the violation, in nanoseconds of virtual time since power-on.
     pub at_ns: u64,
-    /// How many runs go on from each moment.
+    /// The number of runs from each snapshot.
     pub runs: u64,
-    /// The seed of their decisions.
+    /// The seed from which those runs' seeds are drawn.
     pub seed: u64,
 }
 
-/// What came of going on from a moment.
+/// The results of the runs from one snapshot.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct CurvePoint {
-    /// The moment, in nanoseconds of virtual time since power-on.
+    /// The snapshot's time, in nanoseconds of virtual time since power-on.
     pub at_ns: u64,
-    /// How many runs violated the property.
+    /// The number of runs that violated the property.
     pub failed: u64,
-    /// How many there were, without the following.
+    /// The number of conclusive runs.
     pub runs: u64,
-    /// How many were [not judged in full](crate::run::BranchOutcome::unjudged), and so may have violated it unseen.
+    /// The number of runs that were [not fully checked](crate::run::BranchOutcome::unjudged), and
+    /// so may have violated it unnoticed.
     pub unjudged: u64,
 }
 
 impl CurvePoint {
-    /// Of a thousand runs that were judged, how many failed.
+    /// The failure rate among the conclusive runs, in thousandths.
     fn failures_per_mille(&self) -> u64 {
         self.failed * 1000 / self.runs.max(1)
     }
 
-    /// Counts a run, of which this is known.
+    /// Counts a run; `None` means that it was inconclusive.
     fn add(&mut self, failed: Option<bool>) {
         self.failed += u64::from(failed == Some(true));
         self.runs += u64::from(failed.is_some());
         self.unjudged += u64::from(failed.is_none());
     }
 
-    /// Between which chances the true one is, with 95 % confidence (Wilson, 1927).
+    /// The 95% Wilson score interval of the failure probability (Wilson, 1927).
     #[must_use]
     pub fn interval(&self) -> (f64, f64) {
         if self.runs == 0 {
@@ -79,40 +93,50 @@ impl CurvePoint {
     }
 }
 
-/// What came of a question.
+/// The failure probability as a function of the time at which the seeds change.
 #[derive(Debug)]
 pub struct FailureCurve {
-    /// Its points, in the order of time.
+    /// The sampled points, in order of time.
     pub points: Vec<CurvePoint>,
-    /// Up to when runs went on, in nanoseconds of virtual time since power-on.
+    /// When the continued runs were stopped, in nanoseconds of virtual time since power-on.
     pub until_ns: u64,
-    /// Which single decisions it needs, where it rises. None if it does not rise much anywhere, or nobody
-    /// waited for that.
+    /// The individual decisions that the failure needs, from the steepest part of the curve. `None`
+    /// if the curve has no large step or the analysis was interrupted.
     pub decisive: Option<RootCause>,
 }
 
-/// The curve. How the run ended, if its nodes are never ready.
+/// Samples the curve on `jobs` threads. The inner error says how the run ended if the cluster never
+/// became ready.
 ///
 /// # Errors
-/// If a world failed, or `stop` said so.
+/// A world failed, or `stop` returned a reason.
 pub fn failure_curve(
-    source: ClusterSpec<'_>,
+    spec: ClusterSpec<'_>,
     jobs: usize,
     query: CauseQuery<'_>,
     stop: StopCheck<'_>,
 ) -> Result<Result<FailureCurve, RunEndReason>, ExecutorError> {
-    let (mut walkers, root) = match begin(source, jobs, stop)? {
-        Ok(begun) => begun,
+    // There are only a few snapshots, so the cache needs no limit.
+    let mut executor = match BranchExecutor::new(spec, jobs, u64::MAX, stop)? {
+        Ok(executor) => executor,
         Err(end) => return Ok(Err(end)),
     };
-    let grid = source.plan.run.hash_every_ns.max(1);
-    let (from, to) = (root.at_ns(), query.at_ns.max(root.at_ns()));
-    let longer = to + (to - from) / 4 + EXTRA_TIME_NS;
-    let mut asked = CurveSampler {
-        question: query,
+    let root = executor.root().clone();
+    let grid = spec.plan.run.hash_every_ns.max(1);
+    let (from, to) = (root.ready_ns, query.at_ns.max(root.ready_ns));
+    let until_ns = to + (to - from) / 4 + EXTRA_TIME_NS;
+    let start = BranchPoint {
+        path: Vec::new(),
+        at_ns: from,
+        tape: root.tape,
+    };
+    let mut sampler = CurveSampler {
+        executor: &mut executor,
+        stop,
+        query,
         grid,
-        until_ns: longer.next_multiple_of(grid).min(walkers[0].end_ns()),
-        moments: [(from, root)].into(),
+        until_ns: until_ns.next_multiple_of(grid).min(root.end_ns),
+        starts: [(from, start)].into(),
         points: BTreeMap::new(),
         draws: Tape::new(query.seed).stream("causes"),
     };
@@ -127,71 +151,60 @@ pub fn failure_curve(
     times.retain(|at| *at >= from);
     times.sort_unstable();
     times.dedup();
-    asked.look(&mut walkers, &times, stop)?;
+    sampler.sample(&times)?;
     for _ in 0..REFINEMENTS {
-        let Some(between) = asked.steepest() else {
+        let Some(midpoint) = sampler.steepest() else {
             break;
         };
-        asked.look(&mut walkers, &[between], stop)?;
+        sampler.sample(&[midpoint])?;
     }
-    // The curve is there, even if nobody wants to wait for more.
-    let decisive = match asked.decisive(&mut walkers, stop) {
+    // An interruption from here on still returns the curve.
+    let decisive = match sampler.root_cause() {
         Err(ExecutorError::Stopped(_)) => None,
         found => found?,
     };
     Ok(Ok(FailureCurve {
         decisive,
-        points: asked.points.into_values().collect(),
-        until_ns: asked.until_ns,
+        points: sampler.points.into_values().collect(),
+        until_ns: sampler.until_ns,
     }))
 }
 
-struct CurveSampler<'a, 'q> {
-    question: CauseQuery<'q>,
-    /// Every run of the plan pauses at multiples of this.
+struct CurveSampler<'a> {
+    executor: &'a mut dyn Executor<BranchRequest>,
+    stop: StopCheck<'a>,
+    query: CauseQuery<'a>,
+    /// Every run of the plan pauses at multiples of this time, so snapshots are taken only there.
     grid: u64,
     until_ns: u64,
-    moments: BTreeMap<u64, BranchSnapshot<'a>>,
+    /// The snapshots of the recorded run, by time.
+    starts: BTreeMap<u64, BranchPoint>,
     points: BTreeMap<u64, CurvePoint>,
-    draws: chaosrun_vmm::tape::Stream,
+    draws: Stream,
 }
 
-impl<'a> CurveSampler<'a, '_> {
-    /// Goes on from moments of the recorded run.
-    fn look(
-        &mut self,
-        walkers: &mut [BranchRunner<'a>],
-        times: &[u64],
-        stop: StopCheck<'_>,
-    ) -> Result<(), ExecutorError> {
-        let new: Vec<u64> = times
-            .iter()
-            .copied()
-            .filter(|at| !self.moments.contains_key(at))
-            .collect();
-        if let Some(first) = new.first() {
-            let nearest = self.moments.range(..first).next_back();
-            let (_, nearest) = nearest.expect("the first moment comes before all others");
-            let passed = walkers[0].follow(nearest, &new, &mut Asked(stop))?;
-            let passed = passed.into_iter().map(|node_id| (node_id.at_ns(), node_id));
-            self.moments.extend(passed);
-        }
-        let mut works = Vec::new();
-        for at in times.iter().filter(|at| self.moments.contains_key(at)) {
-            let tape = self.moments[at].tape();
-            for _ in 0..self.question.runs {
-                works.push((*at, Strategy::Everything.mutate(tape, &mut self.draws)));
+impl CurveSampler<'_> {
+    /// Adds a point for each of `times`, by continuing the recorded run from there with new seeds.
+    fn sample(&mut self, times: &[u64]) -> Result<(), ExecutorError> {
+        let (mut requests, mut start_times) = (Vec::new(), Vec::new());
+        for &at_ns in times {
+            self.take_snapshot(at_ns)?;
+            let Some(start) = self.starts.get(&at_ns) else {
+                continue;
+            };
+            for _ in 0..self.query.runs {
+                let tape = Strategy::Everything.mutate(&start.tape, &mut self.draws);
+                requests.push(start.request(SegmentTape::Replace(tape), self.until_ns));
+                start_times.push(at_ns);
             }
         }
-        let (moments, until, property) = (&self.moments, self.until_ns, self.question.property);
-        let fails = |walker: &mut BranchRunner<'a>, (at, tape): &(u64, Tape)| {
-            let walked = go(walker, &moments[at], tape, until, stop)?;
-            Ok(walked.violates(property))
-        };
-        let failed = each(walkers, &works, &fails)?;
-        for ((at_ns, _), failed) in works.iter().zip(failed) {
-            let point = self.points.entry(*at_ns).or_insert(CurvePoint {
-                at_ns: *at_ns,
+        let (executor, property) = (&mut *self.executor, self.query.property);
+        let failed = execute_all(executor, &requests, self.stop, &|result| {
+            result.violates(property)
+        })?;
+        for (at_ns, failed) in start_times.into_iter().zip(failed) {
+            let point = self.points.entry(at_ns).or_insert(CurvePoint {
+                at_ns,
                 ..CurvePoint::default()
             });
             point.add(failed);
@@ -199,17 +212,42 @@ impl<'a> CurveSampler<'a, '_> {
         Ok(())
     }
 
-    /// Looks for what was decided where the curve rises most, if that is by a quarter at least.
-    fn decisive(
-        &mut self,
-        walkers: &mut [BranchRunner<'a>],
-        stop: StopCheck<'_>,
-    ) -> Result<Option<RootCause>, ExecutorError> {
+    /// Replays the recorded run to `at_ns` and adds that snapshot to `starts`, unless the run ends earlier.
+    fn take_snapshot(&mut self, at_ns: u64) -> Result<(), ExecutorError> {
+        let nearest = self.starts.range(..=at_ns).next_back();
+        let (_, nearest) = nearest.expect("no time is sampled before the root");
+        if nearest.at_ns == at_ns {
+            return Ok(());
+        }
+        let mut request = nearest.request(
+            SegmentTape::Inherit {
+                list_decisions: false,
+            },
+            at_ns,
+        );
+        request.cache_end = true;
+        let requests = std::slice::from_ref(&request);
+        let result = execute_all(self.executor, requests, self.stop, &|result| result)?.remove(0);
+        if !result.summary.over {
+            let mut path = request.path;
+            path.push(PathStep {
+                segment: request.segment,
+                state_hash: Some(result.state_hash),
+            });
+            let tape = result.tape;
+            self.starts.insert(at_ns, BranchPoint { path, at_ns, tape });
+        }
+        Ok(())
+    }
+
+    /// Bisects the decisions in the interval where the curve rises most, if it rises by at least 25
+    /// percentage points.
+    fn root_cause(&mut self) -> Result<Option<RootCause>, ExecutorError> {
         let points = self
             .known()
             .map(|point| (point.at_ns, point.failures_per_mille()));
-        // When it has failed, it has.
-        let points = points.chain(std::iter::once((self.question.at_ns, 1000)));
+        // At the time of the failure, its probability is one.
+        let points = points.chain(std::iter::once((self.query.at_ns, 1000)));
         let points: Vec<(u64, u64)> = points.collect();
         let rises = points.windows(2).map(|pair| {
             let [(from, before), (to, after)] = [pair[0], pair[1]];
@@ -219,25 +257,25 @@ impl<'a> CurveSampler<'a, '_> {
         let Some((_, from_ns, to_ns)) = steepest else {
             return Ok(None);
         };
-        // It is about this failure, and not about one that would have come later.
-        let at_ns = self.question.at_ns;
+        // Stop soon after the original failure, so that an unrelated later one does not count.
+        let at_ns = self.query.at_ns;
         let until_ns = (at_ns + (at_ns - from_ns)).next_multiple_of(self.grid);
-        let node = SearchWindow {
-            from: &self.moments[&from_ns],
+        let window = SearchWindow {
+            from: &self.starts[&from_ns],
             to_ns,
             until_ns: until_ns.min(self.until_ns),
-            property: self.question.property,
-            others: std::array::from_fn(|_| self.draws.any()),
+            property: self.query.property,
+            replacements: std::array::from_fn(|_| self.draws.any()),
         };
-        root_cause::search(walkers, node, stop)
+        root_cause::search(self.executor, &window, self.stop)
     }
 
-    /// The points of which anything is known.
+    /// The points with at least one conclusive run.
     fn known(&self) -> impl Iterator<Item = &CurvePoint> {
         self.points.values().filter(|point| point.runs > 0)
     }
 
-    /// A moment in the middle of the steepest part of the curve. None if there is none to be looked at.
+    /// The midpoint of the steepest interval of the curve that can still be divided.
     fn steepest(&self) -> Option<u64> {
         let points: Vec<&CurvePoint> = self.known().collect();
         let pairs = points.windows(2).filter_map(|pair| {
@@ -247,12 +285,93 @@ impl<'a> CurveSampler<'a, '_> {
             (!self.points.contains_key(&middle) && middle > a.at_ns && step > 0)
                 .then_some((step, middle))
         });
-        // Of steps that are equal, the last one is closest to the failure.
+        // Among equal steps, take the last, which is closest to the failure.
         pairs.max().map(|(_, middle)| middle)
     }
 }
 
-/// The curve with what happened between its moments: of `events`, faults and what they did.
+/// Repeats a recorded run without some of its faults.
+pub struct FaultAblation<'a> {
+    /// An executor for the recorded plan.
+    pub executor: &'a mut dyn Executor<RunRequest>,
+    /// Observes the runs, and may cancel them.
+    pub observer: &'a dyn BatchObserver,
+    /// The recorded plan.
+    pub plan: &'a Plan,
+    /// The recorded tape.
+    pub tape: &'a Tape,
+    /// The name of the violated property.
+    pub property: &'a str,
+}
+
+/// The result of a run without one fault.
+#[non_exhaustive]
+pub struct AblatedFault {
+    /// The fault's position among the run's faults, counted from one.
+    pub number: u64,
+    /// The fault.
+    pub fault: RecordedFault,
+    /// Whether the property still fails, or `None` if the run was stopped or not fully checked.
+    pub fails: Option<bool>,
+}
+
+impl FaultAblation<'_> {
+    /// Removes each of the last faults that `outcome` injected up to `at_ns`, one at a time.
+    pub fn singles(&mut self, outcome: &RunOutcome, at_ns: u64) -> Vec<AblatedFault> {
+        let numbered = (1..).zip(RecordedFault::all(outcome, self.tape));
+        let mut faults: Vec<_> = numbered.filter(|(_, fault)| fault.at_ns <= at_ns).collect();
+        faults.drain(..faults.len().saturating_sub(MAX_FAULTS));
+        let results = self.fails_without(faults.iter().map(|(_, fault)| [fault]));
+        let ablated = faults.into_iter().zip(results);
+        ablated
+            .map(|((number, fault), fails)| AblatedFault {
+                number,
+                fault,
+                fails,
+            })
+            .collect()
+    }
+
+    /// If the failure needs none of `singles` alone, removes the last of them in pairs, because one fault may
+    /// substitute for another. Returns the numbers of each pair, and whether the property still fails.
+    pub fn pairs(&mut self, singles: &[AblatedFault]) -> Vec<([u64; 2], Option<bool>)> {
+        if singles.iter().any(|single| single.fails != Some(true)) {
+            return Vec::new();
+        }
+        let last = &singles[singles.len().saturating_sub(MAX_PAIRED)..];
+        let pairs = (last.iter().enumerate())
+            .flat_map(|(index, first)| last[index + 1..].iter().map(move |second| [first, second]));
+        let results =
+            self.fails_without(pairs.clone().map(|pair| pair.map(|single| &single.fault)));
+        pairs
+            .map(|pair| pair.map(|single| single.number))
+            .zip(results)
+            .collect()
+    }
+
+    /// Whether the property still fails without each set of faults.
+    fn fails_without<'f, const N: usize>(
+        &mut self,
+        sets: impl Iterator<Item = [&'f RecordedFault; N]>,
+    ) -> Vec<Option<bool>> {
+        let request = |faults: [&RecordedFault; N]| {
+            let mut tape = self.tape.clone();
+            faults.iter().for_each(|fault| fault.suppress(&mut tape));
+            RunRequest {
+                tape,
+                capture_dir: None,
+            }
+        };
+        let requests: Vec<RunRequest> = sets.map(request).collect();
+        let (plan, property) = (self.plan, self.property);
+        let results = execute_runs(self.executor, &requests, self.observer, &|_, outcome| {
+            outcome.ok()?.violates(plan, property)
+        });
+        results.into_iter().map(Option::flatten).collect()
+    }
+}
+
+/// Renders the curve as bars, with the faults and their effects among `events` between the points.
 #[must_use]
 pub fn render(points: &[CurvePoint], events: &[RunEvent]) -> String {
     let mut out = String::new();
@@ -280,7 +399,7 @@ pub fn render(points: &[CurvePoint], events: &[RunEvent]) -> String {
         let (low, high) = point.interval();
         let more = match unjudged {
             0 => String::new(),
-            more => format!(" ({more} more could not be judged)"),
+            more => format!(" ({more} more inconclusive)"),
         };
         let _ = writeln!(
             out,
@@ -320,10 +439,10 @@ mod tests {
             runs.iter().for_each(|run| point.add(*run));
             render(&[point], &[])
         };
-        let batch = line(&[Some(true), None, Some(false), None]);
+        let mixed = line(&[Some(true), None, Some(false), None]);
         assert!(
-            batch.ends_with("1 of 2, 9 to 91 % (2 more could not be judged)\n"),
-            "{batch}"
+            mixed.ends_with("1 of 2, 9 to 91 % (2 more inconclusive)\n"),
+            "{mixed}"
         );
         assert!(line(&[None]).contains("0 of 0, 0 to 100 %"));
     }

@@ -1,134 +1,157 @@
-//! Which single decisions a failure needs, of those that were made where it became likely: frames that
-//! arrive, turns of virtual processors, and programs' random numbers.
+//! Root cause analysis by bisection: finds the individual random decisions that a failure needs in
+//! the interval where it became likely. The decisions are frame deliveries, vCPU time slices and
+//! guest random numbers.
 //!
-//! There may be thousands. So they are changed in parts, with all else decided as it was, and a part without
-//! which the failure does not show is looked at in smaller ones.
+//! There may be thousands, so they are changed in groups while all other decisions stay fixed. A
+//! group whose change prevents the failure is split into smaller groups.
 
 use std::fmt::Write;
 
-use crate::explore::ground::{Asked, ExecutorError, StopCheck, each, unless_stopped};
+use chaosrun_vmm::tape::Tape;
+
+use crate::executor::{
+    BranchRequest, Executor, ExecutorError, PathStep, Segment, SegmentTape, StopCheck, execute_all,
+};
 use crate::outcome::time::{seconds_micros, seconds_millis};
 use crate::report::timeline::describe_frame;
-use crate::run::{BranchRunner, BranchSnapshot, DecisionKind, RandomDecision};
+use crate::run::{DecisionKind, RandomDecision};
 
-/// Into how many parts the decisions of a kind are taken apart at first, and a part of them later.
-const PARTS: [usize; 2] = [32, 8];
-/// How many runs there are for a kind at most.
+/// The number of groups in the first split, and in each later split of a group.
+const GROUPS: [usize; 2] = [32, 8];
+/// No further group is split after this many runs for one kind of decision.
 const MAX_RUNS: usize = 200;
-/// How many parts of a kind are shown.
+/// The maximum number of groups printed for one kind of decision.
 const MAX_SHOWN: usize = 10;
 
-/// Where it is looked, and for what.
-#[derive(Clone, Copy)]
-pub(super) struct SearchWindow<'m, 'a> {
-    /// The beginning.
-    pub from: &'m BranchSnapshot<'a>,
-    /// The end, in nanoseconds of virtual time since power-on.
-    pub to_ns: u64,
-    /// Up to when runs go on, as `to_ns`.
-    pub until_ns: u64,
-    /// The property that fails.
-    pub property: &'m str,
-    /// Programs get these random numbers instead of theirs, one after the other: the first may do the same.
-    pub others: [u64; 4],
+/// A snapshot of the recorded run, identified by its path.
+pub(super) struct BranchPoint {
+    pub path: Vec<PathStep>,
+    /// The snapshot's time, in nanoseconds of virtual time since power-on.
+    pub at_ns: u64,
+    /// The tape with which the recorded run continues.
+    pub tape: Tape,
 }
 
-/// Decisions that are needed together.
+impl BranchPoint {
+    /// A request for a branch from here.
+    pub fn request(&self, tape: SegmentTape, until_ns: u64) -> BranchRequest {
+        BranchRequest::new(self.path.clone(), Segment { tape, until_ns })
+    }
+}
+
+/// The failure, and the interval whose decisions are examined.
+pub(super) struct SearchWindow<'a> {
+    /// The snapshot at the start of the interval.
+    pub from: &'a BranchPoint,
+    /// The end of the interval, in nanoseconds of virtual time since power-on.
+    pub to_ns: u64,
+    /// When each run is stopped, in the same unit.
+    pub until_ns: u64,
+    /// The name of the violated property.
+    pub property: &'a str,
+    /// Replacement values for guest random numbers. Several are tried, because one may have the
+    /// same effect as the original.
+    pub replacements: [u64; 4],
+}
+
+/// Decisions whose joint change prevents the failure, and which could not be narrowed further.
 #[derive(Debug, Clone)]
 pub struct DecisionGroup {
-    /// The decisions.
+    /// The decisions, ordered by stream and number.
     pub decisions: Vec<RandomDecision>,
-    /// The random number with which programs did not bring about the failure.
+    /// The replacement for guest random numbers that prevented the failure.
     pub other: u64,
 }
 
-/// Decisions of one kind.
+/// The result for one kind of decision.
 #[derive(Debug)]
 pub struct DecisionKindResult {
-    /// What they are, in the plural.
+    /// The kind's name, in the plural.
     pub name: &'static str,
-    /// How many there were.
+    /// The number of such decisions in the interval.
     pub count: usize,
-    /// Those without which the property does not fail.
+    /// The groups whose change prevents the failure.
     pub needed: Vec<DecisionGroup>,
-    /// How many runs were not judged in full, so that it may need others.
+    /// The number of inconclusive runs, which may hide further required decisions.
     pub unjudged: usize,
 }
 
-/// What came of it.
+/// The random decisions that a failure needs.
 #[derive(Debug)]
 pub struct RootCause {
-    /// The beginning and the end of the time that was looked at, in nanoseconds of virtual time since
-    /// power-on.
+    /// The start and end of the examined interval, in nanoseconds of virtual time since power-on.
     pub span_ns: (u64, u64),
-    /// Up to when runs went on, as those.
+    /// When each run was stopped, in the same unit.
     pub until_ns: u64,
-    /// The kinds of which there were any.
+    /// The result for each kind of decision that occurred in the interval.
     pub kinds: Vec<DecisionKindResult>,
 }
 
-/// Looks for the decisions that are needed. None if the property does not fail even with all of them, as far
-/// as runs go on.
+/// Finds the required decisions. Returns `None` if even the unchanged run does not fail by the
+/// window's `until_ns`.
 ///
 /// # Errors
-/// If a world failed, or `stop` said so.
-pub(super) fn search<'a>(
-    walkers: &mut [BranchRunner<'a>],
-    node: SearchWindow<'_, 'a>,
+/// A world failed, or `stop` returned a reason.
+pub(super) fn search(
+    executor: &mut dyn Executor<BranchRequest>,
+    window: &SearchWindow<'_>,
     stop: StopCheck<'_>,
 ) -> Result<Option<RootCause>, ExecutorError> {
-    if node.fails(&mut walkers[0], &[], 0, stop)? != Some(true) {
+    let fails = execute_all(executor, &[window.request(&[], 0)], stop, &|result| {
+        result.violates(window.property)
+    })?;
+    if fails != [Some(true)] {
         return Ok(None);
     }
-    let mut all = walkers[0].decisions(node.from, node.to_ns, &mut Asked(stop))?;
-    // What belongs together lies together.
+    let listing = window.from.request(
+        SegmentTape::Inherit {
+            list_decisions: true,
+        },
+        window.to_ns,
+    );
+    let mut all = execute_all(executor, &[listing], stop, &|result| result.decisions)?.remove(0);
+    // Sort so that a group holds consecutive decisions of the same stream.
     all.sort_by(|a, b| (&a.stream, a.number).cmp(&(&b.stream, b.number)));
     let mut kinds = Vec::new();
     for name in ["frames", "turns", "random numbers"] {
         let of_kind = all.iter().filter(|decision| kind(decision) == name);
         let of_kind: Vec<RandomDecision> = of_kind.cloned().collect();
-        let mut search = DecisionBisection {
-            walkers,
-            place: node,
+        let mut bisection = DecisionBisection {
+            executor,
+            window,
             stop,
-            left: MAX_RUNS,
-            unjudged: 0,
+            runs_left: MAX_RUNS,
+            inconclusive: 0,
         };
         let mut needed = Vec::new();
-        for (part, other) in search.needed(&of_kind, PARTS[0])? {
-            search.narrow(part, other, &mut needed)?;
+        for (group, replacement) in bisection.required(&of_kind, GROUPS[0])? {
+            bisection.narrow(group, replacement, &mut needed)?;
         }
         if !of_kind.is_empty() {
             kinds.push(DecisionKindResult {
                 name,
                 count: of_kind.len(),
                 needed,
-                unjudged: search.unjudged,
+                unjudged: bisection.inconclusive,
             });
         }
     }
     Ok(Some(RootCause {
-        span_ns: (node.from.at_ns(), node.to_ns),
-        until_ns: node.until_ns,
+        span_ns: (window.from.at_ns, window.to_ns),
+        until_ns: window.until_ns,
         kinds,
     }))
 }
 
-impl<'a> SearchWindow<'_, 'a> {
-    /// Whether the property fails although some decisions are other ones; none if that is not known.
-    fn fails(
-        &self,
-        walker: &mut BranchRunner<'a>,
-        changed: &[RandomDecision],
-        other: u64,
-        stop: StopCheck<'_>,
-    ) -> Result<Option<bool>, ExecutorError> {
-        let mut tape = self.from.tape().clone();
-        let changed = changed.iter();
-        changed.for_each(|decision| decision.apply_alternative(&mut tape, other));
-        let watch = &mut Asked(stop);
-        let walked = walker.run_branch_with_forks(self.from, &tape, self.until_ns, watch)?;
-        Ok(unless_stopped(walked)?.violates(self.property))
+impl SearchWindow<'_> {
+    /// A request for the recorded run with the decisions in `changed` replaced by their alternatives.
+    fn request(&self, changed: &[RandomDecision], replacement: u64) -> BranchRequest {
+        let mut tape = self.from.tape.clone();
+        for decision in changed {
+            decision.apply_alternative(&mut tape, replacement);
+        }
+        self.from
+            .request(SegmentTape::ReplaceKeepingForks(tape), self.until_ns)
     }
 }
 
@@ -140,78 +163,81 @@ const fn kind(decision: &RandomDecision) -> &'static str {
     }
 }
 
-struct DecisionBisection<'s, 'a> {
-    walkers: &'s mut [BranchRunner<'a>],
-    place: SearchWindow<'s, 'a>,
-    stop: StopCheck<'s>,
-    /// How many more runs there may be.
-    left: usize,
-    unjudged: usize,
+/// The bisection of one kind of decision.
+struct DecisionBisection<'a> {
+    executor: &'a mut dyn Executor<BranchRequest>,
+    window: &'a SearchWindow<'a>,
+    stop: StopCheck<'a>,
+    runs_left: usize,
+    inconclusive: usize,
 }
 
-impl<'a> DecisionBisection<'_, 'a> {
-    /// The parts of some decisions without which the property does not fail, each with the random number
-    /// that it was tried with.
-    fn needed<'d>(
+impl DecisionBisection<'_> {
+    /// Splits `decisions` into `count` groups, and returns those whose change prevents the failure, each
+    /// with the replacement number that did so.
+    fn required<'d>(
         &mut self,
-        of: &'d [RandomDecision],
-        parts: usize,
+        decisions: &'d [RandomDecision],
+        count: usize,
     ) -> Result<Vec<(&'d [RandomDecision], u64)>, ExecutorError> {
-        let (node, stop) = (self.place, self.stop);
-        let others = match of.first().map(|decision| &decision.what) {
-            Some(DecisionKind::Number) => &node.others[..],
-            _ => &node.others[..1],
+        let window = self.window;
+        let replacements = match decisions.first().map(|decision| &decision.what) {
+            Some(DecisionKind::Number) => &window.replacements[..],
+            _ => &window.replacements[..1],
         };
-        let parts = of.chunks(of.len().div_ceil(parts).max(1));
-        let tried = parts.flat_map(|part| others.iter().map(move |other| (part, *other)));
-        let tried: Vec<(&[RandomDecision], u64)> = tried.collect();
-        self.left = self.left.saturating_sub(tried.len());
-        let fails = |walker: &mut BranchRunner<'a>, (part, other): &(&[RandomDecision], u64)| {
-            node.fails(walker, part, *other, stop)
-        };
-        let fails = each(self.walkers, &tried, &fails)?;
-        self.unjudged += fails.iter().filter(|fails| fails.is_none()).count();
-        let both = tried.into_iter().zip(fails);
-        let mut needed: Vec<_> = both
-            .filter(|(_, fails)| *fails == Some(false))
-            .map(|(part, _)| part)
-            .collect();
-        needed.dedup_by_key(|(part, _)| part.as_ptr());
-        Ok(needed)
+        let groups = decisions.chunks(decisions.len().div_ceil(count).max(1));
+        let attempts =
+            groups.flat_map(|group| replacements.iter().map(move |number| (group, *number)));
+        let requests = Vec::from_iter(
+            attempts
+                .clone()
+                .map(|(group, number)| window.request(group, number)),
+        );
+        self.runs_left = self.runs_left.saturating_sub(requests.len());
+        let fails = execute_all(self.executor, &requests, self.stop, &|result| {
+            result.violates(window.property)
+        })?;
+        self.inconclusive += fails.iter().filter(|fails| fails.is_none()).count();
+        let passing = attempts
+            .zip(fails)
+            .filter(|(_, fails)| *fails == Some(false));
+        let mut required: Vec<_> = passing.map(|(attempt, _)| attempt).collect();
+        required.dedup_by_key(|(group, _)| group.as_ptr());
+        Ok(required)
     }
 
-    /// Finds what is needed of a part that is.
+    /// Recursively narrows a required group, and appends the smallest required groups to `into`.
     fn narrow(
         &mut self,
-        part: &[RandomDecision],
-        other: u64,
+        group: &[RandomDecision],
+        replacement: u64,
         into: &mut Vec<DecisionGroup>,
     ) -> Result<(), ExecutorError> {
-        let smaller = match part.len() > 1 && self.left > 0 {
-            true => self.needed(part, PARTS[1])?,
+        let smaller = match group.len() > 1 && self.runs_left > 0 {
+            true => self.required(group, GROUPS[1])?,
             false => Vec::new(),
         };
         if smaller.is_empty() {
             into.push(DecisionGroup {
-                decisions: part.to_vec(),
-                other,
+                decisions: group.to_vec(),
+                other: replacement,
             });
         }
-        for (part, other) in smaller {
-            self.narrow(part, other, into)?;
+        for (group, replacement) in smaller {
+            self.narrow(group, replacement, into)?;
         }
         Ok(())
     }
 }
 
 impl RootCause {
-    /// What people are told.
+    /// Renders the result for the terminal.
     #[must_use]
     pub fn render(&self) -> String {
         let (from, to) = self.span_ns;
         let mut out = format!(
-            "It became likely between {} s and {} s. Which of the single decisions made there it needs to \
-             fail up to {} s, with all else decided as it was:\n",
+            "The failure became likely between {} s and {} s. Random decisions in that \
+             interval that it requires (others held fixed, runs stopped at {} s):\n",
             seconds_millis(from),
             seconds_millis(to),
             seconds_millis(self.until_ns)
@@ -223,20 +249,24 @@ impl RootCause {
             unjudged,
         } in &self.kinds
         {
+            let name = match *name {
+                "turns" => "vCPU time slices",
+                name => name,
+            };
             let found = match (needed.len(), unjudged) {
-                (0, 0) => "it needs none by itself",
-                (0, _) => "none is known to be needed",
-                _ => "it needs these:",
+                (0, 0) => "no single one is required",
+                (0, _) => "none is known to be required",
+                _ => "these are required:",
             };
             let _ = writeln!(out, "\n  of {count} {name}, {found}");
-            for part in needed.iter().take(MAX_SHOWN) {
-                let _ = writeln!(out, "    {}", part.line());
+            for group in needed.iter().take(MAX_SHOWN) {
+                let _ = writeln!(out, "    {}", group.line());
             }
             if needed.len() > MAX_SHOWN {
                 let _ = writeln!(out, "    and {} more", needed.len() - MAX_SHOWN);
             }
             if *unjudged > 0 {
-                let _ = writeln!(out, "    {unjudged} of the runs could not be judged");
+                let _ = writeln!(out, "    {unjudged} of the runs were inconclusive");
             }
         }
         out
@@ -244,7 +274,8 @@ impl RootCause {
 }
 
 impl DecisionGroup {
-    /// What they are, and how to have them be other ones.
+    /// One line that describes the group and, for a single decision, gives the `--set` option that
+    /// changes it.
     fn line(&self) -> String {
         let decisions = &self.decisions;
         let (Some(first), Some(last)) = (decisions.first(), decisions.last()) else {
@@ -254,8 +285,8 @@ impl DecisionGroup {
         let times = decisions.iter().map(|decision| decision.at_ns);
         let from = seconds_micros(times.clone().min().unwrap_or(0));
         if decisions.len() == 1 {
-            let (about, value) = (describe(first), first.alternative(self.other));
-            return format!("{from} s  {about}  --set '{stream}:{number}={value}'");
+            let (description, value) = (describe(first), first.alternative(self.other));
+            return format!("{from} s  {description}  --set '{stream}:{number}={value}'");
         }
         let to = seconds_micros(times.max().unwrap_or(0));
         format!(
@@ -271,10 +302,10 @@ fn describe(decision: &RandomDecision) -> String {
     let node = decision.stream.split('/').next().unwrap_or_default();
     match &decision.what {
         DecisionKind::Frame(frame) => {
-            let about = describe_frame(&frame.bytes).unwrap_or("a frame".to_owned());
-            format!("{} → {}  {about}", frame.from, frame.to)
+            let description = describe_frame(&frame.bytes).unwrap_or("a frame".to_owned());
+            format!("{} → {}  {description}", frame.from, frame.to)
         }
-        DecisionKind::Turn => format!("a turn of {node}"),
+        DecisionKind::Turn => format!("a vCPU time slice of {node}"),
         DecisionKind::Number => format!("a random number of {node}"),
     }
 }

@@ -1,31 +1,31 @@
-//! How many branches of a round belong to long runs, and how many are short.
+//! The division of a round among fresh runs, mutated long runs and short branches.
 //!
-//! Short branches climb where each step shows something new, as in a maze. Bugs of clusters take seconds in
-//! which nothing new is seen, and need runs that go on regardless. Each kind gets branches as it has lately
-//! ended in something new.
+//! Short branches work well where every step shows something new, as in a maze. Bugs in clusters
+//! often take seconds without any novelty, and need runs that continue regardless. Each kind gets a
+//! share in proportion to its recent rate of novelty.
 
 use serde::{Deserialize, Serialize};
 
-/// How much longer a branch of a run is than a short one: few runs that get far soon find more than many that
-/// go on side by side.
+/// A long run's branch is this many times as long as a short branch. A few runs that get far
+/// quickly find more than many that advance side by side.
 pub(super) const LONG_BRANCH_FACTOR: u64 = 4;
-/// Runs of fresh seeds have at least one of so many seconds of a round.
+/// Fresh runs, the control group, get at least one part in this many of a round's virtual time.
 const CONTROL_DIVISOR: u64 = 5;
-/// About so many branches of a kind are remembered.
+/// The approximate number of branches over which a novelty rate is averaged.
 const AVERAGING_WINDOW: u64 = 64;
-/// What a kind is worth each of whose branches ends in something new.
+/// The fixed-point value of a novelty rate of 100%.
 const RATE_SCALE: u64 = 1 << 24;
 
-/// The branches of a round that are not short.
+/// The numbers of long-run branches in a round. The remaining branches are short.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct RoundSplit {
-    /// Those of runs of fresh seeds.
+    /// Branches of fresh runs.
     pub fresh: u64,
-    /// Those of runs from moments of the tree.
+    /// Branches of mutated long runs.
     pub long: u64,
 }
 
-/// How often branches have lately ended in something new, in parts of [`RATE_SCALE`].
+/// Moving averages of the novelty rates of short and long branches, scaled by [`RATE_SCALE`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct BudgetSplit {
     short: u64,
@@ -42,7 +42,7 @@ impl Default for BudgetSplit {
 }
 
 impl BudgetSplit {
-    /// Counts a branch from a moment of the tree.
+    /// Updates the averages with a mutated branch.
     pub fn record(&mut self, is_long: bool, is_new: bool) {
         let rate = if is_long {
             &mut self.long
@@ -53,7 +53,7 @@ impl BudgetSplit {
             *rate - *rate / AVERAGING_WINDOW + u64::from(is_new) * RATE_SCALE / AVERAGING_WINDOW;
     }
 
-    /// Splits a round of so many branches. Of three or more, each kind has one.
+    /// Splits a round of `all` branches. With three or more, every kind gets at least one.
     pub fn split(self, all: u64) -> RoundSplit {
         let with = |fresh: u64| {
             let (others, both) = (all - fresh, self.long + self.short);

@@ -1,9 +1,10 @@
-//! Failures that need a few crashes at just the right moments.
+//! A minimizer pass for failures that need a few precisely timed crashes.
 //!
-//! Nothing before such crashes can be taken away without moving what they have to hit, so that all faults
-//! seem to be needed. But by themselves, as far apart as they were and at the beginning of a run, they take
-//! so little time that they can be tried hundreds of times. What they have to hit comes at another moment
-//! each time, so that in half of those they wait for what a node told beside them.
+//! Removing any earlier fault shifts the window that such crashes must hit, so every fault appears
+//! necessary. This pass instead injects only the last crashes, with their original spacing, at the
+//! start of a run. Such runs are short enough to try hundreds of times. The vulnerable window moves
+//! from run to run, so in half of the candidates the later crashes are triggered by an event or
+//! console line that originally appeared near them.
 
 use std::collections::BTreeSet;
 
@@ -19,29 +20,31 @@ use crate::run::BUILT_IN_EVENTS;
 use crate::run::injector::is_crash;
 use crate::scenario::vocab::FaultKind;
 
-/// The most crashes of a burst.
+/// The maximum number of crashes in a burst.
 const MAX_CRASHES: usize = 3;
-/// In how many ways it is tried at most.
+/// The maximum number of candidates to run.
 const MAX_CANDIDATES: usize = 1024;
-/// How long before the failure they are at most, in nanoseconds.
+/// Only crashes this close before the failure belong to the burst, in nanoseconds.
 const LOOKBACK_NS: u64 = 3_000_000_000;
-/// The first one is tried up to so many microseconds after all nodes are ready.
+/// The latest time of a candidate's first crash, in microseconds after the cluster is ready.
 const MAX_START_US: u64 = 300_000;
-/// How far from a crash what it waits for was told at most, in nanoseconds.
+/// The maximum distance between a crash and the output that may trigger it, in nanoseconds.
 const TRIGGER_WINDOW_NS: u64 = 10_000_000;
-/// How many cues are tried at most: the last ones.
+/// The maximum number of triggers to try. The latest ones are used.
 const MAX_TRIGGERS: usize = 4;
 
 /// The last crashes before a failure.
 pub struct CrashBurst {
     crashes: Vec<ScheduledFault>,
-    /// All nodes that ever crashed, any of which may have another's role at the beginning of a run.
+    /// Every node that crashed in the run. At the start of a run, any of them may have another's
+    /// role, such as leader.
     nodes: Vec<String>,
-    /// What those told between the first crash and the last one, and shortly before that.
+    /// Output of those nodes that first appeared after the first crash and shortly before the last
+    /// one.
     triggers: Vec<TriggerCandidate>,
 }
 
-/// What could be a [`ReproducerTrigger`].
+/// An event or console line that can serve as a [`FaultTrigger`].
 struct TriggerCandidate {
     at_ns: u64,
     node: String,
@@ -50,13 +53,13 @@ struct TriggerCandidate {
 
 impl TriggerCandidate {
     fn from_event(event: &RunEvent, ready_ns: u64) -> Option<Self> {
-        let what = match &event.kind {
+        let signal = match &event.kind {
             RunEventKind::Guest { name, .. } if BUILT_IN_EVENTS.contains(&name.as_str()) => {
                 return None;
             }
             RunEventKind::Guest { name, .. } if is_readable(name) => entry_text(None, name),
             RunEventKind::Console { line } if is_readable(line) => {
-                // Its numbers are others in another run.
+                // Numbers in the line will differ in another run, so match any digits.
                 let parts = line.split(|letter: char| letter.is_ascii_digit());
                 let parts: Vec<_> = parts
                     .filter(|part| !part.is_empty())
@@ -69,12 +72,12 @@ impl TriggerCandidate {
         Some(Self {
             at_ns: event.vtime_ns.checked_sub(ready_ns)?,
             node: event.node.clone()?,
-            signal: what,
+            signal,
         })
     }
 }
 
-/// Whether a guest's text is fit for a scenario that people read.
+/// Whether a guest's text is short and printable enough to appear in a scenario.
 fn is_readable(text: &str) -> bool {
     text.len() <= 200
         && text
@@ -84,18 +87,19 @@ fn is_readable(text: &str) -> bool {
 }
 
 impl CrashBurst {
-    /// Of the faults before a failure at `at_ns` since all nodes were ready; none if there were none lately.
+    /// Selects the last crashes among `faults` before a failure at `at_ns` after the cluster was
+    /// ready. Returns `None` if no crash was recent.
     #[must_use]
-    pub fn before_failure(steps: &[ScheduledFault], at_ns: u64) -> Option<Self> {
-        let all = steps
+    pub fn before_failure(faults: &[ScheduledFault], at_ns: u64) -> Option<Self> {
+        let all = faults
             .iter()
-            .filter(|step| FaultKind::from_name(&step.fault.name).is_some_and(is_crash));
+            .filter(|scheduled| FaultKind::from_name(&scheduled.fault.name).is_some_and(is_crash));
         let nodes: BTreeSet<_> = all
             .clone()
-            .flat_map(|step| step.fault.affected_nodes.clone())
+            .flat_map(|scheduled| scheduled.fault.affected_nodes.clone())
             .collect();
         let mut crashes: Vec<ScheduledFault> = all
-            .filter(|step| step.at_ns + LOOKBACK_NS >= at_ns)
+            .filter(|scheduled| scheduled.at_ns + LOOKBACK_NS >= at_ns)
             .cloned()
             .collect();
         crashes.drain(..crashes.len().saturating_sub(MAX_CRASHES));
@@ -107,17 +111,18 @@ impl CrashBurst {
         })
     }
 
-    /// With the events of its run, in which all nodes were ready at `ready_ns` since power-on.
+    /// Collects possible triggers from the run's events. `ready_ns` is when the cluster was ready,
+    /// in nanoseconds since power-on.
     #[must_use]
     pub fn with_events(mut self, events: &[RunEvent], ready_ns: u64) -> Self {
         let (first_ns, last_ns) = (self.crashes[0].at_ns, self.last_ns());
         let span = ready_ns + first_ns.saturating_sub(MAX_START_US * 1_000)..=ready_ns + last_ns;
         let recent = events.iter().filter(|event| span.contains(&event.vtime_ns));
-        // A fault waits for the first time, which of what is told again and again would be too soon.
+        // A trigger fires on the first match, which would be too early for output that repeats.
         let mut known = BTreeSet::new();
-        let trigger = recent.filter_map(|event| TriggerCandidate::from_event(event, ready_ns));
+        let triggers = recent.filter_map(|event| TriggerCandidate::from_event(event, ready_ns));
         let new =
-            trigger.filter(|trigger| known.insert((trigger.node.clone(), trigger.signal.clone())));
+            triggers.filter(|trigger| known.insert((trigger.node.clone(), trigger.signal.clone())));
         let near = new.filter(|trigger| {
             trigger.at_ns > first_ns && trigger.at_ns + TRIGGER_WINDOW_NS >= last_ns
         });
@@ -129,17 +134,18 @@ impl CrashBurst {
         self
     }
 
-    /// When the last one was, in nanoseconds since all nodes were ready.
+    /// The time of the last crash, in nanoseconds after the cluster was ready.
     #[must_use]
     pub fn last_ns(&self) -> u64 {
-        self.crashes.last().map_or(0, |step| step.at_ns)
+        self.crashes.last().map_or(0, |scheduled| scheduled.at_ns)
     }
 
-    /// Takes the place of the `smallest` so far if that has more faults than a burst can, and one of many
-    /// runs `like` this shows the finding.
+    /// Replaces `minimized` with a burst that reproduces the failure, if there is one and
+    /// `minimized` has more faults than a burst can have. Candidates take their seed and duration
+    /// from `template`.
     ///
     /// # Errors
-    /// As `shows`.
+    /// Returns the tester's error.
     pub fn reduce<E>(
         &self,
         template: &Reproducer,
@@ -167,51 +173,62 @@ impl CrashBurst {
         Ok(())
     }
 
-    /// Endlessly many runs like `of` that have nothing but these crashes.
-    fn candidates(&self, of: &Reproducer) -> impl Iterator<Item = Reproducer> {
+    /// An endless sequence of candidates with only the burst's crashes, and the seed and duration
+    /// of `template`.
+    fn candidates(&self, template: &Reproducer) -> impl Iterator<Item = Reproducer> {
         let mut draws = Tape::new(0).stream("burst");
         std::iter::repeat_with(move || {
             let (first_ns, mut roles) = (draws.range(1, MAX_START_US) * 1_000, self.nodes.clone());
             for last in 1..roles.len() {
                 roles.swap(last, draws.range(0, last as u64) as usize);
             }
-            let mut steps = self.crashes.clone();
-            let cue = draws.below(2 * self.triggers.len() as u64) as usize;
-            if let Some(trigger) = self.triggers.get(cue) {
-                let near = |step: &&mut ScheduledFault| {
-                    step.at_ns.abs_diff(trigger.at_ns) <= TRIGGER_WINDOW_NS
+            let mut faults = self.crashes.clone();
+            let choice = draws.below(2 * self.triggers.len() as u64) as usize;
+            if let Some(trigger) = self.triggers.get(choice) {
+                let near = |scheduled: &&mut ScheduledFault| {
+                    scheduled.at_ns.abs_diff(trigger.at_ns) <= TRIGGER_WINDOW_NS
                 };
-                for step in steps.iter_mut().skip(1).filter(near) {
-                    // Too soon is more often in time than too late.
-                    let delay_ns =
-                        draws.range(0, step.at_ns.saturating_sub(trigger.at_ns) / 1_000) * 1_000;
+                for scheduled in faults.iter_mut().skip(1).filter(near) {
+                    // A crash that is too early hits the window more often than one that is too
+                    // late.
+                    let delay_ns = draws
+                        .range(0, scheduled.at_ns.saturating_sub(trigger.at_ns) / 1_000)
+                        * 1_000;
                     let (what, node) = (trigger.signal.clone(), trigger.node.clone());
-                    step.cue = Some(ReproducerTrigger {
+                    scheduled.cue = Some(ReproducerTrigger {
                         what,
                         node,
                         delay_ns,
                     });
                 }
             }
-            for step in &mut steps {
-                step.at_ns = step.at_ns - self.crashes[0].at_ns + first_ns;
-                let trigger_node = step.cue.as_mut().map(|cue| &mut cue.node);
-                for node in step.fault.affected_nodes.iter_mut().chain(trigger_node) {
+            for scheduled in &mut faults {
+                scheduled.at_ns = scheduled.at_ns - self.crashes[0].at_ns + first_ns;
+                let trigger_node = scheduled.cue.as_mut().map(|cue| &mut cue.node);
+                for node in scheduled
+                    .fault
+                    .affected_nodes
+                    .iter_mut()
+                    .chain(trigger_node)
+                {
                     node.clone_from(
-                        &roles[self.nodes.binary_search(node).expect("it has crashed")],
+                        &roles[self
+                            .nodes
+                            .binary_search(node)
+                            .expect("the node is among those that crashed")],
                     );
                 }
             }
-            // What a loss of power tears is drawn, too.
+            // The fault seed also decides which writes a power loss tears.
             let fork = ForkSpec {
                 faults: Some(draws.below(1_000)),
                 ..ForkSpec::default()
             };
             Reproducer {
-                faults: Some(steps),
-                seed: of.seed,
+                faults: Some(faults),
+                seed: template.seed,
                 forks: vec![fork],
-                duration_ns: of.duration_ns,
+                duration_ns: template.duration_ns,
                 ..Reproducer::default()
             }
         })
@@ -236,11 +253,11 @@ mod tests {
                 InjectedFault::new("kill", "node", &["a"]),
             )
         };
-        let steps = [1, 2, 3, 9].map(kill).to_vec();
-        let burst = CrashBurst::before_failure(&steps, steps[3].at_ns).unwrap();
+        let faults = [1, 2, 3, 9].map(kill).to_vec();
+        let burst = CrashBurst::before_failure(&faults, faults[3].at_ns).unwrap();
         let left = |window: std::ops::Range<u64>| {
             let reproducer = Reproducer {
-                faults: Some(steps.clone()),
+                faults: Some(faults.clone()),
                 ..Reproducer::default()
             };
             let mut minimized = Minimized {
@@ -253,7 +270,7 @@ mod tests {
                 one.faults
                     .iter()
                     .flatten()
-                    .any(|step| window.contains(&step.at_ns))
+                    .any(|scheduled| window.contains(&scheduled.at_ns))
             };
             let mut reproduces = |batch: &[Reproducer]| {
                 Ok(batch
@@ -272,18 +289,18 @@ mod tests {
     #[test]
     fn candidates_keep_the_spacing_and_permute_the_nodes() {
         const MS: u64 = 1_000_000;
-        let steps = [
+        let faults = [
             (1, "kill", "a"),
             (9_000, "kill", "b"),
             (9_004, "pause", "d"),
             (9_007, "power-loss", "c"),
         ];
-        let steps = steps.map(|(ms, kind, node)| {
+        let faults = faults.map(|(ms, kind, node)| {
             ScheduledFault::at(ms * MS, InjectedFault::new(kind, "node", &[node]))
         });
-        assert!(CrashBurst::before_failure(&steps, 20_000 * MS).is_none());
+        assert!(CrashBurst::before_failure(&faults, 20_000 * MS).is_none());
         let (burst, mut pairs) = (
-            CrashBurst::before_failure(&steps, 9_500 * MS).unwrap(),
+            CrashBurst::before_failure(&faults, 9_500 * MS).unwrap(),
             BTreeSet::new(),
         );
         for candidate in burst.candidates(&Reproducer::default()).take(100) {
@@ -292,7 +309,7 @@ mod tests {
             assert!(first.at_ns < 1_000 * MS && second.at_ns - first.at_ns == 7 * MS);
             pairs.insert(
                 [first, second]
-                    .map(|step| step.fault.affected_nodes.concat())
+                    .map(|scheduled| scheduled.fault.affected_nodes.concat())
                     .concat(),
             );
         }
@@ -302,8 +319,8 @@ mod tests {
     #[test]
     fn later_crashes_are_triggered_by_nearby_output_of_the_permuted_node() {
         const MS: u64 = 1_000_000;
-        let steps = [(100, "a"), (297, "b"), (303, "c")];
-        let steps = steps.map(|(ms, node)| {
+        let faults = [(100, "a"), (297, "b"), (303, "c")];
+        let faults = faults.map(|(ms, node)| {
             ScheduledFault::at(ms * MS, InjectedFault::new("kill", "node", &[node]))
         });
         let console_event = |(ms, node, line): (u64, &str, &str)| {
@@ -324,10 +341,10 @@ mod tests {
             (301, "client", "never crashed"),
             (304, "c", "too late"),
         ];
-        let burst = CrashBurst::before_failure(&steps, 500 * MS)
+        let burst = CrashBurst::before_failure(&faults, 500 * MS)
             .unwrap()
             .with_events(&events.map(console_event), 1_000 * MS);
-        let mut cued = 0;
+        let mut triggered = 0;
         for candidate in burst.candidates(&Reproducer::default()).take(100) {
             let [first, second, third] =
                 <[ScheduledFault; 3]>::try_from(candidate.faults.unwrap()).unwrap();
@@ -339,20 +356,21 @@ mod tests {
                 );
                 assert_eq!([&*late.node], *third.fault.affected_nodes);
                 assert!(early.delay_ns == 0 && late.delay_ns <= 3 * MS);
-                cued += 1;
+                triggered += 1;
             }
         }
-        assert!((30..70).contains(&cued), "{cued}");
+        assert!((30..70).contains(&triggered), "{triggered}");
     }
 
-    /// Whether a step as it is written happens after a line.
-    fn is_triggered_by(step: &ScheduledFault, line: &str) -> bool {
+    /// Whether the console line `line` triggers the fault, after compiling it as part of a
+    /// scenario.
+    fn is_triggered_by(scheduled: &ScheduledFault, line: &str) -> bool {
         let text = format!(
             r#"scenario "s" schema=1 {{
                 guest "g" binary="g"; node "a" "b" "c" {{ guest "g" }}
                 faults {{ {} }}
             }}"#,
-            step.to_kdl()
+            scheduled.to_kdl()
         );
         let mut loaded = load_text(&text, ScenarioSyntax::Kdl, "s.kdl", "".as_ref());
         let plan = compile_all(&mut loaded, &NameOnlyResolver).remove(0).plan;

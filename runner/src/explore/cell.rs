@@ -1,8 +1,10 @@
-//! Which moments count as the same: those in which the guests show the same state.
+//! State abstraction for the corpus: maps the guests' observed state to a cell. Snapshots in the
+//! same cell count as equivalent.
 //!
-//! The state is what programs publish. A name that had few values so far is looked at value by value. One
-//! with many, such as the length of a log, only by who is ahead of whom and whether by little or by much,
-//! because a search that tells too much apart starves: each moment would be new.
+//! The state consists of the values that guest programs publish. A name with few distinct values is
+//! compared by value. A name with many, such as a log length, is compared only by the nodes' ranks
+//! and by how far apart they are. Otherwise every snapshot would be new, and the search would
+//! spread its budget too thin.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
@@ -11,34 +13,36 @@ use serde::{Deserialize, Serialize};
 
 use crate::run::observed::{ObservedState, ObservedValue};
 
-/// How many values of a name are told apart at first.
+/// The initial limit on a name's distinct values, above which only ranks are compared.
 const MAX_DISTINCT_VALUES: usize = 64;
 
-/// All moments that count as the same one.
+/// The hash that identifies a class of equivalent states.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct CellId(u64);
 
-/// How moments are told apart, which gets coarser as more is seen.
+/// The function from observed state to cell. It becomes coarser as the search sees more values.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CellMapper {
-    /// By name, the values so far; none once there were too many.
+    /// The values seen so far for each name, or `None` once they exceeded the limit.
     names: BTreeMap<String, Option<BTreeSet<ObservedValue>>>,
-    /// How many values of a name are told apart.
-    most: usize,
+    /// The current limit on a name's distinct values.
+    #[serde(rename = "most")]
+    max_values: usize,
 }
 
 impl Default for CellMapper {
     fn default() -> Self {
         Self {
             names: BTreeMap::new(),
-            most: MAX_DISTINCT_VALUES,
+            max_values: MAX_DISTINCT_VALUES,
         }
     }
 }
 
 impl CellMapper {
-    /// Takes notice of what was seen. True if other moments count as the same from now on.
+    /// Records the values of a state. Returns true if the mapping became coarser, so that cells
+    /// must be recomputed.
     pub fn learn(&mut self, observed: &ObservedState) -> bool {
         let mut coarser = false;
         for (name, by_node) in &observed.values {
@@ -51,7 +55,7 @@ impl CellMapper {
             };
             if let Some(values) = known {
                 values.extend(by_node.values());
-                if values.len() > self.most {
+                if values.len() > self.max_values {
                     *known = None;
                     coarser = true;
                 }
@@ -60,21 +64,22 @@ impl CellMapper {
         coarser
     }
 
-    /// Tells fewer values apart, because there are too many cells. False if that is not possible.
+    /// Halves the limit on distinct values, to reduce the number of cells. Returns false once the
+    /// limit is zero.
     pub fn coarsen(&mut self) -> bool {
-        self.most /= 2;
+        self.max_values /= 2;
         for values in self.names.values_mut() {
             if values
                 .as_ref()
-                .is_some_and(|values| values.len() > self.most)
+                .is_some_and(|values| values.len() > self.max_values)
             {
                 *values = None;
             }
         }
-        self.most > 0
+        self.max_values > 0
     }
 
-    /// The cell of a moment.
+    /// The cell of an observed state.
     #[must_use]
     pub fn cell(&self, observed: &ObservedState) -> CellId {
         let mut text = format!("{:?}", observed.down);
@@ -100,12 +105,13 @@ impl CellMapper {
     }
 }
 
-/// How many nodes have a smaller value.
+/// The number of nodes with a smaller value.
 fn rank(value: ObservedValue, by_node: &BTreeMap<usize, ObservedValue>) -> usize {
     by_node.values().filter(|other| **other < value).count()
 }
 
-/// Whether numbers are equal, next to each other, close or far apart.
+/// Classifies the range of the nodes' numbers as equal (0), adjacent (1), close (2) or far apart
+/// (3).
 fn spread(by_node: &BTreeMap<usize, ObservedValue>) -> u32 {
     let numbers = by_node.values().filter_map(|value| match value {
         ObservedValue::Number(number) => Some(*number),

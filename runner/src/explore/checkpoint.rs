@@ -1,7 +1,9 @@
-//! A search as a file, from which it goes on as if it had not ended.
+//! `checkpoint.json`: the persistent state of a search, from which `chaosrun resume` continues as
+//! if it had never stopped.
 //!
-//! The file is JSON that people can read. It has the hash of what it says, so that one that was cut or
-//! changed is noticed. It belongs to one plan, and so to that plan's machine model.
+//! The file is plain JSON with a BLAKE3 checksum that detects truncation and edits. It holds no
+//! machine state, because every snapshot can be re-derived from its path in the search tree. It
+//! belongs to one plan, and so to that plan's machine model.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -15,33 +17,33 @@ use super::search::Search;
 use crate::plan::Plan;
 use crate::plan::model::ExploreSpec;
 
-/// The name of the file in the folder of an exploration.
+/// The checkpoint's file name in a search's output directory.
 pub const FILE_NAME: &str = "checkpoint.json";
-/// Changes with what a [`SearchCheckpoint`] has.
+/// The format version. Raise it when [`SearchCheckpoint`] changes incompatibly.
 const FORMAT: u32 = 12;
-/// The largest file, in bytes.
+/// The maximum size of a checkpoint that is read.
 const MAX_BYTES: u64 = 1 << 30;
 
-/// A search, and what it is about.
+/// The state of a search, with the scenario that it belongs to.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SearchCheckpoint {
-    /// The scenario's file, as it was given.
+    /// The path of the scenario file, as the user gave it.
     pub file: String,
-    /// The folder in which chaosrun was called, to which that belongs if it is relative.
+    /// The working directory of the search, against which a relative `file` is resolved.
     pub folder: PathBuf,
-    /// Its text and that of the files that it includes, by their names, to tell what was edited since.
+    /// The text of the scenario file and of its includes, by name, to detect later edits.
     pub texts: BTreeMap<String, String>,
     /// The scenario's name.
     pub scenario: String,
-    /// The variant of its matrix.
+    /// The scenario's matrix variant; empty if it has none.
     pub variant: String,
-    /// The hash of the plan without what it says of the search.
+    /// The [hash](plan_hash) of the plan without its `explore` block.
     pub plan: String,
-    /// The seed of the run that it began with.
+    /// The seed of the run that leads to the root of the search tree.
     pub seed: u64,
-    /// What was asked for.
+    /// The search's options, including command-line overrides.
     pub explore: ExploreSpec,
-    /// How far it came; none until all nodes were ready.
+    /// The search itself; `None` until the cluster has become ready.
     pub search: Option<Search>,
 }
 
@@ -49,41 +51,44 @@ pub struct SearchCheckpoint {
 struct CheckpointFile {
     format: u32,
     chaosrun: String,
-    /// The build that wrote it.
-    machines: String,
+    /// The ID of the build that wrote the file.
+    #[serde(rename = "machines")]
+    build_id: String,
     blake3: String,
     state: Box<RawValue>,
 }
 
-/// Why a file can't be gone on from.
+/// An error in reading or writing a checkpoint.
 #[derive(Debug, thiserror::Error)]
 pub enum CheckpointError {
-    /// It can't be read or written.
+    /// The file cannot be read or written.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// It is no such file, or ends too soon.
-    #[error("it is not understood: {0}")]
+    /// The file is not a checkpoint, or is truncated.
+    #[error("invalid checkpoint: {0}")]
     Text(#[from] serde_json::Error),
-    /// It is of another version.
-    #[error("it has version {found} of the format, and this chaosrun knows version {FORMAT}")]
+    /// The file has another format version.
+    #[error("the checkpoint has format version {found}, but this chaosrun reads version {FORMAT}")]
     Format {
-        /// The version that it has.
+        /// The file's format version.
         found: u32,
     },
     /// No longer returned: a search continues under its own machine model.
     #[error(
-        "it was written by another build of chaosrun ({version}), whose machines may do something else"
+        "the checkpoint was written by another build of chaosrun ({version}), whose machines \
+         may behave differently"
     )]
     Machines {
-        /// Its version.
+        /// The version of chaosrun that wrote the file.
         version: String,
     },
-    /// It was changed.
-    #[error("it is damaged: it does not have the hash that it had when it was written")]
+    /// The checksum does not match.
+    #[error("the checkpoint is damaged: its checksum does not match")]
     Damaged,
 }
 
-/// The hash of a plan without what it says of the search, which may be another one when it goes on.
+/// The hash of a plan without its `explore` block, whose limits may change when a search is
+/// resumed.
 #[must_use]
 pub fn plan_hash(plan: &Plan) -> String {
     let mut plain = plan.clone();
@@ -92,16 +97,16 @@ pub fn plan_hash(plan: &Plan) -> String {
 }
 
 impl SearchCheckpoint {
-    /// Writes it to a folder, where it is as a whole or as it was before.
+    /// Writes the checkpoint to a directory, replacing the previous one atomically.
     ///
     /// # Errors
-    /// It can't be written.
+    /// The file cannot be written.
     pub fn write(&self, dir: &Path) -> Result<(), CheckpointError> {
         let state = serde_json::value::to_raw_value(self)?;
         let file = CheckpointFile {
             format: FORMAT,
             chaosrun: env!("CARGO_PKG_VERSION").to_owned(),
-            machines: crate::run::build_id(),
+            build_id: crate::run::build_id(),
             blake3: blake3::hash(state.get().as_bytes()).to_hex().to_string(),
             state,
         };
@@ -113,10 +118,10 @@ impl SearchCheckpoint {
         Ok(())
     }
 
-    /// Reads it from a folder.
+    /// Reads the checkpoint in a directory.
     ///
     /// # Errors
-    /// It is not there, or not what this chaosrun wrote.
+    /// The file is missing, damaged or of another format version.
     pub fn read(dir: &Path) -> Result<Self, CheckpointError> {
         let path = dir.join(FILE_NAME);
         if fs::metadata(&path)?.len() > MAX_BYTES {
@@ -129,7 +134,19 @@ impl SearchCheckpoint {
         if blake3::hash(file.state.get().as_bytes()).to_hex().as_str() != file.blake3 {
             return Err(CheckpointError::Damaged);
         }
-        Ok(serde_json::from_str(file.state.get())?)
+        let mut checkpoint: Self = serde_json::from_str(file.state.get())?;
+        if file.build_id != crate::run::build_id() {
+            // An unreleased machine model may differ between builds, and the search may continue regardless.
+            checkpoint.forget_state_hashes();
+        }
+        Ok(checkpoint)
+    }
+
+    /// Drops the snapshots' state hashes, because the machines or images may not be those that produced them.
+    pub(crate) fn forget_state_hashes(&mut self) {
+        if let Some(search) = &mut self.search {
+            search.tree.clear_state_hashes();
+        }
     }
 }
 
@@ -181,6 +198,24 @@ mod tests {
     }
 
     #[test]
+    fn state_hashes_are_restored_only_by_the_build_that_took_them() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut hashed = checkpoint();
+        hashed
+            .search
+            .as_mut()
+            .unwrap()
+            .tree
+            .set_state_hash(0, u64::MAX);
+        hashed.write(dir.path()).unwrap();
+        assert!(SearchCheckpoint::read(dir.path()).unwrap() == hashed);
+        let path = dir.path().join(FILE_NAME);
+        let text = fs::read_to_string(&path).unwrap();
+        fs::write(&path, text.replace(chaosrun_vmm::SOURCES, "another build")).unwrap();
+        assert!(SearchCheckpoint::read(dir.path()).unwrap() == checkpoint());
+    }
+
+    #[test]
     fn a_truncated_or_edited_checkpoint_is_rejected() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join(FILE_NAME);
@@ -203,7 +238,7 @@ mod tests {
         let changed = |from: &str, to: &str| {
             assert!(good.contains(from), "{from}");
             fs::write(&path, good.replace(from, to)).unwrap();
-            SearchCheckpoint::read(dir.path()).expect_err("it was changed")
+            SearchCheckpoint::read(dir.path()).expect_err("the file was edited")
         };
         assert!(matches!(
             changed("\"at_ns\":10", "\"at_ns\":11"),

@@ -1,7 +1,8 @@
-//! Moments that came furthest where a scenario wants a published value to go: as high or as low as possible.
+//! Goal feedback: tracks the snapshots with the best value of a published number that the search
+//! maximizes or minimizes.
 //!
-//! A value with many values tells no states apart (see `cell`), so that a long way up, each of whose steps is
-//! likely to be the last, is gone by nobody who does not look at the value itself.
+//! A name with many values does not distinguish states (see `cell`). Without this feedback, the
+//! search would never climb a long series of values in which each step is unlikely.
 
 use std::collections::BTreeMap;
 
@@ -10,32 +11,36 @@ use serde::{Deserialize, Serialize};
 use crate::plan::model::SearchGoal;
 use crate::run::observed::{ObservedState, ObservedValue};
 
-/// There is a moment for each half of the time that was left before it, up to so many.
+/// The number of buckets of remaining run time. Each bucket has half the time of the previous one,
+/// and holds one entry.
 const TIME_BUCKETS: u32 = 8;
 
-/// A goal, and how far it was come.
+/// A goal and its best entries.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct GoalFeedback<T> {
     pub goal: SearchGoal,
-    /// The furthest value of any node, once one has shown it.
-    pub furthest: Option<i64>,
-    /// Moments by how often the time of a run was halved up to there, each with its value. One that comes
-    /// later is further, since nobody can go on from the end of a run.
-    moments: BTreeMap<u32, (i64, T)>,
+    /// The best value that any node has published.
+    #[serde(rename = "furthest")]
+    pub best: Option<i64>,
+    /// Entries with their values, by bucket of remaining time. An entry with less time left must
+    /// have a better value. Earlier entries stay because a branch cannot continue from the end of a
+    /// run.
+    #[serde(rename = "moments")]
+    entries: BTreeMap<u32, (i64, T)>,
 }
 
 impl<T> GoalFeedback<T> {
-    /// A goal to which nobody has gone yet.
+    /// Creates the feedback for a goal whose value has not been published yet.
     pub fn new(goal: SearchGoal) -> Self {
         Self {
             goal,
-            furthest: None,
-            moments: BTreeMap::new(),
+            best: None,
+            entries: BTreeMap::new(),
         }
     }
 
-    /// The furthest value that a node shows at a moment, of whose run a part of `left` is to come. None if it
-    /// was known to go as far with as much time.
+    /// Updates the best value from `observed`. Returns the best value of any node in that state,
+    /// unless an entry with at least as much time `left` is at least as good.
     pub fn observe(&mut self, observed: &ObservedState, left: TimeLeft) -> Option<i64> {
         let by_node = observed.values.get(&self.goal.value).into_iter().flatten();
         let numbers = by_node.filter_map(|(_, value)| match value {
@@ -43,42 +48,39 @@ impl<T> GoalFeedback<T> {
             ObservedValue::Text(_) => None,
         });
         let value = numbers.reduce(|a, b| if self.is_better(a, b) { a } else { b })?;
-        if self
-            .furthest
-            .is_none_or(|furthest| self.is_better(value, furthest))
-        {
-            self.furthest = Some(value);
+        if self.best.is_none_or(|best| self.is_better(value, best)) {
+            self.best = Some(value);
         }
-        let mut before = self.moments.range(..=left.halvings());
+        let mut before = self.entries.range(..=left.bucket());
         let known = before.any(|(_, (known, _))| !self.is_better(value, *known));
         (!known).then_some(value)
     }
 
-    /// Keeps a moment that came so far.
+    /// Adds an entry, and drops those with no more time left and no better value.
     pub fn insert(&mut self, value: i64, left: TimeLeft, entry: T) {
-        let halvings = left.halvings();
-        let way = self.goal.way;
-        self.moments
-            .retain(|at, (known, _)| *at < halvings || way.is_better(*known, value));
-        self.moments.insert(halvings, (value, entry));
+        let bucket = left.bucket();
+        let direction = self.goal.way;
+        self.entries
+            .retain(|at, (known, _)| *at < bucket || direction.is_better(*known, value));
+        self.entries.insert(bucket, (value, entry));
     }
 
     fn is_better(&self, value: i64, than: i64) -> bool {
         self.goal.way.is_better(value, than)
     }
 
-    /// The moments to go on from.
+    /// The entries, from the most remaining time to the least.
     pub fn entries(&self) -> impl Iterator<Item = &T> {
-        self.moments.values().map(|(_, entry)| entry)
+        self.entries.values().map(|(_, entry)| entry)
     }
 
-    /// The same, to change what is noted of them.
+    /// Like [`Self::entries`], but mutable.
     pub fn entries_mut(&mut self) -> impl Iterator<Item = &mut T> {
-        self.moments.values_mut().map(|(_, entry)| entry)
+        self.entries.values_mut().map(|(_, entry)| entry)
     }
 }
 
-/// A part of the time of a run.
+/// The remaining virtual time of a run, and the run's total length.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct TimeLeft {
     pub ns: u64,
@@ -86,10 +88,10 @@ pub(super) struct TimeLeft {
 }
 
 impl TimeLeft {
-    /// How often the whole has to be halved to be as short.
-    fn halvings(self) -> u32 {
-        let times = self.total_ns / self.ns.max(1);
-        times.max(1).ilog2().min(TIME_BUCKETS - 1)
+    /// The time bucket: how often the total must be halved to reach the remaining time.
+    fn bucket(self) -> u32 {
+        let ratio = self.total_ns / self.ns.max(1);
+        ratio.max(1).ilog2().min(TIME_BUCKETS - 1)
     }
 }
 
@@ -110,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn the_furthest_value_of_any_node_counts() {
+    fn the_best_value_of_any_node_counts() {
         let left = TimeLeft {
             ns: 9,
             total_ns: 10,
@@ -122,15 +124,15 @@ mod tests {
             let value = "lag".to_owned();
             let mut feedback = GoalFeedback::new(SearchGoal { value, way });
             assert_eq!(feedback.observe(&ObservedState::default(), left), None);
-            let further = order.map(|values| {
+            let improved = order.map(|values| {
                 let value = feedback.observe(&observed(values), left);
                 value
                     .into_iter()
                     .for_each(|value| feedback.insert(value, left, ()));
                 value.map(i64::abs)
             });
-            assert_eq!(further, [Some(5), Some(6), None, None]);
-            assert_eq!(feedback.furthest.map(i64::abs), Some(6));
+            assert_eq!(improved, [Some(5), Some(6), None, None]);
+            assert_eq!(feedback.best.map(i64::abs), Some(6));
         }
     }
 
@@ -138,7 +140,7 @@ mod tests {
     fn an_entry_with_less_time_left_needs_a_better_value() {
         let (value, way) = ("lag".to_owned(), GoalDirection::Highest);
         let mut feedback = GoalFeedback::new(SearchGoal { value, way });
-        for (value, left, kept) in [
+        for (value, left, expected) in [
             (10, 1000, &[10][..]),
             (10, 300, &[10]),
             (50, 2, &[10, 50]),
@@ -153,7 +155,7 @@ mod tests {
             if let Some(value) = feedback.observe(&observed(&[value]), left) {
                 feedback.insert(value, left, value);
             }
-            assert_eq!(feedback.entries().copied().collect::<Vec<_>>(), kept);
+            assert_eq!(feedback.entries().copied().collect::<Vec<_>>(), expected);
         }
     }
 }

@@ -1,11 +1,11 @@
-//! Fewer and simpler faults that still show what was found.
+//! The fault minimizer: finds fewer and simpler faults that still reproduce a failure.
 //!
-//! What a search finds has all the faults that were drawn on the way, most of which have nothing to do with
-//! it. But to take one away changes when everything behind it happens, so that a failure that needs two
-//! faults and luck is gone, too, and each fault seems to be needed. So some of the last faults are tried by
-//! themselves, at many moments and with many seeds. From those that show it, more are taken away in parts, as
-//! delta debugging does (Zeller and Hildebrandt, 2002), again in many ways. Nothing is believed: each step is
-//! a run that has to violate the same property.
+//! A finding contains every fault that was drawn on its path, and most are irrelevant. Removing one
+//! shifts the timing of everything after it, though, so a failure that needs two faults and lucky
+//! timing disappears, and every fault appears necessary. The minimizer therefore first runs samples
+//! of the last faults alone, with many timings and seeds. It then removes chunks from a failing
+//! sample by delta debugging (Zeller and Hildebrandt, 2002), again with varied timing. Nothing is
+//! inferred: a step is accepted only if a run violates the same property.
 
 use std::collections::BTreeSet;
 
@@ -17,55 +17,60 @@ use super::shrink::shrink;
 use crate::outcome::time::counted;
 use crate::plan::model::ForkSpec;
 
-/// Few faults are some of so many that came last.
+/// Samples are drawn from this many of the last faults. Removals are retimed only with at most this
+/// many faults left.
 const SAMPLE_WINDOW: usize = 10;
-/// How many few faults are, and in how many ways they are tried. Most failures need two or three, but these
-/// are found sooner among twice as many, of which some are taken away then, than by guessing them.
+/// Pairs of sample size and number of attempts. Most failures need two or three faults, but it is
+/// faster to hit them in a sample of six and reduce that than to guess them.
 const SAMPLES: [(usize, usize); 3] = [(0, 4), (1, 32), (6, 64)];
-/// In how many ways it is tried to do without some of the faults, and without forks.
+/// The number of retimed attempts for each removal of faults, and for the removal of forks.
 const RETIMINGS: usize = 16;
-/// How many other seeds continue a run from the time of a removed fault.
+/// The number of other seeds that continue a run from the time of a removed fault.
 const RESEEDS: u64 = 8;
-/// So many are tried at once.
+/// The number of candidates that are handed to the tester together.
 pub(super) const BATCH_SIZE: usize = 16;
-/// Moments and durations are rounded down to these, in nanoseconds, as long as that does no harm.
+/// The successive granularities to which times are rounded down while the failure survives, in
+/// nanoseconds.
 const ROUNDINGS: [u64; 3] = [1_000_000, 10_000_000, 100_000_000];
-/// The shortest and the longest time between two faults that are moved, in nanoseconds.
+/// The shortest and the longest gap between two retimed faults, in nanoseconds.
 const GAP_RANGE_NS: (u64, u64) = (30_000_000, 3_000_000_000);
-/// Runs take whole seconds, where they can.
+/// The duration of a retimed run is rounded up to whole seconds.
 const SECOND_NS: u64 = 1_000_000_000;
-/// Seeds are below this, so that people can read them.
+/// The exclusive upper bound of generated seeds, which keeps them readable in scenarios.
 const SEED_LIMIT: u64 = 1_000;
 
-/// What is left.
+/// The result of minimization.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Minimized {
-    /// What makes the difference.
+    /// The smallest reproducer found.
     pub difference: Reproducer,
-    /// How many faults there were.
+    /// The number of faults before minimization.
     pub faults_before: usize,
-    /// The runs that it took.
+    /// The number of runs of each pass.
     pub tried: MinimizeStats,
-    /// Whether it was tried to do without each of the faults that are left. Else there was too much to try,
-    /// or a try could not be judged.
+    /// Whether removing each remaining fault was tried and stopped the failure. False if the budget
+    /// ran out or a run was inconclusive.
     pub complete: bool,
 }
 
 impl Minimized {
-    /// The kinds of the faults that are left.
+    /// The kinds of the remaining faults.
     #[must_use]
     pub fn fault_kinds(&self) -> BTreeSet<String> {
-        let steps = self.difference.faults.iter().flatten();
-        steps.map(|step| step.fault.name.clone()).collect()
+        let faults = self.difference.faults.iter().flatten();
+        faults
+            .map(|scheduled| scheduled.fault.name.clone())
+            .collect()
     }
 
-    /// What the runs have shown, as the rest of a sentence about the failure: `needs 2 of 14 faults…`.
+    /// What the runs established, as a predicate whose subject is the failure:
+    /// `needs 2 of 14 faults…`.
     pub(crate) fn claim(&self) -> String {
         let left = self.difference.faults.as_ref().map_or(0, Vec::len);
         self.claim_about(left, &counted(self.faults_before as u64, "fault", "faults"))
     }
 
-    /// The same for `left` of `all`, which are faults or changed decisions.
+    /// Like [`Self::claim`], for `left` of `all`, which counts either faults or changed decisions.
     pub(crate) fn claim_about(&self, left: usize, all: &str) -> String {
         let caveat = match &self.tried {
             _ if left == 0 => return format!("needs 0 of {all}: it also fails without any"),
@@ -84,11 +89,11 @@ impl Minimized {
         format!("needs at most {left} of {all}: {caveat}")
     }
 
-    /// Runs the final result without each of its faults in turn, or without each changed decision if the
-    /// faults are drawn, and drops those that the failure survives. This decides `complete`: the earlier
-    /// passes tried removals on schedules that were changed afterwards.
+    /// Runs the final result without each of its faults in turn, or without each changed decision
+    /// if the faults are random, and drops those that the failure survives. This decides
+    /// `complete`: the earlier passes tried removals on schedules that were changed afterwards.
     ///
-    /// `shows` also says whether one of the candidates gave no verdict.
+    /// The tester also returns whether one of the candidates gave no verdict.
     pub(crate) fn confirm<E>(
         &mut self,
         mut reproduces: impl FnMut(&[Reproducer]) -> Result<(BatchOutcome, bool), E>,
@@ -118,26 +123,28 @@ impl Minimized {
     }
 }
 
-/// Which of several differences is the first one that shows the finding.
+/// The outcome of testing a batch of candidates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BatchOutcome {
-    /// The one with this number.
+    /// The candidate with this index is the first that reproduces the failure.
     Shows(usize),
-    /// None.
+    /// No candidate reproduces the failure.
     None,
-    /// That is not known, since enough was tried.
+    /// The batch was not run because the budget is spent.
     Unknown,
 }
 
-/// Tells which of several differences is the first one that shows the finding.
+/// A function that runs a batch of candidates and returns the first that reproduces the failure.
 pub type CandidateTester<'a, E> = &'a mut dyn FnMut(&[Reproducer]) -> Result<BatchOutcome, E>;
 
-/// Makes a difference with faults that are written out smaller. None if it does not show the finding itself.
-/// `may_move` is whether faults may happen at other moments and the run may be shorter: what is judged long
-/// after them can fail only because it was given less time.
+/// Minimizes a reproducer with explicit faults. Returns `None` if `from` itself does not reproduce
+/// the failure.
+///
+/// `may_move` allows retiming the faults and shortening the run. Pass false for a property that is
+/// checked long after the faults, which could fail merely because it was given less time.
 ///
 /// # Errors
-/// As `shows`.
+/// Returns the tester's error.
 pub fn minimize<E>(
     from: Reproducer,
     may_move: bool,
@@ -158,8 +165,8 @@ pub fn minimize<E>(
     {
         return Ok(None);
     }
-    let few = minimizer.sample_last_faults(&from)?;
-    let mut best = minimizer.remove_faults(few.unwrap_or(from))?;
+    let sample = minimizer.sample_last_faults(&from)?;
+    let mut best = minimizer.remove_faults(sample.unwrap_or(from))?;
     let complete = !minimizer.stats.out_of_budget;
     best = minimizer.remove_forks(best)?;
     while let Some(simpler) = minimizer.first_failing(MinimizePass::Shrink, &shrink(&best))? {
@@ -177,14 +184,14 @@ pub fn minimize<E>(
 struct Minimizer<'a, E> {
     test: CandidateTester<'a, E>,
     may_move: bool,
-    /// How long it runs behind the last fault.
+    /// How long the run continues after the last fault, in nanoseconds.
     tail_ns: u64,
     draws: Stream,
     stats: MinimizeStats,
 }
 
 impl<E> Minimizer<'_, E> {
-    /// The first of several that shows the finding.
+    /// Returns the first candidate that reproduces the failure, and counts the runs for `pass`.
     fn first_failing(
         &mut self,
         pass: MinimizePass,
@@ -206,21 +213,22 @@ impl<E> Minimizer<'_, E> {
         Ok(None)
     }
 
-    /// Few of the last faults that show it in one of many ways.
+    /// Tries small samples of the last faults with varied timing, and returns the first that
+    /// reproduces the failure.
     fn sample_last_faults(&mut self, from: &Reproducer) -> Result<Option<Reproducer>, E> {
         if !self.may_move {
             return Ok(None);
         }
-        let steps = from.faults.clone().unwrap_or_default();
+        let faults = from.faults.clone().unwrap_or_default();
         for (count, attempts) in SAMPLES {
-            if count >= steps.len() {
+            if count >= faults.len() {
                 break;
             }
-            let batch = |_| {
-                let chosen = self.choose_faults(&steps, count);
+            let candidate = |_| {
+                let chosen = self.choose_faults(&faults, count);
                 self.retime(from, chosen, true)
             };
-            let batch: Vec<Reproducer> = (0..attempts).map(batch).collect();
+            let batch: Vec<Reproducer> = (0..attempts).map(candidate).collect();
             if let Some(found) = self.first_failing(MinimizePass::Sample, &batch)? {
                 return Ok(Some(found));
             }
@@ -228,9 +236,9 @@ impl<E> Minimizer<'_, E> {
         Ok(None)
     }
 
-    /// Some of the last faults, in their order: the later, the likelier.
-    fn choose_faults(&mut self, steps: &[ScheduledFault], count: usize) -> Vec<ScheduledFault> {
-        let mut chosen = steps[steps.len().saturating_sub(SAMPLE_WINDOW)..].to_vec();
+    /// Draws `count` of the last faults, preserving their order. Later faults are more likely.
+    fn choose_faults(&mut self, faults: &[ScheduledFault], count: usize) -> Vec<ScheduledFault> {
+        let mut chosen = faults[faults.len().saturating_sub(SAMPLE_WINDOW)..].to_vec();
         while chosen.len() > count {
             let mut draw = || self.draws.below(chosen.len() as u64) as usize;
             let earlier = draw().min(draw());
@@ -239,24 +247,25 @@ impl<E> Minimizer<'_, E> {
         chosen
     }
 
-    /// The same with these faults at moments of their own. Its seed decides, or another one if it may.
+    /// Returns `base` with `faults` as its faults, at newly drawn times. If `may_fork` is set, half
+    /// of the results also get new seeds.
     fn retime(
         &mut self,
         base: &Reproducer,
-        mut steps: Vec<ScheduledFault>,
+        mut faults: Vec<ScheduledFault>,
         may_fork: bool,
     ) -> Reproducer {
         let (mut original_ns, mut now_ns) = (0, 0);
-        for step in &mut steps {
-            let gap_ns = step.at_ns - original_ns;
-            original_ns = step.at_ns;
+        for scheduled in &mut faults {
+            let gap_ns = scheduled.at_ns - original_ns;
+            original_ns = scheduled.at_ns;
             now_ns += match self.draws.below(2) {
                 0 => self.draw_gap(gap_ns),
                 _ => gap_ns.min(GAP_RANGE_NS.1),
             };
-            step.at_ns = now_ns;
+            scheduled.at_ns = now_ns;
         }
-        let duration_ns = (last_ns(&steps) + self.tail_ns).next_multiple_of(SECOND_NS);
+        let duration_ns = (last_ns(&faults) + self.tail_ns).next_multiple_of(SECOND_NS);
         let seed = (may_fork && self.draws.below(2) == 0).then(|| self.draws.below(SEED_LIMIT));
         let fork = seed.map(|_| ForkSpec {
             at_ns: 0,
@@ -266,46 +275,46 @@ impl<E> Minimizer<'_, E> {
             ..ForkSpec::default()
         });
         Reproducer {
-            faults: Some(steps),
+            faults: Some(faults),
             forks: fork.into_iter().collect(),
             duration_ns: duration_ns.min(base.duration_ns),
             ..base.clone()
         }
     }
 
-    /// A time between two faults that were `most_ns` apart, short ones as likely as long ones.
-    fn draw_gap(&mut self, most_ns: u64) -> u64 {
-        let (least, most) = GAP_RANGE_NS;
-        let most = most.min(most_ns).max(least);
-        let doublings = (most / least).ilog2();
-        let least = least << self.draws.range(0, u64::from(doublings));
-        self.draws.range(least, (2 * least).min(most))
+    /// Draws a log-uniform gap for two faults that were originally `original_ns` apart.
+    fn draw_gap(&mut self, original_ns: u64) -> u64 {
+        let (min_ns, max_ns) = GAP_RANGE_NS;
+        let max_ns = max_ns.min(original_ns).max(min_ns);
+        let doublings = (max_ns / min_ns).ilog2();
+        let min_ns = min_ns << self.draws.range(0, u64::from(doublings));
+        self.draws.range(min_ns, (2 * min_ns).min(max_ns))
     }
 
-    /// Takes faults away until each that is left is needed.
+    /// Delta debugging: removes chunks of faults until no single fault can be removed.
     fn remove_faults(&mut self, from: Reproducer) -> Result<Reproducer, E> {
         let mut best = from;
         let mut parts = 2;
         loop {
-            let steps = best.faults.clone().unwrap_or_default();
-            if steps.is_empty() {
+            let faults = best.faults.clone().unwrap_or_default();
+            if faults.is_empty() {
                 return Ok(best);
             }
-            parts = parts.min(steps.len());
-            let size = steps.len().div_ceil(parts);
-            let without = (0..steps.len().div_ceil(size)).map(|part| {
-                let left = steps.iter().enumerate();
+            parts = parts.min(faults.len());
+            let size = faults.len().div_ceil(parts);
+            let without = (0..faults.len().div_ceil(size)).map(|part| {
+                let left = faults.iter().enumerate();
                 let left = left.filter(|(index, _)| index / size != part);
-                left.map(|(_, step)| step.clone()).collect()
+                left.map(|(_, scheduled)| scheduled.clone()).collect()
             });
             let without: Vec<Vec<ScheduledFault>> = without.collect();
             let mut batch = with_faults(&best, without.iter().cloned());
-            if steps.len() <= SAMPLE_WINDOW && self.may_move {
+            if faults.len() <= SAMPLE_WINDOW && self.may_move {
                 for part in without.iter().cycle().take(RETIMINGS * without.len()) {
                     batch.push(self.retime(&best, part.clone(), true));
                 }
             }
-            if steps.len() <= SAMPLE_WINDOW && size == 1 {
+            if faults.len() <= SAMPLE_WINDOW && size == 1 {
                 batch.extend((1..=RESEEDS).flat_map(|seed| reseeded_without_each(&best, seed)));
             }
             match self.first_failing(MinimizePass::Remove, &batch)? {
@@ -319,25 +328,27 @@ impl<E> Minimizer<'_, E> {
         }
     }
 
-    /// The same faults without forks, if there is a way: what has them does the same with each seed.
+    /// Looks for a timing that fails without forks. Forks fix the seeds, so a scenario with them
+    /// does the same for every `--seed`.
     fn remove_forks(&mut self, from: Reproducer) -> Result<Reproducer, E> {
-        let steps = from.faults.clone().unwrap_or_default();
+        let faults = from.faults.clone().unwrap_or_default();
         if from.forks.is_empty() || !self.may_move {
             return Ok(from);
         }
-        let plain = (0..RETIMINGS).map(|_| self.retime(&from, steps.clone(), false));
+        let plain = (0..RETIMINGS).map(|_| self.retime(&from, faults.clone(), false));
         let plain: Vec<Reproducer> = plain.collect();
         Ok(self
             .first_failing(MinimizePass::RemoveForks, &plain)?
             .unwrap_or(from))
     }
 
-    /// Rounds moments and durations, as far as that goes.
+    /// Rounds times and durations ever more coarsely while the failure survives.
     fn round_times(&mut self, from: Reproducer) -> Result<Reproducer, E> {
         let mut best = from;
         for to in ROUNDINGS {
-            let steps = best.faults.iter().flatten();
-            let rounded: Vec<ScheduledFault> = steps.map(|step| step.rounded(to)).collect();
+            let faults = best.faults.iter().flatten();
+            let rounded: Vec<ScheduledFault> =
+                faults.map(|scheduled| scheduled.rounded(to)).collect();
             if rounded == best.faults.as_deref().unwrap_or_default() {
                 continue;
             }
@@ -353,12 +364,13 @@ impl<E> Minimizer<'_, E> {
     }
 }
 
-/// The difference without each of its faults, or without each changed decision if the faults are drawn.
+/// One candidate for each fault of `base`, without that fault. If the faults are random, one for
+/// each changed decision instead.
 fn without_each(base: &Reproducer) -> Vec<Reproducer> {
     let without = |index: usize| {
         let mut fewer = base.clone();
         match (&mut fewer.faults, index.checked_sub(base.decisions.len())) {
-            (Some(steps), _) => drop(steps.remove(index)),
+            (Some(faults), _) => drop(faults.remove(index)),
             (None, None) => drop(fewer.decisions.remove(index)),
             (None, Some(index)) => drop(fewer.redraws.remove(index)),
         }
@@ -394,9 +406,9 @@ fn reseeded_without_each(base: &Reproducer, seed: u64) -> Vec<Reproducer> {
         .collect()
 }
 
-/// When the last of some faults begins.
-fn last_ns(steps: &[ScheduledFault]) -> u64 {
-    steps.last().map_or(0, |step| step.at_ns)
+/// The start time of the last fault, or zero if there is none.
+fn last_ns(faults: &[ScheduledFault]) -> u64 {
+    faults.last().map_or(0, |scheduled| scheduled.at_ns)
 }
 
 fn with_faults(
@@ -418,12 +430,12 @@ mod tests {
     use crate::outcome::event::InjectedFault;
     use crate::plan::model::RedrawSpec;
 
-    fn steps(count: u64) -> Vec<ScheduledFault> {
-        let step = |number: u64| {
+    fn faults(count: u64) -> Vec<ScheduledFault> {
+        let scheduled = |number: u64| {
             let fault = InjectedFault::new("kill", "node", &[&format!("n{number}")]);
             ScheduledFault::at(1_234_567_891 * (number + 1), fault)
         };
-        (0..count).map(step).collect()
+        (0..count).map(scheduled).collect()
     }
 
     fn reproducer(faults: Vec<ScheduledFault>) -> Reproducer {
@@ -443,9 +455,9 @@ mod tests {
     }
 
     fn nodes(reproducer: &Reproducer) -> Vec<&str> {
-        let steps = reproducer.faults.iter().flatten();
-        steps
-            .map(|step| step.fault.affected_nodes[0].as_str())
+        let faults = reproducer.faults.iter().flatten();
+        faults
+            .map(|scheduled| scheduled.fault.affected_nodes[0].as_str())
             .collect()
     }
 
@@ -464,7 +476,7 @@ mod tests {
                 .position(&reproduces)
                 .map_or(BatchOutcome::None, BatchOutcome::Shows))
         };
-        let Ok(found) = minimize(reproducer(steps(count)), may_move, &mut first);
+        let Ok(found) = minimize(reproducer(faults(count)), may_move, &mut first);
         found
     }
 
@@ -472,7 +484,7 @@ mod tests {
     fn exactly_the_required_faults_remain() {
         for needed in [&["n3"][..], &["n0", "n17"], &["n2", "n9", "n10"]] {
             let reproduces = |one: &Reproducer| needed.iter().all(|node| nodes(one).contains(node));
-            let found = minimized(20, reproduces).expect("it shows with all");
+            let found = minimized(20, reproduces).expect("the original reproduces");
             assert_eq!(nodes(&found.difference), needed);
             assert!(found.complete);
             assert_eq!(found.faults_before, 20);
@@ -481,8 +493,9 @@ mod tests {
 
     #[test]
     fn a_timing_dependent_failure_is_minimized_by_sampling() {
-        // Whatever is changed, only one run in eight shows it, if it has what is needed at all.
-        let all = reproducer(steps(20));
+        // Any change makes the outcome random: one run in eight fails, provided it has the required
+        // faults.
+        let all = reproducer(faults(20));
         let is_exact = |luck: &u32| {
             let reproduces = |one: &Reproducer| {
                 let lucky = blake3::hash(format!("{luck}{one:?}").as_bytes()).as_bytes()[0] < 32;
@@ -490,34 +503,35 @@ mod tests {
                 *one == all || (needed && lucky)
             };
             let found = minimized(20, reproduces)
-                .expect("it shows with all")
+                .expect("the original reproduces")
                 .difference;
-            assert!(reproduces(&found), "what is left shows it");
+            assert!(reproduces(&found), "the result reproduces");
             nodes(&found) == ["n16", "n18"]
         };
-        // One try would pass or fail by how a difference happens to be printed.
+        // A single attempt would depend on the `Debug` output of a reproducer.
         let exact = (0..21).filter(is_exact).count();
         assert!(exact >= 14, "{exact} of 21");
     }
 
     #[test]
     fn required_forks_and_exact_times_remain() {
-        let exact = steps(4)[1].at_ns;
+        let exact = faults(4)[1].at_ns;
         let reproduces = |one: &Reproducer| {
-            let mut steps = one.faults.iter().flatten();
-            steps.any(|step| step.at_ns == exact) && one.forks == reproducer(Vec::new()).forks
+            let mut faults = one.faults.iter().flatten();
+            faults.any(|scheduled| scheduled.at_ns == exact)
+                && one.forks == reproducer(Vec::new()).forks
         };
         let found = minimized(4, reproduces)
-            .expect("it shows with all")
+            .expect("the original reproduces")
             .difference;
-        assert_eq!(found, reproducer(vec![steps(4)[1].clone()]));
+        assert_eq!(found, reproducer(vec![faults(4)[1].clone()]));
     }
 
     #[test]
     fn times_are_rounded_if_the_failure_survives() {
         let found = minimized(3, |one| nodes(one) == ["n0"] || nodes(one).len() == 3);
-        let steps = found.and_then(|found| found.difference.faults);
-        let at_ns = steps.expect("it shows with all")[0].at_ns;
+        let faults = found.and_then(|found| found.difference.faults);
+        let at_ns = faults.expect("the original reproduces")[0].at_ns;
         assert!(at_ns.is_multiple_of(100_000_000), "{at_ns}");
     }
 
@@ -547,7 +561,7 @@ mod tests {
                 .position(reproduces)
                 .map_or(BatchOutcome::None, BatchOutcome::Shows))
         });
-        let found = found.expect("it shows with all").difference;
+        let found = found.expect("the original reproduces").difference;
         assert_eq!(found.redraws, needed);
         let fault = InjectedFault::new("pause", "node", &["b"]).lasting(4 * SECOND_NS);
         assert_eq!(found.faults, Some(vec![ScheduledFault::at(0, fault)]));
@@ -560,27 +574,28 @@ mod tests {
 
     #[test]
     fn no_fault_is_left_where_none_is_needed() {
-        let found = minimized(9, |_| true).expect("it shows with all");
+        let found = minimized(9, |_| true).expect("the original reproduces");
         assert_eq!(found.difference.faults, Some(Vec::new()));
         assert!(
             found
                 .tried
                 .to_string()
-                .contains(" tried: 1 as it was found, 1 with few of the last faults")
+                .contains(" tried: 1 unchanged, 1 sampling the last faults")
         );
     }
 
     #[test]
     fn the_time_after_the_last_fault_is_preserved() {
-        let found = minimized(9, |one| nodes(one).contains(&"n8")).expect("it shows with all");
+        let found =
+            minimized(9, |one| nodes(one).contains(&"n8")).expect("the original reproduces");
         let (all, last) = (
-            steps(9),
-            found.difference.faults.expect("they are written out"),
+            faults(9),
+            found.difference.faults.expect("the faults are explicit"),
         );
         let tail =
-            |steps: &[ScheduledFault], duration_ns| duration_ns - steps[steps.len() - 1].at_ns;
+            |faults: &[ScheduledFault], duration_ns| duration_ns - faults[faults.len() - 1].at_ns;
         let was = tail(&all, reproducer(Vec::new()).duration_ns);
-        // Rounding moves faults a little.
+        // Rounding moves faults slightly.
         let moved = tail(&last, found.difference.duration_ns) - was;
         assert!(moved < ROUNDINGS[2] + SECOND_NS, "{moved}");
         assert!(found.difference.duration_ns < 55_000_000_000);
@@ -591,14 +606,14 @@ mod tests {
         let original_ns = reproducer(Vec::new()).duration_ns;
         let reproduces =
             |one: &Reproducer| one.duration_ns < original_ns || nodes(one).contains(&"n2");
-        let found = minimized_with(9, false, reproduces).expect("it shows with all");
+        let found = minimized_with(9, false, reproduces).expect("the original reproduces");
         assert_eq!(nodes(&found.difference), ["n2"]);
         assert_eq!(found.difference.duration_ns, original_ns);
     }
 
     #[test]
     fn a_crash_after_the_damage_is_dropped_even_if_it_helped_to_notice_it() {
-        let (all, was) = (steps(3), reproducer(Vec::new()).forks);
+        let (all, was) = (faults(3), reproducer(Vec::new()).forks);
         let reproduces = |one: &Reproducer| {
             let faults = one.faults.as_deref().unwrap_or_default();
             let (early, late): (Vec<_>, Vec<_>) =
@@ -616,7 +631,7 @@ mod tests {
     fn the_claim_is_only_what_the_final_runs_have_shown() {
         let claim = |reproduces: &dyn Fn(&[Reproducer]) -> (BatchOutcome, bool)| {
             let mut minimized = Minimized {
-                difference: reproducer(steps(3)),
+                difference: reproducer(faults(3)),
                 faults_before: 5,
                 tried: MinimizeStats::default(),
                 complete: true,
@@ -659,8 +674,8 @@ mod tests {
                 _ => all.map_or(BatchOutcome::None, BatchOutcome::Shows),
             })
         };
-        let Ok(found) = minimize(reproducer(steps(5)), true, &mut reproduces);
-        let found = found.expect("it shows with all");
+        let Ok(found) = minimize(reproducer(faults(5)), true, &mut reproduces);
+        let found = found.expect("the original reproduces");
         assert_eq!((nodes(&found.difference).len(), found.complete), (5, false));
     }
 }

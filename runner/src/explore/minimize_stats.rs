@@ -1,11 +1,11 @@
-//! What the minimizer tried, and what kept it from finishing.
+//! Statistics of a minimization: the number of runs in each pass, and what kept it from finishing.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
 use crate::outcome::time::counted;
 
-/// The purpose of a run, in the order of the minimizer's passes.
+/// The minimizer's passes, in order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum MinimizePass {
     Original,
@@ -18,7 +18,7 @@ pub(super) enum MinimizePass {
     Confirm,
 }
 
-/// How many runs tried what.
+/// The number of runs in each pass of the minimizer. `Display` prints them on one line.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MinimizeStats {
     runs: BTreeMap<MinimizePass, usize>,
@@ -32,22 +32,26 @@ impl MinimizeStats {
     pub(super) fn add(&mut self, pass: MinimizePass, runs: usize) {
         *self.runs.entry(pass).or_default() += runs;
     }
+
+    /// The number of runs in all passes.
+    pub(crate) fn total(&self) -> usize {
+        self.runs.values().sum()
+    }
 }
 
 impl fmt::Display for MinimizeStats {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let all = self.runs.values().sum::<usize>() as u64;
-        write!(f, "{} tried", counted(all, "run", "runs"))?;
+        write!(f, "{} tried", counted(self.total() as u64, "run", "runs"))?;
         for (number, (pass, runs)) in self.runs.iter().enumerate() {
             let pass = match pass {
-                MinimizePass::Original => "as it was found",
-                MinimizePass::Sample => "with few of the last faults",
-                MinimizePass::Remove => "without some",
-                MinimizePass::RemoveForks => "without forks",
-                MinimizePass::Shrink => "with milder faults or fewer decisions",
-                MinimizePass::Round => "at round times",
-                MinimizePass::Burst => "with the last crashes alone",
-                MinimizePass::Confirm => "without one of those left",
+                MinimizePass::Original => "unchanged",
+                MinimizePass::Sample => "sampling the last faults",
+                MinimizePass::Remove => "removing faults",
+                MinimizePass::RemoveForks => "removing forks",
+                MinimizePass::Shrink => "shrinking faults or decisions",
+                MinimizePass::Round => "rounding times",
+                MinimizePass::Burst => "with only the last crashes",
+                MinimizePass::Confirm => "confirming the result",
             };
             write!(f, "{} {runs} {pass}", if number == 0 { ':' } else { ',' })?;
         }

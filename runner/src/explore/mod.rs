@@ -1,23 +1,46 @@
-//! Exploration: the tree of timelines that a scenario can take, searched for those that violate a property.
+//! Guided search for runs that violate a property, and minimization of the failures that it finds.
 //!
-//! A timeline is forked at a moment and goes on by other decisions for a stretch; then it is judged, and
-//! its end is kept if it shows something new. `search` decides all that and knows no machines, `ground` has
-//! them. What is found is written as a scenario of its own, which anyone can run again.
+//! The runs of a scenario form a tree. The search forks a snapshot, continues it for a short time with
+//! a mutated tape, checks the properties, and adds the resulting snapshot to its corpus if it reached
+//! something new. [`search`] makes these choices as a pure state machine, and [`driver`] connects it to an
+//! [executor](crate::executor). A failure is written as a scenario ([`reproducer`]) and reduced by
+//! [`minimize`].
+//!
+//! To run a complete search with findings and reports, use
+//! [`Campaign::search`](crate::campaign::Campaign::search).
 
-pub mod assertions;
 mod budget;
 pub mod burst;
 mod cell;
 pub mod checkpoint;
+pub mod driver;
 mod goal;
-pub mod ground;
 pub mod minimize;
 pub mod minimize_stats;
 pub mod reproducer;
 pub mod search;
 mod shrink;
-mod snapshot_cache;
 pub mod strategy;
 pub mod summary;
 pub mod tree;
-pub mod trials;
+
+// MOVED
+#[path = "../compat/search.rs"]
+mod compat;
+/// Old paths.
+#[allow(deprecated)]
+pub mod ground {
+    pub use super::compat::Ground;
+    pub use crate::executor::{ClusterSpec, ExecutorError, StopCheck};
+}
+/// Old paths.
+pub mod trials {
+    pub use crate::executor::{TrialExecutor, TrialRequest};
+    pub(crate) fn is_inconclusive(
+        results: &[crate::property::CheckResult],
+        property: &str,
+    ) -> bool {
+        (results.iter())
+            .any(|it| it.name == property && it.verdict == crate::outcome::Verdict::Inconclusive)
+    }
+}

@@ -1,5 +1,5 @@
-//! What a search has found, as a scenario that shows it: the one that was explored, with what makes the
-//! difference.
+//! Reproducers: the seeds, faults and decisions that turn a scenario into a failing run, and their
+//! rendering as a scenario file that includes the original.
 
 use std::path::{Component, Path, PathBuf};
 
@@ -13,33 +13,34 @@ use crate::run::RunOutcome;
 use crate::scenario::scalar::duration_range;
 use crate::scenario::units::duration;
 
-/// The `wall-limit` of a run that names none, in nanoseconds. A shorter one could only cut a finding short.
+/// The default `wall-limit` of a run, in nanoseconds. A shorter limit is not copied to a
+/// reproducer, where it could only cut the failure short.
 const WALL_LIMIT_NS: u64 = 600_000_000_000;
 
-/// A fault that is written out.
+/// An explicit fault with a fixed start time or trigger.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ScheduledFault {
-    /// When it begins, in nanoseconds from when all nodes are ready.
+    /// The start time, in nanoseconds after the cluster is ready.
     pub at_ns: u64,
-    /// The fault, with everything that was drawn.
+    /// The fault, with all random parameters resolved.
     pub fault: InjectedFault,
-    /// What it waits for instead of that moment, which is then when it is expected.
+    /// A trigger that replaces the start time. `at_ns` is then only the expected time.
     pub cue: Option<ReproducerTrigger>,
 }
 
-/// Something that a node tells, after which a fault happens.
+/// Output of a node that starts a fault.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ReproducerTrigger {
-    /// The event or the line, as the language's `after` takes it.
+    /// The event or console pattern, in the syntax of the scenario language's `after`.
     pub what: String,
-    /// Who tells it.
+    /// The node that produces the output.
     pub node: String,
-    /// How long after it, in nanoseconds.
+    /// The delay between the output and the fault, in nanoseconds.
     pub delay_ns: u64,
 }
 
 impl ScheduledFault {
-    /// A fault at a moment, in nanoseconds from when all nodes are ready.
+    /// A fault that starts `at_ns` nanoseconds after the cluster is ready.
     #[must_use]
     pub const fn at(at_ns: u64, fault: InjectedFault) -> Self {
         Self {
@@ -49,7 +50,7 @@ impl ScheduledFault {
         }
     }
 
-    /// The fault inside its trigger, as a `faults` block has it.
+    /// The fault inside its trigger, as an entry of a `faults` block.
     pub(super) fn to_kdl(&self) -> NodeBuilder {
         let trigger = match &self.cue {
             None => NodeBuilder::new("at").arg(duration(self.at_ns)),
@@ -64,7 +65,7 @@ impl ScheduledFault {
         trigger.child(kdl_writer::fault(&self.fault)).inline()
     }
 
-    /// The faults of a run, in order.
+    /// The faults that a run injected, in order.
     #[must_use]
     pub fn from_outcome(outcome: &RunOutcome) -> Vec<Self> {
         let ready_ns = outcome.ready_ns.unwrap_or(0);
@@ -78,7 +79,8 @@ impl ScheduledFault {
         begun.collect()
     }
 
-    /// With its moment and all of its times rounded down to a multiple, as far as something is left of them.
+    /// Rounds the start time and all durations down to multiples of `to_ns`. A duration that would
+    /// become zero is left unchanged.
     #[must_use]
     pub fn rounded(&self, to_ns: u64) -> Self {
         let down = |ns: u64| ns / to_ns * to_ns;
@@ -107,27 +109,29 @@ impl ScheduledFault {
     }
 }
 
-/// What makes the difference.
+/// The changes to a scenario that select one specific run of it.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Reproducer {
-    /// The faults, if they are written out; else the scenario's own are drawn.
+    /// Explicit faults that replace the scenario's. With `None`, the scenario's faults are drawn as
+    /// usual.
     pub faults: Option<Vec<ScheduledFault>>,
-    /// The nodes that are not there.
+    /// Nodes that are removed from the cluster.
     pub left_out: Vec<String>,
-    /// The seed.
+    /// The run's seed.
     pub seed: u64,
-    /// From when on which seeds are others.
+    /// The times at which seeds change, with the new seeds.
     pub forks: Vec<ForkSpec>,
-    /// Single decisions that are made in advance.
+    /// Individual decisions with fixed values.
     pub decisions: Vec<DecisionSpec>,
-    /// Single decisions that other seeds make.
+    /// Individual decisions that are redrawn with other seeds.
     pub redraws: Vec<RedrawSpec>,
-    /// How long it runs, in nanoseconds from when all nodes are ready.
+    /// The run's duration, in nanoseconds after the cluster is ready.
     pub duration_ns: u64,
 }
 
 impl Reproducer {
-    /// A timeline of a plan as it was drawn: with a seed, and other seeds and decisions on the way.
+    /// The reproducer of a timeline as the search ran it: the plan's own random faults, with a
+    /// seed, forks and redraws.
     #[must_use]
     pub fn drawn(plan: &Plan, seed: u64, forks: &[ForkSpec], redraws: &[RedrawSpec]) -> Self {
         Self {
@@ -142,8 +146,9 @@ impl Reproducer {
     }
 }
 
-/// The text of the scenario `name`, in a file in `folder`, which is `plan` of the file `original` with a
-/// difference. `about` is what it shows.
+/// Renders a scenario called `name` that includes the file `original`, whose plan is `plan`, and
+/// applies `reproducer`. The include path is relative to `dir`. `comment` becomes the file's
+/// header.
 #[must_use]
 pub fn scenario_text(
     name: &str,
@@ -229,7 +234,7 @@ fn run_node(run: &RunSpec, reproducer: &Reproducer) -> NodeBuilder {
         .children(redraws.iter().map(redraw))
 }
 
-/// The way from a folder to a file; the file's own path if there is none.
+/// The path of `file` relative to `dir`, or `file` itself if either does not exist.
 fn relative_path(file: &Path, dir: &Path) -> PathBuf {
     let whole = |path: &Path| path.canonicalize().ok();
     let (Some(file), Some(dir)) = (whole(file), whole(dir)) else {
@@ -289,7 +294,7 @@ mod tests {
             kdl_writer::fault(&few.fault).to_string(),
             r#"disk-slow target="n1" by="10ms..40ms" chance="37%" jitter="30ms" for="1410ms""#
         );
-        // A time of zero would be another fault.
+        // A duration of zero would be a different fault.
         let by = &rounded(100_000_000).fault.details.named["by"];
         assert_eq!(by, "10526473ns..42105894ns");
     }

@@ -1,238 +1,130 @@
-//! The search: from which moments it goes on, by which change, and what of that is kept.
+//! The search as a pure state machine: chooses which snapshot to fork next and with which mutation,
+//! and which results enter the corpus. It runs no machines.
 //!
-//! It is a function of its settings and of what branches showed. As many branches as a round has are planned
-//! at any time. What they showed is taken in their order, and for each the next one is planned; so neither
-//! the number of workers nor their speed makes a difference, and none waits for the end of a round. Whatever
-//! is random about it is drawn from a stream of the search's own seed.
+//! Its state is a function of its settings and of the branch results. A sliding window of one
+//! round's worth of branches is planned at all times. Results are admitted strictly in planning
+//! order, and each one plans one more branch. So neither the number of workers nor their speed
+//! affects the search, and no worker waits for the end of a round. All randomness comes from one
+//! stream of the search's own seed.
 
+mod branch;
 mod corpus;
 mod inconclusive;
 mod recent;
+mod settings;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use chaosrun_vmm::engine::EdgeHit;
 use chaosrun_vmm::tape::{Stream, StreamState, Tape};
 use serde::{Deserialize, Serialize};
 
-use super::assertions::AssertionCounts;
 use super::budget::{BudgetSplit, LONG_BRANCH_FACTOR, RoundSplit};
 use super::goal::TimeLeft;
-use super::strategy::{Strategy, StrategyBandit, weighted_index};
+use super::strategy::{Strategy, StrategyBandit};
 use super::tree::{ROOT, SearchTree, TreeNodeId};
+use crate::executor::{AssertionCounts, BranchSummary};
 use crate::outcome::summary::NetworkSummary;
-use crate::plan::model::{ForkSpec, RedrawSpec, SearchGoal};
 use crate::property::ReachabilityTally;
-use crate::run::DrawRanges;
+use crate::run::TapePolicy;
 use crate::run::observed::ObservedState;
+pub use branch::{PlannedBranch, Witness};
 pub use corpus::Corpus;
 use corpus::Novelty;
 pub use inconclusive::InconclusiveBranches;
 use recent::RecentBranches;
+use settings::QUIET_ODDS;
+pub use settings::SearchSettings;
 
-/// The most timelines that are kept of those that violate one property.
+/// The maximum number of witnesses stored for one violated property.
 const MAX_WITNESSES: usize = 3;
-/// One of so many ambushes is gone on from after each of its branches. Its crashes are spent by then.
+/// After each of its branches, a long ambush run continues with probability 1 in this. Its crashes
+/// are spent by then.
 const AMBUSH_CONTINUE_ODDS: u64 = 4;
-/// One of so many runs from moments of the tree goes on through the time without faults, as all of fresh
-/// seeds do, and moments in it are gone on from so much less often. A sound cluster executes most, and
-/// shows least.
-const QUIET_ODDS: u64 = 8;
 
-/// What a search does.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SearchSettings {
-    /// Branches in a round.
-    pub branches: u64,
-    /// How many forks deep a moment may be to be forked.
-    pub depth: u64,
-    /// How long a branch is at least, in nanoseconds of virtual time.
-    pub stretch_ns: u64,
-    /// Branches end at multiples of this since power-on, in nanoseconds: every run of the plan pauses
-    /// there, so that the same way taken in one go is the same.
-    pub grid_ns: u64,
-    /// When runs end, in nanoseconds of virtual time since power-on.
-    pub end_ns: u64,
-    /// From when on faults are over, likewise; the end if they never are, or there are none.
-    pub quiet_ns: u64,
-    /// The seed of the search.
-    pub seed: u64,
-    /// What is changed, besides trying fresh seeds.
-    pub arms: Vec<Strategy>,
-    /// Where published values are to go.
-    #[serde(default)]
-    pub goals: Vec<SearchGoal>,
-}
-
-/// A branch to run.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PlannedBranch {
-    /// From where.
-    pub from: TreeNodeId,
-    /// By which decisions.
-    pub tape: Tape,
-    /// Up to which moment, in nanoseconds of virtual time since power-on.
-    pub until_ns: u64,
-    /// What was changed.
-    pub arm: Strategy,
-    /// Which of the runs that go on to the end it belongs to.
-    runner: Option<u64>,
-}
-
-/// What a branch showed.
-#[derive(Debug, Clone, Default)]
-pub struct BranchSummary {
-    /// When it ended or paused, in nanoseconds of virtual time since power-on.
-    pub at_ns: u64,
-    /// Whether the run is over there.
-    pub over: bool,
-    /// Whether it has had all of its time then.
-    pub complete: bool,
-    /// What of all that has to happen in some run has happened in it.
-    pub tally: ReachabilityTally,
-    /// The guests' assertions on the way from power-on.
-    pub assertions: AssertionCounts,
-    /// The properties that are certainly violated, each with the moment.
-    pub failures: BTreeMap<String, u64>,
-    /// Why not all of it was judged, if it was not: see [`BranchOutcome::unjudged`](crate::run::Walked::unjudged).
-    pub unjudged: Option<String>,
-    /// The properties that could not be decided, if it went on to the end.
-    pub undecided: Vec<String>,
-    /// What guests have shown of their state.
-    pub sights: ObservedState,
-    /// Which ways branches of their programs went, if that is looked at.
-    pub coverage: Vec<EdgeHit>,
-    /// What was decided in the branch.
-    pub drawn: DrawRanges,
-    /// How many crashes an ambush could bring about from its end.
-    pub crashes: u64,
-    /// What networks carried in the branch.
-    pub traffic: Vec<NetworkSummary>,
-    /// How many faults there were.
-    pub faults: u64,
-    /// Instructions that all nodes had to execute in the branch.
-    pub instructions: u64,
-    /// How many steps it had, if it was a pass of PCT.
-    pub steps: u32,
-}
-
-/// A property that was violated.
+/// The violations of one property.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PropertyViolations {
-    /// The timeline that violated it first.
+    /// The first timeline that violated it.
     pub first: Witness,
-    /// A few that did later and have no fork in common, which may have other causes.
+    /// A few later timelines whose first forks differ, and which may therefore have other causes.
     pub others: Vec<Witness>,
-    /// In how many branches it was violated.
+    /// The number of branches that violated it.
     pub branches: u64,
 }
 
-/// A timeline in which a property was violated, or that could not be judged.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Witness {
-    /// The moment from which its last branch went on.
-    pub from: TreeNodeId,
-    /// From when on which seeds are others.
-    pub forks: Vec<ForkSpec>,
-    /// Which single decisions are others.
-    pub redraws: Vec<RedrawSpec>,
-    /// When it was, in nanoseconds of virtual time since power-on.
-    pub at_ns: u64,
-    /// In which round, from one.
-    pub round: u64,
-    /// What was changed in its last branch.
-    pub arm: Strategy,
-}
-
-impl Witness {
-    /// The timeline of a branch from a moment of `tree`.
-    fn from_branch(branch: &PlannedBranch, tree: &SearchTree, at_ns: u64, round: u64) -> Self {
-        let redraws = branch.tape.redraws().iter().map(|redraw| RedrawSpec {
-            stream: redraw.stream.clone(),
-            number: redraw.numbers.start,
-            count: redraw.numbers.end - redraw.numbers.start,
-            seed: redraw.seed,
-        });
-        Self {
-            from: branch.from,
-            forks: tree.forks(branch.from, &branch.tape),
-            redraws: redraws.collect(),
-            at_ns,
-            round,
-            arm: branch.arm,
-        }
-    }
-}
-
-/// A run that goes on to the end, whether it shows anything new or not: many bugs need more time than a
-/// branch has, in which nothing is seen of them.
+/// A run that continues over several rounds whether or not it finds anything new. Many bugs take
+/// longer than one branch to develop and show no novelty meanwhile.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 struct LongRun {
-    /// Where it is.
+    /// The tree node that it has reached.
     at: TreeNodeId,
-    /// What was changed when it began.
-    arm: Strategy,
+    /// The strategy that started it.
+    #[serde(rename = "arm")]
+    strategy: Strategy,
 }
 
-/// What a round brought.
+/// The statistics of one round.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RoundStats {
-    /// Cells that nobody had come to before.
+    /// Cells reached for the first time.
     pub new_cells: u64,
-    /// Outcomes of assertions that nobody had seen before.
+    /// Assertion outcomes seen for the first time.
     pub new_outcomes: u64,
-    /// Ways of branches in programs that none had gone before.
+    /// Coverage edges hit for the first time.
     pub new_ways: u64,
-    /// Branches that brought anything new, be it only a higher count.
+    /// Branches with any novelty, even if only a higher hit count.
     pub fruitful: u64,
     /// Branches that violated a property.
     pub failed: u64,
-    /// Cells there are now.
+    /// The total number of cells at the end of the round.
     pub cells: u64,
-    /// Instructions of all branches.
+    /// Guest instructions executed by the round's branches.
     pub instructions: u64,
-    /// Virtual time of all branches in nanoseconds.
+    /// Virtual time covered by the round's branches, in nanoseconds.
     pub virtual_ns: u64,
 }
 
-/// See the module.
+/// The complete, serializable state of a search. Run the [planned](Self::planned) branches and
+/// [admit](Self::admit) their results in order to advance it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Search {
-    /// What it does.
+    /// The parameters.
     pub settings: SearchSettings,
-    /// The moments that were worth going on from.
+    /// The paths to all snapshots that were ever worth forking from.
     pub tree: SearchTree,
-    /// The rounds so far.
+    /// The statistics of the completed rounds.
     pub rounds: Vec<RoundStats>,
-    /// What each arm was good for.
+    /// The statistics of each strategy.
     pub arms: StrategyBandit,
-    /// The properties that were violated, by name.
+    /// The violated properties, by name.
     pub found: BTreeMap<String, PropertyViolations>,
-    /// What branches left open.
+    /// The branches that were not fully checked.
     pub gaps: InconclusiveBranches,
-    /// What of all that has to happen in some run has happened in branches.
+    /// Which `sometimes` and `reachable` properties any branch has satisfied.
     pub tally: ReachabilityTally,
-    /// The guests' assertions in all branches.
+    /// The guests' assertions, counted over all branches.
     pub assertions: AssertionCounts,
-    /// What networks carried in all branches.
+    /// Network traffic, summed over all branches.
     pub traffic: Vec<NetworkSummary>,
-    /// How many branches were run.
+    /// The number of branches admitted.
     pub branches: u64,
-    /// What was seen, and where.
+    /// The states, edges and goal values seen so far, with the snapshots that reached them.
     pub corpus: Corpus,
     recent: RecentBranches,
-    /// The branches that are to be run, in order.
+    /// The planning window, in the order in which results are admitted.
     planned: VecDeque<PlannedBranch>,
-    /// The round that is not over yet.
+    /// The statistics of the current round.
     round: RoundStats,
-    /// The runs that are under way. Those of fresh seeds have numbers below that of a round's branches.
-    runners: BTreeMap<u64, LongRun>,
-    shares: BudgetSplit,
+    /// The long runs in progress. Fresh runs have numbers below `settings.branches`.
+    #[serde(rename = "runners")]
+    long_runs: BTreeMap<u64, LongRun>,
+    #[serde(rename = "shares")]
+    budget: BudgetSplit,
     draws: StreamState,
 }
 
 impl Search {
-    /// A search that begins when all nodes are ready, where `sights` is what they have shown.
+    /// Starts a search whose root is the ready cluster at `ready_ns`, with the state `observed`.
     #[must_use]
     pub fn new(
         settings: SearchSettings,
@@ -256,27 +148,27 @@ impl Search {
             recent: RecentBranches::default(),
             planned: VecDeque::new(),
             round: RoundStats::default(),
-            runners: BTreeMap::new(),
-            shares: BudgetSplit::default(),
+            long_runs: BTreeMap::new(),
+            budget: BudgetSplit::default(),
             draws,
         };
         (0..search.settings.branches).for_each(|slot| search.plan(slot));
         search
     }
 
-    /// The branches that are to be run, as many as a round has.
+    /// The branches to run, in order. There are always `settings.branches` of them.
     #[must_use]
     pub fn planned(&self) -> &VecDeque<PlannedBranch> {
         &self.planned
     }
 
-    /// Whether no round has begun that is not over.
+    /// Whether the last admitted branch completed a round, or none has been admitted.
     #[must_use]
     pub fn is_between_rounds(&self) -> bool {
         self.branches.is_multiple_of(self.settings.branches)
     }
 
-    /// How many rounds in a row have brought nothing new, up to now.
+    /// The number of consecutive most recent rounds without novelty.
     #[must_use]
     pub fn plateau(&self) -> u64 {
         self.rounds
@@ -286,7 +178,7 @@ impl Search {
             .count() as u64
     }
 
-    /// Plans the branch that has this number in its round.
+    /// Plans the branch for position `slot` of a round.
     fn plan(&mut self, slot: u64) {
         let mut draws = Tape::new(self.settings.seed).resume(&self.draws);
         let all = self.settings.branches;
@@ -295,7 +187,7 @@ impl Search {
                 fresh: all,
                 long: 0,
             },
-            false => self.shares.split(all),
+            false => self.budget.split(all),
         };
         let long_run = match slot < fresh {
             true => Some(slot),
@@ -306,10 +198,10 @@ impl Search {
         self.draws = draws.state().clone();
     }
 
-    /// The next branch of a run, which may begin with it, or a short one.
+    /// Continues or starts the given long run, or plans a short branch if there is none.
     fn next_branch(&mut self, long_run: Option<u64>, draws: &mut Stream) -> PlannedBranch {
-        if let Some(LongRun { at, arm: strategy }) =
-            long_run.and_then(|number| self.runners.remove(&number))
+        if let Some(LongRun { at, strategy }) =
+            long_run.and_then(|number| self.long_runs.remove(&number))
         {
             let node = self.tree.get(at);
             let is_quiet = |at_ns| at_ns > self.settings.quiet_ns;
@@ -330,10 +222,10 @@ impl Search {
         }
     }
 
-    /// The beginning of a run of a fresh seed.
+    /// The first branch of a run with new seeds.
     fn fresh_branch(&self, long_run: u64, draws: &mut Stream) -> PlannedBranch {
         let tape = &self.tree.get(ROOT).tape;
-        // The very first one is the run that the scenario itself says.
+        // The very first branch is the scenario's own run, with its seed unchanged.
         let tape = match self.branches == 0 && long_run == 0 {
             true => tape.clone(),
             false => Strategy::Fresh.mutate(tape, draws),
@@ -341,7 +233,7 @@ impl Search {
         self.branch(ROOT, tape, Strategy::Fresh, Some(long_run))
     }
 
-    /// A branch that changes something from a moment on.
+    /// Draws a strategy and a snapshot, and mutates the snapshot's tape.
     fn mutated_branch(&mut self, long_run: Option<u64>, draws: &mut Stream) -> PlannedBranch {
         let strategies = &self.settings.arms;
         let mut strategy = self
@@ -351,10 +243,7 @@ impl Search {
         if strategy == Strategy::Decisions {
             match self.recent.draw_mutant(draws) {
                 Some(mutant) => {
-                    return PlannedBranch {
-                        runner: long_run,
-                        ..mutant
-                    };
+                    return PlannedBranch { long_run, ..mutant };
                 }
                 None => strategy = strategies[0],
             }
@@ -374,18 +263,20 @@ impl Search {
             preferred.unwrap_or_else(|| self.corpus.choose(&self.tree, &self.settings, draws));
         let mut tape = self.tree.get(from).tape.clone();
         if from == ROOT && strategy == Strategy::Storms {
-            // Else all of these would meet a cluster that has drawn the same, as its first leader.
+            // Otherwise every storm from the root would meet the same cluster, for example with the
+            // same first leader.
             tape = Strategy::Fresh.mutate(&tape, draws);
         }
         let mut tape = strategy.mutate(&tape, draws);
         if strategy == Strategy::Pct {
-            tape.set_steps(pct_pass.map_or(0, |(_, steps)| steps));
+            tape.set_pct_steps(pct_pass.map_or(0, |(_, steps)| steps));
         }
         self.branch(from, tape, strategy, long_run)
     }
 
-    /// An early moment of a fresh seed's run. Those of the corpus descend from few timelines, and were kept
-    /// for being odd; many bugs need a cluster that is sound when the storm breaks.
+    /// An early tree node of a fresh run. Corpus entries descend from few timelines and were
+    /// selected for being unusual, but many bugs need a cluster that is healthy when the storm
+    /// begins.
     fn healthy_start(&self) -> TreeNodeId {
         let half_ns = self.tree.get(ROOT).at_ns.midpoint(self.settings.quiet_ns);
         let fresh = self
@@ -406,31 +297,35 @@ impl Search {
         strategy: Strategy,
         long_run: Option<u64>,
     ) -> PlannedBranch {
-        let strides = match (strategy, long_run) {
+        let factor = match (strategy, long_run) {
             (Strategy::Ambushes, _) => LONG_BRANCH_FACTOR / 2,
             (_, Some(_)) => LONG_BRANCH_FACTOR,
             (_, None) => 1,
         };
-        let until = self.tree.get(from).at_ns + strides * self.settings.stretch_ns;
+        let until = self.tree.get(from).at_ns + factor * self.settings.stretch_ns;
         let until = until.next_multiple_of(self.settings.grid_ns);
         PlannedBranch {
             from,
             tape,
             until_ns: until.min(self.settings.end_ns),
             arm: strategy,
-            runner: long_run,
+            long_run,
         }
     }
 
-    /// Takes what the first of the planned branches showed, and plans another one. The moment as which its
-    /// end is kept, if it is.
+    /// Admits the result of the first planned branch, and plans one more. Returns the new tree node
+    /// if the branch's end was added to the tree.
     pub fn admit(&mut self, summary: &BranchSummary) -> Option<TreeNodeId> {
-        let branch = self.planned.pop_front().expect("a round has a branch");
+        let branch = self
+            .planned
+            .pop_front()
+            .expect("the planning window is never empty");
         let slot = self.branches % self.settings.branches;
         let mut novelty = self.corpus.record_coverage(summary);
         self.record_failures(&branch, summary);
-        let turns = branch.tape.turns();
-        if turns.1.is_some() && turns != self.tree.get(branch.from).tape.turns() {
+        let schedule = branch.tape.schedule();
+        // The branch started a PCT pass, rather than continuing one.
+        if schedule.1.is_some() && schedule != self.tree.get(branch.from).tape.schedule() {
             self.recent.add_pct_pass(branch.from, summary.steps);
         }
         let can_continue = summary.failures.is_empty() && !summary.over;
@@ -446,27 +341,28 @@ impl Search {
         node_id
     }
 
-    /// Keeps the end of a branch if it is worth going on from, or belongs to a run.
+    /// Adds the end of a branch to the tree if the corpus accepts it or a long run continues from
+    /// it.
     fn add_to_corpus(
         &mut self,
         branch: &PlannedBranch,
         summary: &BranchSummary,
         novelty: &mut Novelty,
     ) -> Option<TreeNodeId> {
-        let (begins, ends) = (self.tree.get(ROOT).at_ns, self.settings.end_ns);
+        let (ready_ns, end_ns) = (self.tree.get(ROOT).at_ns, self.settings.end_ns);
         let left = TimeLeft {
-            ns: ends.saturating_sub(summary.at_ns),
-            total_ns: ends.saturating_sub(begins),
+            ns: end_ns.saturating_sub(summary.at_ns),
+            total_ns: end_ns.saturating_sub(ready_ns),
         };
         let mut add = || {
             self.tree
                 .add(branch.from, branch.tape.clone(), summary.at_ns)
         };
         let node_id = self.corpus.offer(summary, novelty, left, &mut add);
-        let at = node_id.or_else(|| branch.runner.map(|_| add()))?;
-        if let Some(long_run) = branch.runner {
+        let at = node_id.or_else(|| branch.long_run.map(|_| add()))?;
+        if let Some(long_run) = branch.long_run {
             let strategy = branch.arm;
-            self.runners.insert(long_run, LongRun { at, arm: strategy });
+            self.long_runs.insert(long_run, LongRun { at, strategy });
         }
         if self.tree.get(at).depth < self.settings.depth {
             self.recent.add_crash_candidate(at, summary.crashes);
@@ -478,7 +374,7 @@ impl Search {
         Some(at)
     }
 
-    /// Adds a branch to all sums.
+    /// Adds a branch to the statistics.
     fn record_stats(&mut self, branch: &PlannedBranch, summary: &BranchSummary, novelty: Novelty) {
         let (round, failed) = (&mut self.round, !summary.failures.is_empty());
         self.branches += 1;
@@ -497,11 +393,11 @@ impl Search {
             self.traffic.clone_from(&summary.traffic);
         } else {
             let both = self.traffic.iter_mut().zip(&summary.traffic);
-            both.for_each(|(all, preferred)| all.add(preferred));
+            both.for_each(|(total, added)| total.add(added));
         }
         if branch.arm != Strategy::Fresh {
-            self.shares
-                .record(branch.runner.is_some(), novelty.count() > 0);
+            self.budget
+                .record(branch.long_run.is_some(), novelty.count() > 0);
         }
         self.arms
             .record(branch.arm, summary.instructions, novelty.count(), failed);
@@ -532,13 +428,14 @@ impl Search {
         }
     }
 
-    /// The moments that may be gone on from.
+    /// The tree nodes from which a future branch may start. Snapshots of other nodes can be
+    /// dropped.
     #[must_use]
     pub fn in_use(&self) -> BTreeSet<TreeNodeId> {
-        let node_id = self.corpus.node_ids().chain(self.recent.node_ids());
-        let long_runs = self.runners.values().map(|long_run| long_run.at);
+        let candidates = self.corpus.node_ids().chain(self.recent.node_ids());
+        let long_runs = self.long_runs.values().map(|long_run| long_run.at);
         let planned = self.planned.iter().map(|branch| branch.from);
-        node_id
+        candidates
             .chain(long_runs)
             .chain(planned)
             .chain([ROOT])

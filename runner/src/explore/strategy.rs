@@ -1,8 +1,8 @@
-//! The arms of a search: what is changed about a timeline, and which change gets how much of the budget.
+//! Mutation strategies, and the multi-armed bandit that divides the search's budget among them.
 //!
-//! No change is best for all systems, so that each is tried, and gets more the more it brought for what it
-//! cost. Cost is counted in instructions that guests have to execute, and never on the host's clock, on
-//! which the result would depend otherwise.
+//! No strategy is best for every system, so the bandit tries all of them and favors those with the
+//! most novelty per cost. Cost is counted in guest instructions, never in host time, which would
+//! make the search nondeterministic.
 
 use std::collections::BTreeMap;
 
@@ -12,37 +12,38 @@ use serde::{Deserialize, Serialize};
 use crate::plan::Plan;
 use crate::plan::fault::FaultTrigger;
 use crate::plan::model::{ExploreMode, InterleaveSpec};
+use crate::run::TapePolicy;
 use crate::run::injector::is_crash;
 use crate::scenario::vocab::FaultKind;
 
-/// What is changed when a moment is gone on from.
+/// A mutation strategy: which part of the tape a branch changes when it forks from a snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Strategy {
-    /// Nothing: runs of fresh seeds from the first moment to the end, as a sweep makes them. All others are
-    /// measured against it.
+    /// No guidance: runs with new seeds from the root to the end, as in a sweep. This is the
+    /// baseline for the other strategies.
     Fresh,
-    /// Other faults, and other weather on networks and disks.
+    /// Reseeds the faults and the random behavior of networks and disks.
     Faults,
-    /// Other faults, which come close behind each other.
+    /// Reseeds the faults and injects them in storms (bursts of closely spaced faults).
     Storms,
-    /// Other faults, with crashes that wait for the worst moment.
+    /// Reseeds the faults and enables ambushes (crashes that are triggered by guest activity).
     Ambushes,
-    /// Other random numbers for the guests.
+    /// Reseeds the guests' random numbers.
     Inputs,
-    /// Other turns of the vCPUs.
+    /// Reseeds the vCPU schedule.
     Schedule,
-    /// Turns by priorities: a first pass counts the steps of a branch, and second ones change priorities at a
-    /// few of them.
+    /// Schedules vCPUs by priority (PCT). A first pass counts the steps of a branch, and later
+    /// passes change priorities at a few of those steps.
     Pct,
-    /// Other seeds for everything.
+    /// Reseeds faults, inputs and the vCPU schedule.
     Everything,
-    /// A branch that brought something once more, but for one decision or a few in a row.
+    /// Repeats an interesting branch with one decision, or a few consecutive ones, redrawn.
     Decisions,
 }
 
 impl Strategy {
-    /// Its word.
+    /// The strategy's name in reports.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -58,18 +59,18 @@ impl Strategy {
         }
     }
 
-    /// What it is expected to be good for beyond what is new: bugs that need two faults at once show
-    /// nothing new on the way.
+    /// A multiplier for the bandit's weight. Bugs that need two overlapping faults produce no
+    /// novelty before they strike, so novelty alone undervalues storms and ambushes.
     const fn prior(self) -> u128 {
         match self {
             Self::Storms => 8,
-            // They are over much sooner.
+            // An ambush is over much sooner than a storm.
             Self::Ambushes => 32,
             _ => 1,
         }
     }
 
-    /// What it has other seeds for.
+    /// The topics of the tape that this strategy reseeds.
     pub(super) const fn topics(self) -> &'static [StreamTopic] {
         match self {
             Self::Faults | Self::Storms | Self::Ambushes => &[StreamTopic::Faults],
@@ -80,20 +81,21 @@ impl Strategy {
         }
     }
 
-    /// The tape by which it goes on from a moment that was reached by `tape`.
+    /// Returns a copy of `tape` with new seeds for this strategy's topics.
     pub(crate) fn mutate(self, tape: &Tape, draws: &mut Stream) -> Tape {
         let mut changed = tape.clone();
         for topic in self.topics() {
-            changed.sow(*topic, draws.below(SEED_LIMIT));
+            changed.reseed_topic(*topic, draws.below(SEED_LIMIT));
         }
         if self.topics().contains(&StreamTopic::Faults) {
-            changed.set_storms(self == Self::Storms);
-            changed.set_ambushes(self == Self::Ambushes);
+            changed.enable_storms(self == Self::Storms);
+            changed.enable_ambushes(self == Self::Ambushes);
         }
         changed
     }
 
-    /// The arms of a mode that can change something about a plan, besides [`Strategy::Fresh`].
+    /// The strategies of `mode` that can have an effect on `plan`, not including
+    /// [`Strategy::Fresh`].
     #[must_use]
     pub fn for_mode(mode: ExploreMode, plan: &Plan) -> Vec<Self> {
         let all = match mode {
@@ -139,7 +141,7 @@ impl Strategy {
     }
 }
 
-/// The kinds of a plan's faults whose moments are drawn.
+/// The kinds of the plan's faults whose start times are random.
 fn randomly_timed_kinds(plan: &Plan) -> impl Iterator<Item = FaultKind> {
     let scheduled = plan.faults.schedule.iter().filter(|one| {
         matches!(
@@ -158,35 +160,37 @@ fn randomly_timed_kinds(plan: &Plan) -> impl Iterator<Item = FaultKind> {
     )
 }
 
-/// What an arm was good for so far.
+/// Totals over all branches of one strategy.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StrategyStats {
-    /// How many branches it made.
+    /// The number of branches.
     pub branches: u64,
-    /// What they cost, in instructions.
+    /// The guest instructions that the branches executed.
     pub instructions: u64,
-    /// How much of what they showed was new.
+    /// The sum of their novelty: new states, new assertion outcomes, and new coverage or goal
+    /// progress.
     pub new: u64,
-    /// How many of them violated a property.
+    /// The number of branches that violated a property.
     pub failed: u64,
 }
 
-/// The arms besides [`Strategy::Fresh`], and what each was good for.
+/// The bandit's state: the statistics of every strategy that has run.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StrategyBandit(pub BTreeMap<Strategy, StrategyStats>);
 
-/// Seeds are below this, so that people can read them.
+/// The exclusive upper bound of generated seeds, which keeps them readable in scenarios.
 pub(super) const SEED_LIMIT: u64 = 1_000_000_000;
 
 impl StrategyBandit {
-    /// Draws one of `arms`, each with the chance of what it brought for its cost; a fifth of the draws does
-    /// not look at that.
+    /// Draws one of `strategies`, weighted by reward per cost. One draw in five is uniform, so that
+    /// no strategy starves.
     pub(super) fn draw(&self, strategies: &[Strategy], draws: &mut Stream) -> Option<Strategy> {
         if strategies.is_empty() {
             return None;
         }
         let uniform = draws.below(5) == 0;
-        // What two branches cost, so that an arm without any is neither preferred nor left out.
+        // The cost of two average branches is added to every strategy's cost, so that an untried
+        // strategy is neither favored nor excluded.
         let sum =
             |part: fn(&StrategyStats) -> u64| u128::from(self.0.values().map(part).sum::<u64>());
         let baseline_cost =
@@ -205,7 +209,7 @@ impl StrategyBandit {
         Some(strategies[weighted_index(strategies.iter().map(weight), draws)?])
     }
 
-    /// Counts a branch.
+    /// Adds a finished branch to its strategy's statistics.
     pub(super) fn record(&mut self, strategy: Strategy, instructions: u64, new: u64, failed: bool) {
         let stats = self.0.entry(strategy).or_default();
         stats.branches += 1;
@@ -215,7 +219,8 @@ impl StrategyBandit {
     }
 }
 
-/// Draws the number of one of some weights, each as likely as it is large. None if all are zero.
+/// Draws an index with a probability proportional to its weight. Returns `None` if all weights are
+/// zero.
 pub(super) fn weighted_index(
     mut weights: impl Iterator<Item = u64> + Clone,
     draws: &mut Stream,

@@ -1,4 +1,4 @@
-//! What reports say of a search.
+//! The conversion of a search's state to the `exploration` object of reports and the dashboard.
 
 use chaosrun_protocol::{HIGHEST, LOWEST};
 
@@ -10,10 +10,11 @@ use crate::outcome::summary::{
 };
 use crate::plan::model::{ExploreSpec, GoalDirection};
 
-/// The most moments that reports list.
+/// The maximum number of tree nodes listed in a report.
 const MAX_LISTED_NODES: usize = 4_000;
 
-/// What there is to know of a search. `ended` says why it ended, and nothing while it goes on.
+/// Summarizes a search for reports. `ended` is the reason why it stopped, or empty while it is
+/// running.
 #[must_use]
 pub fn summary(search: &Search, explore: &ExploreSpec, ended: &str) -> ExplorationSummary {
     let strategies = search.arms.0.iter().map(|(strategy, stats)| {
@@ -84,7 +85,7 @@ pub fn summary(search: &Search, explore: &ExploreSpec, ended: &str) -> Explorati
     }
 }
 
-/// The last moment on the way to this one that reports list.
+/// The nearest node on the path to `id`, including `id`, that reports list.
 fn listed_ancestor(tree: &SearchTree, mut id: TreeNodeId) -> TreeNodeId {
     while id >= MAX_LISTED_NODES {
         id = tree.get(id).parent;

@@ -1,37 +1,47 @@
-//! The genealogy of moments: each was reached from an earlier one by a tape.
+//! The search tree. Each node describes a snapshot by its parent, a tape and an end time, which is
+//! enough to re-derive it.
+
+use std::collections::BTreeMap;
 
 use chaosrun_vmm::tape::{StreamTopic, Tape};
 use serde::{Deserialize, Serialize};
 
 use crate::plan::model::ForkSpec;
+use crate::run::TapePolicy;
 
-/// The number of a moment in its tree.
+/// The index of a node in a [`SearchTree`].
 pub type TreeNodeId = usize;
 
-/// The moment at which all nodes are ready, from which all others come.
+/// The root: the snapshot taken when the cluster became ready.
 pub const ROOT: TreeNodeId = 0;
 
-/// A moment, as the way that leads there.
+/// A snapshot, described by the branch that leads to it from its parent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TreeNode {
-    /// The moment before it; the root's is the root.
+    /// The node that the branch started from. The root is its own parent.
     pub parent: TreeNodeId,
-    /// By which decisions it was reached from there; the root from power-on.
+    /// The tape of that branch. For the root, the tape of the run from power-on.
     pub tape: Tape,
-    /// When it is, in nanoseconds of virtual time since power-on.
+    /// The snapshot's time, in nanoseconds of virtual time since power-on.
     pub at_ns: u64,
-    /// How many forks lie before it.
+    /// The number of branches between the root and this node.
     pub depth: u64,
 }
 
-/// All moments that were worth going on from.
+/// The paths to all snapshots that entered the corpus or belong to a long run. Nodes are never
+/// removed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SearchTree {
-    places: Vec<TreeNode>,
+    #[serde(rename = "places")]
+    nodes: Vec<TreeNode>,
+    /// The state hashes of the nodes' snapshots, against which re-derived snapshots are checked. Older
+    /// checkpoints have none.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    state_hashes: BTreeMap<TreeNodeId, u64>,
 }
 
 impl SearchTree {
-    /// A tree of its root alone.
+    /// Creates a tree that has only its root.
     #[must_use]
     pub fn new(tape: Tape, ready_ns: u64) -> Self {
         let root = TreeNode {
@@ -40,64 +50,95 @@ impl SearchTree {
             at_ns: ready_ns,
             depth: 0,
         };
-        Self { places: vec![root] }
+        Self {
+            nodes: vec![root],
+            state_hashes: BTreeMap::new(),
+        }
     }
 
-    /// Adds a moment that was reached from `parent` by `tape`.
+    /// Adds the node that is reached from `parent` by running `tape` until `at_ns`.
     pub fn add(&mut self, parent: TreeNodeId, tape: Tape, at_ns: u64) -> TreeNodeId {
         let depth = self.get(parent).depth + 1;
-        assert!(self.get(parent).at_ns <= at_ns, "time goes on");
-        self.places.push(TreeNode {
+        assert!(
+            self.get(parent).at_ns <= at_ns,
+            "a child is not earlier than its parent"
+        );
+        self.nodes.push(TreeNode {
             parent,
             tape,
             at_ns,
             depth,
         });
-        self.places.len() - 1
+        self.nodes.len() - 1
     }
 
-    /// A moment.
+    /// The node with this ID.
     #[must_use]
     pub fn get(&self, id: TreeNodeId) -> &TreeNode {
-        &self.places[id]
+        &self.nodes[id]
     }
 
-    /// How many moments there are.
+    /// The number of nodes.
     #[must_use]
     pub fn count(&self) -> usize {
-        self.places.len()
+        self.nodes.len()
     }
 
-    /// From when on which seeds are others on the way to a moment, and on from there by `tape`.
+    /// The nodes on the path to `id`, in order. The root is not included.
+    pub(super) fn path(&self, mut id: TreeNodeId) -> Vec<TreeNodeId> {
+        let mut path = Vec::new();
+        while id != ROOT {
+            path.push(id);
+            id = self.get(id).parent;
+        }
+        path.reverse();
+        path
+    }
+
+    pub(super) fn state_hash(&self, id: TreeNodeId) -> Option<u64> {
+        self.state_hashes.get(&id).copied()
+    }
+
+    /// Records the state hash of a node, unless it already has one.
+    pub(super) fn set_state_hash(&mut self, id: TreeNodeId, hash: u64) {
+        self.state_hashes.entry(id).or_insert(hash);
+    }
+
+    pub(super) fn clear_state_hashes(&mut self) {
+        self.state_hashes.clear();
+    }
+
+    /// The seed changes, in order of time, along the path to `id` and a further branch from there
+    /// with `tape`.
     #[must_use]
     pub fn forks(&self, id: TreeNodeId, tape: &Tape) -> Vec<ForkSpec> {
-        let mut forks = vec![self.fork(id, tape)];
-        let mut at = id;
-        while at != ROOT {
-            let node = self.get(at);
-            forks.push(self.fork(node.parent, &node.tape));
-            at = node.parent;
-        }
-        forks.reverse();
-        forks.into_iter().flatten().collect()
+        let nodes = self.path(id).into_iter().map(|id| self.get(id));
+        let branches = nodes
+            .map(|node| (node.parent, &node.tape))
+            .chain([(id, tape)]);
+        branches
+            .filter_map(|(from, tape)| self.fork(from, tape))
+            .collect()
     }
 
-    /// What is other from a moment on if it goes on by `tape`; none if nothing is.
+    /// The seed changes between the tape of node `from` and `tape`, or `None` if there are none.
     fn fork(&self, from: TreeNodeId, tape: &Tape) -> Option<ForkSpec> {
         let node = self.get(from);
-        let other = |topic| {
+        let new_seed = |topic| {
             let seed = tape.seed_of(topic);
             (seed != node.tape.seed_of(topic)).then_some(seed)
         };
-        let turns = Some(tape.turns()).filter(|now| *now != node.tape.turns());
+        let schedule = Some(tape.schedule()).filter(|now| *now != node.tape.schedule());
         let fork = ForkSpec {
             at_ns: node.at_ns - self.get(ROOT).at_ns,
-            faults: other(StreamTopic::Faults),
-            inputs: other(StreamTopic::Inputs),
-            schedule: turns.map(|(seed, _)| seed),
-            steps: turns.and_then(|(_, steps)| steps),
-            storms: Some(tape.has_storms()).filter(|storms| *storms != node.tape.has_storms()),
-            ambushes: Some(tape.has_ambushes()).filter(|now| *now != node.tape.has_ambushes()),
+            faults: new_seed(StreamTopic::Faults),
+            inputs: new_seed(StreamTopic::Inputs),
+            schedule: schedule.map(|(seed, _)| seed),
+            steps: schedule.and_then(|(_, steps)| steps),
+            storms: Some(tape.storms_enabled())
+                .filter(|storms| *storms != node.tape.storms_enabled()),
+            ambushes: Some(tape.ambushes_enabled())
+                .filter(|now| *now != node.tape.ambushes_enabled()),
         };
         (ForkSpec { at_ns: 0, ..fork } != ForkSpec::default()).then_some(fork)
     }
@@ -109,7 +150,7 @@ mod tests {
 
     fn reseeded(tape: &Tape, topic: StreamTopic, seed: u64) -> Tape {
         let mut tape = tape.clone();
-        tape.sow(topic, seed);
+        tape.reseed_topic(topic, seed);
         tape
     }
 

@@ -1,4 +1,5 @@
-//! Going on from saved moments of a run, again and again, each time by other decisions.
+//! Branch execution: restores a snapshot of a run into a world and continues it with another tape.
+//! The [executor](crate::executor) does this on each of its workers.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -9,44 +10,53 @@ use chaosrun_vmm::world::{World, WorldCounters, WorldSnapshot};
 
 use super::controller::RunController;
 use super::decisions::{DecisionTracker, RandomDecision};
-use super::host_memory::is_shortage;
-use super::notes::flood_errors;
+use super::monitor::evidence::{self, flood_errors};
 use super::observed::ObservedState;
-use super::outcome::RunEndReason;
-use super::report::networks;
-use super::restore_stress::RunSnapshot;
+use super::outcome::{RunEndReason, network_summaries};
 use super::simulation::{RunError, RunObserver, RunSetup, Simulation};
-use super::stored::{EventBatch, MAX_BATCH_BYTES};
+use super::snapshot::{EventBatch, MAX_BATCH_BYTES, RunSnapshot};
+use crate::host_memory::is_shortage;
 use crate::outcome::summary::NetworkSummary;
 use crate::plan::Plan;
 use crate::property::CheckResult;
 
-/// A moment of a run: the world, and all that observes it and decides. It can be gone on from in any world of
-/// the same plan.
-pub struct BranchSnapshot<'a>(RunSnapshot<'a>);
+/// A snapshot from which branches start: the world, the checkers and the fault injector at one point
+/// of a run. It can be restored into any world of the same plan.
+#[derive(Clone)]
+pub struct BranchSnapshot<'a> {
+    pub(super) run: RunSnapshot<'a>,
+    pub(super) state_hash: u64,
+}
 
 impl BranchSnapshot<'_> {
-    /// The world at that moment, of which others can be made.
+    /// The world's part of the snapshot, from which further worlds can be built.
     #[must_use]
     pub fn checkpoint(&self) -> &WorldSnapshot {
-        &self.0.world
+        &self.run.world
     }
 
-    /// When it is, in nanoseconds of virtual time since power-on.
+    /// The snapshot's time, in nanoseconds of virtual time since power-on.
     #[must_use]
     pub fn at_ns(&self) -> u64 {
-        self.0.world.time().as_nanos()
+        self.run.world.time().as_nanos()
     }
 
-    /// The decisions by which the run goes on from there.
+    /// The tape with which the run would continue.
     #[must_use]
     pub fn tape(&self) -> &Tape {
-        &self.0.tape
+        &self.run.tape
+    }
+
+    /// The low 64 bits of the world's state hash. It is not chained to earlier hashes, so it does not
+    /// depend on where the run was paused or restored.
+    #[must_use]
+    pub const fn state_hash(&self) -> u64 {
+        self.state_hash
     }
 }
 
-/// A cluster whose nodes are all ready, with what it did until then: any plan for the same nodes can go on
-/// from there.
+/// A snapshot of a ready cluster, with the events that led to it. Any plan for the same nodes can
+/// start from it, by replaying those events to its own checkers.
 pub struct ReadySnapshot {
     pub(super) batches: Vec<EventBatch>,
     pub(super) next_hash: u64,
@@ -54,54 +64,64 @@ pub struct ReadySnapshot {
 }
 
 impl ReadySnapshot {
-    /// The world at that moment, of which others can be made.
+    /// The world's part of the snapshot, from which further worlds can be built.
     #[must_use]
     pub fn checkpoint(&self) -> &WorldSnapshot {
         &self.world
     }
 }
 
-/// A world that goes on from moments.
+/// A world that repeatedly restores a snapshot and runs one branch from it.
 pub struct BranchRunner<'a> {
     plan: &'a Plan,
     simulation: Simulation<'a>,
 }
 
-/// The numbers of decisions that were taken, by stream.
+/// The counters at the start of a branch, which its outcome is relative to.
+struct BranchBaseline {
+    positions: BTreeMap<String, u64>,
+    executed: u64,
+    traffic: Vec<NetworkSummary>,
+}
+
+/// For each stream, the range of decision numbers that were drawn.
 pub type DrawRanges = BTreeMap<String, Range<u64>>;
 
-/// What came of going on from a moment.
+/// The result of running one branch.
 pub struct BranchOutcome<'a> {
-    /// How the run ended, if it did.
+    /// How the run ended, or `None` if the branch only paused it.
     pub end: Option<RunEndReason>,
-    /// The moment at which it ended or was to pause; if memory ran out, the one at which it began.
+    /// The snapshot at the end of the branch. If the host ran out of memory, the snapshot at its
+    /// start.
     pub moment: BranchSnapshot<'a>,
-    /// What can be said of all properties now.
+    /// The results of all properties at the end of the branch.
     pub verdicts: Vec<CheckResult>,
-    /// Why they are not about all that happened, as a run's error would say: a guest has met a limit of the
-    /// engine or has sent more than is looked at, or a fault was not undone.
+    /// The error that a plain run would report if the results do not cover everything that
+    /// happened: a guest hit a limit of the engine or exceeded its message rate, or a fault was not
+    /// healed.
     pub unjudged: Option<String>,
-    /// What guests have shown of their state.
+    /// The guests' observable state at the end of the branch.
     pub sights: ObservedState,
-    /// Which ways the branches of their programs went since the moment that was gone on from, if that is
-    /// noted: see [`World::take_coverage`](chaosrun_vmm::world::World::take_coverage).
+    /// The edges hit during the branch, if coverage is enabled: see
+    /// [`World::take_coverage`](chaosrun_vmm::world::World::take_coverage).
     pub coverage: Vec<EdgeHit>,
-    /// What was decided on the way about faults, the numbers of programs and the turns of vCPUs.
+    /// The decisions drawn during the branch for faults, guest random numbers and vCPU scheduling.
     pub drawn: DrawRanges,
-    /// How many crashes an ambush could bring about from there.
+    /// The number of crashes that an ambush could still inject from the end of the branch.
     pub crashes: u64,
-    /// What networks carried on the way.
+    /// The network traffic during the branch.
     pub traffic: Vec<NetworkSummary>,
-    /// How many faults there were since all nodes were ready.
+    /// The number of faults injected since the cluster became ready.
     pub faults: u64,
-    /// Instructions that all nodes [had to execute](World::executed) on the way.
+    /// The instructions that all nodes [executed](World::executed) during the branch.
     pub instructions: u64,
-    /// The [steps](World::steps) of the pass of PCT that was begun last.
+    /// The [steps](World::steps) counted by the most recently started PCT pass.
     pub steps: u32,
 }
 
 impl BranchOutcome<'_> {
-    /// Whether a property was violated; none if that may have gone [unseen](Self::unjudged).
+    /// Whether `property` was violated, or `None` if a violation may have gone
+    /// [unnoticed](Self::unjudged).
     #[must_use]
     pub fn violates(&self, property: &str) -> Option<bool> {
         let violated = CheckResult::violated(&self.verdicts, property).is_some();
@@ -110,22 +130,24 @@ impl BranchOutcome<'_> {
 }
 
 impl<'a> BranchRunner<'a> {
-    /// A walker in a world of the plan. Where that is does not matter.
+    /// Creates a runner for a world of the plan. The world may be in any state if a snapshot is
+    /// restored next.
     #[must_use]
     pub fn new(setup: RunSetup<'a>) -> Self {
         let plan = setup.plan;
         let mut simulation = Simulation::new(setup);
-        // Whoever wants hashes and events takes the same path from power-on.
+        // Branches record neither a hash chain nor events. A run of the same path from power-on
+        // provides those.
         simulation.takes_hashes = false;
         simulation.controller.disable_logs();
         Self { plan, simulation }
     }
 
-    /// Runs from power-on until all nodes are ready, which is the first moment to go on from. How the run
-    /// ended, if they never are.
+    /// Runs from power-on until the cluster is ready, and returns that snapshot. The inner error
+    /// says how the run ended if the cluster never became ready.
     ///
     /// # Errors
-    /// If the world fails.
+    /// The world failed.
     pub fn start(
         &mut self,
         observer: &mut dyn RunObserver,
@@ -136,13 +158,14 @@ impl<'a> BranchRunner<'a> {
                 return Ok(Err(end));
             }
         }
-        Ok(Ok(BranchSnapshot(self.simulation.snapshot()?)))
+        Ok(Ok(self.snapshot()?))
     }
 
-    /// As [`BranchRunner::start`], for other plans.
+    /// Like [`BranchRunner::start`], but returns a snapshot that other plans for the same nodes can
+    /// start from.
     ///
     /// # Errors
-    /// If the world fails, or its guests say more than is kept.
+    /// The world failed, or the guests produced too much output to store.
     pub fn start_shared(
         &mut self,
         observer: &mut dyn RunObserver,
@@ -150,25 +173,22 @@ impl<'a> BranchRunner<'a> {
         self.simulation.event_batches = Some(Vec::new());
         let started = self.start(observer)?;
         let batches = self.simulation.event_batches.take().unwrap_or_default();
-        if batches
-            .iter()
-            .map(EventBatch::approximate_bytes)
-            .sum::<usize>()
-            > MAX_BATCH_BYTES
-        {
+        let bytes: usize = batches.iter().map(EventBatch::approximate_bytes).sum();
+        if bytes > MAX_BATCH_BYTES {
             return Err(RunError::TooMuch);
         }
         Ok(started.map(|snapshot| ReadySnapshot {
             batches,
             next_hash: self.simulation.next_hash,
-            world: snapshot.0.world,
+            world: snapshot.run.world,
         }))
     }
 
-    /// The moment at which all nodes are ready, where a run of another plan for the same nodes came to it.
+    /// Restores a ready cluster that may come from another plan for the same nodes, and returns it
+    /// as a snapshot of this plan.
     ///
     /// # Errors
-    /// If the world fails, or this plan would not have come there.
+    /// The world failed, or a run of this plan would have ended before the cluster was ready.
     pub fn start_at(&mut self, start: &ReadySnapshot) -> Result<BranchSnapshot<'a>, RunError> {
         let simulation = &mut self.simulation;
         simulation.replay_batches(start.batches.iter().cloned())?;
@@ -177,65 +197,53 @@ impl<'a> BranchRunner<'a> {
         }
         simulation.next_hash = start.next_hash;
         simulation.world.branch(&start.world, &simulation.tape)?;
-        Ok(BranchSnapshot(simulation.snapshot()?))
+        self.snapshot()
     }
 
-    /// Its world, for another plan.
+    /// Releases the world for use with another plan.
     #[must_use]
     pub fn into_world(self) -> World {
         self.simulation.world
     }
 
-    /// Goes on from a moment as the run itself does, to moments at which every run of the plan pauses. What
-    /// is behind its end is left out.
+    /// Restores `from` and continues exactly as its own run does, until the first window that ends at
+    /// or after `until_ns`, or the end of the run. The random decisions are stored in `decisions`.
     ///
     /// # Errors
-    /// If the world fails.
-    pub fn follow(
-        &mut self,
-        from: &BranchSnapshot<'a>,
-        moments: &[u64],
-        observer: &mut dyn RunObserver,
-    ) -> Result<Vec<BranchSnapshot<'a>>, RunError> {
-        let simulation = &mut self.simulation;
-        simulation.restore(&from.0, None)?;
-        let mut passed = Vec::new();
-        for snapshot in moments {
-            while simulation.now() < *snapshot {
-                if simulation.step(observer)?.is_some() {
-                    return Ok(passed);
-                }
-            }
-            passed.push(BranchSnapshot(simulation.snapshot()?));
-        }
-        Ok(passed)
-    }
-
-    /// What is decided when the run itself goes on from a moment until `until_ns` of virtual time since
-    /// power-on, at which every run of the plan pauses.
-    ///
-    /// # Errors
-    /// If the world fails.
-    pub fn decisions(
+    /// The world failed.
+    pub fn replay(
         &mut self,
         from: &BranchSnapshot<'a>,
         until_ns: u64,
+        decisions: Option<&mut Vec<RandomDecision>>,
         observer: &mut dyn RunObserver,
-    ) -> Result<Vec<RandomDecision>, RunError> {
+    ) -> Result<BranchOutcome<'a>, RunError> {
+        self.simulation.restore(&from.run, None)?;
+        let baseline = self.baseline(from);
         let simulation = &mut self.simulation;
-        simulation.restore(&from.0, None)?;
-        let mut noted = DecisionTracker::new(&mut simulation.world, self.plan.nodes.len());
-        while simulation.now() < until_ns && simulation.step(observer)?.is_none() {
-            noted.poll(&mut simulation.world);
+        // An extra pause could end a window where the run itself does not.
+        simulation.pause_ns = 0;
+        let nodes = self.plan.nodes.len();
+        let mut tracked =
+            decisions.map(|list| (list, DecisionTracker::new(&mut simulation.world, nodes)));
+        let mut end = None;
+        while end.is_none() && simulation.now() < until_ns {
+            end = simulation.step(observer)?;
+            if let (None, Some((_, tracker))) = (&end, &mut tracked) {
+                tracker.poll(&mut simulation.world);
+            }
         }
-        Ok(noted.all)
+        if let Some((list, tracker)) = tracked {
+            *list = tracker.all;
+        }
+        self.outcome(from, baseline, end)
     }
 
-    /// Goes on from a moment by the decisions of `tape`, until `until_ns` of virtual time since power-on,
-    /// or until the run is over or a property is certainly violated.
+    /// Restores `from` and continues with `tape` until `until_ns` of virtual time since power-on,
+    /// the end of the run, or a certain violation of a property. The plan's own forks are ignored.
     ///
     /// # Errors
-    /// If the world fails.
+    /// The world failed.
     pub fn run_branch(
         &mut self,
         from: &BranchSnapshot<'a>,
@@ -243,16 +251,17 @@ impl<'a> BranchRunner<'a> {
         until_ns: u64,
         observer: &mut dyn RunObserver,
     ) -> Result<BranchOutcome<'a>, RunError> {
-        self.simulation.branch(&from.0, tape)?;
-        // Else the plan's own seeds would decide again from its next fork on.
+        self.simulation.branch(&from.run, tape)?;
+        // Otherwise the plan's next fork would replace the seeds of `tape`.
         self.simulation.forks = &[];
         self.run_until(from, until_ns, observer)
     }
 
-    /// As [`BranchRunner::run_branch`], but the plan's own seeds decide from each of its forks on, as in the run itself.
+    /// Like [`BranchRunner::run_branch`], but the plan's forks still change the seeds, as in a
+    /// plain run.
     ///
     /// # Errors
-    /// If the world fails.
+    /// The world failed.
     pub fn run_branch_with_forks(
         &mut self,
         from: &BranchSnapshot<'a>,
@@ -260,7 +269,7 @@ impl<'a> BranchRunner<'a> {
         until_ns: u64,
         observer: &mut dyn RunObserver,
     ) -> Result<BranchOutcome<'a>, RunError> {
-        self.simulation.branch(&from.0, tape)?;
+        self.simulation.branch(&from.run, tape)?;
         self.run_until(from, until_ns, observer)
     }
 
@@ -270,15 +279,11 @@ impl<'a> BranchRunner<'a> {
         until_ns: u64,
         observer: &mut dyn RunObserver,
     ) -> Result<BranchOutcome<'a>, RunError> {
+        let baseline = self.baseline(from);
         let simulation = &mut self.simulation;
-        let first = stream_positions(&mut simulation.world, &from.0.controller);
-        let before = simulation.world.executed();
-        let traffic_before = networks(self.plan, &simulation.world.counters());
-        // What was executed before is another walk's.
-        simulation.world.take_coverage();
         simulation.pause_ns = until_ns;
         let mut end = None;
-        // At the end of the run it takes another turn to notice.
+        // The end of the run is only detected by one more step.
         while end.is_none()
             && (simulation.now() < until_ns || simulation.now() >= simulation.controller.end_ns())
         {
@@ -287,73 +292,101 @@ impl<'a> BranchRunner<'a> {
                 end = Some(RunEndReason::Failed);
             }
         }
-        let paused = || RunEndReason::Stopped("it is a part of a run".to_owned());
-        let verdicts = simulation
-            .controller
-            .verdicts(&end.clone().unwrap_or_else(paused));
-        let last = stream_positions(&mut simulation.world, &simulation.controller).into_iter();
-        let drawn = last.filter_map(|(stream, next)| {
-            // Of a node that was booting it is not known how many turns it had had.
-            let unknown = (StreamTopic::of(&stream) != StreamTopic::Schedule).then_some(0);
-            let first = first.get(&stream).copied().or(unknown)?;
+        self.outcome(from, baseline, end)
+    }
+
+    /// Reads the counters just after `from` has been restored.
+    fn baseline(&mut self, from: &BranchSnapshot<'a>) -> BranchBaseline {
+        let world = &mut self.simulation.world;
+        // Discard the coverage of whatever this world executed before.
+        world.take_coverage();
+        BranchBaseline {
+            positions: stream_positions(world, &from.run.controller),
+            executed: world.executed(),
+            traffic: network_summaries(self.plan, &world.counters()),
+        }
+    }
+
+    fn outcome(
+        &mut self,
+        from: &BranchSnapshot<'a>,
+        baseline: BranchBaseline,
+        end: Option<RunEndReason>,
+    ) -> Result<BranchOutcome<'a>, RunError> {
+        let Simulation {
+            world, controller, ..
+        } = &mut self.simulation;
+        let paused = || RunEndReason::Stopped("the branch covers only part of the run".to_owned());
+        let verdicts = controller.verdicts(&end.clone().unwrap_or_else(paused));
+        let positions = stream_positions(world, controller).into_iter();
+        let drawn = positions.filter_map(|(stream, next)| {
+            // The initial scheduling position of a node that was still booting is unknown.
+            let default = (StreamTopic::of(&stream) != StreamTopic::Schedule).then_some(0);
+            let first = baseline.positions.get(&stream).copied().or(default)?;
             (first < next).then_some((stream, first..next))
         });
-        let counters = simulation.world.counters();
-        let snapshot = match &end {
-            // A snapshot would copy all that the guests have written since the last one.
-            Some(RunEndReason::Stopped(why)) if is_shortage(why) => from.0.clone(),
-            _ => simulation.snapshot()?,
-        };
+        let counters = world.counters();
+        let traffic = network_summaries(self.plan, &counters)
+            .into_iter()
+            .zip(&baseline.traffic);
         Ok(BranchOutcome {
-            unjudged: incomplete_reason(self.plan, &simulation.controller, &counters)
-                .or_else(|| super::evidence::incomplete_reason(&verdicts)),
+            unjudged: incomplete_reason(self.plan, controller, &counters)
+                .or_else(|| evidence::incomplete_reason(&verdicts)),
             drawn: drawn.collect(),
-            crashes: simulation
-                .controller
+            crashes: controller
                 .injector()
-                .available_crashes(simulation.controller.since_ready()),
-            end,
-            moment: BranchSnapshot(snapshot),
+                .available_crashes(controller.since_ready()),
             verdicts,
-            sights: simulation.controller.observed_state().clone(),
-            coverage: simulation.world.take_coverage(),
-            traffic: {
-                let now = networks(self.plan, &counters);
-                let both = now.iter().zip(&traffic_before);
-                both.map(|(now, before)| now.since(before)).collect()
+            sights: controller.observed_state().clone(),
+            coverage: world.take_coverage(),
+            traffic: traffic.map(|(now, before)| now.since(before)).collect(),
+            faults: controller.fault_count(),
+            instructions: world.executed() - baseline.executed,
+            steps: world.pct_steps(),
+            moment: match &end {
+                // Taking a snapshot would copy every page written since the last one.
+                Some(RunEndReason::Stopped(reason)) if is_shortage(reason) => from.clone(),
+                _ => self.snapshot()?,
             },
-            faults: simulation.controller.fault_count(),
-            instructions: simulation.world.executed() - before,
-            steps: simulation.world.pct_steps(),
+            end,
         })
     }
 
-    /// When the run ends, in nanoseconds of virtual time since power-on, once all nodes are ready.
+    fn snapshot(&mut self) -> Result<BranchSnapshot<'a>, RunError> {
+        // Hash first: the snapshot then includes the disks' page hashes, so a branch from it hashes only the
+        // pages that it writes.
+        let state_hash = self.simulation.world.state_hash()?.unchained() as u64;
+        let run = self.simulation.snapshot()?;
+        Ok(BranchSnapshot { run, state_hash })
+    }
+
+    /// When the run ends, in nanoseconds of virtual time since power-on. Valid once the cluster is
+    /// ready.
     #[must_use]
     pub fn end_ns(&self) -> u64 {
         self.simulation.controller.end_ns()
     }
 
-    /// Which ways code went since the last walk, or since power-on.
+    /// Takes the edges hit since the last branch, or since power-on.
     pub fn take_coverage(&mut self) -> Vec<EdgeHit> {
         self.simulation.world.take_coverage()
     }
 
-    /// What guests have shown of their state up to now.
+    /// The guests' observable state at the current time.
     #[must_use]
     pub fn observed_state(&self) -> ObservedState {
         self.simulation.controller.observed_state().clone()
     }
 }
 
-/// The number of the next decision of streams, by their names.
+/// The number of the next decision of each stream, by stream name.
 fn stream_positions(world: &mut World, controller: &RunController<'_>) -> BTreeMap<String, u64> {
-    let of_nodes = (0..controller.plan.nodes.len()).flat_map(|node| world.stream_positions(node));
-    let all = of_nodes.chain(controller.injector().stream_states().cloned());
+    let from_nodes = (0..controller.plan.nodes.len()).flat_map(|node| world.stream_positions(node));
+    let all = from_nodes.chain(controller.injector().stream_states().cloned());
     all.map(|state| (state.name, state.next)).collect()
 }
 
-/// See [`BranchOutcome::unjudged`].
+/// Computes [`BranchOutcome::unjudged`].
 fn incomplete_reason(
     plan: &Plan,
     controller: &RunController<'_>,

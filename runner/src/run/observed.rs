@@ -1,4 +1,5 @@
-//! What guests have shown of their state, by which an exploration tells moments apart.
+//! The guests' observable state: published values, stopped nodes and assertion outcomes. A search
+//! uses it to distinguish snapshots.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,17 +10,17 @@ use crate::plan::Plan;
 use crate::property::observation::{NodeChange, ObservationKind, PublishedValue};
 use crate::property::pattern::ConsoleMatcher;
 
-/// How many published values are looked at. Guests could make up any number of names.
+/// The maximum number of published names that are tracked. Guests can invent any number of names.
 const MAX_VALUES: usize = 1_000;
-/// How many outcomes of assertions are looked at.
+/// The maximum number of assertion outcomes that are tracked.
 const MAX_OUTCOMES: usize = 20_000;
 
-/// A published value: a number, or the hash of a text.
+/// A published value: a number, or the hash of a string.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum ObservedValue {
-    /// A number. What does not fit is the nearest one that does.
+    /// A number, clamped to the range of `i64`.
     Number(i64),
-    /// A text.
+    /// The hash of a string.
     Text(u64),
 }
 
@@ -43,12 +44,13 @@ fn short_hash(text: &str) -> u64 {
     u64::from_le_bytes(*first)
 }
 
-/// The patterns by which values are read from consoles, with the names of these.
+/// The named patterns that extract values from console lines.
 #[derive(Debug, Clone)]
 pub(super) struct LogPatterns(Arc<[(String, ConsoleMatcher)]>);
 
 impl LogPatterns {
-    /// Those that a plan's search names. They were checked when it was made.
+    /// Compiles the `log` patterns of the plan's `explore` block, which were validated when the
+    /// plan was compiled.
     pub fn from_plan(plan: &Plan) -> Self {
         let all = plan.explore.iter().flat_map(|explore| &explore.logs);
         Self(
@@ -60,19 +62,19 @@ impl LogPatterns {
     }
 }
 
-/// See the module.
+/// What the guests have revealed of their state up to some point of a run.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ObservedState {
-    /// By name, what each node published last.
+    /// The latest published value, by name and node index.
     pub values: BTreeMap<String, BTreeMap<usize, ObservedValue>>,
-    /// The nodes that do not run.
+    /// The indices of the nodes that have crashed, panicked or exited and have not restarted.
     pub down: BTreeSet<usize>,
-    /// Which assertions were true, and which were false: hashes of the message and the outcome.
+    /// The assertion outcomes seen so far, as hashes of the condition's value and the message.
     pub outcomes: BTreeSet<u64>,
 }
 
 impl ObservedState {
-    /// Takes notice of a line of a node's console.
+    /// Extracts values from a console line of `node`.
     pub(super) fn observe_line(&mut self, node: usize, line: &str, logs: &LogPatterns) {
         for (name, pattern) in logs.0.iter() {
             if let Some(found) = pattern.find(line) {
@@ -88,7 +90,7 @@ impl ObservedState {
         }
     }
 
-    /// Takes notice of something that happened on a node.
+    /// Updates the state with an observation of `node`.
     pub(super) fn observe(&mut self, node: usize, kind: &ObservationKind) {
         match kind {
             ObservationKind::Publish { key, value } => {

@@ -1,4 +1,5 @@
-//! What a search has seen, and the moments that are worth going on from for that.
+//! The corpus: snapshots that reached a new state, a new coverage edge or a better goal value, and
+//! the weighted choice among them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,48 +8,54 @@ use chaosrun_vmm::engine::EdgeHit;
 use chaosrun_vmm::tape::Stream;
 use serde::{Deserialize, Serialize};
 
-use super::{BranchSummary, QUIET_ODDS, SearchSettings, weighted_index};
+use super::settings::{QUIET_ODDS, SearchSettings};
+use crate::executor::BranchSummary;
 use crate::explore::cell::{CellId, CellMapper};
 use crate::explore::goal::{GoalFeedback, TimeLeft};
+use crate::explore::strategy::weighted_index;
 use crate::explore::tree::{ROOT, SearchTree, TreeNodeId};
 use crate::plan::model::{GoalDirection, SearchGoal};
 use crate::run::observed::ObservedState;
 
-/// The most cells that are told apart. With more, each is tried too rarely.
+/// The maximum number of cells. With more, each would be tried too rarely.
 const MAX_CELLS: usize = 2_000;
-/// One branch of so many that change something goes on from where code went a new way.
+/// One in this many draws takes a snapshot from the coverage frontier.
 const FRONTIER_ODDS: u64 = 4;
-/// With fewer cells, which tell little then, it is all but that one.
+/// With fewer cells than this, states give little guidance, and the frontier's odds are inverted
+/// (three in four).
 const FEW_CELLS: usize = 4;
-/// One branch of so many goes on from a moment that came furthest toward a goal, if there is one.
+/// If there are goals, one in this many draws takes one of a goal's best snapshots.
 const GOAL_ODDS: u64 = 4;
-/// The most moments that are gone on from because code was executed there that was not before.
+/// The maximum number of snapshots in the coverage frontier.
 const MAX_FRONTIER: usize = 1_000;
-/// Guests add no goals beyond so many.
+/// Guests cannot add goals beyond this number.
 const MAX_GOALS: usize = 32;
-/// How often a way was gone counts by its binary logarithm, up to this.
+/// Edge hit counts are bucketed by their binary logarithm, up to this bucket.
 const MAX_BUCKET: u32 = 7;
 
-/// The moment that stands for a cell: the one with the fewest faults, and of those the earliest.
+/// A corpus entry. As the representative of a cell, it is the snapshot with the fewest faults, and
+/// the earliest among those.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Elite {
-    moment: TreeNodeId,
+    #[serde(rename = "moment")]
+    node: TreeNodeId,
     faults: u64,
     at_ns: u64,
-    sights: ObservedState,
-    /// How often it was gone on from.
+    #[serde(rename = "sights")]
+    observed: ObservedState,
+    /// How often a branch was started from it.
     chosen: u64,
-    /// How many branches came to the cell.
+    /// How many branches ended in its cell.
     visits: u64,
 }
 
 impl Elite {
     fn new(node_id: TreeNodeId, faults: u64, at_ns: u64, observed: &ObservedState) -> Self {
         Self {
-            moment: node_id,
+            node: node_id,
             faults,
             at_ns,
-            sights: ObservedState {
+            observed: ObservedState {
                 outcomes: BTreeSet::new(),
                 ..observed.clone()
             },
@@ -57,9 +64,10 @@ impl Elite {
         }
     }
 
-    /// How much it is worth to go on from here: more if that was done rarely, and few came here.
+    /// The weight for selection: higher if it was rarely chosen and its cell rarely visited, and
+    /// zero at the depth limit.
     fn weight(&self, tree: &SearchTree, settings: &SearchSettings) -> u64 {
-        if tree.get(self.moment).depth >= settings.depth {
+        if tree.get(self.node).depth >= settings.depth {
             return 0;
         }
         let weight = (1 << 20) / (1 + self.chosen) / u64::from(1 + self.visits.max(1).ilog2());
@@ -76,65 +84,70 @@ impl Elite {
     }
 }
 
-/// What was new about a branch.
+/// What a branch did that no earlier branch had done.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Novelty {
-    /// Outcomes of assertions.
+    /// The number of new assertion outcomes.
     pub outcomes: u64,
-    /// Ways that code had never gone.
+    /// The number of edges hit for the first time.
     pub edges: u64,
-    /// One of these, or one that it had never gone about as often.
+    /// One of the new edges, or else an edge that reached a higher hit count bucket.
     edge: Option<u32>,
-    /// Whether its end is in a new cell.
+    /// Whether the branch ended in a new cell.
     pub cell: bool,
-    /// Whether it came further toward a goal.
+    /// Whether it improved on a goal.
     goal_progress: bool,
 }
 
 impl Novelty {
-    /// How much that is.
+    /// The branch's reward for the bandit. Coverage and goal progress together count at most once.
     pub fn count(self) -> u64 {
         u64::from(self.cell) + self.outcomes + u64::from(self.edge.is_some() || self.goal_progress)
     }
 }
 
-/// See the module.
+/// Everything that the search has seen, and the snapshots from which it forks new branches.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Corpus {
-    scheme: CellMapper,
+    #[serde(rename = "scheme")]
+    mapper: CellMapper,
     cells: BTreeMap<CellId, Elite>,
-    /// Moments in known cells that came there by what was not executed before, by one such way.
+    /// The coverage frontier: snapshots in known cells whose branch had new coverage, keyed by one
+    /// such edge.
     frontier: BTreeMap<u32, Elite>,
+    /// The hashes of all assertion outcomes seen so far.
     outcomes: BTreeSet<u64>,
-    /// The ways that code went, each with the highest bucket of how often it did in a branch.
-    ways: BTreeMap<u32, u32>,
-    /// What came furthest toward each goal.
-    toward: Vec<GoalFeedback<Elite>>,
+    /// Every edge hit so far, with its highest hit count bucket in a single branch.
+    #[serde(rename = "ways")]
+    edges: BTreeMap<u32, u32>,
+    /// The best snapshots for each goal.
+    #[serde(rename = "toward")]
+    goals: Vec<GoalFeedback<Elite>>,
 }
 
 impl Corpus {
-    /// A corpus of the root alone, where `sights` is what guests have shown.
+    /// Creates a corpus that contains only the root, whose state is `observed`.
     pub(super) fn new(goals: &[SearchGoal], ready_ns: u64, observed: &ObservedState) -> Self {
         let mut corpus = Self {
             outcomes: observed.outcomes.clone(),
-            toward: goals.iter().cloned().map(GoalFeedback::new).collect(),
+            goals: goals.iter().cloned().map(GoalFeedback::new).collect(),
             ..Self::default()
         };
-        corpus.scheme.learn(observed);
+        corpus.mapper.learn(observed);
         corpus.set_elite(Elite::new(ROOT, 0, ready_ns, observed));
         corpus
     }
 
-    /// Draws a moment to go on from.
+    /// Draws the tree node for the next branch from a goal, the coverage frontier or the cells.
     pub(super) fn choose(
         &mut self,
         tree: &SearchTree,
         settings: &SearchSettings,
         draws: &mut Stream,
     ) -> TreeNodeId {
-        if !self.toward.is_empty() && draws.below(GOAL_ODDS) == 0 {
-            let goal = draws.below(self.toward.len() as u64) as usize;
-            let mut elites: Vec<&mut Elite> = self.toward[goal].entries_mut().collect();
+        if !self.goals.is_empty() && draws.below(GOAL_ODDS) == 0 {
+            let goal = draws.below(self.goals.len() as u64) as usize;
+            let mut elites: Vec<&mut Elite> = self.goals[goal].entries_mut().collect();
             if let Some(node_id) = draw(&mut elites, tree, settings, draws) {
                 return node_id;
             }
@@ -150,51 +163,54 @@ impl Corpus {
         draw(&mut cells, tree, settings, draws).unwrap_or(ROOT)
     }
 
-    /// Takes notice of what happened on the way of a branch.
+    /// Records a branch's edges and assertion outcomes, and returns which were new.
     pub(super) fn record_coverage(&mut self, summary: &BranchSummary) -> Novelty {
-        let before = (self.outcomes.len(), self.ways.len());
+        let before = (self.outcomes.len(), self.edges.len());
         self.outcomes.extend(&summary.sights.outcomes);
-        let (mut first, mut more) = (None, None);
-        for &EdgeHit { way, times } in &summary.coverage {
+        let (mut new_edge, mut hotter_edge) = (None, None);
+        for &EdgeHit { way: edge, times } in &summary.coverage {
             let bucket = times.max(1).ilog2().min(MAX_BUCKET);
-            // Fewer times than before are no news: that depends on where branches end.
-            match self.ways.get(&way) {
-                None => first = first.or(Some(way)),
-                Some(known) if *known < bucket => more = more.or(Some(way)),
+            // A lower hit count is not novel, because it depends on where the branch ends.
+            match self.edges.get(&edge) {
+                None => new_edge = new_edge.or(Some(edge)),
+                Some(known) if *known < bucket => hotter_edge = hotter_edge.or(Some(edge)),
                 Some(_) => continue,
             }
-            self.ways.insert(way, bucket);
+            self.edges.insert(edge, bucket);
         }
         for name in summary.sights.values.keys() {
             self.adopt_goal(name);
         }
         Novelty {
             outcomes: (self.outcomes.len() - before.0) as u64,
-            edges: (self.ways.len() - before.1) as u64,
-            edge: first.or(more),
+            edges: (self.edges.len() - before.1) as u64,
+            edge: new_edge.or(hotter_edge),
             ..Novelty::default()
         }
     }
 
-    /// Makes a published value a goal if its name asks for that.
+    /// Makes a published value a goal if its name has the prefix `highest:` or `lowest:`.
     fn adopt_goal(&mut self, name: &str) {
-        for (prefix, way) in [
+        for (prefix, direction) in [
             (HIGHEST, GoalDirection::Highest),
             (LOWEST, GoalDirection::Lowest),
         ] {
             if name.starts_with(prefix)
-                && self.toward.len() < MAX_GOALS
-                && self.toward.iter().all(|known| known.goal.value != name)
+                && self.goals.len() < MAX_GOALS
+                && self.goals.iter().all(|known| known.goal.value != name)
             {
                 let value = name.to_owned();
-                self.toward
-                    .push(GoalFeedback::new(SearchGoal { value, way }));
+                self.goals.push(GoalFeedback::new(SearchGoal {
+                    value,
+                    way: direction,
+                }));
             }
         }
     }
 
-    /// Keeps the end of a branch if it is worth going on from, as the moment that `add` makes of it, and adds
-    /// to the `news`. Of its run a part is `left`.
+    /// Offers the end of a branch to the corpus, and completes its `novelty`. If the corpus accepts
+    /// it, `add` creates its tree node, which is returned. `left` is the time that remains of the
+    /// run.
     pub(super) fn offer(
         &mut self,
         summary: &BranchSummary,
@@ -202,10 +218,10 @@ impl Corpus {
         left: TimeLeft,
         add: impl FnOnce() -> TreeNodeId,
     ) -> Option<TreeNodeId> {
-        if self.scheme.learn(&summary.sights) {
+        if self.mapper.learn(&summary.sights) {
             self.rebuild_cells();
         }
-        let cell = self.scheme.cell(&summary.sights);
+        let cell = self.mapper.cell(&summary.sights);
         let known = self.cells.get_mut(&cell);
         novelty.cell = known.is_none();
         let better = known.is_none_or(|elite| {
@@ -213,14 +229,14 @@ impl Corpus {
             (summary.faults, summary.at_ns) < elite.rank()
         });
         let is_elite = better || novelty.outcomes > 0;
-        let way = novelty
+        let edge = novelty
             .edge
             .filter(|_| !is_elite && self.frontier.len() < MAX_FRONTIER);
-        let goals = self.toward.iter_mut();
+        let goals = self.goals.iter_mut();
         let improved = goals.filter_map(|goal| Some((goal.observe(&summary.sights, left)?, goal)));
         let improved: Vec<_> = improved.collect();
         novelty.goal_progress = !improved.is_empty();
-        if !is_elite && way.is_none() && !novelty.goal_progress {
+        if !is_elite && edge.is_none() && !novelty.goal_progress {
             return None;
         }
         let node_id = add();
@@ -230,28 +246,29 @@ impl Corpus {
         }
         if is_elite {
             self.set_elite(elite);
-        } else if let Some(way) = way {
-            self.frontier.insert(way, elite);
+        } else if let Some(edge) = edge {
+            self.frontier.insert(edge, elite);
         }
         Some(node_id)
     }
 
-    /// A moment stands for its cell from now on.
+    /// Makes `elite` the representative of its cell, and coarsens the cells if there are too many.
     fn set_elite(&mut self, mut elite: Elite) {
-        let cell = self.scheme.cell(&elite.sights);
+        let cell = self.mapper.cell(&elite.observed);
         if let Some(before) = self.cells.get(&cell) {
             elite.visits = before.visits;
         }
         self.cells.insert(cell, elite);
-        while self.cells.len() > MAX_CELLS && self.scheme.coarsen() {
+        while self.cells.len() > MAX_CELLS && self.mapper.coarsen() {
             self.rebuild_cells();
         }
     }
 
-    /// Puts moments into cells again, after the scheme has changed.
+    /// Recomputes the cell of every elite after the mapping has changed, merging those that
+    /// collide.
     fn rebuild_cells(&mut self) {
         for elite in std::mem::take(&mut self.cells).into_values() {
-            let cell = self.scheme.cell(&elite.sights);
+            let cell = self.mapper.cell(&elite.observed);
             match self.cells.get_mut(&cell) {
                 None => {
                     self.cells.insert(cell, elite);
@@ -268,33 +285,33 @@ impl Corpus {
         }
     }
 
-    /// The moments that may be gone on from.
+    /// The tree nodes of all entries.
     pub(super) fn node_ids(&self) -> impl Iterator<Item = TreeNodeId> {
         let elites = self.cells.values().chain(self.frontier.values());
-        let elites = elites.chain(self.toward.iter().flat_map(GoalFeedback::entries));
-        elites.map(|elite| elite.moment)
+        let elites = elites.chain(self.goals.iter().flat_map(GoalFeedback::entries));
+        elites.map(|elite| elite.node)
     }
 
-    /// How many ways branches of programs went.
+    /// The number of distinct edges hit.
     #[must_use]
     pub fn edge_count(&self) -> usize {
-        self.ways.len()
+        self.edges.len()
     }
 
-    /// The goals, each with how far it was come, if a node has shown it at all.
+    /// Each goal with its best value, or `None` if no node has published the value.
     pub fn goal_progress(&self) -> impl Iterator<Item = (&SearchGoal, Option<i64>)> {
-        let goals = self.toward.iter();
-        goals.map(|toward| (&toward.goal, toward.furthest))
+        let goals = self.goals.iter();
+        goals.map(|feedback| (&feedback.goal, feedback.best))
     }
 
-    /// How many cells there are.
+    /// The number of cells.
     #[must_use]
     pub fn cells(&self) -> usize {
         self.cells.len()
     }
 
-    /// How likely it is that another branch comes to a new cell, in thousandths: the part of the cells'
-    /// visits that are the only one (Good and Turing's estimate).
+    /// The probability that the next branch ends in a new cell, in thousandths. This is the
+    /// Good-Turing estimate: the number of cells visited exactly once, divided by all visits.
     #[must_use]
     pub fn novelty_per_mille(&self) -> u64 {
         let visits: u64 = self.cells.values().map(|elite| elite.visits).sum();
@@ -307,7 +324,7 @@ impl Corpus {
     }
 }
 
-/// Draws one of some moments by their weights, and notes that. None if none may be gone on from.
+/// Draws an entry by weight and counts it as chosen. Returns `None` if all are at the depth limit.
 fn draw(
     elites: &mut [&mut Elite],
     tree: &SearchTree,
@@ -320,5 +337,5 @@ fn draw(
     )?;
     let elite = &mut elites[chosen];
     elite.chosen += 1;
-    Some(elite.moment)
+    Some(elite.node)
 }

@@ -1,33 +1,38 @@
-//! What branches left open, which must not pass for having held.
+//! Counts of the branches that were not fully checked, which keep a search from being reported as a
+//! pass.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{BranchSummary, Witness};
+use super::branch::Witness;
+use crate::executor::BranchSummary;
 
-/// The most properties that are counted. Guests name their assertions themselves.
+/// The maximum number of properties counted. Guests choose assertion names, so their number must be
+/// bounded.
 const MAX_PROPERTIES: usize = 20;
 
-/// See the module.
+/// The branches that were not fully checked, and the properties that stayed inconclusive.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InconclusiveBranches {
-    /// In how many branches a run would have reported an error: see [`BranchSummary::unjudged`].
+    /// The number of branches for which a plain run would have reported an error: see
+    /// [`BranchSummary::unjudged`].
     pub unjudged: u64,
-    /// The first of them, and its error.
+    /// The first such branch, and its error.
     pub first: Option<(Witness, String)>,
-    /// How many branches came to the end of their runs.
+    /// The number of branches that reached the end of the run.
     pub ends: u64,
-    /// In how many of those a property could not be decided, by its name.
+    /// For each property, the number of those branches in which it was inconclusive.
     pub undecided: BTreeMap<String, u64>,
 }
 
 impl InconclusiveBranches {
-    /// Counts a branch, to which `witness` tells the way.
+    /// Counts a branch. `witness` describes its timeline and is called only when needed.
     pub(super) fn record(&mut self, summary: &BranchSummary, witness: impl FnOnce() -> Witness) {
-        if let Some(why) = &summary.unjudged {
+        if let Some(reason) = &summary.unjudged {
             self.unjudged += 1;
-            self.first.get_or_insert_with(|| (witness(), why.clone()));
+            self.first
+                .get_or_insert_with(|| (witness(), reason.clone()));
         }
         self.ends += u64::from(summary.complete);
         for property in &summary.undecided {

@@ -1,65 +1,75 @@
-//! What the last branches left to the arms that can't go on from just any moment.
+//! Starting points for the strategies that cannot fork from an arbitrary snapshot: ambushes, second
+//! passes of PCT, and redrawn decisions. They are collected from the most recent branches.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use chaosrun_vmm::tape::{Stream, StreamTopic, TapeRedraw};
 use serde::{Deserialize, Serialize};
 
-use super::{PlannedBranch, weighted_index};
-use crate::explore::strategy::{SEED_LIMIT, Strategy};
+use super::branch::PlannedBranch;
+use crate::explore::strategy::{SEED_LIMIT, Strategy, weighted_index};
 use crate::explore::tree::TreeNodeId;
 use crate::run::DrawRanges;
 
-/// So many of each kind are remembered.
+/// The number of entries in each queue.
 const CAPACITY: usize = 32;
-/// The binary logarithm of the most decisions in a row that are changed.
+/// The binary logarithm of the maximum number of consecutive decisions that are redrawn.
 const MAX_REDRAW_LOG2: u64 = 4;
 
-/// One of so many branches of PCT is a first pass, once one has counted any steps.
+/// Once a first pass has counted steps, one in this many PCT branches is another first pass.
 const FIRST_PASS_ODDS: u64 = 8;
 
-/// See the module.
+/// Bounded queues of recent starting points, one kind for each strategy that needs them.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct RecentBranches {
-    /// Moments at which crashes can be brought about, by how many.
-    lairs: BTreeMap<u64, VecDeque<TreeNodeId>>,
-    /// Branches that brought something, with what was decided in them.
-    fruitful: VecDeque<(PlannedBranch, DrawRanges)>,
-    /// Moments from which a pass of PCT was made, with the steps that it had.
-    counted: VecDeque<(TreeNodeId, u32)>,
+    /// Snapshots from which an ambush can still inject crashes, by the number of crashes available.
+    #[serde(rename = "lairs")]
+    crash_candidates: BTreeMap<u64, VecDeque<TreeNodeId>>,
+    /// Branches that had novelty, with the decisions drawn in them.
+    #[serde(rename = "fruitful")]
+    interesting: VecDeque<(PlannedBranch, DrawRanges)>,
+    /// Snapshots from which a PCT pass was run, with the number of steps that it counted.
+    #[serde(rename = "counted")]
+    pct_passes: VecDeque<(TreeNodeId, u32)>,
 }
 
 impl RecentBranches {
-    /// So many crashes can be brought about from a moment on.
+    /// Records a snapshot from which an ambush can inject `crashes` crashes.
     pub fn add_crash_candidate(&mut self, node_id: TreeNodeId, crashes: u64) {
         if crashes > 0 {
-            remember(self.lairs.entry(crashes).or_default(), node_id);
+            remember(self.crash_candidates.entry(crashes).or_default(), node_id);
         }
     }
 
-    /// Draws a moment for an ambush, which is worth far more with several crashes.
+    /// Draws a snapshot for an ambush. The weight is the cube of the available crashes, because
+    /// several crashes are far more effective than one.
     pub fn draw_crash_candidate(&self, draws: &mut Stream) -> Option<TreeNodeId> {
-        let chosen = weighted_index(self.lairs.keys().map(|crashes| crashes.pow(3)), draws)?;
-        let candidates = self.lairs.values().nth(chosen)?;
+        let chosen = weighted_index(
+            self.crash_candidates.keys().map(|crashes| crashes.pow(3)),
+            draws,
+        )?;
+        let candidates = self.crash_candidates.values().nth(chosen)?;
         Some(candidates[draws.below(candidates.len() as u64) as usize])
     }
 
-    /// A pass of PCT from a moment had so many steps.
+    /// Records that a PCT pass from a snapshot counted `steps` steps.
     pub fn add_pct_pass(&mut self, node_id: TreeNodeId, steps: u32) {
         if steps > 0 {
-            remember(&mut self.counted, (node_id, steps));
+            remember(&mut self.pct_passes, (node_id, steps));
         }
     }
 
-    /// Draws the moment and the steps of a second pass. None if it is to be a first one.
+    /// Draws the snapshot and step count for a second PCT pass. Returns `None` to request a first
+    /// pass.
     pub fn draw_pct_pass(&self, draws: &mut Stream) -> Option<(TreeNodeId, u32)> {
         let drawn = self
-            .counted
-            .get(draws.below(self.counted.len() as u64) as usize);
+            .pct_passes
+            .get(draws.below(self.pct_passes.len() as u64) as usize);
         drawn.copied().filter(|_| draws.below(FIRST_PASS_ODDS) != 0)
     }
 
-    /// A branch has brought something. Of its decisions those may be changed that these arms are about.
+    /// Records a branch that had novelty. Only decisions in the topics of `strategies` may be
+    /// redrawn later.
     pub fn add_interesting(
         &mut self,
         branch: &PlannedBranch,
@@ -73,16 +83,17 @@ impl RecentBranches {
                 .any(|strategy| strategy.topics().contains(&StreamTopic::of(stream)))
         });
         if !drawn.is_empty() {
-            remember(&mut self.fruitful, (branch.clone(), drawn));
+            remember(&mut self.interesting, (branch.clone(), drawn));
         }
     }
 
-    /// One of those branches with one other decision, or a few in a row. None of them was taken before the
-    /// branch began, so that a run from power-on by the same tape comes the same way.
+    /// Copies an interesting branch and redraws one decision or a few consecutive ones. They were
+    /// all drawn after the branch began, so a run from power-on with the same tape follows the same
+    /// path.
     pub fn draw_mutant(&self, draws: &mut Stream) -> Option<PlannedBranch> {
         let (branch, drawn) = self
-            .fruitful
-            .get(draws.below(self.fruitful.len() as u64) as usize)?;
+            .interesting
+            .get(draws.below(self.interesting.len() as u64) as usize)?;
         let (stream, all) = drawn.iter().nth(draws.below(drawn.len() as u64) as usize)?;
         let first = draws.range(all.start, all.end - 1);
         let count = 1 << (draws.below(2) * draws.range(1, MAX_REDRAW_LOG2));
@@ -96,19 +107,20 @@ impl RecentBranches {
         Some(branch)
     }
 
-    /// The moments that may be gone on from.
+    /// The tree nodes that the queues refer to.
     pub fn node_ids(&self) -> impl Iterator<Item = TreeNodeId> {
-        let candidates = self.lairs.values().flatten().copied();
-        let counted = self.counted.iter().map(|(node_id, _)| *node_id);
+        let candidates = self.crash_candidates.values().flatten().copied();
+        let pct_passes = self.pct_passes.iter().map(|(node_id, _)| *node_id);
         candidates
-            .chain(counted)
-            .chain(self.fruitful.iter().map(|(branch, _)| branch.from))
+            .chain(pct_passes)
+            .chain(self.interesting.iter().map(|(branch, _)| branch.from))
     }
 }
 
-fn remember<T>(last: &mut VecDeque<T>, one: T) {
-    if last.len() == CAPACITY {
-        last.pop_front();
+/// Appends to a queue, dropping its oldest entry if it is full.
+fn remember<T>(queue: &mut VecDeque<T>, entry: T) {
+    if queue.len() == CAPACITY {
+        queue.pop_front();
     }
-    last.push_back(one);
+    queue.push_back(entry);
 }

@@ -1,11 +1,14 @@
-//! The search on a maze instead of machines: walls make random walks hopeless.
+//! Tests of the search on a simulated maze instead of machines. A random walk has almost no chance
+//! of solving it.
 
+use chaosrun_vmm::engine::EdgeHit;
 use chaosrun_vmm::tape::StreamTopic;
 
 use super::*;
+use crate::plan::model::RedrawSpec;
 use crate::run::observed::ObservedValue;
 
-/// Only to the right, down, and back; the way winds through all rows.
+/// The width of a row. The player must cross a row to move down to the next one.
 const SIZE: i64 = 12;
 const MOVES: u64 = 6;
 const STRETCH: u64 = 10;
@@ -17,12 +20,13 @@ struct MazePlayer {
     x: i64,
     y: i64,
     step: u64,
-    /// How long it has been in the last row.
+    /// How many ticks the player has spent in the last row.
     ticks_in_last_row: u64,
 }
 
 impl MazePlayer {
-    /// A wrong move leads back to the beginning of the row. In the last one it stays.
+    /// Makes one tick's moves. A wrong move returns to the start of the row. In the last row, the
+    /// player stays.
     fn advance(&mut self, tape: &Tape) {
         if self.y >= LAST {
             self.ticks_in_last_row += 1;
@@ -43,7 +47,8 @@ impl MazePlayer {
         }
     }
 
-    /// The property is violated after so long in the last row, of which nothing is seen.
+    /// The branch result. The property is violated after `delay` ticks in the last row, which the
+    /// observed state does not reveal.
     fn summary(&self, at_ns: u64, delay: u64) -> BranchSummary {
         let mut observed = ObservedState::default();
         for (name, value) in [("x", self.x), ("y", self.y)] {
@@ -138,7 +143,7 @@ fn inputs_solve_a_maze_that_fresh_seeds_do_not() {
     }
 }
 
-/// No short branch is kept there, for nothing new is seen.
+/// The last row produces no novelty, so only a long run can stay there long enough.
 #[test]
 fn a_failure_that_needs_a_long_time_in_one_state_is_found() {
     for seed in 0..5 {
@@ -156,7 +161,7 @@ fn the_witness_reproduces_the_failure() {
     let mut tape = maze.search.tree.get(ROOT).tape.clone();
     assert!(
         !found.redraws.is_empty(),
-        "single decisions were changed on the way"
+        "the path redraws individual decisions"
     );
     for RedrawSpec {
         stream,
@@ -175,9 +180,9 @@ fn the_witness_reproduces_the_failure() {
     let mut forks = found.forks.iter().peekable();
     for at_ns in (0..found.at_ns).step_by(STRETCH as usize) {
         if let Some(fork) = forks.next_if(|fork| fork.at_ns == at_ns) {
-            tape.sow(
+            tape.reseed_topic(
                 StreamTopic::Inputs,
-                fork.inputs.expect("inputs are changed"),
+                fork.inputs.expect("the fork reseeds the inputs"),
             );
         }
         player.advance(&tape);
@@ -266,7 +271,10 @@ fn storms_from_the_root_also_reseed_inputs() {
         goals: Vec::new(),
     };
     let search = Search::new(settings, Tape::new(1), 0, &ObservedState::default());
-    let storms = search.planned().iter().filter(|one| one.tape.has_storms());
+    let storms = search
+        .planned()
+        .iter()
+        .filter(|one| one.tape.storms_enabled());
     let inputs: BTreeSet<u64> = storms
         .map(|one| one.tape.seed_of(StreamTopic::Inputs))
         .collect();

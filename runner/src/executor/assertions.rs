@@ -1,4 +1,5 @@
-//! The guests' assertions over all timelines of a search: in how many each was true, and in how many false.
+//! Counts of the guests' SDK assertions across the branches of a search: in how many timelines each
+//! was true, and in how many it was false.
 
 use std::collections::BTreeMap;
 
@@ -10,65 +11,72 @@ use crate::outcome::model::{
 use crate::outcome::time::{counted, thousands};
 use crate::property::CheckResult;
 
-/// An assertion in several timelines.
+/// The counts of one assertion.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct AssertionCount {
     name: String,
     kind: PropertyKind,
-    place: Option<FileLocation>,
-    /// In how many it was true at least once.
-    held: u64,
-    /// In how many it was false at least once.
-    not: u64,
+    #[serde(rename = "place")]
+    location: Option<FileLocation>,
+    /// The number of timelines in which it was true at least once.
+    #[serde(rename = "held")]
+    true_in: u64,
+    /// The number of timelines in which it was false at least once.
+    #[serde(rename = "not")]
+    false_in: u64,
 }
 
-/// See the module.
+/// For each SDK assertion, the number of timelines in which it was true and in which it was false.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AssertionCounts {
     timelines: u64,
-    /// By their [identities](CheckResult::identity).
-    known: BTreeMap<String, AssertionCount>,
+    /// Keyed by [identity](CheckResult::identity).
+    #[serde(rename = "known")]
+    by_identity: BTreeMap<String, AssertionCount>,
 }
 
 impl AssertionCounts {
-    /// Those of one timeline, of which this was judged.
+    /// The counts for a single timeline with these check results.
     #[must_use]
     pub fn from_results(results: &[CheckResult]) -> Self {
-        let own = results.iter().filter(|j| j.origin == PropertyOrigin::Sdk);
-        let known = own.map(|result| {
+        let from_sdk = results
+            .iter()
+            .filter(|result| result.origin == PropertyOrigin::Sdk);
+        let known = from_sdk.map(|result| {
             let assertion = AssertionCount {
                 name: result.name.clone(),
                 kind: result.kind,
-                place: result.guest_location.clone(),
-                held: u64::from(result.counts.passed > 0),
-                not: u64::from(result.counts.failed > 0),
+                location: result.guest_location.clone(),
+                true_in: u64::from(result.counts.passed > 0),
+                false_in: u64::from(result.counts.failed > 0),
             };
             (result.identity(), assertion)
         });
         Self {
             timelines: 1,
-            known: known.collect(),
+            by_identity: known.collect(),
         }
     }
 
-    /// Adds those of other timelines.
+    /// Adds the counts of other timelines.
     pub fn merge(&mut self, other: &Self) {
         self.timelines += other.timelines;
-        for (name, theirs) in &other.known {
-            match self.known.get_mut(name) {
+        for (name, theirs) in &other.by_identity {
+            match self.by_identity.get_mut(name) {
                 Some(own) => {
-                    own.held += theirs.held;
-                    own.not += theirs.not;
+                    own.true_in += theirs.true_in;
+                    own.false_in += theirs.false_in;
                 }
                 None => {
-                    self.known.insert(name.clone(), theirs.clone());
+                    self.by_identity.insert(name.clone(), theirs.clone());
                 }
             }
         }
     }
 
-    /// The same as properties, whose counts are timelines. What was never reached is not decided: a search
-    /// goes on from moments, and few of its timelines come to the end.
+    /// Converts the assertions to property results whose counts are timelines. An assertion that
+    /// was never reached is inconclusive rather than failed, because few branches of a search reach
+    /// the end of the run.
     #[must_use]
     pub fn properties(&self) -> Vec<PropertyResult> {
         let all = counted(self.timelines, "timeline", "timelines");
@@ -76,16 +84,16 @@ impl AssertionCounts {
             let AssertionCount {
                 name,
                 kind,
-                place: location,
-                held,
-                not,
+                location,
+                true_in,
+                false_in,
             } = assertion;
-            let reason = match (held, not) {
+            let reason = match (true_in, false_in) {
                 (0, 0) => format!("never reached in {all}"),
                 _ => format!(
                     "true in {} and false in {} of {all}",
-                    thousands(*held),
-                    thousands(*not)
+                    thousands(*true_in),
+                    thousands(*false_in)
                 ),
             };
             PropertyResult {
@@ -93,24 +101,24 @@ impl AssertionCounts {
                 reason,
                 guest_location: location.clone(),
                 counts: EvaluationCounts {
-                    passed: *held,
-                    failed: *not,
+                    passed: *true_in,
+                    failed: *false_in,
                 },
-                ..PropertyResult::new(name, *kind, verdict(*kind, *held, *not))
+                ..PropertyResult::new(name, *kind, verdict(*kind, *true_in, *false_in))
             }
         };
-        self.known.values().map(property).collect()
+        self.by_identity.values().map(property).collect()
     }
 }
 
-fn verdict(kind: PropertyKind, held: u64, not: u64) -> Verdict {
+fn verdict(kind: PropertyKind, true_in: u64, false_in: u64) -> Verdict {
     use PropertyKind::{AlwaysOrUnreachable, Reachable, Sometimes, Unreachable};
     match kind {
-        Sometimes | Reachable if held > 0 => Verdict::Pass,
+        Sometimes | Reachable if true_in > 0 => Verdict::Pass,
         Sometimes | Reachable => Verdict::Inconclusive,
-        _ if not > 0 => Verdict::Fail,
+        _ if false_in > 0 => Verdict::Fail,
         AlwaysOrUnreachable | Unreachable => Verdict::Pass,
-        _ if held > 0 => Verdict::Pass,
+        _ if true_in > 0 => Verdict::Pass,
         _ => Verdict::Inconclusive,
     }
 }
@@ -122,7 +130,7 @@ mod tests {
     fn timeline(kind: PropertyKind, passed: u64, failed: u64) -> AssertionCounts {
         let mut result = CheckResult::pass("it", kind, "").with_counts(passed, failed);
         result.origin = PropertyOrigin::Sdk;
-        let other = CheckResult::pass("of the scenario", kind, "");
+        let other = CheckResult::pass("a scenario property", kind, "");
         AssertionCounts::from_results(&[result, other])
     }
 
@@ -133,7 +141,7 @@ mod tests {
         }
         let properties = all.properties();
         let [property] = properties.as_slice() else {
-            panic!("there is one: {properties:?}");
+            panic!("expected one property: {properties:?}");
         };
         (property.verdict, property.reason.clone())
     }

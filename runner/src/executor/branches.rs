@@ -1,0 +1,246 @@
+//! The local executor for branch requests. Each worker owns a world, restores the nearest cached snapshot
+//! into it, re-derives any missing snapshots of the path, and runs the branch.
+
+use std::sync::{Arc, Mutex};
+
+use chaosrun_vmm::engine::EdgeHit;
+use chaosrun_vmm::tape::Tape;
+use chaosrun_vmm::world::ThreadPool;
+use serde::{Deserialize, Serialize};
+
+use super::batch::lock;
+use super::cluster::{ClusterSpec, never_ready};
+use super::interface::{Executor, ExecutorError, RequestQueue, Response, StopCheck};
+use super::pool::{CancelObserver, Disposition, Worker, run_workers};
+use super::request::{BranchRequest, CacheHint, Segment, SegmentTape, SnapshotId};
+use super::result::BranchResult;
+use super::snapshot_cache::SnapshotCache;
+use crate::host_memory::{concurrent_runs, resident_bytes};
+use crate::run::observed::ObservedState;
+use crate::run::{BranchRunner, BranchSnapshot, RunEndReason, RunObserver};
+
+type SharedCache<'a> = Mutex<SnapshotCache<Arc<BranchSnapshot<'a>>>>;
+
+/// Executes [`BranchRequest`]s for one cluster on local threads.
+pub struct BranchExecutor<'a> {
+    runners: Vec<BranchRunner<'a>>,
+    cache: SharedCache<'a>,
+    root: RootState,
+}
+
+/// A description of the ready cluster, from which every path starts.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct RootState {
+    /// When the cluster became ready, in nanoseconds of virtual time since power-on.
+    pub ready_ns: u64,
+    /// When a run ends, in the same unit.
+    pub end_ns: u64,
+    /// The [state hash](BranchSnapshot::state_hash) of the ready cluster.
+    pub state_hash: u64,
+    /// The tape in effect.
+    pub tape: Tape,
+    /// The guests' observable state.
+    pub observed: ObservedState,
+    /// The edges hit since power-on. Empty if the ready cluster came from the cache.
+    pub coverage: Vec<EdgeHit>,
+}
+
+impl<'a> BranchExecutor<'a> {
+    /// Runs the cluster until it is ready, and creates `jobs` workers, or as many as fit in memory. The
+    /// snapshot cache shrinks whenever the process has grown beyond `memory_limit` bytes. The inner error
+    /// says how the run ended if the cluster never became ready.
+    ///
+    /// # Errors
+    /// A world cannot be built or fails, or `stop` returned a reason.
+    pub fn new(
+        spec: ClusterSpec<'a>,
+        jobs: usize,
+        memory_limit: u64,
+        stop: StopCheck<'_>,
+    ) -> Result<Result<Self, RunEndReason>, ExecutorError> {
+        // Loading a cached cluster never polls `stop`, and the cache must not change the outcome.
+        if let Some(reason) = stop() {
+            return Err(ExecutorError::Stopped(reason));
+        }
+        // A new property may end the run before the cluster is ready. Only a run from power-on reports that.
+        let cached = spec.cached_ready_snapshot().and_then(|(world, ready)| {
+            let mut runner = spec.runner(world);
+            let snapshot = runner.start_at(&ready).ok()?;
+            Some((runner, snapshot))
+        });
+        let (mut first, snapshot) = match cached {
+            Some(cached) => cached,
+            None => {
+                let mut runner = spec.runner(spec.world()?);
+                match runner.start(&mut CancelObserver(|_| stop()))? {
+                    Ok(snapshot) => (runner, snapshot),
+                    Err(end) => return never_ready(end),
+                }
+            }
+        };
+        let root = RootState {
+            ready_ns: snapshot.at_ns(),
+            end_ns: first.end_ns(),
+            state_hash: snapshot.state_hash(),
+            tape: snapshot.tape().clone(),
+            observed: first.observed_state(),
+            coverage: first.take_coverage(),
+        };
+        let mut runners = vec![first];
+        for _ in 1..concurrent_runs(spec.plan, jobs) {
+            match spec.fork(snapshot.checkpoint()) {
+                Ok(world) => runners.push(spec.runner(world)),
+                // Results do not depend on the number of workers.
+                Err(error) if error.is_out_of_memory() => break,
+                Err(error) => return Err(error.into()),
+            }
+        }
+        tracing::info!(
+            workers = runners.len(),
+            root.ready_ns,
+            "branch executor ready"
+        );
+        Ok(Ok(Self {
+            runners,
+            cache: Mutex::new(SnapshotCache::new(Arc::new(snapshot), memory_limit)),
+            root,
+        }))
+    }
+
+    /// The ready cluster.
+    #[must_use]
+    pub const fn root(&self) -> &RootState {
+        &self.root
+    }
+
+    /// The number of snapshots that were not cached and had to be re-derived.
+    #[must_use]
+    pub fn cache_misses(&self) -> u64 {
+        lock(&self.cache).misses
+    }
+}
+
+impl Executor<BranchRequest> for BranchExecutor<'_> {
+    fn execute(&mut self, queue: &dyn RequestQueue<BranchRequest, Response<BranchRequest>>) {
+        let workers = self.runners.iter_mut().map(|runner| BranchWorker {
+            runner,
+            cache: &self.cache,
+            root: &self.root,
+            queue,
+        });
+        let mut workers: Vec<_> = workers.collect();
+        let threads = workers.len().min(queue.remaining());
+        run_workers(&mut workers, threads, queue);
+    }
+}
+
+struct BranchWorker<'w, 'a> {
+    runner: &'w mut BranchRunner<'a>,
+    cache: &'w SharedCache<'a>,
+    root: &'w RootState,
+    queue: &'w dyn RequestQueue<BranchRequest, Response<BranchRequest>>,
+}
+
+impl Worker<BranchRequest> for BranchWorker<'_, '_> {
+    type Output = BranchResult;
+    type Error = ExecutorError;
+
+    fn run(
+        &mut self,
+        request: &BranchRequest,
+        _: &ThreadPool,
+        observer: &mut dyn RunObserver,
+    ) -> Response<BranchRequest> {
+        check_hash(self.root.ready_ns, self.root.state_hash, request.root_hash);
+        self.apply_hints();
+        let mut id = SnapshotId::ROOT;
+        let ids = request.path.iter().map(|step| {
+            id = id.child(&step.segment);
+            id
+        });
+        let ids: Vec<SnapshotId> = ids.collect();
+        let (mut start, cached) = lock(self.cache).nearest(&ids);
+        if let Some(step) = request.path[..cached].last() {
+            check_hash(start.at_ns(), start.state_hash(), step.state_hash);
+        }
+        for (index, step) in request.path.iter().enumerate().skip(cached) {
+            let until_ns = step.segment.until_ns;
+            tracing::debug!(depth = index + 1, until_ns, "re-deriving a snapshot");
+            start = Arc::new(self.run_segment(&start, &step.segment, observer)?.1);
+            assert_eq!(
+                start.at_ns(),
+                until_ns,
+                "a re-derived snapshot has another time"
+            );
+            check_hash(until_ns, start.state_hash(), step.state_hash);
+            // A resumed search starts with an empty cache, and would otherwise replay each path from the root.
+            lock(self.cache).insert(ids[index], index + 1, Arc::clone(&start));
+        }
+        let (result, end) = self.run_segment(&start, &request.segment, observer)?;
+        if request.cache_end && !result.summary.over {
+            let end_id = id.child(&request.segment);
+            lock(self.cache).insert(end_id, ids.len() + 1, Arc::new(end));
+        }
+        Ok(result)
+    }
+
+    fn after(&self, response: &Response<BranchRequest>) -> Disposition {
+        match response {
+            Err(ExecutorError::Failed(_)) => Disposition::Retire,
+            _ => Disposition::Continue,
+        }
+    }
+}
+
+impl<'a> BranchWorker<'_, 'a> {
+    fn apply_hints(&self) {
+        // Hints are taken under the lock, so that they apply in order and before any later insertion.
+        let mut cache = lock(self.cache);
+        for hint in self.queue.take_cache_hints() {
+            match hint {
+                CacheHint::Release(ids) => ids.into_iter().for_each(|id| cache.remove(id)),
+                CacheHint::Evict { pinned } => cache.evict(&pinned, resident_bytes()),
+            }
+        }
+    }
+
+    fn run_segment(
+        &mut self,
+        from: &BranchSnapshot<'a>,
+        segment: &Segment,
+        observer: &mut dyn RunObserver,
+    ) -> Result<(BranchResult, BranchSnapshot<'a>), ExecutorError> {
+        let (runner, until_ns) = (&mut *self.runner, segment.until_ns);
+        let mut decisions = Vec::new();
+        let outcome = match &segment.tape {
+            SegmentTape::Replace(tape) => runner.run_branch(from, tape, until_ns, observer),
+            SegmentTape::ReplaceKeepingForks(tape) => {
+                runner.run_branch_with_forks(from, tape, until_ns, observer)
+            }
+            SegmentTape::Inherit { list_decisions } => {
+                let decisions = list_decisions.then_some(&mut decisions);
+                runner.replay(from, until_ns, decisions, observer)
+            }
+        };
+        let (result, end) = BranchResult::new(from, outcome?)?;
+        Ok((
+            BranchResult {
+                decisions,
+                ..result
+            },
+            end,
+        ))
+    }
+}
+
+/// Panics if a snapshot is not in the state that the client saw earlier. Execution is then not deterministic,
+/// which is an internal error, and no result derived from the snapshot could be reproduced.
+fn check_hash(at_ns: u64, actual: u64, expected: Option<u64>) {
+    let expected = expected.unwrap_or(actual);
+    assert!(
+        actual == expected,
+        "the snapshot at {} has state hash {actual:016x}, but the same path gave {expected:016x} before",
+        crate::outcome::time::human_duration(at_ns)
+    );
+}

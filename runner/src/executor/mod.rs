@@ -1,0 +1,40 @@
+//! The executor: the one interface through which searches, the minimizer, `causes` and sweeps run
+//! simulations, and its implementation on local threads.
+//!
+//! An [`Executor`] takes serializable requests from a [`RequestQueue`] and returns serializable results
+//! that include a state hash. A request describes its starting point instead of containing it, so it gives
+//! the same result on any executor for the same cluster. Snapshots are a cache private to each executor.
+//!
+//! | request | starts from | result | local executor | used by |
+//! |---|---|---|---|---|
+//! | [`BranchRequest`] | a path from the ready cluster | [`BranchResult`] | [`BranchExecutor`] | searches, `causes` |
+//! | [`TrialRequest`] | the ready cluster, with another plan | [`BranchResult`] | [`TrialExecutor`] | the minimizer |
+//! | [`RunRequest`] | power-on | [`RunOutcome`](crate::run::RunOutcome) | [`RunExecutor`] | sweeps |
+//!
+//! The local executors share one work loop and differ only in what a worker does with a request.
+//! `docs/design/search.md` explains the design.
+
+mod assertions;
+mod batch;
+mod branches;
+mod cluster;
+mod interface;
+mod ordered;
+mod pool;
+mod request;
+mod result;
+mod runs;
+mod snapshot_cache;
+mod trials;
+
+pub use assertions::AssertionCounts;
+pub use batch::execute_all;
+pub use branches::{BranchExecutor, RootState};
+pub use cluster::ClusterSpec;
+pub use interface::{Executor, ExecutorError, Request, RequestQueue, Response, StopCheck};
+pub(crate) use ordered::{OrderedQueue, with_ordered_queue};
+pub use request::{BranchRequest, CacheHint, PathStep, Segment, SegmentTape, SnapshotId};
+pub use result::{BranchResult, BranchSummary};
+pub(crate) use runs::execute_runs;
+pub use runs::{RunExecutor, RunRequest, run_batch};
+pub use trials::{TrialBatchResult, TrialExecutor, TrialRequest};

@@ -1,0 +1,145 @@
+//! The loop that connects a [`Search`] to an [`Executor`]: it submits each planned branch as a request, admits
+//! the results in order, and tells the executor which snapshots are no longer worth caching.
+
+use std::collections::BTreeSet;
+
+use super::search::{PlannedBranch, Search};
+use super::tree::{ROOT, SearchTree, TreeNodeId};
+use crate::executor::{
+    BranchRequest, BranchResult, CacheHint, Executor, ExecutorError, OrderedQueue, PathStep,
+    Segment, SegmentTape, SnapshotId, StopCheck, with_ordered_queue,
+};
+use crate::run::batch::TaskError;
+
+/// A callback before the first round of a search and after each one. It returns the reason to stop, if any.
+pub type RoundCallback<'a> = &'a mut dyn FnMut(&Search) -> Option<String>;
+
+/// Advances `search` until `on_round` or `stop` gives a reason to stop, and returns that reason. However it
+/// stops, the search can be continued later, on any executor for the same cluster, with the same results.
+///
+/// # Errors
+/// A world failed.
+pub fn drive_search(
+    search: &mut Search,
+    executor: &mut dyn Executor<BranchRequest>,
+    on_round: RoundCallback<'_>,
+    stop: StopCheck<'_>,
+) -> Result<String, TaskError> {
+    with_ordered_queue(executor, stop, |queue| {
+        let mut snapshots = SnapshotTracker::new(queue, &search.tree);
+        loop {
+            for branch in search.planned().range(queue.outstanding()..) {
+                queue.submit(request(&search.tree, branch));
+            }
+            if search.is_between_rounds() {
+                snapshots.trim(search);
+                if let Some(reason) = on_round(search) {
+                    return Ok(reason);
+                }
+            }
+            match queue.next_response() {
+                Ok(result) => admit(search, &result, &mut snapshots),
+                Err(ExecutorError::Stopped(reason)) => return Ok(reason),
+                Err(ExecutorError::Failed(error)) => return Err(error),
+            }
+        }
+    })
+}
+
+/// Admits the result of the first planned branch, and records its state hashes in the tree.
+fn admit(search: &mut Search, result: &BranchResult, snapshots: &mut SnapshotTracker<'_, '_>) {
+    let branch = &search.planned()[0];
+    let (from, end) = (branch.from, snapshots.end_of(branch));
+    // The root has no hash before its first branch, nor has a node that another build added.
+    search.tree.set_state_hash(from, result.start_hash);
+    snapshots.cached.extend(search.tree.path(from));
+    match search.admit(&result.summary) {
+        Some(node) => {
+            search.tree.set_state_hash(node, result.state_hash);
+            snapshots.add_new_nodes(&search.tree);
+            snapshots.cached.insert(node);
+        }
+        None => snapshots.queue.hint(CacheHint::Release(vec![end])),
+    }
+}
+
+fn request(tree: &SearchTree, branch: &PlannedBranch) -> BranchRequest {
+    let step = |node| PathStep {
+        segment: segment_to(tree, node),
+        state_hash: tree.state_hash(node),
+    };
+    BranchRequest {
+        root_hash: tree.state_hash(ROOT),
+        path: tree.path(branch.from).into_iter().map(step).collect(),
+        segment: segment_of(branch),
+        cache_end: true,
+    }
+}
+
+fn segment_of(branch: &PlannedBranch) -> Segment {
+    Segment {
+        tape: SegmentTape::Replace(branch.tape.clone()),
+        until_ns: branch.until_ns,
+    }
+}
+
+/// The segment that leads to a node from its parent.
+fn segment_to(tree: &SearchTree, node: TreeNodeId) -> Segment {
+    let node = tree.get(node);
+    Segment {
+        tape: SegmentTape::Replace(node.tape.clone()),
+        until_ns: node.at_ns,
+    }
+}
+
+/// Tracks which snapshots the executor may hold, in order to send it cache hints.
+struct SnapshotTracker<'q, 'a> {
+    queue: &'q OrderedQueue<'a, BranchRequest>,
+    /// The snapshot ID of each tree node.
+    ids: Vec<SnapshotId>,
+    /// The nodes whose snapshots the executor has produced and has not been told to release.
+    cached: BTreeSet<TreeNodeId>,
+}
+
+impl<'q, 'a> SnapshotTracker<'q, 'a> {
+    fn new(queue: &'q OrderedQueue<'a, BranchRequest>, tree: &SearchTree) -> Self {
+        let mut tracker = Self {
+            queue,
+            ids: vec![SnapshotId::ROOT],
+            cached: BTreeSet::new(),
+        };
+        tracker.add_new_nodes(tree);
+        tracker
+    }
+
+    fn add_new_nodes(&mut self, tree: &SearchTree) {
+        for node in self.ids.len()..tree.count() {
+            let parent = self.ids[tree.get(node).parent];
+            self.ids.push(parent.child(&segment_to(tree, node)));
+        }
+    }
+
+    fn end_of(&self, branch: &PlannedBranch) -> SnapshotId {
+        self.ids[branch.from].child(&segment_of(branch))
+    }
+
+    /// Releases the snapshots that the search can no longer choose, and lets the executor evict others.
+    fn trim(&mut self, search: &Search) {
+        let in_use = search.in_use();
+        let unused = self.cached.extract_if(.., |node| !in_use.contains(node));
+        let unused = unused.map(|node| self.ids[node]).collect();
+        self.queue.hint(CacheHint::Release(unused));
+        let mut pinned = BTreeSet::new();
+        for branch in search.planned() {
+            pinned.extend(
+                search
+                    .tree
+                    .path(branch.from)
+                    .into_iter()
+                    .map(|node| self.ids[node]),
+            );
+            pinned.insert(self.end_of(branch));
+        }
+        self.queue.hint(CacheHint::Evict { pinned });
+    }
+}

@@ -1,0 +1,69 @@
+//! Descriptions of branches: a planned branch relative to the search tree, and a witness, which
+//! describes the same timeline from power-on.
+
+use chaosrun_vmm::tape::Tape;
+use serde::{Deserialize, Serialize};
+
+use crate::explore::strategy::Strategy;
+use crate::explore::tree::{SearchTree, TreeNodeId};
+use crate::plan::model::{ForkSpec, RedrawSpec};
+
+/// A branch that the search has planned and whose result it has not yet admitted.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PlannedBranch {
+    /// The tree node whose snapshot the branch starts from.
+    pub from: TreeNodeId,
+    /// The tape that supplies the branch's random decisions.
+    pub tape: Tape,
+    /// When the branch ends, in nanoseconds of virtual time since power-on.
+    pub until_ns: u64,
+    /// The strategy that produced the tape.
+    pub arm: Strategy,
+    /// The number of the long run that the branch belongs to; `None` for a short branch.
+    #[serde(rename = "runner")]
+    pub(super) long_run: Option<u64>,
+}
+
+/// The description of a timeline that violated a property or was inconclusive, sufficient to run it
+/// again from power-on.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Witness {
+    /// The tree node from which the last branch started.
+    pub from: TreeNodeId,
+    /// The times at which seeds change, with the new seeds.
+    pub forks: Vec<ForkSpec>,
+    /// Individual decisions that are redrawn with other seeds.
+    pub redraws: Vec<RedrawSpec>,
+    /// The time of the violation or of the branch's end, in nanoseconds of virtual time since
+    /// power-on.
+    pub at_ns: u64,
+    /// The round, counted from one.
+    pub round: u64,
+    /// The strategy of the last branch.
+    pub arm: Strategy,
+}
+
+impl Witness {
+    /// The timeline that leads through `tree` to the end of `branch`.
+    pub(super) fn from_branch(
+        branch: &PlannedBranch,
+        tree: &SearchTree,
+        at_ns: u64,
+        round: u64,
+    ) -> Self {
+        let redraws = branch.tape.redraws().iter().map(|redraw| RedrawSpec {
+            stream: redraw.stream.clone(),
+            number: redraw.numbers.start,
+            count: redraw.numbers.end - redraw.numbers.start,
+            seed: redraw.seed,
+        });
+        Self {
+            from: branch.from,
+            forks: tree.forks(branch.from, &branch.tape),
+            redraws: redraws.collect(),
+            at_ns,
+            round,
+            arm: branch.arm,
+        }
+    }
+}
