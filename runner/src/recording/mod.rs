@@ -178,13 +178,13 @@ impl Recording {
     /// Records a finished run.
     #[must_use]
     pub fn new(inputs: RunInputs<'_>, outcome: &RunOutcome) -> Self {
-        let judged = outcome.judgements.iter();
+        let results = outcome.judgements.iter();
         Self {
             chain: outcome.chain.iter().map(HashChainLink::from_hash).collect(),
             events: last_events(outcome),
             end_ns: outcome.end_ns,
             instructions: outcome.instructions,
-            verdicts: judged.map(|j| (j.name.clone(), j.verdict)).collect(),
+            verdicts: results.map(|j| (j.name.clone(), j.verdict)).collect(),
             ..Self::at_power_on(inputs)
         }
     }

@@ -18,8 +18,8 @@ use chaosrun_vmm::world::{
     BootCache, SnapshotReadError, ThreadPool, World, WorldError, WorldSnapshot,
 };
 
-use super::captures::{self, PartialCaptures};
-use super::stored::EventLog;
+use super::logs::captures::{self, PartialCaptures};
+use super::snapshot::EventLog;
 use crate::artifact::node_image::{DiskContent, DiskImage, NodeImage};
 use crate::plan::Plan;
 use crate::plan::model::{
@@ -109,7 +109,7 @@ pub fn fork(
 ///
 /// # Errors
 /// See [`world`]. Also fails if the snapshot belongs to another world.
-pub(super) fn resume(
+pub(crate) fn resume(
     plan: &Plan,
     images: &[NodeImage],
     tape: &Tape,

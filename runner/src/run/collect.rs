@@ -4,7 +4,7 @@
 use chaosrun_vmm::world::World;
 use serde::Deserialize;
 
-use super::guest_exec::fetch;
+use crate::guest_exec::fetch;
 use crate::outcome::time::thousands;
 use crate::plan::Plan;
 

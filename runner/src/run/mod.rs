@@ -1,50 +1,50 @@
-//! One plan, one tape, one world: a run, from power-on to its outcome.
+//! One simulation: a plan and a tape, run from power-on to a [`RunOutcome`].
 //!
-//! A run is a loop over virtual time. The world runs a window; what it did becomes observations, which
-//! go to the judges, to the director and to the record; and what the director decides goes back to the
-//! world. Nothing here looks at the host's clock: whoever watches the run may, and may end it.
+//! The run loop advances the world by one window of virtual time and delivers the window's events to
+//! the controller. The controller passes them to the checkers, the monitors, the logs and the
+//! [fault injector](injector), and returns commands for the world. Nothing here reads the host's
+//! clock; a [`RunObserver`] may, and may stop the run.
+//!
+//! To execute a plan, build its [`tape`] and its [world](cluster::world), and call [`run`]. The module
+//! [`snapshot`] saves and restores runs. docs/design/simulation.md describes the design.
 
 pub mod batch;
 mod branch;
-mod captures;
 pub mod cluster;
 mod collect;
-pub mod compare;
-mod console;
 mod controller;
 mod decisions;
-mod evidence;
-mod excerpt;
-mod fault_log;
-pub mod guest_exec;
-mod hints;
-pub mod host_memory;
+pub(crate) mod hash_chain;
 pub mod injector;
-mod lifecycle;
-mod notes;
+mod logs;
+mod monitor;
 pub mod observed;
 mod outcome;
-mod rate_limit;
-mod readiness;
-mod ready_cache;
-mod recorder;
 pub mod report;
-mod restore_stress;
 mod simulation;
-mod startup;
-mod stored;
-mod timeline;
+pub mod snapshot;
+mod tape_policy;
 
-pub use branch::{BranchOutcome, BranchRunner, BranchSnapshot, DrawRanges, ReadySnapshot};
+pub use branch::{BranchOutcome, BranchRunner, DrawRanges};
 pub use collect::CollectedFile;
 pub use decisions::{DecisionKind, RandomDecision};
+pub use logs::recorder::BUILT_IN_EVENTS;
 pub use outcome::{FailedToStart, RunEndReason, RunOutcome};
-pub use ready_cache::{ReadyCache, load_ready_snapshot};
-pub use recorder::BUILT_IN_EVENTS;
-pub use restore_stress::run_with_restores;
 pub use simulation::{NoopObserver, RunError, RunObserver, RunProgress, RunSetup, run};
-pub use stored::{SnapshotRequest, StoredRun};
-pub use timeline::ReplayTimeline;
+pub use snapshot::{
+    BranchSnapshot, ReadyCache, ReadySnapshot, SnapshotRequest, StoredRun, load_ready_snapshot,
+};
+
+pub(crate) use logs::notes;
+pub(crate) use monitor::evidence::flood_errors;
+pub(crate) use outcome::network_summaries;
+pub(crate) use simulation::Simulation;
+pub(crate) use tape_policy::TapePolicy;
+
+pub use crate::replay::{ReplayTimeline, compare, run_with_restores}; // MOVED
+pub use crate::{guest_exec, host_memory}; // MOVED
+use monitor::evidence; // MOVED
+use snapshot::{self as restore_stress, self as stored, ready_cache}; // MOVED
 
 use crate::plan::Plan;
 use chaosrun_vmm::model::{MachineModel, UnknownModel};

@@ -4,12 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use chaosrun_vmm::machine::StateHash;
 use chaosrun_vmm::world::WorldCounters;
+use chaosrun_vmm::world::fabric::LinkCounters;
 
 use super::collect::CollectedFile;
-use super::evidence::incomplete_reason;
-use super::notes::flood_errors;
+use super::monitor::evidence::{flood_errors, incomplete_reason};
 use crate::outcome::event::RunEvent;
+use crate::outcome::summary::NetworkSummary;
 use crate::plan::Plan;
+use crate::plan::model::NetworkSpec;
 use crate::property::{CheckResult, StartupFailure};
 
 /// Why a run ended.
@@ -141,4 +143,28 @@ impl RunOutcome {
             self.end == RunEndReason::Complete && self.inconclusive_reason(plan).is_none();
         (is_violated || is_whole).then_some(is_violated)
     }
+}
+
+/// Sums the frame counters of each network's links.
+pub(crate) fn network_summaries(plan: &Plan, counters: &WorldCounters) -> Vec<NetworkSummary> {
+    let summarize = |(index, network): (usize, &NetworkSpec)| {
+        let counters = counters.networks.get(index);
+        let sum = |field: fn(&LinkCounters) -> u64| {
+            counters.map_or(0, |counters| {
+                counters
+                    .links
+                    .iter()
+                    .map(|pair| field(&pair.counters))
+                    .sum()
+            })
+        };
+        NetworkSummary {
+            name: network.name.clone(),
+            frames_sent: sum(|link| link.sent),
+            frames_delivered: sum(|link| link.delivered),
+            frames_dropped: sum(LinkCounters::dropped),
+            bytes_delivered: sum(|link| link.delivered_bytes),
+        }
+    };
+    plan.networks.iter().enumerate().map(summarize).collect()
 }

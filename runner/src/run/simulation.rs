@@ -6,13 +6,14 @@ use chaosrun_vmm::tape::{StreamTopic, Tape};
 use chaosrun_vmm::time::VirtTime;
 use chaosrun_vmm::world::{World, WorldError};
 
-use super::captures::is_cut;
 use super::collect::collect;
-use super::compare::push_link;
 use super::controller::{RunController, WorldSummary};
-use super::host_memory::{OUT_OF_MEMORY, is_shortage};
+use super::hash_chain::push_link;
+use super::logs::captures::is_cut;
 use super::outcome::{RunEndReason, RunOutcome};
-use super::stored::EventBatch;
+use super::snapshot::EventBatch;
+use super::tape_policy::TapePolicy;
+use crate::host_memory::{OUT_OF_MEMORY, is_shortage};
 use crate::outcome::time::thousands;
 use crate::plan::Plan;
 use crate::plan::model::ForkSpec;
@@ -115,10 +116,10 @@ fn apply_fork(tape: &mut Tape, fork: &ForkSpec) {
         ambushes,
     } = *fork;
     if let Some(storms) = storms {
-        tape.set_storms(storms);
+        tape.enable_storms(storms);
     }
     if let Some(ambushes) = ambushes {
-        tape.set_ambushes(ambushes);
+        tape.enable_ambushes(ambushes);
     }
     let seeds = [
         (StreamTopic::Faults, faults),
@@ -127,18 +128,18 @@ fn apply_fork(tape: &mut Tape, fork: &ForkSpec) {
     ];
     for (topic, seed) in seeds {
         if let Some(seed) = seed {
-            tape.sow(topic, seed);
+            tape.reseed_topic(topic, seed);
         }
     }
     if let Some(steps) = steps {
-        tape.set_steps(steps);
+        tape.set_pct_steps(steps);
     }
 }
 
 /// A run in progress: a world, its controller and the chain of state hashes.
-pub(super) struct Simulation<'a> {
+pub(crate) struct Simulation<'a> {
     /// The simulated cluster.
-    pub(super) world: World,
+    pub(crate) world: World,
     /// The checkers, fault injector and logs.
     pub(super) controller: RunController<'a>,
     /// The state hashes so far.
@@ -148,7 +149,7 @@ pub(super) struct Simulation<'a> {
     pub(super) next_hash: u64,
     /// Whether state hashes are computed. Windows end at the hash times either way, so the run is
     /// the same.
-    pub(super) takes_hashes: bool,
+    pub(crate) takes_hashes: bool,
     /// The current tape, with all forks so far applied.
     pub(super) tape: Tape,
     /// The plan's forks that have not been applied yet.
@@ -160,7 +161,7 @@ pub(super) struct Simulation<'a> {
 }
 
 impl<'a> Simulation<'a> {
-    pub(super) fn new(setup: RunSetup<'a>) -> Self {
+    pub(crate) fn new(setup: RunSetup<'a>) -> Self {
         let RunSetup { plan, tape, world } = setup;
         let hash_every = plan.run.hash_every_ns.max(1);
         Self {
@@ -177,7 +178,7 @@ impl<'a> Simulation<'a> {
         }
     }
 
-    pub(super) fn now(&self) -> u64 {
+    pub(crate) fn now(&self) -> u64 {
         self.world.now().as_nanos()
     }
 
@@ -193,7 +194,7 @@ impl<'a> Simulation<'a> {
 
     /// Performs the work that is due now, then runs the world for one window. Returns why the run
     /// ended, if it has.
-    pub(super) fn step(
+    pub(crate) fn step(
         &mut self,
         observer: &mut dyn RunObserver,
     ) -> Result<Option<RunEndReason>, RunError> {
@@ -214,7 +215,7 @@ impl<'a> Simulation<'a> {
 
     /// Performs the work that is due now: readiness, forks, the state hash and faults. Returns why
     /// the run ended, if it has.
-    pub(super) fn decide(
+    pub(crate) fn decide(
         &mut self,
         observer: &mut dyn RunObserver,
     ) -> Result<Option<RunEndReason>, RunError> {
@@ -250,7 +251,7 @@ impl<'a> Simulation<'a> {
     /// Switches to new seeds if the plan has a fork that is due, or if the boot seed has just
     /// expired.
     fn apply_due_forks(&mut self) -> Result<(), RunError> {
-        let schedule = self.tape.turns();
+        let schedule = self.tape.schedule();
         if self.reseed_controller(self.now()) {
             self.reseed_world()?;
             self.update_pct_pass(schedule);
@@ -260,8 +261,8 @@ impl<'a> Simulation<'a> {
 
     /// Starts or ends a PCT pass if the tape's vCPU schedule differs from `before`.
     pub(super) fn update_pct_pass(&mut self, before: (u64, Option<u32>)) {
-        if self.tape.turns() != before {
-            self.world.set_pct_pass(self.tape.turns().1);
+        if self.tape.schedule() != before {
+            self.world.set_pct_pass(self.tape.schedule().1);
         }
     }
 
@@ -300,13 +301,13 @@ impl<'a> Simulation<'a> {
     }
 
     /// Delivers the world's pending events to the controller.
-    pub(super) fn deliver_events(&mut self) {
+    pub(crate) fn deliver_events(&mut self) {
         if self.controller.injector().awaits_writes() {
             self.world.report_unflushed();
         }
         let events = self.world.take_events();
-        if let Some(shown) = &mut self.event_batches {
-            shown.push(EventBatch::new(self.world.now(), &events));
+        if let Some(batches) = &mut self.event_batches {
+            batches.push(EventBatch::new(self.world.now(), &events));
         }
         self.controller.advance(self.now(), events);
     }
@@ -354,7 +355,7 @@ impl<'a> Simulation<'a> {
         Ok(expected)
     }
 
-    pub(super) fn finish(self, end: RunEndReason) -> Result<RunOutcome, RunError> {
+    pub(crate) fn finish(self, end: RunEndReason) -> Result<RunOutcome, RunError> {
         let plan = self.controller.plan;
         let (mut outcome, mut world) = self.conclude(end)?;
         // Collecting files runs the guests further, which needs more memory.
@@ -372,7 +373,8 @@ impl<'a> Simulation<'a> {
     }
 
     /// Ends the run without collecting files, and returns its outcome and its world.
-    pub(super) fn conclude(mut self, end: RunEndReason) -> Result<(RunOutcome, World), RunError> {
+    pub(crate) fn conclude(mut self, end: RunEndReason) -> Result<(RunOutcome, World), RunError> {
+        tracing::debug!(at_ns = self.now(), reason = ?end, "run ended");
         let last = self.chain.last();
         if last.is_none_or(|hash| hash.time != self.world.now()) {
             self.chain.push(self.world.state_hash()?);
@@ -380,12 +382,12 @@ impl<'a> Simulation<'a> {
         for command in self.controller.close() {
             self.world.command(command)?;
         }
-        let (mut captures_cut, mut trouble) = (Vec::new(), Vec::new());
+        let (mut captures_cut, mut host_errors) = (Vec::new(), Vec::new());
         for (network, written) in self.world.finish_captures() {
             match written {
                 Ok(()) => {}
                 Err(error) if is_cut(&error) => captures_cut.push(network),
-                Err(error) => trouble.push(format!(
+                Err(error) => host_errors.push(format!(
                     "cannot write the packet capture of network {network}: {error}"
                 )),
             }
@@ -395,7 +397,7 @@ impl<'a> Simulation<'a> {
             chain: self.chain,
             caveats: self.world.caveats(),
             captures_cut,
-            trouble,
+            host_errors,
             counters: self.world.counters(),
         };
         Ok((self.controller.finish(end, summary), self.world))

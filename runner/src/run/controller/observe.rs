@@ -14,9 +14,9 @@ use crate::property::exit::loses_memory;
 use crate::property::observation::{
     InitObservation, NodeChange, Observation, ObservationKind, StuckKind,
 };
-use crate::run::console::{ConsoleReader, recorded_text};
-use crate::run::excerpt::LogExcerpt;
 use crate::run::injector::GuestActivity;
+use crate::run::logs::console::{ConsoleReader, recorded_text};
+use crate::run::logs::excerpt::LogExcerpt;
 
 impl RunController<'_> {
     /// Dispatches one event of the world.

@@ -317,17 +317,17 @@ fn a_clone_taken_mid_run_produces_the_same_verdicts_and_report() {
     assert!(outcome.faults.len() > 3, "{:?}", outcome.faults);
     assert!(outcome.boots.iter().sum::<u64>() > 4, "{:?}", outcome.boots);
     let mut controller = begin;
-    for (cut, batch) in run.iter().enumerate() {
-        if cut % 9 == 5 {
+    for (split, batch) in run.iter().enumerate() {
+        if split % 9 == 5 {
             // The first clone finishes before the second starts, which would expose any shared
             // state.
             let (first, second) = (controller.clone(), controller.clone());
             for copy in [first, second] {
-                let (responses, bytes, other) = finish_run(copy, &run[cut..]);
-                assert_eq!(responses, whole[cut..], "cut at {cut}");
-                assert_eq!(bytes, report, "cut at {cut}");
-                assert_eq!(other.events, outcome.events, "cut at {cut}");
-                assert_eq!(other.consoles, outcome.consoles, "cut at {cut}");
+                let (responses, bytes, other) = finish_run(copy, &run[split..]);
+                assert_eq!(responses, whole[split..], "cut at {split}");
+                assert_eq!(bytes, report, "cut at {split}");
+                assert_eq!(other.events, outcome.events, "cut at {split}");
+                assert_eq!(other.consoles, outcome.consoles, "cut at {split}");
             }
         }
         deliver(&mut controller, batch);

@@ -13,6 +13,7 @@ use super::FaultInjector;
 use super::budget::FaultCost;
 use super::queue::ScheduledEvent;
 use crate::plan::fault::{FaultEffect, FaultSpec};
+use crate::run::TapePolicy;
 use crate::scenario::vocab::{FaultKind, NodeKind, ProcessKind};
 
 /// The stream of all random decisions about ambushes.
@@ -83,15 +84,11 @@ impl FaultInjector<'_> {
 
     /// Reports that a node's disks hold `unflushed` bytes of unflushed writes at `now`.
     pub fn on_unflushed(&mut self, now: u64, node: usize, unflushed: u64) {
-        let Some(AmbushTrigger::Writes {
-            samples: looks,
-            bytes,
-        }) = &mut self.ambush.trigger
-        else {
+        let Some(AmbushTrigger::Writes { samples, bytes }) = &mut self.ambush.trigger else {
             return;
         };
-        if *looks > 0 {
-            (*looks, *bytes) = (*looks - 1, unflushed.max(*bytes));
+        if *samples > 0 {
+            (*samples, *bytes) = (*samples - 1, unflushed.max(*bytes));
         } else if unflushed < *bytes {
             // Lower the threshold gradually, because a write as large as the maximum may never
             // recur.
@@ -150,7 +147,7 @@ impl FaultInjector<'_> {
             )
         });
         self.ambush.trigger = None;
-        if !self.tape.has_ambushes() {
+        if !self.tape.ambushes_enabled() {
             return;
         }
         self.ambush.crashes_left = MAX_CRASHES;

@@ -82,10 +82,11 @@ impl FaultInjector<'_> {
     /// Associates a tracked command with the ID of the request that starts it.
     pub(super) fn assign_request_id(&mut self, node: usize, process: &str, command: u64) {
         let mut commands = self.commands.iter_mut();
-        let new =
-            |errand: &&mut OneShotCommand| errand.request_id.is_none() && errand.is(node, process);
-        if let Some(errand) = commands.find(new) {
-            errand.request_id = Some(command);
+        let new = |tracked: &&mut OneShotCommand| {
+            tracked.request_id.is_none() && tracked.is(node, process)
+        };
+        if let Some(tracked) = commands.find(new) {
+            tracked.request_id = Some(command);
         }
     }
 
@@ -93,9 +94,9 @@ impl FaultInjector<'_> {
     pub(super) fn on_request_failed(&mut self, now: u64, node: usize, command: u64, why: &str) {
         let mut commands = self.commands.iter();
         let of =
-            |errand: &OneShotCommand| errand.node == node && errand.request_id == Some(command);
+            |tracked: &OneShotCommand| tracked.node == node && tracked.request_id == Some(command);
         if let Some(process) = commands
-            .find(|errand| of(errand))
+            .find(|tracked| of(tracked))
             .map(|e| e.process.clone())
         {
             let reason = why.to_owned();

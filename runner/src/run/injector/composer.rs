@@ -8,6 +8,7 @@ mod audit;
 use std::collections::{BTreeMap, BTreeSet};
 
 use chaosrun_protocol::control::{Action as GuestAction, Role, TestCommands, TestListing};
+use chaosrun_vmm::tape::sdk_stream;
 
 use super::queue::ScheduledEvent;
 use super::{FaultAction, FaultInjector};
@@ -17,9 +18,9 @@ const MAX_CONCURRENT_DRIVERS: u64 = 4;
 /// The longest pause between the starts of two commands, in units of [`PAUSE_UNIT_NS`].
 const MAX_PAUSE_UNITS: u64 = 20;
 const PAUSE_UNIT_NS: u64 = 10_000_000;
-/// The stream of the scheduler's decisions. The name puts it in the same topic as the guests'
-/// random inputs.
-const STREAM: &str = "tests/sdk";
+/// The owner of the scheduler's stream. It is an SDK stream, so its decisions belong to the same
+/// topic as the guests' random inputs.
+const STREAM_OWNER: &str = "tests";
 /// The limit on the commands of one test. The guest supplies the list, so it must be bounded.
 const MAX_COMMANDS: usize = 10_000;
 
@@ -389,8 +390,10 @@ impl FaultInjector<'_> {
 
     fn draw_for_test(&mut self, end: u64) -> u64 {
         let tape = &self.tape;
-        let stream = self.streams.entry(STREAM.to_owned());
-        stream.or_insert_with(|| tape.stream(STREAM)).below(end)
+        let stream = self.streams.entry(sdk_stream(STREAM_OWNER));
+        stream
+            .or_insert_with_key(|name| tape.stream(name))
+            .below(end)
     }
 }
 

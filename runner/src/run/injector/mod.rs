@@ -37,7 +37,7 @@ mod tests;
 
 use std::collections::{BTreeMap, VecDeque};
 
-use chaosrun_vmm::tape::{Stream, StreamState, Tape};
+use chaosrun_vmm::tape::{Stream, StreamState, Tape, fault_stream};
 use chaosrun_vmm::world::WorldCommand;
 
 use crate::outcome::event::InjectedFault as FaultEvent;
@@ -65,7 +65,7 @@ pub use details::fault_to_kdl;
 /// decisions are still drawn, so later faults do not change.
 #[must_use]
 pub fn occurrence_stream(fault: &str) -> String {
-    format!("fault/happens/{fault}")
+    fault_stream(&format!("happens/{fault}"))
 }
 
 /// An action that the fault injector asks the run to perform. Actions must be performed in order.
@@ -537,7 +537,7 @@ impl<'p> FaultInjector<'p> {
         let tape = &self.tape;
         self.streams
             .entry(name.to_owned())
-            .or_insert_with(|| tape.stream(&format!("fault/{name}")))
+            .or_insert_with(|| tape.stream(&fault_stream(name)))
     }
 
     fn node_set(&self, name: &str) -> Vec<usize> {

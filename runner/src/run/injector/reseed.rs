@@ -7,6 +7,7 @@ use chaosrun_vmm::world::WorldCommand;
 use super::FaultInjector;
 use super::queue::ScheduledEvent;
 use crate::plan::fault::FaultTrigger;
+use crate::run::TapePolicy;
 
 impl FaultInjector<'_> {
     /// Draws all decisions from `tape` from `now` on. If its fault seed or its storm or ambush
@@ -20,8 +21,8 @@ impl FaultInjector<'_> {
         }
         let faults_changed = tape.seed_of(StreamTopic::Faults)
             != self.tape.seed_of(StreamTopic::Faults)
-            || tape.has_storms() != self.tape.has_storms()
-            || tape.has_ambushes() != self.tape.has_ambushes();
+            || tape.storms_enabled() != self.tape.storms_enabled()
+            || tape.ambushes_enabled() != self.tape.ambushes_enabled();
         self.tape.clone_from(tape);
         for stream in self.streams.values_mut() {
             *stream = tape.resume(stream.state());

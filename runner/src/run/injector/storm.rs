@@ -9,7 +9,7 @@
 //! With storms, each seed also disables a random subset of fault kinds, because some kinds mask the
 //! bugs that others would expose (swarm testing; Groce et al., 2012).
 
-use chaosrun_vmm::tape::Stream;
+use chaosrun_vmm::tape::{Stream, fault_stream};
 
 use super::FaultInjector;
 use super::ambush::is_crash;
@@ -17,6 +17,7 @@ use super::prepare::PreparedFault;
 use super::queue::ScheduledEvent;
 use crate::plan::fault::FaultTrigger;
 use crate::plan::model::DurationRange;
+use crate::run::TapePolicy;
 use crate::scenario::vocab::{FaultKind, NetworkKind, NodeKind};
 
 /// The stream of all random decisions about storms.
@@ -45,7 +46,7 @@ impl FaultInjector<'_> {
     pub(super) fn reschedule_storm(&mut self, now: u64) {
         self.queue
             .remove_where(|item| *item == ScheduledEvent::StormFollowUp);
-        if self.tape.has_storms() {
+        if self.tape.storms_enabled() {
             self.schedule_follow_up(now, PACES_NS[0]);
         } else {
             self.storm = None;
@@ -55,7 +56,7 @@ impl FaultInjector<'_> {
     /// Starts a storm after a fault, unless one is in progress: always if the fault impairs a node,
     /// and otherwise half of the time.
     pub(super) fn maybe_start_storm(&mut self, at: u64, fault: &PreparedFault) {
-        if !self.tape.has_storms() || self.storm.is_some() {
+        if !self.tape.storms_enabled() || self.storm.is_some() {
             return;
         }
         let stream = self.stream(STREAM);
@@ -139,7 +140,7 @@ impl FaultInjector<'_> {
         if self.ambush.victim.is_some() {
             return all.into_iter().filter(|kind| is_crash(*kind)).collect();
         }
-        if !self.tape.has_storms() {
+        if !self.tape.storms_enabled() {
             return all;
         }
         let mut some = all.clone();
@@ -147,7 +148,7 @@ impl FaultInjector<'_> {
             some.retain(|kind| removes_node(*kind));
         } else {
             // Read the stream from its start each time, so that the subset is constant for a seed.
-            let mut swarm = self.tape.stream("fault/storm/climate");
+            let mut swarm = self.tape.stream(&fault_stream("storm/climate"));
             let one_in = swarm.range(2, 5);
             some.retain(|_| swarm.below(one_in) == 0);
         }
@@ -166,7 +167,7 @@ impl FaultInjector<'_> {
         if self.draw_fast_restart() {
             return range.min_ns;
         }
-        let shortens = self.tape.has_storms() || self.ambush.victim.is_some();
+        let shortens = self.tape.storms_enabled() || self.ambush.victim.is_some();
         if !shortens || self.stream(STREAM).below(3) == 0 {
             return drawn;
         }

@@ -224,9 +224,9 @@ fn at_quiet_everything_heals_and_nothing_begins() {
 #[test]
 fn the_budget_limits_the_nodes_that_are_down() {
     let storm = "every \"300ms\" { kill any=1 restart-after=\"2s\" }\n quiet \"5s\"";
-    let kept = format!("{storm}\n budget nodes=2");
+    let limited = format!("{storm}\n budget nodes=2");
     assert!(max_nodes_down(&play(&plan(storm), 5)) > 2);
-    assert_eq!(max_nodes_down(&play(&plan(&kept), 5)), 2);
+    assert_eq!(max_nodes_down(&play(&plan(&limited), 5)), 2);
     let left_out = |action: &FaultAction| {
         matches!(
             action,
@@ -237,7 +237,7 @@ fn the_budget_limits_the_nodes_that_are_down() {
         )
     };
     assert!(
-        play(&plan(&kept), 5)
+        play(&plan(&limited), 5)
             .iter()
             .any(|(_, action)| left_out(action))
     );
@@ -373,15 +373,15 @@ fn every_kind_has_the_same_name_in_scenario_plan_and_event() {
                 } if at == 3 * S => Some(fault),
                 _ => None,
             });
-        let told: Vec<(String, String)> = records.map(|fault| (fault.name, fault.class)).collect();
+        let sent: Vec<(String, String)> = records.map(|fault| (fault.name, fault.class)).collect();
         assert!(
-            told.contains(&(name.to_owned(), family.to_owned())),
-            "{told:?}"
+            sent.contains(&(name.to_owned(), family.to_owned())),
+            "{sent:?}"
         );
     }
     let unknown = serde_json::json!({ "kind": "meteorite", "target": { "from": "all" } });
     let error = serde_json::from_value::<FaultEffect>(unknown).unwrap_err();
-    assert_eq!(error.to_string(), "`meteorite` is no kind of fault");
+    assert_eq!(error.to_string(), "unknown fault kind `meteorite`");
 }
 
 #[test]
@@ -444,7 +444,7 @@ fn init_requests(
     actions: &[(u64, FaultAction)],
 ) -> Vec<(u64, chaosrun_protocol::control::Command)> {
     use chaosrun_protocol::control::Command as Told;
-    let told = |(at, command): (u64, WorldCommand)| match command {
+    let sent = |(at, command): (u64, WorldCommand)| match command {
         WorldCommand::Control { bytes, .. } => {
             let line = String::from_utf8(bytes).expect("requests are UTF-8");
             Some((
@@ -454,7 +454,7 @@ fn init_requests(
         }
         _ => None,
     };
-    commands(actions).into_iter().filter_map(told).collect()
+    commands(actions).into_iter().filter_map(sent).collect()
 }
 
 #[test]
@@ -485,13 +485,13 @@ fn init_is_notified_of_a_date_change_during_boot() {
         let mut actions: Vec<FaultAction> = injector.advance(at);
         injector.on_init_listening(at, 0);
         actions.extend(injector.advance(at));
-        let told = init_requests(
+        let sent = init_requests(
             &actions
                 .into_iter()
                 .map(|action| (at, action))
                 .collect::<Vec<_>>(),
         );
-        assert_eq!(told.len(), usize::from(moved_before));
+        assert_eq!(sent.len(), usize::from(moved_before));
     }
 }
 
@@ -512,12 +512,12 @@ fn a_failed_init_request_is_recorded_and_not_undone() {
         actions.extend(new.iter().cloned());
         new
     };
-    let orders = init_requests(&advance(&mut injector, S));
-    assert_eq!(orders.len(), 2);
-    for (_, order) in &orders {
+    let requests = init_requests(&advance(&mut injector, S));
+    assert_eq!(requests.len(), 2);
+    for (_, request) in &requests {
         // A reply from another node is ignored.
-        injector.on_init_reply(S, 1, order.id, Some("no"));
-        injector.on_init_reply(S, 0, order.id, Some("it is full"));
+        injector.on_init_reply(S, 1, request.id, Some("no"));
+        injector.on_init_reply(S, 0, request.id, Some("it is full"));
     }
     let after = advance(&mut injector, 2 * S);
     assert!(!injector.has_active_faults());
@@ -544,14 +544,14 @@ fn a_failed_or_unanswered_undo_is_reported() {
         for node in 0..2 {
             injector.on_init_listening(0, node);
         }
-        let told_at = |injector: &mut FaultInjector<'_>, at: u64| {
+        let requests_at = |injector: &mut FaultInjector<'_>, at: u64| {
             let actions = injector.advance(at).into_iter();
             init_requests(&actions.map(|action| (at, action)).collect::<Vec<_>>())
         };
-        for (node, (_, order)) in told_at(&mut injector, S).iter().enumerate() {
-            injector.on_init_reply(S, node, order.id, None);
+        for (node, (_, request)) in requests_at(&mut injector, S).iter().enumerate() {
+            injector.on_init_reply(S, node, request.id, None);
         }
-        let ends = told_at(&mut injector, 2 * S);
+        let ends = requests_at(&mut injector, 2 * S);
         injector.on_init_reply(2 * S, 0, ends[0].1.id, Some("no such date"));
         injector.close(closed).1
     };
@@ -612,7 +612,7 @@ fn no_end_of_a_fault_reads_like_a_beginning() {
     );
     let mut ended = std::collections::BTreeSet::new();
     for seed in 0..20 {
-        let mut log = crate::run::fault_log::FaultLog::default();
+        let mut log = crate::run::logs::fault_log::FaultLog::default();
         for (at, action) in play(&plan, seed) {
             let FaultAction::Record {
                 id,
@@ -624,13 +624,13 @@ fn no_end_of_a_fault_reads_like_a_beginning() {
                 continue;
             };
             let (name, class) = (fault.name.clone(), fault.class.clone());
-            let told = log.record(at, id, stage, source, fault).summary();
+            let sent = log.record(at, id, stage, source, fault).summary();
             assert_eq!(
-                told.contains(" ended after "),
+                sent.contains(" ended after "),
                 stage == FaultTransition::End,
-                "{told}"
+                "{sent}"
             );
-            assert!(told.starts_with(&name), "{told}");
+            assert!(sent.starts_with(&name), "{sent}");
             if stage == FaultTransition::End {
                 ended.insert(class);
             }

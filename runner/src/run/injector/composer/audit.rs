@@ -9,9 +9,9 @@ use super::{TestComposer, TestStage, TestStep, file_name};
 use crate::outcome::Verdict;
 use crate::outcome::time::{counted, human_duration};
 use crate::property::CheckResult;
-use crate::run::evidence::completeness_result;
 use crate::run::injector::FaultInjector;
 use crate::run::injector::commands::OneShotCommand;
+use crate::run::monitor::evidence::completeness_result;
 use crate::scenario::suggest::nearest;
 
 /// The name of the property that covers all commands except the final one.
@@ -70,7 +70,7 @@ impl TestComposer {
 
 impl FaultInjector<'_> {
     /// The results of the built-in properties about test commands, for a complete run.
-    pub(in crate::run) fn test_judgements(&self) -> Vec<CheckResult> {
+    pub(in crate::run) fn check_tests(&self) -> Vec<CheckResult> {
         if self.guests_with_tests().next().is_none() {
             return Vec::new();
         }
@@ -280,23 +280,23 @@ impl FaultInjector<'_> {
 
 /// An inconclusive result that becomes a pass if another seed or branch passes the property.
 fn inconclusive_for_this_run(property: &str, reason: &str) -> CheckResult {
-    let mut judgement = completeness_result(property, Verdict::Inconclusive, reason);
-    judgement.unreached = true;
-    judgement
+    let mut result = completeness_result(property, Verdict::Inconclusive, reason);
+    result.unreached = true;
+    result
 }
 
 /// Joins names in sorted order, without duplicates, and abbreviates a long list.
 fn join_names<'a>(names: impl Iterator<Item = &'a str>) -> String {
     let names: BTreeSet<&str> = names.collect();
-    let shown = names
+    let listed = names
         .iter()
         .copied()
         .take(MAX_NAMED)
         .collect::<Vec<_>>()
         .join(", ");
     match names.len().saturating_sub(MAX_NAMED) {
-        0 => shown,
-        more => format!("{shown} and {more} more"),
+        0 => listed,
+        more => format!("{listed} and {more} more"),
     }
 }
 

@@ -299,17 +299,17 @@ impl FaultInjector<'_> {
             return None;
         }
         let largest = (0..sides.len()).max_by_key(|i| (sides[*i].len(), *i))?;
-        let cut = sides.iter().enumerate().filter(|(i, _)| *i != largest);
-        prepared.cost.nodes = cut.flat_map(|(_, side)| side.iter().copied()).collect();
+        let cut_off = sides.iter().enumerate().filter(|(i, _)| *i != largest);
+        prepared.cost.nodes = cut_off.flat_map(|(_, side)| side.iter().copied()).collect();
         prepared.targets = sides.iter().flatten().copied().collect();
         let names = |side: &Vec<usize>| -> Vec<&str> {
             side.iter()
                 .map(|node| self.plan.nodes[*node].name.as_str())
                 .collect()
         };
-        let shown: Vec<Vec<&str>> = sides.iter().map(names).collect();
+        let side_names: Vec<Vec<&str>> = sides.iter().map(names).collect();
         prepared.cost.lasts = true;
-        prepared.details = vec![("sides", shown.into()), ("one_way", one_way.into())];
+        prepared.details = vec![("sides", side_names.into()), ("one_way", one_way.into())];
         prepared.details.extend(network_detail);
         Some(prepared)
     }

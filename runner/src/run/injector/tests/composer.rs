@@ -110,8 +110,8 @@ fn play_test(model: u32, faults: &str, listed_at: u64, commands: &[(&str, u64)])
             }
         }
     }
-    let judgements = injector.test_judgements().into_iter();
-    let gaps = judgements
+    let results = injector.check_tests().into_iter();
+    let gaps = results
         .filter(|j| j.verdict != Verdict::Pass)
         .map(|j| j.reason);
     let (gaps, notes) = (gaps.collect(), injector.test_notes(30 * S).join("\n"));

@@ -10,13 +10,13 @@ fn normalized_commands(actions: &[(u64, FaultAction)]) -> Vec<String> {
     let commands = commands(actions).into_iter();
     // Requests to init also contain IDs.
     let commands = commands.filter(|(_, command)| !matches!(command, WorldCommand::Control { .. }));
-    let shown = commands.map(|(at, command)| format!("{at} {command:?}"));
-    let mut shown: Vec<String> = shown
+    let lines = commands.map(|(at, command)| format!("{at} {command:?}"));
+    let mut lines: Vec<String> = lines
         .map(|text| number.replace_all(&text, "id").into_owned())
         .collect();
     // Faults with the same time may be injected in another order.
-    shown.sort();
-    shown
+    lines.sort();
+    lines
 }
 
 #[test]
@@ -76,10 +76,10 @@ fn exec_and_restart_faults_render_as_written() {
         r#"process-restart "n3""#,
     ] {
         let actions = play(&plan(&format!("at \"1s\" {{ {written} }}")), 1);
-        let told = actions.iter().find_map(|(_, action)| match action {
+        let rendered = actions.iter().find_map(|(_, action)| match action {
             FaultAction::Record { fault, .. } => Some(fault_to_kdl(fault)),
             _ => None,
         });
-        assert_eq!(told.as_deref(), Some(written));
+        assert_eq!(rendered.as_deref(), Some(written));
     }
 }

@@ -10,7 +10,7 @@ use crate::property::pattern::ConsoleMatcher;
 
 /// Tracks which nodes have become ready.
 #[derive(Debug, Clone)]
-pub(super) struct ReadinessMonitor {
+pub(crate) struct ReadinessMonitor {
     signal: ReadySignal,
     /// The console pattern, if that is the ready signal.
     pattern: Option<ConsoleMatcher>,
@@ -71,11 +71,11 @@ impl ReadinessMonitor {
 
     /// Handles a console line, which may be incomplete. Returns whether it makes the node ready.
     pub fn on_console_line(&mut self, node: usize, line: &ConsoleLine<'_>) -> bool {
-        let shown = self
+        let matched = self
             .pattern
             .as_ref()
             .is_some_and(|pattern| pattern.matches(line));
-        self.update(node, shown)
+        self.update(node, matched)
     }
 
     /// Advances to `now`, in virtual time since power-on. Returns the nodes that this makes ready.

@@ -6,8 +6,9 @@ use std::sync::{Mutex, PoisonError};
 
 use chaosrun_vmm::machine::StateHash;
 
-use super::RunOutcome;
 use crate::outcome::time::human_duration;
+use crate::run::RunOutcome;
+pub(crate) use crate::run::hash_chain::{push_link, same_link}; // MOVED
 
 /// The result of comparing the state hashes of a run and its replay.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -30,31 +31,6 @@ pub struct HashDivergence {
     pub time_ns: u64,
     /// The state components that differ, such as `ram`.
     pub parts: Vec<String>,
-}
-
-/// How many links at the start of a chain keep their component hashes, which take kilobytes per
-/// node.
-const DETAILED_LINKS: usize = 512;
-
-/// Whether link `index` keeps its component hashes: the first ones do, and then 64 for each
-/// doubling of the chain's length. This depends only on the index, so any two chains keep them at
-/// the same links.
-fn keeps_components(index: usize) -> bool {
-    index < DETAILED_LINKS || index.is_multiple_of(1 << (index.ilog2() - 6))
-}
-
-/// Appends a link to a chain. The link's hash covers its components, which are needed only to name
-/// the parts in which runs differ. Most links of a long chain therefore drop them.
-pub(crate) fn push_link(chain: &mut Vec<StateHash>, mut hash: StateHash) {
-    if !keeps_components(chain.len()) {
-        hash.components = Vec::new();
-    }
-    chain.push(hash);
-}
-
-/// Whether two links are equal, ignoring their component hashes.
-pub(crate) fn same_link(first: &StateHash, second: &StateHash) -> bool {
-    (first.time, first.chain) == (second.time, second.chain)
 }
 
 /// Finds the first difference in the common length of two chains.
@@ -292,6 +268,7 @@ mod tests {
     use chaosrun_vmm::time::VirtTime;
 
     use super::*;
+    use crate::run::hash_chain::DETAILED_LINKS;
 
     fn hash(time: u64, ram: u128) -> StateHash {
         let component = |name: &str, digest| HashComponent {

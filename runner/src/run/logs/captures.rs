@@ -11,17 +11,17 @@ use serde::{Deserialize, Serialize};
 
 /// The capture of one network up to a snapshot.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct PartialCapture {
+pub(crate) struct PartialCapture {
     bytes: Vec<u8>,
     /// Whether the capture had reached its size limit.
     is_cut: bool,
 }
 
 /// Partial captures by network name.
-pub(super) type PartialCaptures = BTreeMap<String, PartialCapture>;
+pub(crate) type PartialCaptures = BTreeMap<String, PartialCapture>;
 
 /// The path of a network's capture file.
-pub(super) fn path(dir: &Path, network: &str) -> PathBuf {
+pub(crate) fn path(dir: &Path, network: &str) -> PathBuf {
     dir.join(format!("{network}.pcapng"))
 }
 
@@ -29,7 +29,7 @@ pub(super) fn path(dir: &Path, network: &str) -> PathBuf {
 ///
 /// # Errors
 /// Fails if the file cannot be written.
-pub(super) fn create(
+pub(crate) fn create(
     path: &Path,
     before: Option<&PartialCapture>,
 ) -> io::Result<Box<dyn Write + Send>> {
@@ -50,7 +50,7 @@ pub(super) fn create(
 ///
 /// # Errors
 /// Fails if a file could not be written or cannot be read.
-pub(super) fn read_partial(world: &mut World, dir: &Path) -> io::Result<PartialCaptures> {
+pub(crate) fn read_partial(world: &mut World, dir: &Path) -> io::Result<PartialCaptures> {
     let mut all = BTreeMap::new();
     for (network, written) in world.flush_captures() {
         let is_cut = match written {
@@ -65,7 +65,7 @@ pub(super) fn read_partial(world: &mut World, dir: &Path) -> io::Result<PartialC
 }
 
 /// The size limit of one network's capture. Without it, a packet flood would fill the host's disk.
-pub(super) const MAX_CAPTURE_BYTES: u64 = 256 << 20;
+pub(crate) const MAX_CAPTURE_BYTES: u64 = 256 << 20;
 
 /// A writer that accepts whole blocks up to a size limit, and nothing after the first block that
 /// does not fit.
@@ -118,7 +118,7 @@ impl<W: Write> Write for CappedWriter<W> {
 struct CaptureTruncated;
 
 /// Whether a capture ended because of its size limit rather than an I/O error on the host.
-pub(super) fn is_cut(error: &io::Error) -> bool {
+pub(crate) fn is_cut(error: &io::Error) -> bool {
     error
         .get_ref()
         .is_some_and(|inner| inner.is::<CaptureTruncated>())

@@ -11,15 +11,16 @@ use chaosrun_vmm::tape::Tape;
 use chaosrun_vmm::world::World;
 use serde::Serialize;
 
-use super::batch::RunTask;
-use super::branch::ReadySnapshot;
-use super::cluster::{self, ClusterError, HostResources};
-use super::outcome::RunOutcome;
-use super::simulation::{RunError, RunObserver, RunSetup, Simulation};
-use super::stored::{EventLog, StoredRun, resume_run};
+use super::event_log::EventLog;
+use super::stored::{StoredRun, resume_run};
 use crate::artifact::node_image::{DiskContent, DiskImage, NodeImage};
 use crate::plan::Plan;
 use crate::plan::model::{EngineSetting, RunSpec};
+use crate::run::batch::RunTask;
+use crate::run::branch::ReadySnapshot;
+use crate::run::cluster::{self, ClusterError, HostResources};
+use crate::run::outcome::RunOutcome;
+use crate::run::simulation::{RunError, RunObserver, RunSetup, Simulation};
 
 /// The limit on the events held in memory during start-up. A run that exceeds it is not cached.
 const MAX_STARTUP_BATCH_BYTES: usize = 64 << 20;
@@ -43,7 +44,7 @@ pub trait ReadyCache: Sync {
 type ResumedRun<'a> = (RunSetup<'a>, EventLog);
 
 /// The constructors for a run's world.
-pub(super) struct WorldFactories<'a> {
+pub(crate) struct WorldFactories<'a> {
     /// Creates the world at power-on.
     pub new: &'a dyn Fn() -> Result<RunSetup<'a>, ClusterError>,
     /// Creates the world from a serialized [`StoredRun`].
@@ -54,14 +55,14 @@ pub(super) struct WorldFactories<'a> {
 ///
 /// # Errors
 /// Fails if a world cannot be created, or if the VMM fails.
-pub(super) fn run_with_ready_cache(
+pub(crate) fn run_with_ready_cache(
     cache: &dyn ReadyCache,
     task: &RunTask<'_>,
     factories: &WorldFactories<'_>,
     observer: &mut dyn RunObserver,
 ) -> Result<RunOutcome, RunError> {
     let Some(name) = cache_key(task.plan, task.images, task.tape) else {
-        return super::run((factories.new)()?, observer);
+        return crate::run::run((factories.new)()?, observer);
     };
     if let Some(stored) = cache.find(&name) {
         match (factories.resume)(&stored) {
@@ -77,6 +78,38 @@ pub(super) fn run_with_ready_cache(
     run_and_store((factories.new)()?, cache, &name, task.captures, observer)
 }
 
+/// Runs a plan to its end, starting from its cached ready snapshot if there is one.
+///
+/// # Errors
+/// Fails if a world cannot be created, or if the VMM fails.
+pub(crate) fn run_cached(
+    cache: &dyn ReadyCache,
+    plan: &Plan,
+    images: &[NodeImage],
+    tape: &Tape,
+    resources: &HostResources<'_>,
+    observer: &mut dyn RunObserver,
+) -> Result<RunOutcome, RunError> {
+    let setup = |world| RunSetup { plan, tape, world };
+    let power_on = || cluster::world(plan, images, tape, resources.clone()).map(setup);
+    let Some(name) = cache_key(plan, images, tape) else {
+        return crate::run::run(power_on()?, observer);
+    };
+    if let Some(stored) = cache.find(&name) {
+        match cluster::resume(plan, images, tape, resources.clone(), &stored) {
+            Ok((world, log)) => match resume_run(setup(world), log, observer) {
+                // A changed property would have ended the run before the snapshot, so run from
+                // power-on.
+                Err(RunError::OtherCourse) => {}
+                ended => return ended,
+            },
+            Err(error) => cache.refuse(&name, &error.to_string()),
+        }
+    }
+    tracing::debug!(key = %name, "no usable ready snapshot; starting from power-on");
+    run_and_store(power_on()?, cache, &name, resources.captures, observer)
+}
+
 /// Loads the cached ready snapshot of a plan, and creates a world from it. Returns `None` on a
 /// cache miss.
 pub fn load_ready_snapshot(
@@ -84,13 +117,17 @@ pub fn load_ready_snapshot(
     plan: &Plan,
     images: &[NodeImage],
     tape: &Tape,
-    means: HostResources<'_>,
+    resources: HostResources<'_>,
 ) -> Option<(World, ReadySnapshot)> {
     let name = cache_key(plan, images, tape)?;
-    let resumed = cluster::resume(plan, images, tape, means, &cache.find(&name)?);
+    let resumed = cluster::resume(plan, images, tape, resources, &cache.find(&name)?);
     let refuse = |error: &ClusterError| cache.refuse(&name, &error.to_string());
     let (mut world, log) = resumed.inspect_err(refuse).ok()?;
-    let start = log.into_ready_snapshot(world.snapshot().ok()?);
+    let start = ReadySnapshot {
+        batches: log.batches,
+        next_hash: log.next_hash,
+        world: world.snapshot().ok()?,
+    };
     Some((world, start))
 }
 
@@ -106,14 +143,14 @@ fn run_and_store(
     // Only some runs of a sweep capture packets. A snapshot of any other run would be incomplete.
     simulation.event_batches = captures.map(|_| Vec::new());
     simulation.deliver_events();
-    let mut shown = 0;
+    let mut logged_bytes = 0;
     loop {
         if let Some(last) = simulation
             .event_batches
             .as_ref()
-            .and_then(|shown| shown.last())
+            .and_then(|batches| batches.last())
         {
-            shown += last.approximate_bytes();
+            logged_bytes += last.approximate_bytes();
             let ready = simulation.controller.becomes_ready();
             if ready
                 && cache.wants(simulation.world.executed())
@@ -122,7 +159,7 @@ fn run_and_store(
             {
                 cache.keep(name, stored);
             }
-            if ready || shown > MAX_STARTUP_BATCH_BYTES {
+            if ready || logged_bytes > MAX_STARTUP_BATCH_BYTES {
                 simulation.event_batches = None;
             }
         }
@@ -177,7 +214,7 @@ fn cache_key(plan: &Plan, images: &[NodeImage], tape: &Tape) -> Option<String> {
     let images: Vec<BootInputs<'_>> = images.iter().map(boot_inputs).collect();
     let parts = (
         (
-            super::build_id(),
+            crate::run::build_id(),
             format,
             model,
             tape.boot_tape(),

@@ -9,7 +9,7 @@ use crate::outcome::time::thousands;
 const SMALL_SHARE: usize = 16;
 
 /// A log entry that has a size.
-pub(super) trait Weighted {
+pub(crate) trait Weighted {
     /// How much of the log's limit the entry uses.
     fn weight(&self) -> usize;
 }
@@ -22,7 +22,7 @@ impl Weighted for u8 {
 
 /// A run of consecutive entries.
 #[derive(Debug, Clone)]
-pub(super) struct ExcerptSection<T> {
+pub(crate) struct ExcerptSection<T> {
     /// How many entries were dropped before these.
     pub omitted: u64,
     pub entries: VecDeque<T>,
@@ -31,7 +31,7 @@ pub(super) struct ExcerptSection<T> {
 
 /// A log that drops entries to keep their total weight within `limit`.
 #[derive(Debug, Clone)]
-pub(super) struct LogExcerpt<T> {
+pub(crate) struct LogExcerpt<T> {
     limit: usize,
     /// The start, the entries up to the first failure, and those after it.
     sections: [ExcerptSection<T>; 3],
@@ -126,7 +126,7 @@ mod tests {
     const LIMIT: usize = 4096;
 
     /// The excerpt of a log of numbered 7-byte lines, with an optional failure after one of them.
-    fn kept(lines: usize, failure: Option<usize>) -> String {
+    fn excerpt_text(lines: usize, failure: Option<usize>) -> String {
         let mut excerpt = LogExcerpt::new(LIMIT);
         for line in 0..lines {
             format!("{line:06}\n")
@@ -143,13 +143,13 @@ mod tests {
     fn a_log_within_the_limit_is_whole() {
         let whole: String = (0..LIMIT / 7).map(|line| format!("{line:06}\n")).collect();
         for failure in [None, Some(0), Some(300)] {
-            assert_eq!(kept(LIMIT / 7, failure), whole);
+            assert_eq!(excerpt_text(LIMIT / 7, failure), whole);
         }
     }
 
     #[test]
     fn a_long_log_keeps_its_start_and_end_and_counts_the_rest() {
-        let text = kept(10_000, None);
+        let text = excerpt_text(10_000, None);
         assert_eq!(text.len(), LIMIT);
         assert!(text.starts_with("000000\n") && text.ends_with("009999\n"));
         let (start, rest) = text.split_once("\n[chaosrun: ").unwrap();
@@ -159,7 +159,7 @@ mod tests {
 
     #[test]
     fn the_lines_around_the_first_failure_outlast_later_ones() {
-        let text = kept(10_000, Some(5000));
+        let text = excerpt_text(10_000, Some(5000));
         assert_eq!((text.len(), text.matches("left out").count()), (LIMIT, 2));
         for line in ["000000", "004700", "005000", "005020", "009999"] {
             assert!(text.contains(line), "{line}: {text}");

@@ -1,30 +1,22 @@
-//! Restore stress test for `verify --restore`: a run that repeatedly restores earlier snapshots
-//! must have the same outcome as an uninterrupted one.
+//! In-memory snapshots of a run, which pair a world snapshot with a clone of the controller, and the
+//! methods of [`Simulation`] that take and restore them.
 
-use chaosrun_vmm::tape::{Stream, Tape};
+use chaosrun_vmm::tape::Tape;
 use chaosrun_vmm::world::{World, WorldSnapshot};
 
-use super::cluster::ClusterError;
-use super::controller::RunController;
-use super::outcome::RunOutcome;
-use super::simulation::{RunError, RunObserver, RunSetup, Simulation};
 use crate::plan::model::ForkSpec;
-
-/// The longest virtual time between two snapshots.
-const MAX_INTERVAL_NS: u64 = 600_000_000;
-/// How many of the latest snapshots are candidates for a restore.
-const MAX_SNAPSHOTS: usize = 4;
-/// The limit on restores, which ensures that the run ends.
-const MAX_RESTORES: u32 = 40;
+use crate::run::TapePolicy;
+use crate::run::controller::RunController;
+use crate::run::simulation::{RunError, Simulation};
 
 /// An in-memory snapshot of a run: the world, the controller and the position in the plan.
 #[derive(Clone)]
-pub(super) struct RunSnapshot<'a> {
-    pub(super) world: WorldSnapshot,
-    pub(super) controller: RunController<'a>,
+pub(crate) struct RunSnapshot<'a> {
+    pub(crate) world: WorldSnapshot,
+    pub(in crate::run) controller: RunController<'a>,
     chain_len: usize,
     next_hash: u64,
-    pub(super) tape: Tape,
+    pub(crate) tape: Tape,
     forks: &'a [ForkSpec],
 }
 
@@ -33,7 +25,7 @@ impl<'a> Simulation<'a> {
     ///
     /// # Errors
     /// Fails if an engine fails.
-    pub(super) fn snapshot(&mut self) -> Result<RunSnapshot<'a>, RunError> {
+    pub(crate) fn snapshot(&mut self) -> Result<RunSnapshot<'a>, RunError> {
         let controller = self.controller.clone();
         self.snapshot_with(controller)
     }
@@ -43,7 +35,7 @@ impl<'a> Simulation<'a> {
     ///
     /// # Errors
     /// Fails if an engine fails.
-    pub(super) fn snapshot_without_logs(&mut self) -> Result<RunSnapshot<'a>, RunError> {
+    pub(crate) fn snapshot_without_logs(&mut self) -> Result<RunSnapshot<'a>, RunError> {
         let controller = self.controller.clone_without_logs();
         self.snapshot_with(controller)
     }
@@ -83,14 +75,14 @@ impl<'a> Simulation<'a> {
     ///
     /// # Errors
     /// Fails if a machine cannot be created or its engine fails.
-    pub(super) fn branch(&mut self, from: &RunSnapshot<'a>, tape: &Tape) -> Result<(), RunError> {
+    pub(crate) fn branch(&mut self, from: &RunSnapshot<'a>, tape: &Tape) -> Result<(), RunError> {
         self.restore_host_state(from);
         self.tape = match self.controller.ready_ns() {
             Some(_) => tape.without_boot_seed(),
             None => tape.clone(),
         };
         self.world.branch(&from.world, &self.tape)?;
-        self.update_pct_pass(from.tape.turns());
+        self.update_pct_pass(from.tape.schedule());
         self.controller.switch_tape(&self.tape);
         Ok(())
     }
@@ -100,7 +92,7 @@ impl<'a> Simulation<'a> {
     ///
     /// # Errors
     /// Fails if a machine cannot be created or its engine fails.
-    pub(super) fn restore(
+    pub(crate) fn restore(
         &mut self,
         to: &RunSnapshot<'a>,
         world: Option<World>,
@@ -119,56 +111,15 @@ impl<'a> Simulation<'a> {
         let RunSnapshot {
             world: _,
             controller,
-            chain_len: hashes,
+            chain_len,
             next_hash,
             tape,
             forks,
         } = to;
         self.controller = controller.clone();
-        self.chain.truncate(*hashes);
+        self.chain.truncate(*chain_len);
         self.next_hash = *next_hash;
         self.tape.clone_from(tape);
         self.forks = forks;
-    }
-}
-
-/// Runs a plan to its end, restoring earlier snapshots at times drawn from `choices`. Each restore
-/// reuses the current world or creates a new one with `fork_world`. Returns the outcome and the
-/// number of restores.
-///
-/// # Errors
-/// Fails if a world cannot be created, or if the VMM fails.
-pub fn run_with_restores(
-    setup: RunSetup<'_>,
-    fork_world: &dyn Fn(&WorldSnapshot) -> Result<World, ClusterError>,
-    choices: &mut Stream,
-    observer: &mut dyn RunObserver,
-) -> Result<(RunOutcome, u32), RunError> {
-    let mut simulation = Simulation::new(setup);
-    simulation.deliver_events();
-    let mut snapshots: Vec<RunSnapshot<'_>> = Vec::new();
-    let (mut next_snapshot, mut restores) = (choices.below(MAX_INTERVAL_NS), 0);
-    loop {
-        if simulation.now() >= next_snapshot {
-            snapshots.push(simulation.snapshot()?);
-            if snapshots.len() > MAX_SNAPSHOTS {
-                snapshots.remove(0);
-            }
-            if restores < MAX_RESTORES && choices.below(2) == 0 {
-                restores += 1;
-                // Snapshots later than the restored one become invalid.
-                snapshots.truncate(1 + choices.below(snapshots.len() as u64) as usize);
-                let snapshot = &snapshots[snapshots.len() - 1];
-                let other = match choices.below(2) {
-                    0 => None,
-                    _ => Some(fork_world(&snapshot.world)?),
-                };
-                simulation.restore(snapshot, other)?;
-            }
-            next_snapshot = simulation.now() + 1 + choices.below(MAX_INTERVAL_NS);
-        }
-        if let Some(end) = simulation.step(observer)? {
-            return Ok((simulation.finish(end)?, restores));
-        }
     }
 }

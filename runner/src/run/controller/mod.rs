@@ -11,25 +11,25 @@ use chaosrun_vmm::machine::StateHash;
 use chaosrun_vmm::tape::Tape;
 use chaosrun_vmm::world::{WorldCommand, WorldCounters, WorldEvent};
 
-use super::console::ConsoleReader;
-use super::evidence::LostEvidence;
-use super::excerpt::LogExcerpt;
-use super::fault_log::FaultLog;
 use super::injector::{CommandResult, FaultAction, FaultInjector, FaultTransition};
-use super::lifecycle::LifecycleTracker;
-use super::notes::notes;
+use super::logs::console::ConsoleReader;
+use super::logs::excerpt::LogExcerpt;
+use super::logs::fault_log::FaultLog;
+use super::logs::notes::notes;
+use super::logs::recorder::{EventRecorder, fault_event};
+use super::monitor::evidence::LostEvidence;
+use super::monitor::lifecycle::LifecycleTracker;
+use super::monitor::rate_limit::TokenBucket;
+use super::monitor::readiness::ReadinessMonitor;
+use super::monitor::startup::StartupMonitor;
 use super::observed::{LogPatterns, ObservedState};
 use super::outcome::{RunEndReason, RunOutcome};
-use super::rate_limit::TokenBucket;
-use super::readiness::ReadinessMonitor;
-use super::recorder::{EventRecorder, fault_event};
-use super::startup::StartupMonitor;
 use crate::plan::Plan;
 use crate::plan::model::NodeSpec;
 use crate::property::observation::{
     AssertionHit, AssertionKind, AssertionSite, NodeChange, ObservationKind, RunPhase,
 };
-use crate::property::{CheckResult, Checkers, RunEnd as JudgedEnd, RunEndKind};
+use crate::property::{CheckResult, Checkers, RunEnd, RunEndKind};
 
 const INIT_PID: u32 = 1;
 
@@ -83,7 +83,7 @@ pub(super) struct WorldSummary {
     /// The networks whose packet capture reached its size limit.
     pub captures_cut: Vec<String>,
     /// Errors on the host that did not stop the run.
-    pub trouble: Vec<String>,
+    pub host_errors: Vec<String>,
     /// Statistics of the nodes, networks and disks.
     pub counters: WorldCounters,
 }
@@ -171,9 +171,9 @@ impl<'a> RunController<'a> {
             controller.checkers.forget_unfinished_lines();
         }
         controller.end_consoles();
-        let judged = controller.end_for_checkers(end);
+        let checker_end = controller.end_for_checkers(end);
         let checkers = controller.checkers;
-        self.with_completeness(end, checkers.finish(&judged))
+        self.with_completeness(end, checkers.finish(&checker_end))
     }
 
     /// The number of SDK messages that the rate limit has dropped, per node.
@@ -253,6 +253,7 @@ impl<'a> RunController<'a> {
         }
         let all = self.ready_ns.is_none() && self.readiness.unready_nodes().is_empty();
         if all {
+            tracing::debug!(at_ns = self.now_ns, "all nodes are ready");
             self.ready_ns = Some(self.now_ns);
             let kind = ObservationKind::Phase(RunPhase::Ready);
             self.emit(self.now_ns, None, None, kind);
@@ -367,6 +368,7 @@ impl<'a> RunController<'a> {
                     stage,
                     fault: event,
                 } => {
+                    tracing::debug!(at_ns = now, id, ?stage, kind = %event.name, "fault");
                     let begins = matches!(stage, FaultTransition::Begin | FaultTransition::Moment);
                     // Liveness checks assume that the quiet period has no faults.
                     assert!(
@@ -376,10 +378,10 @@ impl<'a> RunController<'a> {
                     if stage == (FaultTransition::WithoutEffect { entirely: true }) {
                         self.recorder.uncount_fault(&event.name);
                     }
-                    let shown = self.faults.record(now, id, stage, source, event.clone());
+                    let logged = self.faults.record(now, id, stage, source, event.clone());
                     self.seq += 1;
                     self.recorder
-                        .add(self.seq, now, None, fault_event(now, shown));
+                        .add(self.seq, now, None, fault_event(now, logged));
                     if begins {
                         let (class, nodes) = (event.class, event.affected_nodes);
                         let kind = ObservationKind::FaultBegan { id, class, nodes };
@@ -433,8 +435,8 @@ impl<'a> RunController<'a> {
         self.emit(now, None, None, ObservationKind::Phase(RunPhase::End));
     }
 
-    fn end_for_checkers(&self, end: &RunEndReason) -> JudgedEnd {
-        JudgedEnd {
+    fn end_for_checkers(&self, end: &RunEndReason) -> RunEnd {
+        RunEnd {
             time_ns: self.now_ns,
             how: self.end_kind(end),
         }
@@ -444,49 +446,46 @@ impl<'a> RunController<'a> {
     fn with_completeness(
         &self,
         end: &RunEndReason,
-        mut judgements: Vec<CheckResult>,
+        mut results: Vec<CheckResult>,
     ) -> Vec<CheckResult> {
         let is_complete = *end == RunEndReason::Complete;
         if is_complete {
-            judgements.extend(self.startup.check_starts());
-            judgements.extend(self.injector.test_judgements());
+            results.extend(self.startup.check_starts());
+            results.extend(self.injector.check_tests());
         }
-        self.lost.apply(
-            self.plan,
-            is_complete.then_some(self.now_ns),
-            &mut judgements,
-        );
-        judgements
+        self.lost
+            .apply(self.plan, is_complete.then_some(self.now_ns), &mut results);
+        results
     }
 
     /// Computes the verdicts and the outcome of a run that has ended.
     pub fn finish(mut self, end: RunEndReason, summary: WorldSummary) -> RunOutcome {
         let now = self.now_ns;
         self.end_consoles();
-        let judged = self.end_for_checkers(&end);
-        let (unheard, faults) = (
+        let checker_end = self.end_for_checkers(&end);
+        let (dropped_messages, faults) = (
             self.dropped_messages(),
             std::mem::take(&mut self.recorder.faults),
         );
         let test_notes =
             (end == RunEndReason::Complete).then(|| self.injector.test_notes(self.since_ready()));
         let checkers = std::mem::replace(&mut self.checkers, Checkers::new(self.plan));
-        let judgements = self.with_completeness(&end, checkers.finish(&judged));
+        let results = self.with_completeness(&end, checkers.finish(&checker_end));
         let (events, events_dropped) = self.recorder.finish();
         let mut outcome = RunOutcome {
             notes: Vec::new(),
             caveats: summary.caveats.into_iter().collect(),
-            trouble: summary.trouble,
+            trouble: summary.host_errors,
             unhealed: self.unhealed,
             end,
             ready_ns: self.ready_ns,
             end_ns: now,
             instructions: summary.instructions,
             chain: summary.chain,
-            judgements,
+            judgements: results,
             events,
             events_dropped,
-            unheard,
+            unheard: dropped_messages,
             captures_cut: summary.captures_cut,
             console_bytes: self
                 .console_readers
@@ -505,12 +504,12 @@ impl<'a> RunController<'a> {
                 .map(LogExcerpt::into_text)
                 .collect(),
             files: Vec::new(),
-            boots: self.lifecycles.iter().map(|life| life.boots).collect(),
-            crashes: self.lifecycles.iter().map(|life| life.crashes).collect(),
+            boots: self.lifecycles.iter().map(|node| node.boots).collect(),
+            crashes: self.lifecycles.iter().map(|node| node.crashes).collect(),
             endings: self
                 .lifecycles
                 .into_iter()
-                .map(|life| life.ending)
+                .map(|node| node.ending)
                 .collect(),
             counters: summary.counters,
         };

@@ -10,10 +10,11 @@ use chaosrun_vmm::machine::{BreakpointHit, BreakpointSet, Machine, StateHash};
 use chaosrun_vmm::time::VirtTime;
 use chaosrun_vmm::world::{InFlightInfo, World, WorldError};
 
-use super::host_memory::{notify, resident_bytes, shortage, snapshot_budget};
-use super::outcome::{RunEndReason, RunOutcome};
-use super::restore_stress::RunSnapshot;
-use super::simulation::{NoopObserver, RunError, RunObserver, RunSetup, Simulation};
+use crate::host_memory::{notify, resident_bytes, shortage, snapshot_budget};
+use crate::run::snapshot::RunSnapshot;
+use crate::run::{
+    NoopObserver, RunEndReason, RunError, RunObserver, RunOutcome, RunSetup, Simulation,
+};
 
 /// The initial number of instructions between snapshots, which take about a quarter of a second to
 /// execute.

@@ -9,7 +9,7 @@ const REBOOT_NS: u64 = 100_000_000;
 
 /// The lifecycle state of one node.
 #[derive(Debug, Clone, Default)]
-pub(super) struct LifecycleTracker {
+pub(crate) struct LifecycleTracker {
     /// How often the node has booted.
     pub boots: u64,
     /// How often a fault has killed the node.

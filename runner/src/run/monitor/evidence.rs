@@ -4,9 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use chaosrun_protocol::input::InputStatus;
+use chaosrun_vmm::world::WorldCounters;
 
+use super::rate_limit::BYTES_PER_SECOND;
+use crate::outcome::model::{ErrorCause, ToolError};
 use crate::outcome::text::short_line;
-use crate::outcome::time::{counted, human_duration};
+use crate::outcome::time::{counted, human_duration, thousands};
 use crate::outcome::{PropertyKind, PropertyOrigin, Verdict};
 use crate::plan::Plan;
 use crate::plan::model::ConsolePattern;
@@ -29,7 +32,7 @@ const MAX_UNCHECKED: usize = 8;
 
 /// The evidence lost so far, per node.
 #[derive(Debug, Clone)]
-pub(super) struct LostEvidence {
+pub(crate) struct LostEvidence {
     nodes: Vec<NodeLosses>,
     /// The histories that guests record and no property names.
     unchecked: BTreeSet<String>,
@@ -142,7 +145,7 @@ impl LostEvidence {
 
     /// Adds an inconclusive result for the losses, and makes failures for unreached properties
     /// inconclusive too. `end_ns` is the end of the run, if it completed.
-    pub fn apply(&self, plan: &Plan, end_ns: Option<u64>, judgements: &mut Vec<CheckResult>) {
+    pub fn apply(&self, plan: &Plan, end_ns: Option<u64>, results: &mut Vec<CheckResult>) {
         let mut causes = Vec::new();
         for (node, losses) in plan.nodes.iter().zip(&self.nodes) {
             if let Some(cause) = &losses.first_cause {
@@ -166,16 +169,16 @@ impl LostEvidence {
         if causes.is_empty() {
             return;
         }
-        for judgement in judgements
+        for result in results
             .iter_mut()
             .filter(|j| j.unreached && j.verdict == Verdict::Fail)
         {
-            (judgement.verdict, judgement.failure) = (Verdict::Inconclusive, None);
-            judgement
+            (result.verdict, result.failure) = (Verdict::Inconclusive, None);
+            result
                 .reason
                 .push_str("; it may be in the evidence that was lost");
         }
-        judgements.push(completeness_result(
+        results.push(completeness_result(
             PROPERTY,
             Verdict::Inconclusive,
             &causes.join("; "),
@@ -195,27 +198,75 @@ fn has_forbidden_regex(plan: &Plan, node: &str) -> bool {
 }
 
 /// The result of a built-in property about whether the run checked everything that it should have.
-pub(super) fn completeness_result(name: &str, verdict: Verdict, reason: &str) -> CheckResult {
-    let mut judgement = CheckResult::new(name, PropertyKind::Always, verdict, reason);
-    judgement.origin = PropertyOrigin::BuiltIn;
-    judgement
+pub(crate) fn completeness_result(name: &str, verdict: Verdict, reason: &str) -> CheckResult {
+    let mut result = CheckResult::new(name, PropertyKind::Always, verdict, reason);
+    result.origin = PropertyOrigin::BuiltIn;
+    result
 }
 
 /// Why a run was not fully checked, according to its [`completeness_result`]s. Gaps that another
 /// seed can fill do not count.
-pub(super) fn incomplete_reason(judgements: &[CheckResult]) -> Option<String> {
+pub(crate) fn incomplete_reason(results: &[CheckResult]) -> Option<String> {
     let is_own =
         |j: &&CheckResult| j.origin == PropertyOrigin::BuiltIn && j.kind == PropertyKind::Always;
-    let mut own = judgements.iter().filter(is_own);
+    let mut own = results.iter().filter(is_own);
     let gap = own.find(|j| j.verdict == Verdict::Inconclusive && !j.unreached)?;
     Some(gap.reason.clone())
+}
+
+/// Errors for guest output that exceeded a limit and was not checked, which prevent a pass.
+/// `dropped` counts each node's dropped SDK messages.
+pub(crate) fn flood_errors(
+    plan: &Plan,
+    dropped: &[u64],
+    counters: &WorldCounters,
+) -> Vec<ToolError> {
+    let mut errors = Vec::new();
+    let mut add = |message: String| {
+        errors.push(ToolError {
+            cause: ErrorCause::Interrupted,
+            code: "chaosrun::run::flood".to_owned(),
+            message,
+            help: Some("the dropped output was not checked, so the run cannot pass".to_owned()),
+        });
+    };
+    for (index, node) in plan.nodes.iter().enumerate() {
+        let dropped = dropped[index];
+        if dropped > 0 {
+            let messages = counted(dropped, "SDK message was", "SDK messages were");
+            let limit = BYTES_PER_SECOND >> 20;
+            let name = &node.name;
+            add(format!(
+                "{name} sent more than {limit} MiB per second of virtual time: {messages} dropped"
+            ));
+        }
+        let Some(counters) = counters.nodes.get(index) else {
+            continue;
+        };
+        if counters.outputs_lost > 0 {
+            let name = &node.name;
+            let lost = thousands(counters.outputs_lost);
+            add(format!(
+                "{name} exceeded the output limit of one simulation window: {lost} frames \
+                 and SDK messages were lost"
+            ));
+        }
+        if counters.console_lost > 0 {
+            let name = &node.name;
+            let lost = thousands(counters.console_lost);
+            add(format!(
+                "{name} exceeded the console limit of one simulation window: {lost} bytes were lost"
+            ));
+        }
+    }
+    errors
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::plan::{NameOnlyResolver, compile_all};
-    use crate::run::console::ConsoleReader;
+    use crate::run::logs::console::ConsoleReader;
     use crate::scenario::load_text;
     use crate::scenario::source::ScenarioSyntax;
 
@@ -235,9 +286,9 @@ mod tests {
         let plan = compile_all(&mut loaded, &NameOnlyResolver).remove(0).plan;
         let mut lost = LostEvidence::new(&plan);
         ConsoleReader::new("n").push(0, output.as_bytes(), |line| lost.console_line(0, line));
-        let mut judgements = Vec::new();
-        lost.apply(&plan, Some(0), &mut judgements);
-        incomplete_reason(&judgements)
+        let mut results = Vec::new();
+        lost.apply(&plan, Some(0), &mut results);
+        incomplete_reason(&results)
     }
 
     #[test]

@@ -23,7 +23,7 @@ const MAX_BYTES: usize = 128 << 20;
 
 /// The event log of a run in progress.
 #[derive(Debug, Clone)]
-pub(super) struct EventRecorder {
+pub(crate) struct EventRecorder {
     /// The events that are never dropped.
     events: Vec<RunEvent>,
     /// The memory limit for each node's guest events, in bytes.
@@ -319,7 +319,7 @@ fn assertion_event(site: &AssertionSite, hit: Option<&AssertionHit>) -> RunEvent
 }
 
 /// Wraps a fault in an event.
-pub(super) fn fault_event(
+pub(crate) fn fault_event(
     time_ns: u64,
     fault: crate::outcome::event::InjectedFault,
 ) -> RunEventKind {

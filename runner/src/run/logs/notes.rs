@@ -1,22 +1,20 @@
-//! Notes and errors that supplement a report's verdicts: suspicious guest behavior that no property
-//! covers, output that was truncated, and output that could not be checked.
-
-use chaosrun_vmm::world::WorldCounters;
+//! Notes that supplement a report's verdicts: suspicious guest behavior that no property covers,
+//! truncated logs, and the details of failed start-ups.
 
 use super::captures::MAX_CAPTURE_BYTES;
-use super::rate_limit::BYTES_PER_SECOND;
-use super::{RunEndReason, RunOutcome};
 use crate::outcome::event::{FaultStage, NodeLifecycle, RunEvent, RunEventKind};
-use crate::outcome::model::{ErrorCause, Evidence, PropertyKind, ToolError, Verdict};
+use crate::outcome::model::{Evidence, PropertyKind, Verdict};
 use crate::outcome::time::{counted, human_duration, thousands};
 use crate::plan::Plan;
 use crate::plan::property::PropertyCheck;
 use crate::property::CheckResult;
+pub(crate) use crate::run::monitor::evidence::flood_errors; // MOVED
+use crate::run::{RunEndReason, RunOutcome};
 
 /// The limit on exited programs, and on ineffective faults, that notes list.
 const MAX_PROGRAMS: usize = 8;
 /// How many bytes at the end of a console [`console_tail`] reads.
-pub(super) const CONSOLE_TAIL: usize = 4096;
+pub(crate) const CONSOLE_TAIL: usize = 4096;
 /// How many lines [`console_tail`] returns.
 const CONSOLE_LINES: usize = 8;
 /// A node that is not idle for this share of a run is either busy-waiting or compute-bound.
@@ -29,7 +27,7 @@ const SLOWDOWN_FACTOR: u64 = 5;
 const PROCESS_ENDED: &str = "process ended";
 
 /// The notes for a run's report.
-pub(super) fn notes(plan: &Plan, outcome: &RunOutcome) -> Vec<String> {
+pub(crate) fn notes(plan: &Plan, outcome: &RunOutcome) -> Vec<String> {
     let mut notes = exit_notes(plan, outcome);
     notes.extend(super::hints::console_hints(plan, outcome));
     notes.extend(ineffective_fault_notes(&outcome.events));
@@ -44,14 +42,14 @@ pub(super) fn notes(plan: &Plan, outcome: &RunOutcome) -> Vec<String> {
         ))
     }));
     for (index, node) in plan.nodes.iter().enumerate() {
-        let shown = outcome.console_bytes[index];
-        let kept = outcome.consoles[index].len() as u64;
-        if node.console.capture && shown > kept {
+        let printed = outcome.console_bytes[index];
+        let saved = outcome.consoles[index].len() as u64;
+        if node.console.capture && printed > saved {
             notes.push(format!(
                 "the console of {} printed {} bytes, of which {} were saved; its log marks the gaps",
                 node.name,
-                thousands(shown),
-                thousands(kept)
+                thousands(printed),
+                thousands(saved)
             ));
         }
     }
@@ -83,8 +81,8 @@ fn suggested_speed(speed: u64, retired: u64, run_ns: u64) -> Option<u64> {
 /// Notes about machines that powered off, and about programs that failed unless the scenario has an
 /// `exit` property.
 fn exit_notes(plan: &Plan, outcome: &RunOutcome) -> Vec<String> {
-    let judged = |check: &PropertyCheck| matches!(check, PropertyCheck::Exit { .. });
-    let judged = plan.properties.iter().any(|p| judged(&p.check));
+    let is_exit = |check: &PropertyCheck| matches!(check, PropertyCheck::Exit { .. });
+    let checks_exits = plan.properties.iter().any(|p| is_exit(&p.check));
     let mut notes = Vec::new();
     let programs = outcome.events.iter().filter_map(|event| {
         let (program, status) = program_ended(event)?;
@@ -94,7 +92,7 @@ fn exit_notes(plan: &Plan, outcome: &RunOutcome) -> Vec<String> {
             format!("{program} on {node} ended with {status} after {at}")
         })
     });
-    notes.extend(programs.filter(|_| !judged).take(MAX_PROGRAMS));
+    notes.extend(programs.filter(|_| !checks_exits).take(MAX_PROGRAMS));
     notes.extend(outcome.events.iter().filter_map(|event| {
         let exited =
             matches!(&event.kind, RunEventKind::Node { state, .. } if *state == NodeLifecycle::Exited);
@@ -132,7 +130,7 @@ fn ineffective_fault_notes(events: &[RunEvent]) -> Vec<String> {
 
 /// If `event` reports the end of a process that no fault killed, returns the process name and its
 /// exit status.
-pub(super) fn program_ended(event: &RunEvent) -> Option<(&str, &str)> {
+pub(crate) fn program_ended(event: &RunEvent) -> Option<(&str, &str)> {
     let RunEventKind::Guest { name, details } = &event.kind else {
         return None;
     };
@@ -141,61 +139,13 @@ pub(super) fn program_ended(event: &RunEvent) -> Option<(&str, &str)> {
     (name == PROCESS_ENDED && !by_fault).then_some((program.as_str()?, status.as_str()?))
 }
 
-/// Errors for guest output that exceeded a limit and was not checked, which prevent a pass.
-/// `dropped` counts each node's dropped SDK messages.
-pub(super) fn flood_errors(
-    plan: &Plan,
-    dropped: &[u64],
-    counters: &WorldCounters,
-) -> Vec<ToolError> {
-    let mut errors = Vec::new();
-    let mut add = |message: String| {
-        errors.push(ToolError {
-            cause: ErrorCause::Interrupted,
-            code: "chaosrun::run::flood".to_owned(),
-            message,
-            help: Some("the dropped output was not checked, so the run cannot pass".to_owned()),
-        });
-    };
-    for (index, node) in plan.nodes.iter().enumerate() {
-        let dropped = dropped[index];
-        if dropped > 0 {
-            let messages = counted(dropped, "SDK message was", "SDK messages were");
-            let limit = BYTES_PER_SECOND >> 20;
-            let name = &node.name;
-            add(format!(
-                "{name} sent more than {limit} MiB per second of virtual time: {messages} dropped"
-            ));
-        }
-        let Some(counters) = counters.nodes.get(index) else {
-            continue;
-        };
-        if counters.outputs_lost > 0 {
-            let name = &node.name;
-            let lost = thousands(counters.outputs_lost);
-            add(format!(
-                "{name} exceeded the output limit of one simulation window: {lost} frames \
-                 and SDK messages were lost"
-            ));
-        }
-        if counters.console_lost > 0 {
-            let name = &node.name;
-            let lost = thousands(counters.console_lost);
-            add(format!(
-                "{name} exceeded the console limit of one simulation window: {lost} bytes were lost"
-            ));
-        }
-    }
-    errors
-}
-
 /// Returns the run's results. If nodes failed to become ready, the `no-hang` failure gains their
 /// exit statuses and console tails.
-pub(super) fn with_startup_details(plan: &Plan, outcome: &RunOutcome) -> Vec<CheckResult> {
-    let mut judgements = outcome.judgements.clone();
+pub(crate) fn with_startup_details(plan: &Plan, outcome: &RunOutcome) -> Vec<CheckResult> {
+    let mut results = outcome.judgements.clone();
     let hung = |j: &&mut CheckResult| j.kind == PropertyKind::NoHang && j.verdict == Verdict::Fail;
-    let Some(judgement) = judgements.iter_mut().find(hung) else {
-        return judgements;
+    let Some(result) = results.iter_mut().find(hung) else {
+        return results;
     };
     let mut reasons = Vec::new();
     for index in outcome.end.unready_nodes() {
@@ -227,19 +177,19 @@ pub(super) fn with_startup_details(plan: &Plan, outcome: &RunOutcome) -> Vec<Che
                 node.name
             ));
         }
-        judgement.evidence.push(Evidence::new(
+        result.evidence.push(Evidence::new(
             format!("end of the console of {}", node.name),
             console_tail(&outcome.consoles[index]),
         ));
     }
     if !reasons.is_empty() {
-        judgement.reason = format!("{} ({})", judgement.reason, reasons.join("; "));
+        result.reason = format!("{} ({})", result.reason, reasons.join("; "));
     }
-    judgements
+    results
 }
 
 /// The last lines of a console.
-pub(super) fn console_tail(console: &[u8]) -> String {
+pub(crate) fn console_tail(console: &[u8]) -> String {
     let end = &console[console.len().saturating_sub(CONSOLE_TAIL)..];
     let text = String::from_utf8_lossy(end);
     let lines: Vec<&str> = text.lines().collect();

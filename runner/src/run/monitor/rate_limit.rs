@@ -8,13 +8,13 @@
 /// The capacity of the bucket.
 const BURST_BYTES: u64 = 32 << 20;
 /// The refill rate, per second of virtual time.
-pub(super) const BYTES_PER_SECOND: u64 = 16 << 20;
+pub(crate) const BYTES_PER_SECOND: u64 = 16 << 20;
 /// The cost of a message in addition to its length.
 const MESSAGE_OVERHEAD_BYTES: u64 = 128;
 
 /// The token bucket of one node. A token is one byte.
 #[derive(Debug, Clone)]
-pub(super) struct TokenBucket {
+pub(crate) struct TokenBucket {
     tokens: u64,
     time_ns: u64,
     /// The number of messages that exceeded the limit.

@@ -8,7 +8,7 @@ const MAX_RECORDED_BYTES: usize = 4096;
 
 /// The line splitter and counters of one node's console.
 #[derive(Debug, Clone, Default)]
-pub(super) struct ConsoleReader {
+pub(crate) struct ConsoleReader {
     node: String,
     lines: LineSplitter,
     bytes: u64,
@@ -71,7 +71,7 @@ fn is_recorded(line: &ConsoleLine<'_>) -> bool {
 }
 
 /// The text to log for this piece of a line, if any.
-pub(super) fn recorded_text(line: &ConsoleLine<'_>) -> Option<String> {
+pub(crate) fn recorded_text(line: &ConsoleLine<'_>) -> Option<String> {
     let end = line.text.floor_char_boundary(MAX_RECORDED_BYTES);
     is_recorded(line).then(|| line.text[..end].to_owned())
 }

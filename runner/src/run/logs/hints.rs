@@ -4,9 +4,9 @@ use std::sync::LazyLock;
 
 use regex::bytes::Regex;
 
-use super::{RunEndReason, RunOutcome};
 use crate::outcome::model::Verdict;
 use crate::plan::Plan;
+use crate::run::{RunEndReason, RunOutcome};
 use crate::scenario::units;
 
 /// The limit on init's warnings that become notes.
@@ -40,8 +40,8 @@ fn pattern(text: &str) -> Regex {
 }
 
 /// Returns init's warnings and, for a run that did not pass, hints at the likely causes.
-pub(super) fn console_hints(plan: &Plan, outcome: &RunOutcome) -> Vec<String> {
-    let mut verdicts = outcome.judgements.iter().map(|judgement| judgement.verdict);
+pub(crate) fn console_hints(plan: &Plan, outcome: &RunOutcome) -> Vec<String> {
+    let mut verdicts = outcome.judgements.iter().map(|result| result.verdict);
     let passed =
         outcome.end == RunEndReason::Complete && verdicts.all(|verdict| verdict == Verdict::Pass);
     let nodes = plan.nodes.iter().zip(&outcome.consoles);

@@ -11,20 +11,20 @@
 use std::collections::BTreeMap;
 
 use super::evidence::completeness_result;
-use super::outcome::FailedToStart;
 use crate::outcome::Verdict;
 use crate::outcome::time::human_duration;
 use crate::plan::Plan;
 use crate::plan::model::ReadySignal;
 use crate::property::CheckResult;
 use crate::property::observation::InitObservation;
+use crate::run::outcome::FailedToStart;
 
 /// The limit on programs named in a failure reason.
 const MAX_PROGRAMS: usize = 4;
 
 /// Tracks whether each node's programs have started and whether it can still become ready.
 #[derive(Debug, Clone)]
-pub(super) struct StartupMonitor {
+pub(crate) struct StartupMonitor {
     /// Whether readiness depends on a signal from the guest, rather than only on elapsed time.
     needs_signal: bool,
     nodes: Vec<NodeStartup>,

@@ -3,18 +3,18 @@
 
 use std::collections::BTreeMap;
 
-use super::injector::FaultTransition;
 use crate::outcome::event::{FaultStage, InjectedFault};
+use crate::run::injector::FaultTransition;
 
 /// The start time of each active fault by ID, in nanoseconds of virtual time.
 #[derive(Debug, Clone, Default)]
-pub(super) struct FaultLog {
+pub(crate) struct FaultLog {
     began: BTreeMap<u64, u64>,
 }
 
 impl FaultLog {
     /// Builds the event for a fault's transition at `now`.
-    pub(super) fn record(
+    pub(crate) fn record(
         &mut self,
         now: u64,
         id: u64,
