@@ -1,5 +1,5 @@
-//! Names the sources of this version of the machines, so that what one version has stored of them is not
-//! taken for what another one would do.
+//! Build script that hashes the VMM's sources into `CHAOSRUN_VMM_SOURCES`, so that one build never
+//! loads the cached boots or snapshots of another, which may behave differently.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::{Path, PathBuf};
@@ -8,8 +8,8 @@ use std::{env, fs, io};
 /// This package's sources.
 const OWN: &[&str] = &["src", "Cargo.toml"];
 
-/// The other sources that decide what machines do, relative to the package. A packaged crate does not have
-/// them, and its version stands for theirs.
+/// The other sources that affect guest behavior, relative to the package. A packaged crate lacks them
+/// and hashes its version instead.
 const WORKSPACE: &[&str] = &[
     "x86/src",
     "x86/Cargo.toml",
@@ -22,7 +22,7 @@ const WORKSPACE: &[&str] = &[
 
 fn main() {
     let package = PathBuf::from(env::var_os("CARGO_MANIFEST_DIR").expect("cargo sets it"));
-    // Checkouts may share a folder for what they build.
+    // Several checkouts may share one target directory.
     println!("cargo::rerun-if-env-changed=CARGO_MANIFEST_DIR");
     let mut hasher = DefaultHasher::new();
     // `cargo package` adds this file.
@@ -48,7 +48,7 @@ fn main() {
     );
 }
 
-/// Feeds a file, or all files below a directory in the order of their names.
+/// Hashes a file, or all files below a directory in name order.
 fn feed(path: &Path, hasher: &mut DefaultHasher) -> io::Result<()> {
     if path.is_dir() {
         let entries = fs::read_dir(path)?.map(|entry| entry.map(|entry| entry.path()));

@@ -79,7 +79,7 @@ pub fn read_header<T: DeserializeOwned>(
 #[derive(Default)]
 pub struct PageStoreWriter {
     pages: Vec<Arc<PageBytes>>,
-    known: BTreeMap<u128, u32>,
+    numbers: BTreeMap<u128, u32>,
 }
 
 impl PageStoreWriter {
@@ -87,7 +87,7 @@ impl PageStoreWriter {
     pub fn add(&mut self, page: Arc<PageBytes>) -> u32 {
         let next = self.pages.len() as u32;
         let number = *self
-            .known
+            .numbers
             .entry(XxHash3_128::oneshot(&*page))
             .or_insert(next);
         // Compare the contents too, because a guest can craft hash collisions.
@@ -123,6 +123,7 @@ impl PageStore {
         input.read_exact(&mut count)?;
         let count = u32::from_le_bytes(count);
         if u64::from(count) > most {
+            tracing::debug!(count, limit = most, "the snapshot has too many pages");
             return Err(SnapshotReadError::Pages);
         }
         let mut pages = Vec::new();
@@ -142,7 +143,14 @@ impl PageStore {
     /// If the number is out of range.
     pub fn get(&self, number: u32) -> Result<Arc<PageBytes>, SnapshotReadError> {
         let page = self.0.get(number as usize);
-        page.cloned().ok_or(SnapshotReadError::Pages)
+        page.cloned().ok_or_else(|| {
+            tracing::debug!(
+                number,
+                count = self.0.len(),
+                "the snapshot refers to a missing page"
+            );
+            SnapshotReadError::Pages
+        })
     }
 }
 
@@ -165,6 +173,7 @@ impl PageList {
         let mut next = 0;
         for &(index, number) in &self.0 {
             if !(next..count).contains(&index) {
+                tracing::debug!(index, next, count, "a page index is out of range or order");
                 return Err(SnapshotReadError::Pages);
             }
             next = index + 1;
@@ -188,9 +197,9 @@ mod tests {
         assert_eq!(bytes.len(), 4 + 2 * PAGE_SIZE as usize);
         let store = PageStore::read(&mut &bytes[..], 2).unwrap();
         let mut seen = Vec::new();
-        let places = PageList(vec![(3, 0), (7, 1), (8, 0)]);
+        let list = PageList(vec![(3, 0), (7, 1), (8, 0)]);
         let put = |index, page: Arc<PageBytes>| seen.push((index, page[0]));
-        places.for_each(9, &store, put).unwrap();
+        list.for_each(9, &store, put).unwrap();
         assert_eq!(seen, [(3, 1), (7, 2), (8, 1)]);
     }
 

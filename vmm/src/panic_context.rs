@@ -21,10 +21,10 @@ pub(crate) struct PanicContext<T, F: Fn(&T) -> String> {
 
 impl<T, F: Fn(&T) -> String> PanicContext<T, F> {
     /// Guards a value, with a function that describes it.
-    pub(crate) fn new(about: T, words: F) -> Self {
+    pub(crate) fn new(about: T, describe: F) -> Self {
         Self {
             value: about,
-            describe: words,
+            describe,
         }
     }
 }
@@ -45,27 +45,27 @@ mod tests {
 
     use super::*;
 
-    static HEARD: Mutex<Vec<String>> = Mutex::new(Vec::new());
+    static RECEIVED: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
     #[test]
     fn context_is_reported_only_during_a_panic() {
-        set_listener(|words| {
-            HEARD
+        set_listener(|describe| {
+            RECEIVED
                 .lock()
                 .expect("the lock is not poisoned")
-                .push(words.to_owned())
+                .push(describe.to_owned())
         });
-        let words = |name: &&str| format!("about {name}");
-        drop(PanicContext::new("nothing", words));
+        let describe = |name: &&str| format!("about {name}");
+        drop(PanicContext::new("nothing", describe));
         let done = std::panic::catch_unwind(|| {
-            let _words = PanicContext::new("something", words);
+            let _context = PanicContext::new("something", describe);
             panic!("a defect");
         });
         assert!(done.is_err());
-        let heard = HEARD.lock().expect("the lock is not poisoned");
-        let own: Vec<_> = heard
+        let received = RECEIVED.lock().expect("the lock is not poisoned");
+        let own: Vec<_> = received
             .iter()
-            .filter(|words| words.starts_with("about "))
+            .filter(|describe| describe.starts_with("about "))
             .collect();
         assert_eq!(own, ["about something"]);
     }

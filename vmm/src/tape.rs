@@ -43,17 +43,48 @@ impl StreamTopic {
     /// All topics.
     pub const ALL: [Self; 3] = [Self::Faults, Self::Inputs, Self::Schedule];
 
-    /// What the decisions of a stream are about, by its name: `fault/..` and `net/..` are the world's, and
-    /// all others begin with a node and the part of it that draws.
+    /// The topic of a stream, by its name.
+    ///
+    /// This crate names its streams `net/...` and `NODE/PART...`, where the part determines the topic.
+    /// Callers get their names from [`fault_stream`] and [`sdk_stream`]. Unknown names belong to
+    /// [`Self::Faults`].
     pub fn of(stream: &str) -> Self {
         let mut parts = stream.split('/');
         match (parts.next(), parts.next()) {
-            (Some("fault" | "net"), _) => Self::Faults,
+            (Some(FAULT_NAMESPACE | "net"), _) => Self::Faults,
             (_, Some("sched")) => Self::Schedule,
             (_, Some("sdk" | "rdrand" | "entropy" | "boot-seed")) => Self::Inputs,
             _ => Self::Faults,
         }
     }
+}
+
+/// The first component of the stream names that are reserved for the caller's fault injector.
+const FAULT_NAMESPACE: &str = "fault";
+
+/// The full name of a stream for the caller's fault injector. Whatever `name` is, the stream belongs
+/// to [`StreamTopic::Faults`].
+pub fn fault_stream(name: &str) -> String {
+    format!("{FAULT_NAMESPACE}/{name}")
+}
+
+/// The name of the default SDK stream of `owner`, which is a node or a caller's own source of guest
+/// input. The stream belongs to [`StreamTopic::Inputs`], unless `owner` is `fault` or `net`.
+pub fn sdk_stream(owner: &str) -> String {
+    format!("{owner}/sdk")
+}
+
+/// Settings that a tape stores for its caller. The VMM never interprets them; they are part of the
+/// tape because they are part of its serialized form, and the `chaosrun` crate defines their meaning.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TapeHints {
+    /// The flag that is serialized as `storms`.
+    pub storms: bool,
+    /// The flag that is serialized as `ambushes`.
+    pub ambushes: bool,
+    /// The number that is serialized as `steps`.
+    pub steps: Option<u32>,
 }
 
 /// A seed with overrides, which together determine every random decision of a run.
@@ -62,18 +93,16 @@ pub struct Tape {
     seed: u64,
     overrides: BTreeMap<String, BTreeMap<u64, u64>>,
     /// The seeds of the topics that have their own.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    sown: BTreeMap<StreamTopic, u64>,
+    #[serde(rename = "sown", default, skip_serializing_if = "BTreeMap::is_empty")]
+    topic_seeds: BTreeMap<StreamTopic, u64>,
     /// The boot seed, which replaces all other seeds until it is removed.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    first: Option<u64>,
-    /// Whether faults are drawn in storms.
+    #[serde(rename = "first", default, skip_serializing_if = "Option::is_none")]
+    boot_seed: Option<u64>,
+    // The next three fields are the `TapeHints`. They are inline to keep the serialized form flat.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     storms: bool,
-    /// Whether crashes wait for the worst moment.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     ambushes: bool,
-    /// The steps of the pass of PCT that begins where the seed of the schedule becomes this tape's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     steps: Option<u32>,
     /// Ranges of decisions that use another seed. Later entries take precedence.
@@ -119,18 +148,18 @@ impl Tape {
     /// Sets a boot seed, which decides everything until the caller switches to
     /// [`Self::without_boot_seed`], typically once the cluster is ready.
     pub fn set_boot_seed(&mut self, seed: u64) {
-        self.first = Some(seed);
+        self.boot_seed = Some(seed);
     }
 
     /// Whether a boot seed is set.
     pub fn has_boot_seed(&self) -> bool {
-        self.first.is_some()
+        self.boot_seed.is_some()
     }
 
     /// The tape to use after the boot: this one without its boot seed.
     pub fn without_boot_seed(&self) -> Self {
         Self {
-            first: None,
+            boot_seed: None,
             ..self.clone()
         }
     }
@@ -138,7 +167,7 @@ impl Tape {
     /// The tape in effect during the boot, without the settings that only apply later. Runs with
     /// equal boot tapes boot identically.
     pub fn boot_tape(&self) -> Self {
-        match self.first {
+        match self.boot_seed {
             Some(seed) => Self {
                 seed,
                 overrides: self.overrides.clone(),
@@ -150,45 +179,23 @@ impl Tape {
         }
     }
 
-    /// Gives the decisions about `topic` a seed of their own.
-    pub fn sow(&mut self, topic: StreamTopic, seed: u64) {
-        self.sown.insert(topic, seed);
-        if topic == StreamTopic::Schedule {
-            self.steps = None;
+    /// Gives the streams of `topic` their own seed.
+    pub fn reseed(&mut self, topic: StreamTopic, seed: u64) {
+        self.topic_seeds.insert(topic, seed);
+    }
+
+    /// The caller's settings that are stored with this tape.
+    pub fn hints(&self) -> TapeHints {
+        TapeHints {
+            storms: self.storms,
+            ambushes: self.ambushes,
+            steps: self.steps,
         }
     }
 
-    /// Has the seed of the schedule that was sown last begin with a pass of PCT over so many steps. That is
-    /// up to whoever goes on by this tape: see [`World::set_pct_pass`](crate::world::World::set_pass).
-    pub fn set_steps(&mut self, steps: u32) {
-        self.steps = Some(steps);
-    }
-
-    /// The seed of the schedule, and the [steps](Self::set_steps) of the pass with which it begins.
-    pub fn turns(&self) -> (u64, Option<u32>) {
-        (self.seed_of(StreamTopic::Schedule), self.steps)
-    }
-
-    /// Says whether faults are drawn in storms, close behind each other, instead of independently. That is up
-    /// to whoever draws them: streams are the same.
-    pub fn set_storms(&mut self, storms: bool) {
-        self.storms = storms;
-    }
-
-    /// See [`Self::set_storms`].
-    pub fn has_storms(&self) -> bool {
-        self.storms
-    }
-
-    /// Says whether crashes whose moments are drawn wait for what nodes do instead. That is up to whoever
-    /// draws them, too.
-    pub fn set_ambushes(&mut self, ambushes: bool) {
-        self.ambushes = ambushes;
-    }
-
-    /// See [`Self::set_ambushes`].
-    pub fn has_ambushes(&self) -> bool {
-        self.ambushes
+    /// Replaces the caller's settings. No stream is affected.
+    pub fn set_hints(&mut self, hints: TapeHints) {
+        (self.storms, self.ambushes, self.steps) = (hints.storms, hints.ambushes, hints.steps);
     }
 
     /// Draws a range of decisions from another seed. Overrides take precedence.
@@ -204,8 +211,10 @@ impl Tape {
     /// The seed currently in effect for `topic`: the boot seed, else the topic's own, else the main
     /// seed.
     pub fn seed_of(&self, topic: StreamTopic) -> u64 {
-        let sown = self.first.or_else(|| self.sown.get(&topic).copied());
-        sown.unwrap_or(self.seed)
+        let own = self
+            .boot_seed
+            .or_else(|| self.topic_seeds.get(&topic).copied());
+        own.unwrap_or(self.seed)
     }
 
     /// The main seed, even if a boot seed is set.
@@ -406,6 +415,28 @@ mod tests {
     }
 
     #[test]
+    fn fault_streams_belong_to_the_fault_topic_whatever_their_name() {
+        for name in ["sched", "sdk/moves", "storm/gusts"] {
+            assert_eq!(fault_stream(name), format!("fault/{name}"));
+            assert_eq!(StreamTopic::of(&fault_stream(name)), StreamTopic::Faults);
+        }
+    }
+
+    #[test]
+    fn hints_affect_no_stream_and_survive_reseeding() {
+        let mut tape = Tape::new(1);
+        let hints = TapeHints {
+            storms: true,
+            ambushes: false,
+            steps: Some(7),
+        };
+        tape.set_hints(hints);
+        assert_eq!(first(&tape, "a", 4), first(&Tape::new(1), "a", 4));
+        tape.reseed(StreamTopic::Schedule, 2);
+        assert_eq!(tape.hints(), hints);
+    }
+
+    #[test]
     fn streams_differ_by_name_and_by_seed() {
         let tape = Tape::new(1);
         assert_ne!(first(&tape, "a", 8), first(&tape, "b", 8));
@@ -428,7 +459,7 @@ mod tests {
         let plain = Tape::new(4);
         for topic in StreamTopic::ALL {
             let mut other = plain.clone();
-            other.sow(topic, 5);
+            other.reseed(topic, 5);
             for (name, own) in streams {
                 let changed = first(&plain, name, 4) != first(&other, name, 4);
                 assert_eq!(changed, own == topic, "{name} with other {topic:?}");
@@ -440,7 +471,7 @@ mod tests {
     fn the_boot_seed_applies_until_it_is_removed() {
         let mut tape = Tape::new(4);
         tape.set_boot_seed(9);
-        tape.sow(StreamTopic::Inputs, 5);
+        tape.reseed(StreamTopic::Inputs, 5);
         tape.set("n1/disk0/faults", 2, 1);
         let later = tape.without_boot_seed();
         let names = ["n1/disk0/faults", "n1/sdk/moves", "n1/sched/pick"];
@@ -449,7 +480,7 @@ mod tests {
         plain.set("n1/disk0/faults", 2, 1);
         assert_eq!((drawn(&tape), &tape.boot_tape()), (drawn(&plain), &plain));
         let mut plain = Tape::new(4);
-        plain.sow(StreamTopic::Inputs, 5);
+        plain.reseed(StreamTopic::Inputs, 5);
         plain.set("n1/disk0/faults", 2, 1);
         assert_eq!(later, plain);
         assert!(tape.has_boot_seed() && !later.has_boot_seed());

@@ -69,9 +69,9 @@ impl DiskPages {
     /// Returns the entry of a page that is about to change, and marks its hash as stale.
     fn slot(&mut self, index: u64, fill: impl FnOnce() -> Arc<DiskPageBytes>) -> &mut DiskPage {
         self.stale.insert(index);
-        let place = self.slots.entry(index);
-        self.len += usize::from(place.is_none());
-        place.get_or_insert_with(|| DiskPage {
+        let entry = self.slots.entry(index);
+        self.len += usize::from(entry.is_none());
+        entry.get_or_insert_with(|| DiskPage {
             bytes: fill(),
             sectors: 0,
             hash: 0,
@@ -86,25 +86,25 @@ impl DiskPages {
 
     /// Adds the pages to a page store. Returns their references and their sector masks.
     pub fn pack(&self, writer: &mut PageStoreWriter) -> (PageList, Vec<u8>) {
-        let mut places = Vec::new();
-        let mut counting = Vec::new();
+        let mut list = Vec::new();
+        let mut masks = Vec::new();
         // Hashes are recomputed after loading.
         self.for_each(&mut |index, sectors, bytes| {
-            places.push((index, writer.add(Arc::clone(bytes))));
-            counting.push(sectors);
+            list.push((index, writer.add(Arc::clone(bytes))));
+            masks.push(sectors);
         });
-        (PageList(places), counting)
+        (PageList(list), masks)
     }
 
     /// Deserializes the overlay of a disk with `count` pages.
     pub fn unpack(
         count: u64,
-        (places, sectors): &(PageList, Vec<u8>),
+        (list, sectors): &(PageList, Vec<u8>),
         store: &PageStore,
     ) -> Result<Self, SnapshotReadError> {
         let mut pages = Self::default();
         let mut sectors = sectors.iter();
-        places.for_each(count, store, |index, bytes| {
+        list.for_each(count, store, |index, bytes| {
             let slot = pages.slot(index, || bytes);
             slot.sectors = sectors.next().copied().unwrap_or(ALL_SECTORS);
         })?;

@@ -15,7 +15,7 @@ pub struct SerializedDisk {
     size: u64,
     durable: (PageList, Vec<u8>),
     cache: (PageList, Vec<u8>),
-    under_way: Vec<(u64, Vec<u8>)>,
+    interrupted_writes: Vec<(u64, Vec<u8>)>,
     faults: ArmedDiskFaults,
     stream: StreamState,
     counters: DiskCounters,
@@ -29,7 +29,7 @@ impl VirtualDisk {
             config,
             durable,
             cache,
-            interrupted_writes: under_way,
+            interrupted_writes,
             faults,
             stream,
             counters,
@@ -38,7 +38,7 @@ impl VirtualDisk {
             size: config.size,
             durable: durable.pack(writer),
             cache: cache.pack(writer),
-            under_way: under_way.clone(),
+            interrupted_writes: interrupted_writes.clone(),
             faults: faults.clone(),
             stream: stream.state().clone(),
             counters: *counters,
@@ -52,18 +52,18 @@ impl VirtualDisk {
     /// If the saved disk has a different size or invalid page references.
     pub fn unpack(
         &self,
-        packed: SerializedDisk,
+        serialized: SerializedDisk,
         store: &PageStore,
     ) -> Result<Self, SnapshotReadError> {
         let SerializedDisk {
             size,
             durable,
             cache,
-            under_way,
+            interrupted_writes,
             faults,
             stream,
             counters,
-        } = packed;
+        } = serialized;
         if size != self.config.size {
             return Err(SnapshotReadError::Other("a disk has a different size"));
         }
@@ -72,7 +72,7 @@ impl VirtualDisk {
             config: self.config.clone(),
             durable: DiskPages::unpack(count, &durable, store)?,
             cache: DiskPages::unpack(count, &cache, store)?,
-            interrupted_writes: under_way,
+            interrupted_writes,
             faults,
             stream: Tape::default().resume(&stream),
             counters,
@@ -85,17 +85,17 @@ impl VirtualDisk {
     /// If the number of disks differs, or as [`Self::unpack`].
     pub fn unpack_all(
         disks: &[Self],
-        packed: Vec<SerializedDisk>,
+        serialized: Vec<SerializedDisk>,
         store: &PageStore,
     ) -> Result<Vec<Self>, SnapshotReadError> {
-        if disks.len() != packed.len() {
+        if disks.len() != serialized.len() {
             return Err(SnapshotReadError::Other(
                 "a node has a different number of disks",
             ));
         }
-        let pairs = disks.iter().zip(packed);
+        let pairs = disks.iter().zip(serialized);
         pairs
-            .map(|(disk, packed)| disk.unpack(packed, store))
+            .map(|(disk, serialized)| disk.unpack(serialized, store))
             .collect()
     }
 }

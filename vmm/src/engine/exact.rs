@@ -42,12 +42,12 @@ impl ExactEngine {
     /// Like [`Self::new`], but reuses the caches of a dropped engine; `None` if its model or JIT
     /// threshold differs. The caller must restore the vCPU state.
     pub(super) fn from_warm_caches(
-        heritage: WarmCaches,
+        caches: WarmCaches,
         model: &CpuModel,
         store: &CodeStore,
         compile_after: u8,
     ) -> Option<Self> {
-        let WarmCaches { mut code, cpus } = heritage;
+        let WarmCaches { mut code, cpus } = caches;
         let cpus: Vec<Cpu> = *cpus.downcast().ok()?;
         let is_alike = *cpus.first()?.model() == with_open_ports(model)
             && code.compiles_after() == compile_after;
@@ -93,8 +93,8 @@ impl Engine for ExactEngine {
         bus: &mut dyn Bus,
         budget: u64,
     ) -> Result<CpuExit, EngineError> {
-        let words = |cpu: &&mut Cpu| format!("vCPU {vcpu}: {:#x?}", cpu.state());
-        let cpu = PanicContext::new(&mut self.cpus[vcpu as usize], words);
+        let describe = |cpu: &&mut Cpu| format!("vCPU {vcpu}: {:#x?}", cpu.state());
+        let cpu = PanicContext::new(&mut self.cpus[vcpu as usize], describe);
         Ok(cpu.value.run(memory, &mut self.code, bus, budget))
     }
 
@@ -188,9 +188,9 @@ impl Engine for ExactEngine {
         self.cpu_mut(vcpu)
             .pause_at_atomics(wanted == Some(PreemptionPoint::Synchronization));
         if wanted == Some(PreemptionPoint::SharedStore)
-            && let (before, [own, behind @ ..]) = self.cpus.split_at_mut(vcpu as usize)
+            && let (before, [own, after @ ..]) = self.cpus.split_at_mut(vcpu as usize)
         {
-            own.pause_at_stores(before.iter().chain(&*behind));
+            own.pause_at_stores(before.iter().chain(&*after));
         }
     }
 

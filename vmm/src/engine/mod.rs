@@ -78,7 +78,7 @@ impl Default for EngineOptions {
     }
 }
 
-/// An engine failure. Unlike an [`Exit`], it is not caused by the guest.
+/// An engine failure. Unlike an [`CpuExit`], it is not caused by the guest.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum EngineError {
     /// This host can't run the engine.
@@ -86,7 +86,7 @@ pub enum EngineError {
     Unavailable {
         /// The engine's name.
         engine: &'static str,
-        /// What is missing, and what would help.
+        /// The missing requirement and how to meet it.
         why: String,
     },
     /// The engine does not support a requested feature.
@@ -192,7 +192,7 @@ pub trait Engine: Send {
     /// Whether `vcpu` would take an NMI now.
     fn nmi_acceptable(&self, vcpu: u32) -> bool;
 
-    /// Sets or clears the request that `run` return [`Exit::InterruptWindow`] as soon as `vcpu` is
+    /// Sets or clears the request that `run` return [`CpuExit::InterruptWindow`] as soon as `vcpu` is
     /// interruptible.
     fn request_interrupt_window(&mut self, vcpu: u32, wanted: bool);
 
@@ -289,7 +289,7 @@ pub trait Engine: Send {
         None
     }
 
-    /// Sets breakpoints and watchpoints: [`Self::run`] returns [`Exit::Watched`] on each hit, until
+    /// Sets breakpoints and watchpoints: [`Self::run`] returns [`CpuExit::Watched`] on each hit, until
     /// `vcpu` is restored or its state is set. This uses the guest's debug registers.
     ///
     /// # Errors
@@ -302,7 +302,7 @@ pub trait Engine: Send {
         })
     }
 
-    /// Makes the next [`Self::run`] return [`Exit::Paused`] before an instruction of the class
+    /// Makes the next [`Self::run`] return [`CpuExit::Paused`] before an instruction of the class
     /// `wanted`. Engines without preemption points ignore this.
     fn pause_at(&mut self, vcpu: u32, wanted: Option<PreemptionPoint>) {
         let _ = (vcpu, wanted);
@@ -355,12 +355,12 @@ pub fn build(
 /// Creates an exact engine from the caches of a dropped one, or returns `None` if they are
 /// incompatible. The caller must restore the vCPUs.
 pub(crate) fn build_from_warm_caches(
-    heritage: WarmCaches,
+    caches: WarmCaches,
     model: &CpuModel,
     options: &EngineOptions,
     code: &CodeStore,
 ) -> Option<Box<dyn Engine>> {
-    let exact = exact::ExactEngine::from_warm_caches(heritage, model, code, options.compile_after)?;
+    let exact = exact::ExactEngine::from_warm_caches(caches, model, code, options.compile_after)?;
     Some(Box::new(exact))
 }
 

@@ -1,7 +1,7 @@
 //! The external controls of a machine: input, output, pauses, throttling and clock faults.
 
 use super::io::{MachineInput, MachineOutput};
-use super::run_loop::Machine;
+use super::vm::Machine;
 use crate::devices::ioapic;
 use crate::disk::VirtualDisk;
 use crate::time::VirtTime;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use chaosrun_x86::{CpuState, PAGE_SIZE, WatchSet};
 
-use super::run_loop::Machine;
+use super::vm::Machine;
 use crate::disk::VirtualDisk;
 use crate::engine::EngineError;
 use crate::ram::map::{HIGH_RAM_START, LOW_RAM_MAX};

@@ -83,28 +83,28 @@ mod tests {
 
     #[test]
     fn two_checks_report_a_lockup_and_one_interrupt_clears_it() {
-        let mut attention = LockupWatchdog::default();
-        let at = |looks: u64| VirtTime(looks * LOCKUP_CHECK_INTERVAL_NS);
-        assert_eq!(attention.check(at(1), 0b011), 0);
-        assert!(!attention.clear(0), "nothing was reported");
-        assert_eq!(attention.check(at(2), 0b111), 0b010);
+        let mut watchdog = LockupWatchdog::default();
+        let at = |checks: u64| VirtTime(checks * LOCKUP_CHECK_INTERVAL_NS);
+        assert_eq!(watchdog.check(at(1), 0b011), 0);
+        assert!(!watchdog.clear(0), "nothing was reported");
+        assert_eq!(watchdog.check(at(2), 0b111), 0b010);
         assert_eq!(
-            attention.check(at(3), 0b110),
+            watchdog.check(at(3), 0b110),
             0b100,
             "a lockup is reported only once"
         );
-        assert!(attention.is_watched(1) && !attention.is_watched(0));
-        assert!(attention.clear(1));
-        assert_eq!(attention.next(), at(4));
+        assert!(watchdog.is_watched(1) && !watchdog.is_watched(0));
+        assert!(watchdog.clear(1));
+        assert_eq!(watchdog.next(), at(4));
     }
 
     #[test]
     fn a_pause_is_not_a_lockup() {
-        let mut attention = LockupWatchdog::default();
-        attention.check(VirtTime(LOCKUP_CHECK_INTERVAL_NS), 1);
-        attention.restart_after_pause(VirtTime(9 * LOCKUP_CHECK_INTERVAL_NS + 5));
-        assert_eq!(attention.next(), VirtTime(10 * LOCKUP_CHECK_INTERVAL_NS));
-        assert_eq!(attention.check(attention.next(), 1), 0);
-        assert_eq!(attention.check(attention.next(), 1), 1);
+        let mut watchdog = LockupWatchdog::default();
+        watchdog.check(VirtTime(LOCKUP_CHECK_INTERVAL_NS), 1);
+        watchdog.restart_after_pause(VirtTime(9 * LOCKUP_CHECK_INTERVAL_NS + 5));
+        assert_eq!(watchdog.next(), VirtTime(10 * LOCKUP_CHECK_INTERVAL_NS));
+        assert_eq!(watchdog.check(watchdog.next(), 1), 0);
+        assert_eq!(watchdog.check(watchdog.next(), 1), 1);
     }
 }

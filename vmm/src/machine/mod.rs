@@ -26,6 +26,7 @@ mod state_hash;
 mod stop;
 #[cfg(test)]
 mod tests;
+mod vm;
 
 pub use acpi::VirtioSlot;
 pub use boot_snapshot::{BootSnapshot, BootSnapshotError, ReplayedBoot, ReplayedBootState};
@@ -36,8 +37,8 @@ pub use inspect::{BreakpointCondition, BreakpointHit, BreakpointSet};
 pub use io::{MachineEvent, MachineInput, MachineOutput, MachineOutputKind};
 pub use lockup::{LOCKUP_CHECK_INTERVAL_NS, LockupWatchdog};
 pub use platform::{PlatformState, ShutdownRequest, VcpuSignals};
-pub use run_loop::Machine;
 pub use sched::Interleaving;
 pub use serialized::{RestoreConstraints, SerializedMachine, SerializedReplayedBoot};
 pub use snapshot::VmSnapshot;
 pub use stop::{MachineStop, VcpuPosition};
+pub use vm::Machine;

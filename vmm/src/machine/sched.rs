@@ -185,7 +185,7 @@ impl VcpuScheduler {
         }
     }
 
-    /// Replaces the state; later decisions are those of `tape`.
+    /// Restores `state`. Later decisions come from `tape`.
     pub fn set_state(&mut self, state: &SchedState, tape: &Tape) {
         self.current = state.current;
         self.slice = state.slice;
@@ -408,12 +408,12 @@ fn streams(tape: &Tape, name: &str) -> [Stream; 2] {
 mod tests {
     use super::*;
 
-    fn run(scheduler: &mut VcpuScheduler, runnable: u32, turns: usize) -> Vec<(u32, u64)> {
-        (0..turns)
+    fn run(scheduler: &mut VcpuScheduler, runnable: u32, timeslices: usize) -> Vec<(u32, u64)> {
+        (0..timeslices)
             .map(|_| {
-                let turn = scheduler.next_timeslice(runnable).unwrap();
-                scheduler.charge(turn.budget);
-                (turn.vcpu, turn.budget)
+                let timeslice = scheduler.next_timeslice(runnable).unwrap();
+                scheduler.charge(timeslice.budget);
+                (timeslice.vcpu, timeslice.budget)
             })
             .collect()
     }
@@ -433,8 +433,8 @@ mod tests {
             &Tape::new(1),
             "n/sched",
         );
-        let turns = run(&mut scheduler, 0b1011, 5);
-        assert_eq!(turns, [(0, 10), (1, 10), (3, 10), (0, 10), (1, 10)]);
+        let timeslices = run(&mut scheduler, 0b1011, 5);
+        assert_eq!(timeslices, [(0, 10), (1, 10), (3, 10), (0, 10), (1, 10)]);
     }
 
     #[test]
@@ -473,9 +473,9 @@ mod tests {
 
     #[test]
     fn seeds_that_differ_interleave_differently_and_equal_ones_equally() {
-        let turns = |seed| run(&mut random(seed), 0b1111, 50);
-        assert_eq!(turns(1), turns(1));
-        assert_ne!(turns(1), turns(2));
+        let timeslices = |seed| run(&mut random(seed), 0b1111, 50);
+        assert_eq!(timeslices(1), timeslices(1));
+        assert_ne!(timeslices(1), timeslices(2));
     }
 
     #[test]
@@ -485,10 +485,14 @@ mod tests {
             &Tape::new(8),
             "n/sched",
         );
-        let turns = run(&mut scheduler, 0xff, 500);
-        assert!((0..8).all(|vcpu| turns.iter().any(|turn| turn.0 == vcpu)));
-        assert!((1..=3).all(|length| turns.iter().any(|turn| turn.1 == length)));
-        assert!(turns.iter().all(|turn| (1..=3).contains(&turn.1)));
+        let timeslices = run(&mut scheduler, 0xff, 500);
+        assert!((0..8).all(|vcpu| timeslices.iter().any(|timeslice| timeslice.0 == vcpu)));
+        assert!((1..=3).all(|length| timeslices.iter().any(|timeslice| timeslice.1 == length)));
+        assert!(
+            timeslices
+                .iter()
+                .all(|timeslice| (1..=3).contains(&timeslice.1))
+        );
     }
 
     #[test]
@@ -564,8 +568,8 @@ mod tests {
 
     #[test]
     fn priorities_change_so_that_no_vcpu_waits_for_ever() {
-        let turns = run(&mut pct(1), 0xff, 300);
-        assert!((0..8).all(|vcpu| turns.iter().any(|turn| turn.0 == vcpu)));
+        let timeslices = run(&mut pct(1), 0xff, 300);
+        assert!((0..8).all(|vcpu| timeslices.iter().any(|timeslice| timeslice.0 == vcpu)));
     }
 
     #[test]

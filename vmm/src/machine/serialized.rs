@@ -47,7 +47,7 @@ pub struct SerializedMachine {
     chain: u128,
     booted: BootLayout,
     windows: u32,
-    over: Option<MachineStop>,
+    stopped: Option<MachineStop>,
 }
 
 impl RestoreConstraints<'_> {
@@ -112,7 +112,7 @@ impl VmSnapshot {
             chain,
             booted,
             windows,
-            over,
+            stopped,
         } = self;
         let PlatformSnapshot {
             state,
@@ -135,7 +135,7 @@ impl VmSnapshot {
             chain: *chain,
             booted: booted.clone(),
             windows: *windows,
-            over: over.clone(),
+            stopped: stopped.clone(),
         }
     }
 }
@@ -180,7 +180,7 @@ impl SerializedMachine {
             chain: self.chain,
             booted: self.booted,
             windows: self.windows,
-            over: self.over,
+            stopped: self.stopped,
         })
     }
 }

@@ -5,9 +5,9 @@ use super::config::{MachineConfig, MachineError};
 use super::inspect::BreakpointState;
 use super::io::OutputBuffer;
 use super::platform::{MachinePlatform, PlatformState};
-use super::run_loop::Machine;
 use super::sched::SchedState;
 use super::stop::MachineStop;
+use super::vm::Machine;
 use crate::disk::VirtualDisk;
 use crate::engine::{self, EngineError, EngineKind, VcpuSnapshot};
 use crate::ram::{GuestRam, RamSnapshot};
@@ -24,7 +24,7 @@ pub struct VmSnapshot {
     pub(super) chain: u128,
     pub(super) booted: BootLayout,
     pub(super) windows: u32,
-    pub(super) over: Option<MachineStop>,
+    pub(super) stopped: Option<MachineStop>,
 }
 
 /// The platform's part of a [`VmSnapshot`].
@@ -60,7 +60,7 @@ impl Machine {
             booted,
             external_input: _,
             interrupt_windows: windows,
-            halted: over,
+            stopped,
             poisoned,
             // Debugger and boot-recording settings.
             breakpoints: _,
@@ -80,7 +80,7 @@ impl Machine {
             chain: *chain,
             booted: booted.clone(),
             windows: *windows,
-            over: over.clone(),
+            stopped: stopped.clone(),
         })
     }
 
@@ -124,7 +124,7 @@ impl Machine {
             chain,
             booted,
             windows,
-            over,
+            stopped,
         } = saved;
         assert_eq!(
             vcpus.len(),
@@ -141,7 +141,7 @@ impl Machine {
             .set_state(scheduler, self.platform.active_tape());
         self.chain = *chain;
         self.booted = booted.clone();
-        self.halted = over.clone();
+        self.stopped = stopped.clone();
         self.poisoned = false;
         Ok(())
     }
@@ -213,7 +213,7 @@ impl Machine {
             booted,
             windows,
             // The machine has not stopped.
-            over: _,
+            stopped: _,
         } = saved;
         let mut machine = Self::from_ram(config, ram, booted)?;
         machine.restore_vcpus(vcpus, *windows)?;

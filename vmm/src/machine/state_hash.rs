@@ -3,7 +3,7 @@
 use super::hash::{HashComponent, StateHash, digest_of, digest_streamed};
 use super::image::ImageId;
 use super::platform::PlatformState;
-use super::run_loop::Machine;
+use super::vm::Machine;
 use crate::disk::VirtualDisk;
 use crate::dlog::DlogEvent;
 use crate::engine::EngineError;

@@ -79,8 +79,8 @@ impl ImageMapping {
     }
 }
 
-/// Makes pages that are [settled](RamSnapshot::settle) from the beginning, and so are never in memory twice. All of
-/// its errors say that the host has no room for that.
+/// Builds a [shared](RamSnapshot::share) RAM snapshot page by page, without ever holding two copies.
+/// Any error means that the host has no room for the image.
 pub struct RamImageBuilder {
     out: BufWriter<File>,
     count: usize,

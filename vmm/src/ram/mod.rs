@@ -399,7 +399,7 @@ mod tests {
         let mut stream = Tape::new(8).stream("ram");
         let mut ram = GuestRam::new(RAM_MIN).unwrap();
         let mut other = GuestRam::new(RAM_MIN).unwrap();
-        let mut kept = vec![(ram.save(), content(&ram))];
+        let mut snapshots = vec![(ram.save(), content(&ram))];
         for _ in 0..300 {
             for _ in 0..stream.below(20) {
                 let at = stream.below(RAM_MIN - 8);
@@ -408,9 +408,10 @@ mod tests {
                 assert!(ram.write(at, &[byte; 8]));
             }
             match stream.below(4) {
-                0 => kept.push((ram.save(), content(&ram))),
+                0 => snapshots.push((ram.save(), content(&ram))),
                 1 => {
-                    let (pages, expected) = &kept[stream.below(kept.len() as u64) as usize];
+                    let (pages, expected) =
+                        &snapshots[stream.below(snapshots.len() as u64) as usize];
                     ram.restore(pages);
                     assert!(content(&ram) == *expected);
                     other.restore(pages);
@@ -453,18 +454,18 @@ mod tests {
             }
         };
         write(&mut plain, &mut stream);
-        let mut settled = plain.save();
-        settled.share();
-        assert!(settled.image().is_some(), "the host supports memfds");
+        let mut shared = plain.save();
+        shared.share();
+        assert!(shared.image().is_some(), "the host supports memfds");
         let is_in_image = |index| {
-            let view = settled.get(index).base.map(|bytes| bytes.as_ptr() as usize);
+            let view = shared.get(index).base.map(|bytes| bytes.as_ptr() as usize);
             view.is_none_or(|at| at.is_multiple_of(PAGE_SIZE as usize))
         };
         assert!(
-            settled.held() > 10 && (0..512).all(is_in_image),
+            shared.held() > 10 && (0..512).all(is_in_image),
             "pages are stored only in the image"
         );
-        let mut rams = vec![GuestRam::from_pages(&settled, &CodeStore::default()).unwrap()];
+        let mut rams = vec![GuestRam::from_pages(&shared, &CodeStore::default()).unwrap()];
         for round in 0..40 {
             let from = stream.below(rams.len() as u64) as usize;
             write(&mut rams[from], &mut stream);
@@ -481,11 +482,11 @@ mod tests {
             rams.push(other);
             if round % 3 == 0 {
                 // The next RAM reuses this mapping.
-                let mut gone = rams.swap_remove(from);
-                write(&mut gone, &mut stream);
-                gone.recycle_on_drop(None);
-                drop(gone);
-                let image = settled.image().unwrap();
+                let mut dropped = rams.swap_remove(from);
+                write(&mut dropped, &mut stream);
+                dropped.recycle_on_drop(None);
+                drop(dropped);
+                let image = shared.image().unwrap();
                 image.return_to_pool(
                     image
                         .take_from_pool(&CodeStore::default())
@@ -494,7 +495,7 @@ mod tests {
             }
         }
         assert!(
-            content(&GuestRam::from_pages(&settled, &CodeStore::default()).unwrap())
+            content(&GuestRam::from_pages(&shared, &CodeStore::default()).unwrap())
                 == content(&plain)
         );
     }
@@ -506,7 +507,7 @@ mod tests {
         let mut writer = PageStoreWriter::default();
         assert!(ram.save().pack_changes(&mut writer).is_none());
         ram.share();
-        let settled = ram.save();
+        let shared = ram.save();
         // One page is changed and reverted, one is zeroed, one has a changed line, and one is new.
         ram.write(0, &[2; PAGE_SIZE as usize]);
         ram.save();
@@ -514,12 +515,12 @@ mod tests {
         ram.write(PAGE_SIZE, &[0; PAGE_SIZE as usize]);
         ram.write(2 * PAGE_SIZE, &[3]);
         ram.write(9 * PAGE_SIZE, &[4]);
-        let places = ram.save().pack_changes(&mut writer).unwrap();
-        assert_eq!(places.0, [(1, 0), (2, 1), (9, 2)]);
+        let list = ram.save().pack_changes(&mut writer).unwrap();
+        assert_eq!(list.0, [(1, 0), (2, 1), (9, 2)]);
         let mut bytes = Vec::new();
         writer.write(&mut bytes).unwrap();
         let store = PageStore::read(&mut &bytes[..], 3).unwrap();
-        let pages = settled.unpack(&places, &store).unwrap();
+        let pages = shared.unpack(&list, &store).unwrap();
         assert!(pages.image().is_some() && pages.held() == 5);
         let mut other = GuestRam::from_pages(&pages, &CodeStore::default()).unwrap();
         assert!(content(&other) == content(&ram));

@@ -32,17 +32,17 @@ impl RamSnapshot {
     /// Moves the contents into a shared image, so that RAM created from this snapshot maps it
     /// instead of copying it. Costs one copy. Does nothing if the host has no room.
     pub fn share(&mut self) {
-        let Ok(mut draft) = RamImageBuilder::new(self.count) else {
+        let Ok(mut builder) = RamImageBuilder::new(self.count) else {
             return;
         };
         let mut added = Ok(());
         self.for_each(&mut |index, bytes| {
             if added.is_ok() {
-                added = draft.add(index, bytes);
+                added = builder.add(index, bytes);
             }
         });
-        if let Ok(settled) = added.and_then(|()| draft.finish()) {
-            *self = settled;
+        if let Ok(shared) = added.and_then(|()| builder.finish()) {
+            *self = shared;
         }
     }
 
@@ -124,36 +124,32 @@ impl RamSnapshot {
 
     /// Adds all non-zero pages to a page store and returns their references.
     pub fn pack(&self, writer: &mut PageStoreWriter) -> PageList {
-        let mut places = Vec::new();
+        let mut list = Vec::new();
         self.held
-            .for_each(&mut |index, page| places.push((index, writer.add(page.bytes()))));
-        PageList(places)
+            .for_each(&mut |index, page| list.push((index, writer.add(page.bytes()))));
+        PageList(list)
     }
 
-    /// What it holds where that is not what it was [settled](Self::share) with, for a file. None if it was
-    /// not settled.
+    /// Like [`Self::pack`], but only the pages that differ from the [shared](Self::share) image. `None`
+    /// if there is no image.
     pub fn pack_changes(&self, writer: &mut PageStoreWriter) -> Option<PageList> {
-        let (before, mut places) = (&self.image()?.pages, Vec::new());
+        let (before, mut list) = (&self.image()?.pages, Vec::new());
         self.differences(before, &mut |index| {
             let bytes = self.get(index).bytes();
             if before.get(index).differences(&bytes, 0).is_none() {
-                places.push((index.into(), writer.add(Arc::new(bytes))));
+                list.push((index.into(), writer.add(Arc::new(bytes))));
             }
         });
-        Some(PageList(places))
+        Some(PageList(list))
     }
 
     /// Overwrites pages with the listed ones from a page store.
     ///
     /// # Errors
     /// If an index or a page reference is invalid.
-    pub fn unpack(
-        mut self,
-        places: &PageList,
-        store: &PageStore,
-    ) -> Result<Self, SnapshotReadError> {
+    pub fn unpack(mut self, list: &PageList, store: &PageStore) -> Result<Self, SnapshotReadError> {
         let mut changes = Vec::new();
-        places.for_each(self.count as u64, store, |index, page| {
+        list.for_each(self.count as u64, store, |index, page| {
             let is_zero = PageContent::default().differences(&page, 0).is_some();
             changes.push((
                 index,

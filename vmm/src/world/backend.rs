@@ -100,7 +100,7 @@ pub(super) struct Incarnation {
     /// The zero-based sequence number.
     pub number: u64,
     /// The node's local time at this power-on.
-    pub born: VirtTime,
+    pub started_at: VirtTime,
     /// The offset from clock faults at this power-on, in nanoseconds.
     pub moved_ns: i64,
 }

@@ -36,9 +36,9 @@ pub struct BootCache(Option<Arc<BootCacheInner>>);
 impl fmt::Debug for BootCache {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(if self.0.is_some() {
-            "Boots(once)"
+            "BootCache(enabled)"
         } else {
-            "Boots(fresh)"
+            "BootCache(disabled)"
         })
     }
 }
@@ -74,7 +74,7 @@ struct BootCacheEntries {
 /// The cache entry of one image.
 #[derive(Default)]
 struct BootCacheSlot {
-    /// Whether somebody has [prepared](BootCache::prepare) it, or is at it.
+    /// Whether a thread has started to [prepare](BootCache::prepare) this entry.
     is_claimed: AtomicBool,
     /// Holds `None` if the image cannot have a boot snapshot.
     snapshot: OnceLock<Option<Arc<BootSnapshot>>>,
@@ -182,6 +182,7 @@ impl BootCacheInner {
         {
             match BootSnapshot::from_bytes(&bytes, config, image) {
                 Ok(snapshot) => {
+                    tracing::debug!(%name, "loaded a boot snapshot");
                     self.loaded.fetch_add(1, Relaxed);
                     return Ok(Some(snapshot));
                 }
@@ -191,7 +192,9 @@ impl BootCacheInner {
         if let Some(files) = &self.files {
             files.begin(&name);
         }
+        tracing::info!(%name, node = %config.name, "boot cache miss; recording the boot");
         let snapshot = BootSnapshot::record(config)?;
+        tracing::debug!(%name, usable = snapshot.is_some(), "finished recording the boot");
         if let Some(snapshot) = &snapshot {
             self.executed.fetch_add(1, Relaxed);
             if let Some(files) = &self.files {

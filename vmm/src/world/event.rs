@@ -25,7 +25,7 @@ pub enum WorldEventKind {
     Stopped(MachineStop),
     /// The node was powered on or reset.
     Started,
-    /// Its disks have writes that a loss of power would take. That is told only on
+    /// The node's disks have unflushed writes. Reported only on
     /// [request](super::World::report_unflushed).
     Unflushed {
         /// The number of unflushed bytes.

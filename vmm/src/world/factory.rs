@@ -118,7 +118,7 @@ impl VmFactory {
             vcpus: config.vcpus,
             model: config.model.clone(),
             rate: config.rate,
-            date_ns: config.date_at(incarnation.born),
+            date_ns: config.date_at(incarnation.started_at),
             moved_ns: incarnation.moved_ns,
             initrd: config.initrd.as_deref(),
             cmdline: config.cmdline.clone(),

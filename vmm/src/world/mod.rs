@@ -15,6 +15,7 @@ mod dispatch;
 mod event;
 pub mod fabric;
 mod factory;
+mod inspect;
 mod node;
 pub mod pcap;
 mod snapshot;
@@ -27,7 +28,7 @@ mod window;
 use std::sync::Arc;
 
 use code_pool::CodeLease;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use twox_hash::XxHash3_128;
 
 pub use boot_cache::{BootCache, BootCacheStats, BootFileStore};
@@ -47,13 +48,11 @@ pub use window::WINDOW_MAX_NS;
 
 use crate::affinity::{self, AffinityError};
 use crate::engine::{EdgeHit, EngineError};
-use crate::machine::{
-    BreakpointHit, BreakpointSet, HashComponent, Machine, MachineError, MachineInput, StateHash,
-};
+use crate::machine::{HashComponent, MachineError, MachineInput, StateHash};
 pub use crate::page_store::SnapshotReadError;
-use crate::tape::{StreamState, Tape};
+use crate::tape::Tape;
 use crate::time::VirtTime;
-use backend::{MachineFactory, NodeBackend};
+use backend::MachineFactory;
 use dispatch::NodeDispatcher;
 use fabric::{Fabric, FabricMember, FrameArrival};
 use node::WorldNode;
@@ -110,7 +109,7 @@ pub enum WorldError {
 }
 
 /// The counters of all networks and nodes.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, serde::Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WorldCounters {
     /// The networks.
     pub networks: Vec<NetworkCounters>,
@@ -326,7 +325,8 @@ impl World {
                 .sum::<u64>()
     }
 
-    /// Starts or ends a PCT pass on every machine that supports one: see [`Machine::set_pct_pass`].
+    /// Starts or ends a PCT pass on every machine that supports one. See
+    /// [`Machine::set_pct_pass`](crate::machine::Machine::set_pct_pass).
     pub fn set_pct_pass(&mut self, steps: Option<u32>) {
         for node in 0..self.nodes.len() {
             if let Some(machine) = self.machine_mut(node) {
@@ -347,107 +347,6 @@ impl World {
     /// depend only on what was executed since the world was created or restored.
     pub fn take_coverage(&mut self) -> Vec<EdgeHit> {
         self.code.take_coverage()
-    }
-
-    /// Passes a node's machine to a closure for reading; `None` if the node is down. A replayed
-    /// boot is executed first, so restore a [`WorldSnapshot`] before continuing the run.
-    ///
-    /// # Errors
-    /// If an engine failed.
-    pub fn inspect<R>(
-        &mut self,
-        node: usize,
-        look: impl FnOnce(&Machine) -> R,
-    ) -> Result<Option<R>, WorldError> {
-        let body = self.current_backend(node)?;
-        Ok(body.and_then(|body| body.inspect()).map(look))
-    }
-
-    /// A node's backend, caught up to the current time; `None` if the node is down or does not
-    /// exist.
-    fn current_backend(
-        &mut self,
-        node: usize,
-    ) -> Result<Option<&mut Box<dyn NodeBackend>>, WorldError> {
-        self.check_not_poisoned()?;
-        if node >= self.nodes.len() {
-            return Ok(None);
-        }
-        self.catch_up(node)?;
-        Ok(self.nodes[node].backend.as_mut())
-    }
-
-    /// Passes a node's machine to a closure for modification; `None` if the node is down or
-    /// replaying its boot. Restore a [`WorldSnapshot`] before continuing the real run.
-    ///
-    /// # Errors
-    /// If an engine failed.
-    pub fn modify<R>(
-        &mut self,
-        node: usize,
-        alter: impl FnOnce(&mut Machine) -> R,
-    ) -> Result<Option<R>, WorldError> {
-        let body = self.current_backend(node)?;
-        Ok(body.and_then(|body| body.machine_mut()).map(alter))
-    }
-
-    /// Sets breakpoints on a node until the next restore. Call it before each step, because a
-    /// restarted node has none. A replayed boot never hits them.
-    ///
-    /// # Errors
-    /// If the node's engine does not support breakpoints.
-    pub fn watch(&mut self, node: usize, breakpoints: &BreakpointSet) -> Result<(), WorldError> {
-        let Some(node) = self.nodes.get_mut(node) else {
-            return Ok(());
-        };
-        let body = node.backend.as_mut();
-        let waits = body.map_or(Ok(()), |body| body.watch(breakpoints));
-        waits.map_err(|source| WorldError::Engine {
-            node: node.name.clone(),
-            source,
-        })
-    }
-
-    /// Starts tracking a node's writes to the pages of these linear addresses, until the next
-    /// restore.
-    pub fn track_page_writes(&mut self, node: usize, addresses: &[u64]) {
-        if let Some(machine) = self.machine_mut(node) {
-            machine.track_page_writes(addresses);
-        }
-    }
-
-    /// Whether a node may have written a tracked page since the last call. Tracking does not
-    /// survive a restart, and the result is then `true`.
-    pub fn take_pages_written(&mut self, node: usize) -> bool {
-        self.machine_mut(node)
-            .is_none_or(Machine::take_pages_written)
-    }
-
-    /// A node's machine, unless the node is down or replaying its boot.
-    fn machine_mut(&mut self, node: usize) -> Option<&mut Machine> {
-        self.nodes.get_mut(node)?.backend.as_mut()?.machine_mut()
-    }
-
-    /// Takes a node's breakpoint hits in order, with their times converted to world time.
-    pub fn take_hits(&mut self, node: usize) -> Vec<BreakpointHit> {
-        let Some(node) = self.nodes.get_mut(node) else {
-            return Vec::new();
-        };
-        let machine = node.backend.as_mut().and_then(|body| body.machine_mut());
-        let hits = machine.map(Machine::take_hits).unwrap_or_default();
-        let in_world = |hit: BreakpointHit| BreakpointHit {
-            time: node.world_time(hit.time),
-            ..hit
-        };
-        hits.into_iter().map(in_world).collect()
-    }
-
-    /// The positions of a node's SDK and scheduler streams. Empty if the node is down or replaying
-    /// its boot.
-    pub fn stream_positions(&mut self, node: usize) -> Vec<StreamState> {
-        self.machine_mut(node)
-            .map(|machine| machine.stream_positions())
-            .unwrap_or_default()
     }
 
     /// The in-flight frames, in order of arrival.
@@ -632,6 +531,7 @@ impl World {
             node: self.nodes[index].name.clone(),
             source,
         })?;
+        tracing::debug!(node = %self.nodes[index].name, time_ns = self.now.0, "node powered on");
         let started = NodeEmission::Event(WorldEventKind::Started);
         self.push(index, self.now, started);
         Ok(())

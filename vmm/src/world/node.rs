@@ -62,19 +62,19 @@ pub(super) struct WorldNodeState {
     pub clock: NodeClock,
     pub status: PowerState,
     /// The number of power-ons so far.
-    pub life: u64,
+    pub incarnations: u64,
     /// The local time at the last power-on.
-    pub born: VirtTime,
+    pub started_at: VirtTime,
     /// The offset from clock faults, in nanoseconds.
     pub moved_ns: i64,
     pub throttle: (u64, u64),
     pub timer_delay_ns: u64,
-    pub held: Vec<MachineInput>,
-    pub held_bytes: usize,
+    pub queued: Vec<MachineInput>,
+    pub queued_bytes: usize,
     /// The engine caveats of earlier incarnations.
     pub caveats: BTreeSet<String>,
-    /// What those were [spared](NodeBackend::spared).
-    pub spared: u64,
+    /// The [boot instructions](NodeBackend::boot_instructions) of earlier incarnations.
+    pub boot_instructions: u64,
     pub counters: NodeCounters,
 }
 
@@ -110,15 +110,15 @@ impl WorldNode {
             state: WorldNodeState {
                 clock: NodeClock::new(drift_ppb),
                 status: PowerState::Down,
-                life: 0,
-                born: VirtTime(0),
+                incarnations: 0,
+                started_at: VirtTime(0),
                 moved_ns: 0,
                 throttle: (1, 1),
                 timer_delay_ns: 0,
-                held: Vec::new(),
-                held_bytes: 0,
+                queued: Vec::new(),
+                queued_bytes: 0,
                 caveats: BTreeSet::new(),
-                spared: 0,
+                boot_instructions: 0,
                 counters: NodeCounters {
                     name: name.to_owned(),
                     ..NodeCounters::default()
@@ -150,42 +150,44 @@ impl WorldNode {
                 .clock
                 .local_at(world)
                 .0
-                .saturating_sub(self.state.born.0),
+                .saturating_sub(self.state.started_at.0),
         )
     }
 
     /// Converts machine time to the earliest corresponding world time.
     pub fn world_time(&self, time: VirtTime) -> VirtTime {
-        self.state.clock.world_at(self.state.born.after(time.0))
+        self.state
+            .clock
+            .world_at(self.state.started_at.after(time.0))
     }
 
     /// The earliest world time at which the machine can act without input, or `None` if it is not
     /// running. It is in the past if the machine lags behind the world.
     pub fn earliest(&self) -> Option<VirtTime> {
-        let body = self
+        let backend = self
             .backend()
             .filter(|_| self.state.status == PowerState::Running)?;
-        Some(self.world_time(body.next_event().unwrap_or_else(|| body.now())))
+        Some(self.world_time(backend.next_event().unwrap_or_else(|| backend.now())))
     }
 
     /// Powers the node on at `now`, or resets it.
     pub fn start(&mut self, now: VirtTime) -> Result<(), MachineError> {
         self.power_off();
-        self.state.born = self.state.clock.local_at(now);
+        self.state.started_at = self.state.clock.local_at(now);
         let incarnation = Incarnation {
-            number: self.state.life,
-            born: self.state.born,
+            number: self.state.incarnations,
+            started_at: self.state.started_at,
             moved_ns: self.state.moved_ns,
         };
-        let mut body = self.factory.create(incarnation, self.disks.clone())?;
+        let mut backend = self.factory.create(incarnation, self.disks.clone())?;
         self.disks.clear();
-        self.state.life += 1;
+        self.state.incarnations += 1;
         self.state.counters.starts += 1;
         // Skip default settings, because applying any setting ends the boot replay.
         if self.state.timer_delay_ns != 0 {
-            body.delay_timers(self.state.timer_delay_ns);
+            backend.delay_timers(self.state.timer_delay_ns);
         }
-        self.backend = Some(body);
+        self.backend = Some(backend);
         self.state.status = PowerState::Running;
         if self.state.throttle != (1, 1) {
             self.apply_throttle();
@@ -211,17 +213,17 @@ impl WorldNode {
     /// Drops the machine, keeping its counters and its disks with their caches intact.
     fn power_off(&mut self) {
         self.state.status = PowerState::Down;
-        self.state.held.clear();
-        self.state.held_bytes = 0;
+        self.state.queued.clear();
+        self.state.queued_bytes = 0;
         self.weight = 0;
-        if let Some(body) = self.backend.take() {
-            let (outputs, console) = body.dropped_output();
+        if let Some(backend) = self.backend.take() {
+            let (outputs, console) = backend.dropped_output();
             self.state.counters.outputs_lost += outputs;
             self.state.counters.console_lost += console;
-            self.state.counters.retired += body.retired();
-            self.state.spared += body.boot_instructions();
-            self.state.caveats.extend(body.caveats());
-            self.disks = body.into_disks();
+            self.state.counters.retired += backend.retired();
+            self.state.boot_instructions += backend.boot_instructions();
+            self.state.caveats.extend(backend.caveats());
+            self.disks = backend.into_disks();
         }
     }
 
@@ -240,11 +242,11 @@ impl WorldNode {
         }
         self.state.status = PowerState::Running;
         let time = self.machine_time(now);
-        self.state.held_bytes = 0;
-        if let Some(body) = &mut self.backend {
-            body.skip_to(time);
-            for input in self.state.held.drain(..) {
-                body.input(input);
+        self.state.queued_bytes = 0;
+        if let Some(backend) = &mut self.backend {
+            backend.skip_to(time);
+            for input in self.state.queued.drain(..) {
+                backend.input(input);
             }
         }
     }
@@ -264,16 +266,16 @@ impl WorldNode {
         let (num, den) = self.state.throttle;
         let rate = u128::from(self.factory.rate()) * u128::from(num) / u128::from(den);
         let rate = u64::try_from(rate).unwrap_or(u64::MAX).max(1);
-        if let Some(body) = &mut self.backend {
-            body.set_rate(rate);
+        if let Some(backend) = &mut self.backend {
+            backend.set_rate(rate);
         }
     }
 
     /// Delays timer interrupts by `by_ns` nanoseconds.
     pub fn delay_timers(&mut self, by_ns: u64) {
         self.state.timer_delay_ns = by_ns;
-        if let Some(body) = &mut self.backend {
-            body.delay_timers(by_ns);
+        if let Some(backend) = &mut self.backend {
+            backend.delay_timers(by_ns);
         }
     }
 
@@ -281,16 +283,16 @@ impl WorldNode {
     /// down.
     pub fn set_realtime_offset(&mut self, moved_ns: i64) {
         self.state.moved_ns = moved_ns;
-        if let Some(body) = &mut self.backend {
-            body.set_realtime_offset(moved_ns);
+        if let Some(backend) = &mut self.backend {
+            backend.set_realtime_offset(moved_ns);
         }
     }
 
     /// Delivers `input`, or queues it during a pause. Returns `false` if it is dropped.
     pub fn input(&mut self, input: MachineInput) -> bool {
         match (self.state.status, &mut self.backend) {
-            (PowerState::Running, Some(body)) => {
-                body.input(input);
+            (PowerState::Running, Some(backend)) => {
+                backend.input(input);
                 true
             }
             (PowerState::Paused, Some(_)) => {
@@ -298,11 +300,11 @@ impl WorldNode {
                 // Control input is never dropped: there are only one or two messages per fault, and
                 // losing the one that ends a fault would leave it active.
                 let fits = matches!(input, MachineInput::Control(_))
-                    || self.state.held.len() < QUEUED_INPUTS_MAX
-                        && self.state.held_bytes + bytes <= QUEUED_BYTES_MAX;
+                    || self.state.queued.len() < QUEUED_INPUTS_MAX
+                        && self.state.queued_bytes + bytes <= QUEUED_BYTES_MAX;
                 if fits {
-                    self.state.held_bytes += bytes;
-                    self.state.held.push(input);
+                    self.state.queued_bytes += bytes;
+                    self.state.queued.push(input);
                 } else {
                     self.state.counters.inputs_lost += 1;
                 }
@@ -315,7 +317,7 @@ impl WorldNode {
     /// Disk number `index`, whether the node is on or off.
     pub fn disk_mut(&mut self, index: usize) -> Option<&mut VirtualDisk> {
         match &mut self.backend {
-            Some(body) => body.disk_mut(index),
+            Some(backend) => backend.disk_mut(index),
             None => self.disks.get_mut(index),
         }
     }
@@ -326,27 +328,29 @@ impl WorldNode {
     }
 
     /// Returns the machine after [`Self::take_backend`].
-    pub fn return_backend(&mut self, body: Box<dyn NodeBackend>) {
+    pub fn return_backend(&mut self, backend: Box<dyn NodeBackend>) {
         // Otherwise one machine and its disks would be dropped silently.
         assert!(
             self.backend.is_none(),
             "node {} has two machines",
             self.name
         );
-        self.backend = Some(body);
+        self.backend = Some(backend);
     }
 
     /// The engine caveats of all incarnations.
     pub fn caveats(&self) -> BTreeSet<String> {
-        let now = self.backend().map_or(Vec::new(), |body| body.caveats());
+        let now = self
+            .backend()
+            .map_or(Vec::new(), |backend| backend.caveats());
         self.state.caveats.iter().cloned().chain(now).collect()
     }
 
     /// The node's counters, including the current machine's.
     pub fn counters(&mut self) -> NodeCounters {
         let mut counters = self.state.counters.clone();
-        if let Some(body) = self.backend() {
-            let (outputs, console) = body.dropped_output();
+        if let Some(backend) = self.backend() {
+            let (outputs, console) = backend.dropped_output();
             counters.outputs_lost += outputs;
             counters.console_lost += console;
         }
@@ -358,12 +362,15 @@ impl WorldNode {
 
     /// The instructions retired in all incarnations.
     pub fn retired(&self) -> u64 {
-        self.state.counters.retired + self.backend().map_or(0, |body| body.retired())
+        self.state.counters.retired + self.backend().map_or(0, |backend| backend.retired())
     }
 
     /// The retired instructions that belong to shared boots.
     pub fn boot_instructions(&self) -> u64 {
-        self.state.spared + self.backend().map_or(0, |body| body.boot_instructions())
+        self.state.boot_instructions
+            + self
+                .backend()
+                .map_or(0, |backend| backend.boot_instructions())
     }
 
     /// The node's components of the state hash. Unless the node is paused, its machine must have
@@ -377,24 +384,24 @@ impl WorldNode {
         let WorldNodeState {
             clock,
             status,
-            life: incarnation,
-            born,
+            incarnations,
+            started_at,
             moved_ns,
             throttle,
             timer_delay_ns,
-            held,
-            // Derived from `held`.
-            held_bytes: _,
+            queued,
+            // Derived from `queued`.
+            queued_bytes: _,
             // Statistics about how the host ran the node.
             caveats: _,
-            spared: _,
+            boot_instructions: _,
             counters:
                 NodeCounters {
                     kills,
                     pauses,
                     stops,
                     inputs_lost,
-                    // The name prefixes every component, and `life` equals the number of starts.
+                    // The name prefixes every component, and `incarnations` equals the number of starts.
                     name: _,
                     starts: _,
                     // Totals that do not affect behavior. The current machine hashes its own state.
@@ -408,12 +415,12 @@ impl WorldNode {
         let own = (
             clock,
             status,
-            incarnation,
-            born,
+            incarnations,
+            started_at,
             moved_ns,
             throttle,
             timer_delay_ns,
-            held,
+            queued,
             self.power.state(),
             (kills, pauses, stops, inputs_lost),
         );
@@ -423,7 +430,7 @@ impl WorldNode {
             digest: digest(&bytes),
         }];
         match &mut self.backend {
-            Some(body) => parts.extend(body.components()?),
+            Some(backend) => parts.extend(backend.components()?),
             None => {
                 parts.extend(
                     self.disks

@@ -95,6 +95,7 @@ impl World {
             chain: *chain,
             code: Some(CodeStore::clone(code)),
         };
+        tracing::trace!(time_ns = saved.now.0, "took a world snapshot");
         Ok(WorldSnapshot(Arc::new(saved)))
     }
 
@@ -141,6 +142,7 @@ impl World {
         self.chain = *chain;
         self.lifecycle_changed = true;
         self.poisoned = false;
+        tracing::trace!(time_ns = now.0, "restored a world snapshot");
         Ok(())
     }
 
@@ -189,7 +191,7 @@ impl WorldNode {
     fn save(&mut self) -> Result<NodeSnapshot, EngineError> {
         let Self {
             state,
-            backend: body,
+            backend,
             disks,
             power,
             // Configuration.
@@ -202,7 +204,7 @@ impl WorldNode {
         } = self;
         Ok(NodeSnapshot {
             state: state.clone(),
-            backend: body.as_mut().map(|body| body.save()).transpose()?,
+            backend: backend.as_mut().map(|backend| backend.save()).transpose()?,
             disks: disks.clone(),
             power: power.state().clone(),
         })
@@ -211,21 +213,21 @@ impl WorldNode {
     fn restore(&mut self, saved: &NodeSnapshot, tape: &Tape) -> Result<(), MachineError> {
         let NodeSnapshot {
             state,
-            backend: body,
+            backend,
             disks,
             power,
         } = saved;
-        self.backend = match (self.backend.take(), body) {
+        self.backend = match (self.backend.take(), backend) {
             // A backend can be restored to any incarnation of its node.
-            (Some(mut body), Some(saved)) => {
-                body.restore(saved)?;
-                Some(body)
+            (Some(mut backend), Some(saved)) => {
+                backend.restore(saved)?;
+                Some(backend)
             }
             (None, Some(saved)) => {
                 let incarnation = Incarnation {
-                    // `state.life` counts power-ons, while incarnations are numbered from zero.
-                    number: state.life - 1,
-                    born: state.born,
+                    // Incarnations are numbered from zero.
+                    number: state.incarnations - 1,
+                    started_at: state.started_at,
                     moved_ns: state.moved_ns,
                 };
                 Some(self.factory.resume(incarnation, saved)?)

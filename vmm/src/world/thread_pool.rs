@@ -20,7 +20,7 @@ const SPINS_MIN: u32 = 32;
 const SPINS_MAX: u32 = 512;
 
 /// How many queued items a worker scans for one that it ran before.
-const LOOK_AHEAD: usize = 64;
+const SCAN_MAX: usize = 64;
 
 /// A pool of threads that run nodes for any number of worlds. The caller provides the threads, each
 /// of which calls [`Self::run_worker`]. Clones share the pool.
@@ -252,7 +252,7 @@ impl<T, R> WorkBatch<T, R> {
         let mut items = lock(&self.items);
         let before = items
             .iter()
-            .take(LOOK_AHEAD)
+            .take(SCAN_MAX)
             .position(|item| item.worker == worker);
         items.remove(before.unwrap_or(0))
     }

@@ -71,8 +71,8 @@ impl VmBackend {
         disks: Vec<VirtualDisk>,
     ) -> Result<Self, MachineError> {
         let config = factory.power_on_config(incarnation, disks);
-        let known = |image| factory.boots.snapshot(&config, image);
-        let snapshot = config.image.and_then(known);
+        let cached = |image| factory.boots.snapshot(&config, image);
+        let snapshot = config.image.and_then(cached);
         let stage = match snapshot {
             Some(snapshot) => VmStage::Replaying(Box::new(ReplayedBoot::new(&config, snapshot))),
             None => VmStage::Machine(Box::new(Machine::new(&config)?)),
@@ -157,12 +157,12 @@ impl VmBackend {
             VmStage::Replaying(replay) => {
                 let config = self.factory.machine_config(self.incarnation, Vec::new());
                 let breakpoints = self.breakpoints.take();
-                let made = make(*replay, &config).and_then(|mut machine| {
+                let created = make(*replay, &config).and_then(|mut machine| {
                     let waits =
                         breakpoints.map_or(Ok(()), |breakpoints| machine.watch(&breakpoints));
                     waits.map(|()| machine).map_err(MachineError::Engine)
                 });
-                match made {
+                match created {
                     Ok(machine) => VmStage::Machine(Box::new(machine)),
                     Err(error) => VmStage::Failed(engine_error(error)),
                 }

@@ -182,7 +182,7 @@ impl World {
                 self.now
             );
         }
-        let body = node.take_backend()?;
+        let backend = node.take_backend()?;
         let inputs = arrivals.iter().map(|FrameArrival { time, nic, frame }| {
             let bytes = frame.bytes.0.to_vec();
             (
@@ -197,7 +197,7 @@ impl World {
             weight: node.weight,
             worker: node.worker,
             pin: Arc::clone(&node.pin),
-            backend: body,
+            backend,
         };
         self.arriving[index] = arrivals;
         Some(job)
@@ -207,15 +207,15 @@ impl World {
     pub(super) fn finish_job(&mut self, done: WindowResult) -> Result<(), WorldError> {
         let WindowResult {
             node: index,
-            backend: body,
+            backend,
             outputs,
             taken,
             ran,
             worker,
             stop,
         } = done;
-        let over = self.nodes[index].world_time(body.now());
-        self.nodes[index].return_backend(body);
+        let stopped_at = self.nodes[index].world_time(backend.now());
+        self.nodes[index].return_backend(backend);
         self.nodes[index].weight = ran;
         self.nodes[index].worker = worker;
         for (number, arrival) in self.arriving[index].drain(..).enumerate() {
@@ -227,10 +227,11 @@ impl World {
         match stop {
             Ok(MachineStop::Reached) => Ok(()),
             Ok(stop) => {
+                tracing::debug!(node = %self.nodes[index].name, %stop, "machine stopped");
                 self.end_node(index);
                 self.push(
                     index,
-                    over,
+                    stopped_at,
                     NodeEmission::Event(WorldEventKind::Stopped(stop)),
                 );
                 Ok(())

@@ -42,7 +42,7 @@ const RESET_CONTROL_PULSE: u8 = 1 << 2;
 const SLEEP_TYPE_SHIFT: u8 = 2;
 const SLEEP_ENABLE: u8 = 1 << 5;
 
-/// What an unconnected port reads as.
+/// The value read from an unconnected port.
 const FLOATING: u8 = 0xff;
 
 /// The state of the reset and power-off logic.

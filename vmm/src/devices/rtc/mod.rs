@@ -49,7 +49,8 @@ pub struct RtcState {
     /// The frozen date while the clock is stopped.
     held: Option<CalendarDate>,
     /// The time up to which the interrupt flags are current.
-    known: VirtTime,
+    #[serde(rename = "known")]
+    flags_until: VirtTime,
     /// The level of the interrupt line.
     line: bool,
 }
@@ -63,7 +64,7 @@ impl RtcState {
             base: epoch,
             anchor: 0,
             held: None,
-            known: VirtTime(0),
+            flags_until: VirtTime(0),
             line: false,
         };
         clock.set(A, A_DIVIDER_RUNS | 6);
@@ -156,7 +157,7 @@ impl RtcState {
             }
         }
         self.set(C, self.get(C) | flags);
-        self.known = self.known.max(now);
+        self.flags_until = self.flags_until.max(now);
         self.update_line(effects);
     }
 
@@ -199,14 +200,14 @@ impl RtcState {
         if self.held.is_some() {
             return None;
         }
-        self.time_of(self.seconds(self.known).checked_add(1)?)
+        self.time_of(self.seconds(self.flags_until).checked_add(1)?)
     }
 
     fn next_alarm(&self) -> DeviceDeadline {
         if self.held.is_some() {
             return None;
         }
-        self.time_of(self.alarm_after(self.seconds(self.known))?)
+        self.time_of(self.alarm_after(self.seconds(self.flags_until))?)
     }
 
     fn next_periodic(&self) -> DeviceDeadline {
@@ -218,7 +219,7 @@ impl RtcState {
             rate => 1 << (rate - 1),
         };
         let nanos = i128::from(NANOS_PER_SECOND);
-        let now = i128::from(self.since_anchor(self.known)) * TIME_BASE;
+        let now = i128::from(self.since_anchor(self.flags_until)) * TIME_BASE;
         let next = now.div_euclid(ticks * nanos) + 1;
         // The first nanosecond that is not before the tick.
         let time = -(-(next * ticks * nanos)).div_euclid(TIME_BASE);

@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use super::DeviceEffect;
 use crate::invariant::invariant;
-use crate::tape::{StreamState, Tape};
+use crate::tape::{StreamState, Tape, sdk_stream};
 use crate::time::VirtTime;
 use paging::{AddressSpaceView, NotMapped};
 
@@ -230,11 +230,7 @@ impl SdkState {
     fn random(&mut self, name: &str, tape: &Tape) -> u64 {
         let full = format!("{}/sdk/{name}", self.node);
         let known = self.streams.contains_key(&full) || self.streams.len() < MAX_STREAMS;
-        let name = if known {
-            full
-        } else {
-            format!("{}/sdk", self.node)
-        };
+        let name = if known { full } else { sdk_stream(&self.node) };
         let next = self.streams.entry(name.clone()).or_insert(0);
         let state = StreamState { name, next: *next };
         *next += 1;

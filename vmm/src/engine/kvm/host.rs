@@ -157,15 +157,15 @@ const TRIES: u32 = 10_000;
 /// # Errors
 /// If a KVM call fails.
 pub(crate) fn create_vm(kvm: &Kvm) -> Result<VmFd, KvmHostError> {
-    let interrupted = |made: &Result<VmFd, _>| {
-        let error: Option<&kvm_ioctls::Error> = made.as_ref().err();
+    let interrupted = |created: &Result<VmFd, _>| {
+        let error: Option<&kvm_ioctls::Error> = created.as_ref().err();
         error.is_some_and(|error| error.errno() == libc::EINTR)
     };
     // A signal aborts the call without side effects, so retry.
     let mut tries = (0..TRIES).map(|_| kvm.create_vm());
-    let made = tries.find(|made| !interrupted(made));
-    let made = made.unwrap_or_else(|| kvm.create_vm());
-    let vm = made.map_err(KvmHostError::call("create a virtual machine"))?;
+    let created = tries.find(|created| !interrupted(created));
+    let created = created.unwrap_or_else(|| kvm.create_vm());
+    let vm = created.map_err(KvmHostError::call("create a virtual machine"))?;
     // Intel CPUs without unrestricted guest mode need these pages, which lie outside guest RAM.
     // Harmless elsewhere.
     let _ = vm.set_tss_address(0xfffb_d000);

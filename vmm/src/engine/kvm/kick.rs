@@ -59,8 +59,8 @@ impl KickTimer {
             event.sigev_signo = signal();
             event.sigev_notify_thread_id = gettid().as_raw_nonzero().get();
             let mut timer = null_mut();
-            let made = libc::timer_create(libc::CLOCK_MONOTONIC, &mut event, &mut timer) == 0;
-            Self(made.then_some(timer))
+            let created = libc::timer_create(libc::CLOCK_MONOTONIC, &mut event, &mut timer) == 0;
+            Self(created.then_some(timer))
         }
     }
 

@@ -113,9 +113,9 @@ pub fn load(ram: &mut GuestRam, source: &BootSource<'_>) -> Result<BootLayout, B
     let cmdline = cmdline(source.cmdline, &header)?;
     let initrd = match source.initrd {
         Some(bytes) if !bytes.is_empty() => {
-            let place = place_initrd(bytes.len() as u64, loaded.range.end, ram.low(), &header)?;
-            store(ram, place.start, bytes)?;
-            Some(place)
+            let range = place_initrd(bytes.len() as u64, loaded.range.end, ram.low(), &header)?;
+            store(ram, range.start, bytes)?;
+            Some(range)
         }
         _ => None,
     };
@@ -222,9 +222,9 @@ mod tests {
         let initrd = [7; 5000];
         let booted = load(&mut ram, &source(&kernel(), Some(&initrd))).unwrap();
         assert_eq!(booted.entry, CODE_AT);
-        let place = booted.initrd.unwrap();
-        assert_eq!(place, (8 << 20) - 0x2000..(8 << 20) - 0x2000 + 5000);
-        assert_eq!(read(&ram, place.start, 5000), initrd);
+        let range = booted.initrd.unwrap();
+        assert_eq!(range, (8 << 20) - 0x2000..(8 << 20) - 0x2000 + 5000);
+        assert_eq!(read(&ram, range.start, 5000), initrd);
         assert_eq!(read(&ram, map::CMDLINE, 14), b"console=ttyS0\0");
         assert_eq!(
             read(&ram, map::BOOT_PARAMS + 0x1fe, 6),
@@ -261,8 +261,8 @@ mod tests {
             initrd_addr_max: 0x2f_ffff,
             ..params::plain_header()
         };
-        let place = place_initrd(0x1001, CODE_AT, 1 << 30, &header).unwrap();
-        assert_eq!(place, 0x2f_e000..0x2f_f001);
+        let range = place_initrd(0x1001, CODE_AT, 1 << 30, &header).unwrap();
+        assert_eq!(range, 0x2f_e000..0x2f_f001);
         let above = place_initrd(1, 0x40_0000, 1 << 30, &header).unwrap_err();
         assert!(matches!(above, BootError::InitrdTooLarge { room: 0, .. }));
     }

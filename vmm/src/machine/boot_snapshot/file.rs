@@ -103,7 +103,7 @@ impl BootSnapshot {
             booted,
             windows,
             // The machine has not stopped.
-            over: _,
+            stopped: _,
         } = machine;
         let PlatformSnapshot {
             state,
@@ -154,18 +154,18 @@ impl BootSnapshot {
         image: ImageId,
     ) -> Result<Self, BootSnapshotError> {
         let content = FORMAT.decode(bytes)?;
-        let mut packed = zstd::Decoder::new(content)?;
-        let header = read_header(&mut packed)?;
+        let mut decoder = zstd::Decoder::new(content)?;
+        let header = read_header(&mut decoder)?;
         if header.build != SOURCES || header.image != image {
             return Err(BootSnapshotError::Other);
         }
         let all = (config.memory / PAGE_SIZE) as usize;
         let mut builder = RamImageBuilder::new(all).ok();
-        read_pages(&mut packed, header.pages, all, |index, bytes| {
+        read_pages(&mut decoder, header.pages, all, |index, bytes| {
             builder.take_if(|builder| builder.add(index, bytes).is_err());
         })?;
         let ram = match builder.and_then(|builder| builder.finish().ok()) {
-            Some(settled) => settled,
+            Some(shared) => shared,
             // The file is valid, but the host has no room for a shared image. Machines will copy
             // the pages instead.
             None => {
@@ -196,7 +196,7 @@ impl BootSnapshot {
             chain: 0,
             booted: header.booted,
             windows: header.windows,
-            over: None,
+            stopped: None,
         };
         Ok(Self {
             end: header.end,
@@ -207,12 +207,12 @@ impl BootSnapshot {
     }
 }
 
-fn read_header(packed: &mut impl Read) -> Result<BootSnapshotHeader, BootSnapshotError> {
+fn read_header(decoder: &mut impl Read) -> Result<BootSnapshotHeader, BootSnapshotError> {
     let mut length = [0; 8];
-    packed.read_exact(&mut length)?;
+    decoder.read_exact(&mut length)?;
     let length = u64::from_le_bytes(length);
     let mut header = Vec::new();
-    packed
+    decoder
         .take(length.min(HEADER_MAX))
         .read_to_end(&mut header)?;
     Ok(postcard::from_bytes(&header)?)
@@ -220,20 +220,20 @@ fn read_header(packed: &mut impl Read) -> Result<BootSnapshotHeader, BootSnapsho
 
 /// Reads `count` pages and passes each to `page`. `all` is the size of RAM in pages.
 fn read_pages(
-    packed: &mut impl Read,
+    decoder: &mut impl Read,
     count: u32,
     all: usize,
     mut page: impl FnMut(u32, &PageBytes),
 ) -> Result<(), BootSnapshotError> {
     let (mut index, mut bytes, mut next) = ([0; 4], [0; PAGE_SIZE as usize], 0);
     for _ in 0..count {
-        packed.read_exact(&mut index)?;
+        decoder.read_exact(&mut index)?;
         let index = u32::from_le_bytes(index);
         if !(next..all).contains(&(index as usize)) {
             return Err(BootSnapshotError::Page(index));
         }
         next = index as usize + 1;
-        packed.read_exact(&mut bytes)?;
+        decoder.read_exact(&mut bytes)?;
         page(index, &bytes);
     }
     Ok(())

@@ -15,9 +15,9 @@ use super::clock::MachineClock;
 use super::config::{MachineConfig, MachineError};
 use super::image::ImageId;
 use super::io::MachineOutput;
-use super::run_loop::Machine;
 use super::snapshot::VmSnapshot;
 use super::stop::MachineStop;
+use super::vm::Machine;
 use serde::{Deserialize, Serialize};
 
 use crate::disk::{DiskBase, DiskConfig, LATENCY, VirtualDisk};

@@ -13,8 +13,8 @@ use crate::machine::io::{
     MachineEvent, MachineInput, MachineOutput, MachineOutputKind, OutputBuffer,
 };
 use crate::machine::platform::{PlatformState, entropy_stream};
-use crate::machine::run_loop::Machine;
 use crate::machine::state_hash::{BootingMachine, boot_components};
+use crate::machine::vm::Machine;
 use crate::tape::{StreamState, Tape};
 use crate::time::VirtTime;
 
@@ -106,10 +106,10 @@ impl ReplayedBoot {
         true
     }
 
-    /// Emits the recorded outputs that precede `time`.
-    fn emit_until(&mut self, moment: VirtTime) {
+    /// Emits the recorded outputs that precede `end`.
+    fn emit_until(&mut self, end: VirtTime) {
         let rest = &self.snapshot.outputs[self.state.emitted..];
-        let due = rest.iter().take_while(|output| output.time < moment);
+        let due = rest.iter().take_while(|output| output.time < end);
         for MachineOutput { time, kind } in due {
             self.state.emitted += 1;
             match kind {

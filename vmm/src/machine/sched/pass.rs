@@ -158,12 +158,12 @@ mod tests {
     #[test]
     fn the_second_pass_changes_priorities_at_up_to_two_steps_which_may_be_any() {
         const STEPS: usize = 10;
-        let (mut depths, mut places, mut firsts) = ([0; 3], [0; STEPS], [0; 2]);
+        let (mut depths, mut positions, mut firsts) = ([0; 3], [0; STEPS], [0; 2]);
         for seed in 0..3000 {
             let mut scheduler = in_pass(seed, STEPS as u32);
             let order: Vec<u32> = (0..3 * STEPS).map(|_| go(&mut scheduler, true)).collect();
             let points = (0..3 * STEPS - 1).filter(|step| order[*step] != order[step + 1]);
-            depths[points.inspect(|step| places[*step] += 1).count()] += 1;
+            depths[points.inspect(|step| positions[*step] += 1).count()] += 1;
             firsts[order[0] as usize] += 1;
         }
         let is_even = |counts: &[usize]| {
@@ -171,8 +171,8 @@ mod tests {
             counts.iter().all(|count| count.abs_diff(share) < share / 5)
         };
         assert!(
-            is_even(&depths) && is_even(&places) && is_even(&firsts),
-            "{depths:?} {places:?} {firsts:?}"
+            is_even(&depths) && is_even(&positions) && is_even(&firsts),
+            "{depths:?} {positions:?} {firsts:?}"
         );
     }
 

@@ -53,8 +53,8 @@ impl PctEpoch {
             self.ranks.demote(ran);
         }
         // The earliest of the remaining change points, each uniform over the rest of the epoch.
-        let places = (0..self.points).map(|_| lengths.range(1, self.left));
-        let left = places.min().unwrap_or(self.left);
+        let positions = (0..self.points).map(|_| lengths.range(1, self.left));
+        let left = positions.min().unwrap_or(self.left);
         self.points = self.points.saturating_sub(1);
         self.left -= left;
         SliceBudget::draw(left, left + self.left, picks)

@@ -157,7 +157,7 @@ fn device_that_writes_over_code_changes_what_is_executed() {
 fn frames_go_out_and_come_in_at_the_present_moment() {
     let mut machine = boot(&FOREVER);
     let mut rings = set_up(&mut machine, 3, 0, 2, RINGS);
-    let (_, places) = rings[0].add(&mut machine, &[TestBuffer::In(2000)]);
+    let (_, addresses) = rings[0].add(&mut machine, &[TestBuffer::In(2000)]);
     run(&mut machine, 777);
     rings[1].add(&mut machine, &[TestBuffer::Out(vec![9; 112])]);
     rings[1].notify(&mut machine);
@@ -172,7 +172,7 @@ fn frames_go_out_and_come_in_at_the_present_moment() {
     let bytes = vec![8; 60];
     machine.input(MachineInput::Frame { nic: 0, bytes });
     assert_eq!(rings[0].used(&mut machine).unwrap().1, 72);
-    assert_eq!(bytes_at(&mut machine, places[0] + 12, 60), [8; 60]);
+    assert_eq!(bytes_at(&mut machine, addresses[0] + 12, 60), [8; 60]);
 }
 
 /// Builds the buffers of a block request.

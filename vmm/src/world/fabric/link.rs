@@ -66,7 +66,8 @@ pub struct LinkState {
     /// a frame overtake it.
     last: VirtTime,
     /// Bytes in flight.
-    travelling: u64,
+    #[serde(rename = "travelling")]
+    in_flight_bytes: u64,
     /// The frame counters.
     counters: LinkCounters,
     /// The positions of the link's streams.
@@ -137,12 +138,12 @@ impl FabricLink {
         len: u64,
     ) -> Result<FrameDelivery, DropCause> {
         let number = self.state.counters.sent;
-        let result = if self.state.travelling + len > IN_FLIGHT_MAX_BYTES {
+        let result = if self.state.in_flight_bytes + len > IN_FLIGHT_MAX_BYTES {
             Err(DropCause::Queue)
         } else if self.streams.drops(number) {
             Err(DropCause::Loss)
         } else {
-            self.state.travelling += len;
+            self.state.in_flight_bytes += len;
             Ok(FrameDelivery {
                 number,
                 arrival: now.after(self.shape.latency()),
@@ -215,7 +216,7 @@ impl FabricLink {
         if self.streams.drops(number) {
             return Err(DropCause::Loss);
         }
-        self.state.travelling += len * (1 + u64::from(doubled));
+        self.state.in_flight_bytes += len * (1 + u64::from(doubled));
         Ok(FrameDelivery {
             number,
             arrival: left.after(self.shape.latency()).after(held_ns),
@@ -238,7 +239,7 @@ impl FabricLink {
         let start = self.state.busy_until.max(now);
         let waiting = u128::from(start.0 - now.0) * bps / NANOS_PER_BYTE;
         let fits = waiting + u128::from(len) <= u128::from(self.shape.queue_bytes);
-        if (start > now && !fits) || self.state.travelling + len > IN_FLIGHT_MAX_BYTES {
+        if (start > now && !fits) || self.state.in_flight_bytes + len > IN_FLIGHT_MAX_BYTES {
             return Err(DropCause::Queue);
         }
         let own = (u128::from(len) * NANOS_PER_BYTE).div_ceil(bps);
@@ -258,10 +259,10 @@ impl FabricLink {
         let faults = conditions.jitters.iter();
         let all = faults.map(|jitter| (LinkDecision::FaultJitter, *jitter));
         let (mut in_order, mut most, mut free) = (0u64, 0u64, 0u64);
-        for (purpose, LinkJitter { by_ns, overtake }) in
+        for (decision, LinkJitter { by_ns, overtake }) in
             [(LinkDecision::Jitter, own)].into_iter().chain(all)
         {
-            let late = self.streams.between(purpose, 0, by_ns);
+            let late = self.streams.between(decision, 0, by_ns);
             if overtake {
                 free = free.saturating_add(late);
             } else {
@@ -323,10 +324,10 @@ impl FabricLink {
     /// it.
     pub fn arrived(&mut self, len: u64, taken: bool) {
         invariant!(
-            self.state.travelling >= len,
+            self.state.in_flight_bytes >= len,
             "more bytes arrived than were in flight"
         );
-        self.state.travelling = self.state.travelling.saturating_sub(len);
+        self.state.in_flight_bytes = self.state.in_flight_bytes.saturating_sub(len);
         let counters = &mut self.state.counters;
         if taken {
             counters.delivered += 1;

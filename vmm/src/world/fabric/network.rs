@@ -223,7 +223,7 @@ impl FabricNetwork {
         now: VirtTime,
         port: usize,
         bytes: Vec<u8>,
-        flight: &mut InFlightQueue,
+        in_flight: &mut InFlightQueue,
     ) {
         self.counters.frames += 1;
         self.counters.bytes += bytes.len() as u64;
@@ -258,9 +258,9 @@ impl FabricNetwork {
                         };
                         let node = self.ports[to].node;
                         if delivery.doubled {
-                            flight.add(node, delivery.arrival, frame.clone());
+                            in_flight.add(node, delivery.arrival, frame.clone());
                         }
-                        flight.add(node, delivery.arrival, frame);
+                        in_flight.add(node, delivery.arrival, frame);
                     }
                 }
             }
@@ -290,7 +290,7 @@ impl FabricNetwork {
         self.counters.flooded += u64::from(forward == SwitchForward::Flood);
         if receivers.is_empty() {
             self.counters.dropped_unreachable += 1;
-            return Err("dropped: nobody is reached directly");
+            return Err("dropped: no link to the destination");
         }
         Ok(receivers)
     }
@@ -372,14 +372,17 @@ fn annotate(
     };
     annotations.add_copy(to, Some(delivery.arrival));
     if delivery.held_ns > 0 {
-        annotations.add_comment(&format!("{name}: held back {} ns", delivery.held_ns));
+        annotations.add_comment(&format!(
+            "{name}: held back {} ns for reordering",
+            delivery.held_ns
+        ));
     }
     if delivery.doubled {
         annotations.add_copy(to, Some(delivery.arrival));
-        annotations.add_comment(&format!("{name}: twice"));
+        annotations.add_comment(&format!("{name}: duplicated"));
     }
     for bit in &delivery.flipped {
         let (byte, bit) = (bit / 8, bit % 8);
-        annotations.add_comment(&format!("{name}: bit {bit} of byte {byte} turned over"));
+        annotations.add_comment(&format!("{name}: bit {bit} of byte {byte} flipped"));
     }
 }

@@ -36,7 +36,7 @@ struct SerializedWorld {
 #[derive(Serialize, Deserialize)]
 struct SerializedNode {
     state: WorldNodeState,
-    body: Option<SerializedVmBackend>,
+    backend: Option<SerializedVmBackend>,
     disks: Vec<SerializedDisk>,
     power: StreamState,
 }
@@ -95,7 +95,7 @@ impl WorldSnapshot {
         let factories: Vec<_> = config.nodes.iter().map(factory).collect();
         for ((node, config), factory) in world.nodes.iter().zip(&config.nodes).zip(&factories) {
             if node
-                .body
+                .backend
                 .as_ref()
                 .is_some_and(SerializedVmBackend::needs_boot_snapshot)
             {
@@ -129,15 +129,15 @@ impl NodeSnapshot {
     fn pack(&self, writer: &mut PageStoreWriter) -> SerializedNode {
         let Self {
             state,
-            backend: body,
+            backend,
             disks,
             power,
         } = self;
         SerializedNode {
             state: state.clone(),
-            body: body
+            backend: backend
                 .as_ref()
-                .map(|body| SerializedVmBackend::pack(body, writer)),
+                .map(|backend| SerializedVmBackend::pack(backend, writer)),
             disks: disks.iter().map(|disk| disk.pack(writer)).collect(),
             power: power.clone(),
         }
@@ -152,17 +152,17 @@ impl SerializedNode {
         store: &PageStore,
     ) -> Result<NodeSnapshot, SnapshotReadError> {
         // While a node is on, its machine owns the disks.
-        let own: &[VirtualDisk] = if self.body.is_some() {
+        let own: &[VirtualDisk] = if self.backend.is_some() {
             &[]
         } else {
             &config.disks
         };
-        let body = self
-            .body
-            .map(|body| body.unpack(factory, constraints(config), store));
+        let backend = self
+            .backend
+            .map(|backend| backend.unpack(factory, constraints(config), store));
         Ok(NodeSnapshot {
             state: self.state,
-            backend: body.transpose()?,
+            backend: backend.transpose()?,
             disks: VirtualDisk::unpack_all(own, self.disks, store)?,
             power: self.power,
         })

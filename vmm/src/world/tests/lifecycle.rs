@@ -367,7 +367,7 @@ fn disk_faults_are_armed_in_nodes_that_are_up_or_down() {
     run_to(&mut world, 4 * MILLI);
     world.command(disarm(4)).unwrap();
     run_to(&mut world, 5 * MILLI);
-    let (good, bad) = ("write Ok(())", "write Err(IoError)");
+    let (good, bad) = ("write Ok(())", "write Err(DiskIoError)");
     assert_eq!(texts(&mut world, 0), [good, bad, good, bad, good]);
     assert_eq!(world.counters().nodes[0].disks[0].write_errors, 2);
 }

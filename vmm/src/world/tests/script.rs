@@ -33,9 +33,9 @@ impl Rendezvous {
         let mut here = here.lock().unwrap();
         *here += 1;
         came.notify_all();
-        let patience = Duration::from_secs(60);
+        let timeout = Duration::from_secs(60);
         let (here, _) = came
-            .wait_timeout_while(here, patience, |here| *here < 2)
+            .wait_timeout_while(here, timeout, |here| *here < 2)
             .unwrap();
         *here >= 2
     }
@@ -118,7 +118,7 @@ impl MachineFactory for NodeScript {
     ) -> Result<Box<dyn NodeBackend>, MachineError> {
         let Incarnation {
             number: incarnation,
-            born: local,
+            started_at: local,
             moved_ns,
         } = incarnation;
         let acts = self.acts.iter().enumerate();

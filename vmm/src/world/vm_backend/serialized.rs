@@ -16,17 +16,17 @@ use crate::world::factory::VmFactory;
 #[derive(Serialize, Deserialize)]
 pub struct SerializedVmBackend {
     image: Option<ImageId>,
-    life: Incarnation,
-    touched: bool,
+    incarnation: Incarnation,
+    diverged: bool,
     stage: SerializedVmStage,
 }
 
 #[derive(Serialize, Deserialize)]
 enum SerializedVmStage {
-    Begun(Box<SerializedReplayedBoot>),
+    Replaying(Box<SerializedReplayedBoot>),
     Machine(Box<SerializedMachine>),
     /// A machine whose RAM is stored as a diff against its boot snapshot.
-    Changed(Box<SerializedMachine>),
+    Diff(Box<SerializedMachine>),
 }
 
 impl SerializedVmBackend {
@@ -34,25 +34,25 @@ impl SerializedVmBackend {
     ///
     /// # Panics
     /// If the backend is a scripted one from a test.
-    pub fn pack(body: &BackendSnapshot, writer: &mut PageStoreWriter) -> Self {
+    pub fn pack(backend: &BackendSnapshot, writer: &mut PageStoreWriter) -> Self {
         let VmBackendSnapshot {
             image,
             incarnation,
-            diverged: touched,
+            diverged,
             stage,
-        } = body
+        } = backend
             .downcast_ref()
             .expect("only worlds of real machines are written to files");
         Self {
             image: *image,
-            life: *incarnation,
-            touched: *touched,
+            incarnation: *incarnation,
+            diverged: *diverged,
             stage: match stage {
-                VmStageSnapshot::Replaying(begun) => {
-                    SerializedVmStage::Begun(Box::new(begun.state().pack(writer)))
+                VmStageSnapshot::Replaying(replay) => {
+                    SerializedVmStage::Replaying(Box::new(replay.state().pack(writer)))
                 }
                 VmStageSnapshot::Machine(machine) => match machine.pack_changes(writer) {
-                    Some(changed) => SerializedVmStage::Changed(Box::new(changed)),
+                    Some(changed) => SerializedVmStage::Diff(Box::new(changed)),
                     None => SerializedVmStage::Machine(Box::new(machine.pack(writer))),
                 },
             },
@@ -76,22 +76,23 @@ impl SerializedVmBackend {
     ) -> Result<BackendSnapshot, SnapshotReadError> {
         // Recompute the image id instead of trusting the file: it is the key of the boot cache,
         // which all runs share.
-        let config = factory.power_on_config(self.life, constraints.disks.to_vec());
+        let config = factory.power_on_config(self.incarnation, constraints.disks.to_vec());
         let other = || SnapshotReadError::Other("a node boots a different image");
         if self.image != config.image {
             return Err(other());
         }
         let boot_snapshot = || factory.boots.snapshot(&config, config.image?);
         let stage = match self.stage {
-            SerializedVmStage::Begun(own) => {
-                let own = own.unpack(constraints, store)?;
-                let begun = ReplayedBoot::resume(&config, boot_snapshot().ok_or_else(other)?, own);
-                VmStageSnapshot::Replaying(Box::new(begun.ok_or_else(other)?))
+            SerializedVmStage::Replaying(state) => {
+                let state = state.unpack(constraints, store)?;
+                let replay =
+                    ReplayedBoot::resume(&config, boot_snapshot().ok_or_else(other)?, state);
+                VmStageSnapshot::Replaying(Box::new(replay.ok_or_else(other)?))
             }
             SerializedVmStage::Machine(machine) => {
                 VmStageSnapshot::Machine(Box::new(machine.unpack(constraints, None, store)?))
             }
-            SerializedVmStage::Changed(machine) => {
+            SerializedVmStage::Diff(machine) => {
                 let since = boot_snapshot().ok_or_else(other)?;
                 VmStageSnapshot::Machine(Box::new(machine.unpack(
                     constraints,
@@ -102,8 +103,8 @@ impl SerializedVmBackend {
         };
         Ok(Arc::new(VmBackendSnapshot {
             image: self.image,
-            incarnation: self.life,
-            diverged: self.touched,
+            incarnation: self.incarnation,
+            diverged: self.diverged,
             stage,
         }))
     }

@@ -45,13 +45,13 @@ fn submit(
     sector: u64,
     data: TestBuffer,
 ) -> SubmittedRequest {
-    let (head, places) = ring.add(fixture, &[header(kind, sector), data, TestBuffer::In(1)]);
-    assert!(fixture.ram.write(places[2], &[0xff]));
+    let (head, addresses) = ring.add(fixture, &[header(kind, sector), data, TestBuffer::In(1)]);
+    assert!(fixture.ram.write(addresses[2], &[0xff]));
     ring.notify(fixture);
     SubmittedRequest {
         head,
-        data: places[1],
-        status: places[2],
+        data: addresses[1],
+        status: addresses[2],
     }
 }
 
@@ -355,7 +355,7 @@ fn header_status_and_data_may_lie_in_any_pieces() {
         unreachable!()
     };
     let (front, back) = bytes.split_at(5);
-    let (_, places) = ring.add(
+    let (_, addresses) = ring.add(
         &mut fixture,
         &[
             TestBuffer::Out(front.to_vec()),
@@ -368,10 +368,10 @@ fn header_status_and_data_may_lie_in_any_pieces() {
     ring.notify(&mut fixture);
     fixture.finish();
     assert_eq!(ring.used(&mut fixture).unwrap().1, 1025);
-    assert_eq!(bytes_at(&mut fixture, places[2], 1000), [3; 1000]);
+    assert_eq!(bytes_at(&mut fixture, addresses[2], 1000), [3; 1000]);
     let mut last = [3; 25];
     last[24] = 0;
-    assert_eq!(bytes_at(&mut fixture, places[3], 25), last);
+    assert_eq!(bytes_at(&mut fixture, addresses[3], 25), last);
 }
 
 #[test]

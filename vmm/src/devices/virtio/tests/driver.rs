@@ -58,7 +58,7 @@ impl TestQueue {
     /// Adds a request without a notification. Returns its head and the addresses of its buffers.
     pub fn add(&mut self, guest: &mut impl TestGuest, buffers: &[TestBuffer]) -> (u16, Vec<u64>) {
         let head = self.next_descriptor;
-        let mut places = Vec::new();
+        let mut addresses = Vec::new();
         for (index, buffer) in (1..).zip(buffers) {
             let (gpa, len, write) = self.place(guest, buffer);
             let last = index == buffers.len();
@@ -66,10 +66,10 @@ impl TestQueue {
             let slot = self.next_descriptor;
             self.next_descriptor = (slot + 1) % ENTRIES;
             self.describe(guest, slot, gpa, len, flags, self.next_descriptor);
-            places.push(gpa);
+            addresses.push(gpa);
         }
         self.offer(guest, head);
-        (head, places)
+        (head, addresses)
     }
 
     /// Puts a buffer into RAM.

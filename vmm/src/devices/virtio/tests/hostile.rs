@@ -265,7 +265,7 @@ fn scribble(fixture: &mut VirtioFixture, choices: &mut Stream) {
         );
         return;
     }
-    let places = [
+    let addresses = [
         0,
         0x1000,
         0x1400,
@@ -275,7 +275,7 @@ fn scribble(fixture: &mut VirtioFixture, choices: &mut Stream) {
         RAM,
         u64::MAX - 100,
     ];
-    let gpa = places[choices.below(places.len() as u64) as usize] + choices.below(64);
+    let gpa = addresses[choices.below(addresses.len() as u64) as usize] + choices.below(64);
     let lengths = [
         0,
         1,

@@ -56,13 +56,13 @@ fn features_that_were_not_offered_and_old_drivers_are_refused() {
 fn random_numbers_are_those_of_the_stream() {
     let mut fixture = rig();
     let mut ring = set_up(&mut fixture, 1, 0, 1, BASE).remove(0);
-    let (head, places) = ring.add(&mut fixture, &[TestBuffer::In(12), TestBuffer::In(10)]);
+    let (head, addresses) = ring.add(&mut fixture, &[TestBuffer::In(12), TestBuffer::In(10)]);
     ring.notify(&mut fixture);
     assert_eq!(ring.used(&mut fixture), Some((head, 22)));
     let mut stream = Tape::new(1).stream("n/entropy");
     let expected: Vec<u8> = (0..3).flat_map(|_| stream.any().to_le_bytes()).collect();
-    let mut bytes = bytes_at(&mut fixture, places[0], 12);
-    bytes.extend(bytes_at(&mut fixture, places[1], 10));
+    let mut bytes = bytes_at(&mut fixture, addresses[0], 12);
+    bytes.extend(bytes_at(&mut fixture, addresses[1], 10));
     assert_eq!(bytes, expected[..22]);
     assert_eq!(fixture.acknowledge(1), 1);
 }

@@ -152,14 +152,14 @@ fn frames_of_impossible_lengths_are_not_sent() {
 #[test]
 fn frames_arrive_behind_a_header_that_counts_one_buffer() {
     let (mut fixture, mut receive, _) = nics(2, 0);
-    let (head, places) = receive.add(&mut fixture, &[TestBuffer::In(12), TestBuffer::In(1514)]);
+    let (head, addresses) = receive.add(&mut fixture, &[TestBuffer::In(12), TestBuffer::In(1514)]);
     arrive(&mut fixture, 1, &frame(60));
     assert_eq!(receive.used(&mut fixture), None, "for another interface");
     arrive(&mut fixture, 0, &frame(60));
     assert_eq!(receive.used(&mut fixture), Some((head, 72)));
-    let header = bytes_at(&mut fixture, places[0], 12);
+    let header = bytes_at(&mut fixture, addresses[0], 12);
     assert_eq!(header, [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0]);
-    assert_eq!(bytes_at(&mut fixture, places[1], 60), frame(60));
+    assert_eq!(bytes_at(&mut fixture, addresses[1], 60), frame(60));
     assert_eq!(fixture.acknowledge(0), 1);
 }
 
@@ -183,7 +183,7 @@ fn frames_without_a_buffer_are_dropped_and_counted() {
 #[test]
 fn large_frames_take_several_buffers_of_a_driver_that_merges() {
     let (mut fixture, mut receive, _) = nics(1, MERGE);
-    let places: Vec<u64> = (0..4)
+    let addresses: Vec<u64> = (0..4)
         .map(|_| receive.add(&mut fixture, &[TestBuffer::In(1000)]).1[0])
         .collect();
     arrive(&mut fixture, 0, &frame(5000));
@@ -193,10 +193,10 @@ fn large_frames_take_several_buffers_of_a_driver_that_merges() {
         .map(|_| receive.used(&mut fixture).unwrap().1)
         .collect();
     assert_eq!(used, [1000, 1000, 512]);
-    assert_eq!(bytes_at(&mut fixture, places[0], 12)[10..], [3, 0]);
-    let mut got = bytes_at(&mut fixture, places[0] + 12, 988);
-    got.extend(bytes_at(&mut fixture, places[1], 1000));
-    got.extend(bytes_at(&mut fixture, places[2], 512));
+    assert_eq!(bytes_at(&mut fixture, addresses[0], 12)[10..], [3, 0]);
+    let mut got = bytes_at(&mut fixture, addresses[0] + 12, 988);
+    got.extend(bytes_at(&mut fixture, addresses[1], 1000));
+    got.extend(bytes_at(&mut fixture, addresses[2], 512));
     assert_eq!(got, frame(2500));
     assert_eq!(counters(&fixture).dropped, 1);
 }

@@ -71,7 +71,8 @@ pub(super) fn counters() -> ProbeResult {
         Ok(false) => "KVM has no PMU for guests",
         Err(_) => "KVM can't be opened",
     };
-    let means_without = "a guest that never exits can only be stopped by a timer, which makes the run nondeterministic";
+    let means_without =
+        "only a timer can stop a guest that never exits, which makes the run nondeterministic";
     match open_counter() {
         Ok(()) => {
             let countable = limited(

@@ -214,7 +214,7 @@ pub(super) fn system_call() -> ProbeResult {
         Ok(ProbeOutcome::Done) => good("it enters kernel mode", "system calls work"),
         Ok(outcome) => answer(
             ProbeGrade::Bad,
-            format!("it does not enter kernel mode: {did}"),
+            format!("it does not enter kernel mode: {outcome}"),
             "no operating system runs",
             &[BlockedFeature::Linux],
         ),

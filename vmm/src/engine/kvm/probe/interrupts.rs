@@ -30,9 +30,9 @@ const OPEN_AT: u64 = 5 + 1 + 1;
 fn windows() -> Result<Vec<u64>, KvmHostError> {
     let mut probe_vm = ProbeVm::new(opens_and_closes())?;
     probe_vm.fd.get_kvm_run().request_interrupt_window = 1;
-    let mut places = Vec::new();
-    while probe_vm.run() == ProbeOutcome::Left(KvmExit::Window) && places.len() < 10 {
-        places.push(probe_vm.register(|regs| regs.rip) & 0xfff);
+    let mut offsets = Vec::new();
+    while probe_vm.run() == ProbeOutcome::Left(KvmExit::Window) && offsets.len() < 10 {
+        offsets.push(probe_vm.register(|regs| regs.rip) & 0xfff);
         // Skip the open window, so that the next exit comes from the next iteration.
         probe_vm.fd.get_kvm_run().request_interrupt_window = 0;
         if let Ok(mut regs) = probe_vm.fd.get_regs() {
@@ -42,26 +42,26 @@ fn windows() -> Result<Vec<u64>, KvmHostError> {
         }
         probe_vm.fd.get_kvm_run().request_interrupt_window = 1;
     }
-    Ok(places)
+    Ok(offsets)
 }
 
 /// Whether KVM exits at exactly the instruction at which interrupts become deliverable.
 pub(super) fn windows_are_exact() -> bool {
-    windows().is_ok_and(|places| places.len() == 10 && places.iter().all(|at| *at == OPEN_AT))
+    windows().is_ok_and(|offsets| offsets.len() == 10 && offsets.iter().all(|at| *at == OPEN_AT))
 }
 
 /// [`windows_are_exact`] as a probe result.
 pub(super) fn window() -> ProbeResult {
     match windows() {
         Err(error) => error.into(),
-        Ok(places) if places.len() == 10 && places.iter().all(|at| *at == OPEN_AT) => good(
+        Ok(offsets) if offsets.len() == 10 && offsets.iter().all(|at| *at == OPEN_AT) => good(
             "an exit at the exact instruction",
             "interrupts are delivered as soon as the guest enables them",
         ),
-        Ok(places) => limited(
+        Ok(offsets) => limited(
             format!(
-                "{} of 10 windows led to an exit, at offsets {places:x?}",
-                places.len()
+                "{} of 10 windows led to an exit, at offsets {offsets:x?}",
+                offsets.len()
             ),
             "interrupts are delivered only when the guest exits with interrupts enabled: at \
              HLT and device accesses",

@@ -61,7 +61,7 @@ fn attempt() -> Result<(), KvmHostError> {
         return Ok(());
     }
     Err(KvmHostError::Processor {
-        what: format!("AVX2 (probe result: {did}, sum {sum}, register {kept:x?})"),
+        what: format!("AVX2 (probe result: {outcome}, sum {sum}, register {kept:x?})"),
     })
 }
 

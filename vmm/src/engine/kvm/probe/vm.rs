@@ -90,13 +90,13 @@ pub(super) struct ProbeVm {
 /// How a probe's guest stopped.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum ProbeOutcome {
-    /// It caused another exit.
+    /// The guest caused another kind of exit.
     Left(KvmExit),
-    /// It wrote to [`DONE`].
+    /// The guest wrote to [`DONE`].
     Done,
-    /// It took an exception.
+    /// The guest took the exception or interrupt with this vector.
     Trapped(u8),
-    /// The watchdog stopped it.
+    /// The watchdog stopped the guest.
     Stuck,
 }
 

@@ -10,14 +10,19 @@ fn all_pairs(
     times: impl IntoIterator<Item = u64>,
 ) -> Vec<(u64, u64, usize, usize)> {
     let mut arrived = Vec::new();
-    for moment in times {
+    for sent_at in times {
         for from in 0..3 {
             for to in (0..3).filter(|to| *to != from) {
-                net.send(moment, from, to, (moment / MILLI) as u32 * 16 + from as u32);
+                net.send(
+                    sent_at,
+                    from,
+                    to,
+                    (sent_at / MILLI) as u32 * 16 + from as u32,
+                );
             }
         }
         // Frames with long delays are collected at the end.
-        arrived.extend(net.marks(moment + MILLI));
+        arrived.extend(net.marks(sent_at + MILLI));
     }
     arrived.extend(net.marks(u64::MAX));
     let mut list: Vec<(u64, u64, usize, usize)> = arrived

@@ -207,9 +207,9 @@ fn in_flight_bytes_are_bounded_at_any_latency() {
     for time in 0..2000 {
         net.fabric.send(VirtTime(time), 0, 0, big.clone());
     }
-    let travelling = net.fabric.frames_in_flight().len() as u64;
-    assert_eq!(travelling, IN_FLIGHT_MAX_BYTES / 64_000);
-    assert_eq!(net.link(0, 1).dropped_queue, 2000 - travelling);
+    let in_flight = net.fabric.frames_in_flight().len() as u64;
+    assert_eq!(in_flight, IN_FLIGHT_MAX_BYTES / 64_000);
+    assert_eq!(net.link(0, 1).dropped_queue, 2000 - in_flight);
     net.arrivals(u64::MAX);
     net.fabric.send(VirtTime(5000), 0, 0, big);
     assert_eq!(net.fabric.frames_in_flight().len(), 1);
@@ -343,13 +343,13 @@ fn deserialized_state_continues_like_the_original() {
 fn frames_that_were_counted_are_delivered_dropped_or_travelling() {
     let mut net = TestNetwork::new(3, lossy_network(), 3);
     run_traffic(&mut net, 0, 1000);
-    let travelling = net.fabric.frames_in_flight().len() as u64;
+    let in_flight = net.fabric.frames_in_flight().len() as u64;
     let links = net.fabric.counters().remove(0).links;
     let sum = |count: fn(&LinkCounters) -> u64| -> u64 {
         links.iter().map(|pair| count(&pair.counters)).sum()
     };
     let sent = sum(|link| link.sent) + sum(|link| link.duplicated);
-    let known = sum(|link| link.delivered) + sum(LinkCounters::dropped) + travelling;
+    let known = sum(|link| link.delivered) + sum(LinkCounters::dropped) + in_flight;
     // Slow address-learning broadcasts were discarded while in flight.
     assert!(sent >= known && sent - known < 12, "{sent} {known}");
     assert!(sum(|link| link.corrupted) > 50);
@@ -389,8 +389,8 @@ fn a_capture_has_every_frame_once_and_says_what_became_of_it() {
         .map(|frame| (frame.interface.as_str(), frame.time, frame.comment.as_str()))
         .collect();
     let expected = [
-        ("n0", 5, "n2: twice"),
-        ("n0", 6, "n1: link down; n2: twice"),
+        ("n0", 5, "n2: duplicated"),
+        ("n0", 6, "n1: link down; n2: duplicated"),
         ("n2", 7, "dropped: shorter than an Ethernet header"),
         ("n2", 8, ""),
     ];

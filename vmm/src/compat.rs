@@ -1,0 +1,3 @@
+//! Deprecated items that keep programs written against earlier releases compiling.
+
+mod vmm;
