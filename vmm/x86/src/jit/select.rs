@@ -355,11 +355,9 @@ fn binary(ins: &Instruction) -> Option<BinaryKind> {
 }
 
 fn plain(ins: &Instruction, op: &Op) -> Option<JitOp> {
+    use OperandForm::{M, MI, MR, R, RI, RM, RR};
     let form = lower::form(ins);
-    let two = matches!(
-        form,
-        OperandForm::RR | OperandForm::RI | OperandForm::RM | OperandForm::MR | OperandForm::MI
-    );
+    let two = matches!(form, RR | RI | RM | MR | MI);
     if lower::zeroes(ins) {
         return Some(JitOp::Zero);
     }
@@ -373,48 +371,36 @@ fn plain(ins: &Instruction, op: &Op) -> Option<JitOp> {
         Mnemonic::Lea => Some(JitOp::Lea(operand_size(ins, 0))),
         Mnemonic::Inc => step(ins, form, true),
         Mnemonic::Dec => step(ins, form, false),
-        Mnemonic::Neg if form == OperandForm::R => Some(JitOp::Negate(operand_size(ins, 0))),
-        Mnemonic::Not if form == OperandForm::R => Some(JitOp::Not(operand_size(ins, 0))),
+        Mnemonic::Neg if form == R => Some(JitOp::Negate(operand_size(ins, 0))),
+        Mnemonic::Not if form == R => Some(JitOp::Not(operand_size(ins, 0))),
         Mnemonic::Shl | Mnemonic::Sal => shift(ins, op, form, ShiftKind::Left),
         Mnemonic::Shr => shift(ins, op, form, ShiftKind::Right),
         Mnemonic::Sar => shift(ins, op, form, ShiftKind::Arithmetic),
-        Mnemonic::Rol | Mnemonic::Ror if form == OperandForm::RI && operand_size(ins, 0) > 1 => {
+        Mnemonic::Rol | Mnemonic::Ror if form == RI && operand_size(ins, 0) > 1 => {
             Some(JitOp::Rotate {
                 left: ins.mnemonic() == Mnemonic::Rol,
                 size: operand_size(ins, 0),
             })
         }
-        Mnemonic::Adc | Mnemonic::Sbb
-            if matches!(form, OperandForm::RR | OperandForm::RI | OperandForm::RM) =>
-        {
-            Some(JitOp::WithCarry {
-                add: ins.mnemonic() == Mnemonic::Adc,
-                form,
-                size: operand_size(ins, 0),
-            })
-        }
-        Mnemonic::Cmpxchg if form == OperandForm::MR => {
-            Some(JitOp::CompareExchange(operand_size(ins, 0)))
-        }
-        Mnemonic::Xadd if form == OperandForm::MR => Some(JitOp::ExchangeAdd(operand_size(ins, 0))),
-        Mnemonic::Xchg if form == OperandForm::MR => {
-            Some(JitOp::ExchangeMemory(operand_size(ins, 0)))
-        }
+        Mnemonic::Adc | Mnemonic::Sbb if matches!(form, RR | RI | RM) => Some(JitOp::WithCarry {
+            add: ins.mnemonic() == Mnemonic::Adc,
+            form,
+            size: operand_size(ins, 0),
+        }),
+        Mnemonic::Cmpxchg if form == MR => Some(JitOp::CompareExchange(operand_size(ins, 0))),
+        Mnemonic::Xadd if form == MR => Some(JitOp::ExchangeAdd(operand_size(ins, 0))),
+        Mnemonic::Xchg if form == MR => Some(JitOp::ExchangeMemory(operand_size(ins, 0))),
         Mnemonic::Bswap if operand_size(ins, 0) >= 4 => Some(JitOp::Swap(operand_size(ins, 0))),
-        Mnemonic::Bt if matches!(form, OperandForm::MI | OperandForm::MR) => {
-            bit(ins, op, form, BitOp::Test)
-        }
+        Mnemonic::Bt if matches!(form, MI | MR) => bit(ins, op, form, BitOp::Test),
         Mnemonic::Bts => bit(ins, op, form, BitOp::Set),
         Mnemonic::Btr => bit(ins, op, form, BitOp::Reset),
         Mnemonic::Btc => bit(ins, op, form, BitOp::Complement),
         Mnemonic::Imul => multiply(ins, form),
-        Mnemonic::Bt if matches!(form, OperandForm::RR | OperandForm::RI) => {
-            Some(JitOp::BitTest(operand_size(ins, 0)))
-        }
+        Mnemonic::Bt if matches!(form, RR | RI) => Some(JitOp::BitTest(operand_size(ins, 0))),
         Mnemonic::Push => match ins.code() {
             Code::Push_r64 => Some(JitOp::PushRegister),
             Code::Pushq_imm8 | Code::Pushq_imm32 => Some(JitOp::PushConstant),
-            Code::Push_rm64 if form == OperandForm::M => Some(JitOp::PushMemory),
+            Code::Push_rm64 if form == M => Some(JitOp::PushMemory),
             _ => None,
         },
         Mnemonic::Pop if ins.code() == Code::Pop_r64 => Some(JitOp::Pop),
@@ -434,7 +420,7 @@ fn plain(ins: &Instruction, op: &Op) -> Option<JitOp> {
         Mnemonic::Cwd => Some(JitOp::WidenD(2)),
         Mnemonic::Cdq => Some(JitOp::WidenD(4)),
         Mnemonic::Cqo => Some(JitOp::WidenD(8)),
-        Mnemonic::Xchg if form == OperandForm::RR => Some(JitOp::Exchange(operand_size(ins, 0))),
+        Mnemonic::Xchg if form == RR => Some(JitOp::Exchange(operand_size(ins, 0))),
         _ => conditional(ins, form),
     }
 }

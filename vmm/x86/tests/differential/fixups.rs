@@ -60,8 +60,7 @@ pub fn before_memory(b: &mut CaseBuilder, in_memory: bool) {
             b.regs.gpr[RCX] = b.regs.gpr[RCX] & !0x1f | b.random.below(17);
             b.pinned |= 1 << RCX;
         }
-        // RET FAR reads the stack on both sides of its immediate in an implementation-defined
-        // order.
+        // RET FAR reads the stack on both sides of its immediate in an unspecified order.
         M::Retf => {
             b.regs.gpr[RSP] = inside(b);
             if b.op.op_count() > 0 {
