@@ -314,14 +314,16 @@ fn new_forms_of_x86_64_v3_are_the_same_on_every_host() {
     for form in forms::v3_forms() {
         let mut hash = twox_hash::XxHash3_64::new();
         for number in 0..20 {
-            let case = builder::generate(form, DEFAULT_SEED, number).expect("it can be tested");
-            let outcome = emulated.run(&case, &background).expect("it ends");
-            hash.write(format!("{outcome:?}").as_bytes());
+            let case = builder::generate(form, DEFAULT_SEED, number).expect("a case exists");
+            let outcome = emulated.run(&case, &background).expect("the case ends");
+            // The golden hashes cover the `Debug` text, with `Outcome` as the type's name.
+            let text = format!("{outcome:?}").replacen("CaseOutcome", "Outcome", 1);
+            hash.write(text.as_bytes());
         }
         made += &format!("{form:?} {:016x}\n", hash.finish());
     }
     if let Ok(path) = std::env::var("DIFF_WRITE") {
-        std::fs::write(path, &made).expect("it can be written");
+        std::fs::write(path, &made).expect("DIFF_WRITE is writable");
     }
     let others = made.lines().zip(V3_GOLDEN.lines());
     let others: Vec<&str> = others.filter(|(a, b)| a != b).map(|(a, _)| a).collect();
@@ -374,7 +376,9 @@ fn zeros_are_counted_as_by_the_processor() {
             let native = run_natively(&case);
             for compiled in [0, 1] {
                 emulated.compile_after(compiled);
-                let found = emulated.run(&case, &values::background()).expect("it ends");
+                let found = emulated
+                    .run(&case, &values::background())
+                    .expect("the case ends");
                 assert_eq!(
                     found.regs.gpr[0], native.regs.gpr[0],
                     "{:x?} of {value:#x}",
