@@ -5,6 +5,7 @@ pub mod artifacts;
 pub mod canonical;
 mod compat;
 pub mod disk;
+mod explore;
 pub mod fault;
 pub mod guest;
 pub mod kernel;

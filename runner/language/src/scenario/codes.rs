@@ -46,9 +46,11 @@ macro_rules! codes {
 
 codes! {
 UNREADABLE = "scenario::unreadable", "a file can't be read",
-"A scenario or an included file can't be read. The path does not exist, is a directory, is a loop of symbolic links, or lacks read permission.
+"A scenario or an included file can't be read. The path does not exist, is a directory, is a loop \
+ of symbolic links, or lacks read permission.
 
-A path on the command line is relative to the current directory. The path of an `include` is relative to the including file.";
+A path on the command line is relative to the current directory. The path of an `include` is \
+ relative to the including file.";
 
 UNKNOWN_LANGUAGE = "scenario::unknown_language", "the file extension is neither .kdl nor .toml",
 "chaosrun selects the syntax of a scenario by its file extension. Name the file like \
@@ -82,7 +84,9 @@ key \"argument\" property=\"value\" {
 }
 ```
 
-Quote any string that contains characters other than letters, digits, `-`, `_` and `.`, and any value with a unit, such as `\"5s\"`. After an error, chaosrun skips the rest of the line and continues.";
+Quote any string that contains characters other than letters, digits, `-`, `_` and `.`, and any \
+ value with a unit, such as `\"5s\"`. After an error, chaosrun skips the rest of the line and \
+ continues.";
 
 KDL_BARE_KEYWORD = "scenario::kdl_bare_keyword", "a keyword needs a `#` in KDL 2",
 "KDL 2 spells its keywords `#true`, `#false` and `#null`. The forms without `#` are KDL 1.
@@ -105,9 +109,12 @@ partition \"lan\" { side \"n1\"; side \"n2\" \"n3\" } for=\"3s\"    // wrong
 ```";
 
 OTHER_QUOTES = "scenario::other_quotes", "text in single quotes, backticks or typographic quotes",
-"KDL uses only `\"` for quoting. Other quotes are ordinary characters, so `'FATAL'` is a word of seven characters and `'disk error'` is two words.
+"KDL uses only `\"` for quoting. Other quotes are ordinary characters, so `'FATAL'` is a word of \
+ seven characters and `'disk error'` is two words.
 
-In `properties` and in `console` patterns chaosrun removes such quotes, because the check could never match otherwise. Everywhere else they remain part of the value. Write `\"FATAL\"`, or `\"'FATAL'\"` if the quotes belong to the text.";
+In `properties` and in `console` patterns chaosrun removes such quotes, because the check could \
+ never match otherwise. Everywhere else they remain part of the value. Write `\"FATAL\"`, or \
+ `\"'FATAL'\"` if the quotes belong to the text.";
 
 TOML_SYNTAX = "scenario::toml_syntax", "invalid TOML syntax",
 "The file is not valid TOML (<https://toml.io>). Values with a unit must be strings: \
@@ -140,7 +147,8 @@ SCHEMA_TOO_NEW = "scenario::schema_too_new", "the file needs a newer version of 
  features.";
 
 UNKNOWN_KEY = "scenario::unknown_key", "unknown key",
-"The block has no key of this name. Unknown keys are errors, because silently ignoring a fault or a property would let a test pass without checking anything.
+"The block has no key of this name. Unknown keys are errors, because silently ignoring a fault or \
+ a property would let a test pass without checking anything.
 
 Keys that begin with `x-` are ignored everywhere. Use them for your own data, such as notes for other tools.";
 
@@ -222,7 +230,9 @@ TOO_MANY_INCLUDES = "scenario::too_many_includes", "too many files are included"
  quickly. Combine some of the files.";
 
 HOST_ACCESS = "scenario::host_access", "`--no-build` forbids the scenario's access to the host",
-"A scenario's `build` commands and crates run code on the host with your permissions, and its paths can name any of your files. `--no-build` rejects a scenario that has a `build` command, a `crate`, or a path that leaves its directory through `..`, an absolute path or a symbolic link.
+"A scenario's `build` commands and crates run code on the host with your permissions, and its \
+ paths can name any of your files. `--no-build` rejects a scenario that has a `build` command, a \
+ `crate`, or a path that leaves its directory through `..`, an absolute path or a symbolic link.
 
 `chaosrun check FILE` lists these without running anything. Omit `--no-build` if you trust all of them.";
 
@@ -299,7 +309,10 @@ BAD_PATTERN = "plan::bad_pattern", "invalid pattern",
 MISLEADING_PATTERN = "plan::misleading_pattern", "a pattern probably does not match what you intend",
 "The pattern is valid, but probably matches no line or every line, so a property that uses it can't fail.
 
-A pattern is plain text unless it begins and ends with a slash: `\"FATAL|PANIC\"` looks for a literal `|`, and `\"/FATAL|PANIC/\"` for either word. Flags go inside, as in `\"/(?i)fatal/\"`. Each line is matched separately. In double quotes `\\b` is a backspace, so double the backslashes or use a raw string: `#\"/\\bFATAL\\b/\"#` in KDL, `'/\\bFATAL\\b/'` in TOML.
+A pattern is plain text unless it begins and ends with a slash: `\"FATAL|PANIC\"` looks for a \
+ literal `|`, and `\"/FATAL|PANIC/\"` for either word. Flags go inside, as in `\"/(?i)fatal/\"`. \
+ Each line is matched separately. In double quotes `\\b` is a backspace, so double the backslashes \
+ or use a raw string: `#\"/\\bFATAL\\b/\"#` in KDL, `'/\\bFATAL\\b/'` in TOML.
 
 To match such text literally, write a regular expression with escapes: `#\"/a\\|b/\"#`.";
 

@@ -229,6 +229,27 @@ fn names(c: &mut ScenarioRng, of: NameKind) -> Vec<&'static str> {
     }
 }
 
+/// Generates a string that is valid for the key.
+fn string(c: &mut ScenarioRng, section: &SectionDef, key: &KeyDef) -> String {
+    match (section.name, key.name) {
+        ("kernel", _) => c.pick(&["tiny", "debian"]).to_owned(),
+        ("file", "path") => c.pick(&["/etc/a", "/b"]).to_owned(),
+        ("guest", _) => c.pick(&["/", "/data"]).to_owned(),
+        _ => {
+            let prefix = c.pick(&[
+                "simple",
+                "with \"quotes\" and \\",
+                "zeile\nzwei",
+                "é ü 日本",
+                "#true",
+                "1",
+                "a, b",
+            ]);
+            format!("{prefix}{}", c.next(1000))
+        }
+    }
+}
+
 fn datum(c: &mut ScenarioRng, section: &SectionDef, key: &KeyDef) -> FieldValue {
     let texts = |words: Vec<&str>| {
         FieldValue::Texts(words.into_iter().map(|w| spanned(w.to_owned())).collect())
@@ -240,28 +261,7 @@ fn datum(c: &mut ScenarioRng, section: &SectionDef, key: &KeyDef) -> FieldValue 
             FieldValue::Int(low + i64::try_from(c.next(room + 1)).unwrap())
         }
         ValueType::Ints(low, _) => FieldValue::Ints(vec![spanned(low + 1), spanned(low)]),
-        ValueType::Text if section.name == "kernel" => {
-            FieldValue::Text(c.pick(&["tiny", "debian"]).to_owned())
-        }
-        ValueType::Text if section.name == "file" && key.name == "path" => {
-            FieldValue::Text(c.pick(&["/etc/a", "/b"]).to_owned())
-        }
-        ValueType::Text if section.name == "guest" => {
-            FieldValue::Text(c.pick(&["/", "/data"]).to_owned())
-        }
-        ValueType::Text => FieldValue::Text(
-            c.pick(&[
-                "simple",
-                "with \"quotes\" and \\",
-                "zeile\nzwei",
-                "é ü 日本",
-                "#true",
-                "1",
-                "a, b",
-            ])
-            .to_owned()
-                + &c.next(1000).to_string(),
-        ),
+        ValueType::Text => FieldValue::Text(string(c, section, key)),
         ValueType::Texts if key.name == "collect" => texts(vec!["/var/log", "/*.log"]),
         ValueType::Texts => texts(vec![c.pick(&["--flag", "a b", "\"q\""]), "last"]),
         ValueType::Pattern => FieldValue::Text(

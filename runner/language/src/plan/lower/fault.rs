@@ -193,88 +193,102 @@ impl Lowerer<'_> {
                 self.check_in_window("the fault time", at_ns, block.span_of("time"), window)?;
                 Some((FaultTrigger::At { at_ns }, format!("@{}", duration(at_ns))))
             }
-            TriggerKind::Every => {
-                let period_ns = block.amount("period")?;
-                if period_ns == 0 {
-                    self.push(
-                        Diag::error(codes::OUT_OF_RANGE, "`every` has a period of zero")
-                            .label(block.span_of("period"), "must be greater than zero")
-                            .help("set a period, e.g. `every \"4s\"`"),
-                    );
-                    return None;
-                }
-                let start_ns = block.amount("start").unwrap_or(period_ns);
-                self.check_in_window(
-                    "the first occurrence",
-                    start_ns,
-                    block.span_of(if block.has("start") {
-                        "start"
-                    } else {
-                        "period"
-                    }),
-                    window,
-                )?;
-                let until_ns = self.until(block, window);
-                if until_ns <= start_ns {
-                    self.push(
-                        Diag::error(
-                            codes::OUTSIDE_RUN,
-                            "`until` is not after the first occurrence",
-                        )
-                        .label(block.span_of("until"), "the trigger never fires")
-                        .help(format!("the first occurrence is at {}", duration(start_ns))),
-                    );
-                    return None;
-                }
-                let trigger = FaultTrigger::Every {
-                    period_ns,
-                    jitter_ns: block.amount("jitter").unwrap_or(0),
-                    start_ns,
-                    until_ns,
-                    times: block.unsigned("times"),
-                };
-                Some((trigger, format!("@every {}", duration(period_ns))))
-            }
-            TriggerKind::Between => {
-                let (start_ns, end_ns) = (block.amount("start")?, block.amount("end")?);
-                self.check_in_window(
-                    "the start of the interval",
-                    start_ns,
-                    block.span_of("start"),
-                    window,
-                )?;
-                if end_ns <= start_ns {
-                    self.push(
-                        Diag::error(
-                            codes::OUT_OF_RANGE,
-                            "the interval does not end after it starts",
-                        )
-                        .label(block.span_of("end"), "ends here")
-                        .label(block.span_of("start"), "starts here")
-                        .help("write the earlier time first"),
-                    );
-                    return None;
-                }
-                if end_ns > window.quiet_from_ns {
-                    self.report_too_late(
-                        "the end of the interval",
-                        end_ns,
-                        block.span_of("end"),
-                        window,
-                    );
-                    return None;
-                }
-                Some((
-                    FaultTrigger::Between {
-                        start_ns,
-                        end_ns,
-                        times: block.unsigned("times").unwrap_or(1),
-                    },
-                    format!("@{}..{}", duration(start_ns), duration(end_ns)),
-                ))
-            }
+            TriggerKind::Every => self.every(block, window),
+            TriggerKind::Between => self.between(block, window),
             TriggerKind::After => self.after(block),
         }
+    }
+
+    /// Lowers an `every` trigger, and returns it with its label for default fault names.
+    fn every(
+        &mut self,
+        block: &ScenarioBlock,
+        window: &FaultWindow,
+    ) -> Option<(FaultTrigger, String)> {
+        let period_ns = block.amount("period")?;
+        if period_ns == 0 {
+            self.push(
+                Diag::error(codes::OUT_OF_RANGE, "`every` has a period of zero")
+                    .label(block.span_of("period"), "must be greater than zero")
+                    .help("set a period, e.g. `every \"4s\"`"),
+            );
+            return None;
+        }
+        let start_ns = block.amount("start").unwrap_or(period_ns);
+        self.check_in_window(
+            "the first occurrence",
+            start_ns,
+            block.span_of(if block.has("start") {
+                "start"
+            } else {
+                "period"
+            }),
+            window,
+        )?;
+        let until_ns = self.until(block, window);
+        if until_ns <= start_ns {
+            self.push(
+                Diag::error(
+                    codes::OUTSIDE_RUN,
+                    "`until` is not after the first occurrence",
+                )
+                .label(block.span_of("until"), "the trigger never fires")
+                .help(format!("the first occurrence is at {}", duration(start_ns))),
+            );
+            return None;
+        }
+        let trigger = FaultTrigger::Every {
+            period_ns,
+            jitter_ns: block.amount("jitter").unwrap_or(0),
+            start_ns,
+            until_ns,
+            times: block.unsigned("times"),
+        };
+        Some((trigger, format!("@every {}", duration(period_ns))))
+    }
+
+    /// Lowers a `between` trigger, and returns it with its label for default fault names.
+    fn between(
+        &mut self,
+        block: &ScenarioBlock,
+        window: &FaultWindow,
+    ) -> Option<(FaultTrigger, String)> {
+        let (start_ns, end_ns) = (block.amount("start")?, block.amount("end")?);
+        self.check_in_window(
+            "the start of the interval",
+            start_ns,
+            block.span_of("start"),
+            window,
+        )?;
+        if end_ns <= start_ns {
+            self.push(
+                Diag::error(
+                    codes::OUT_OF_RANGE,
+                    "the interval does not end after it starts",
+                )
+                .label(block.span_of("end"), "ends here")
+                .label(block.span_of("start"), "starts here")
+                .help("write the earlier time first"),
+            );
+            return None;
+        }
+        if end_ns > window.quiet_from_ns {
+            self.report_too_late(
+                "the end of the interval",
+                end_ns,
+                block.span_of("end"),
+                window,
+            );
+            return None;
+        }
+        Some((
+            FaultTrigger::Between {
+                start_ns,
+                end_ns,
+                times: block.unsigned("times").unwrap_or(1),
+            },
+            format!("@{}..{}", duration(start_ns), duration(end_ns)),
+        ))
     }
 
     fn after(&mut self, block: &ScenarioBlock) -> Option<(FaultTrigger, String)> {

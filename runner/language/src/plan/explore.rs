@@ -1,0 +1,114 @@
+//! The search settings of a plan: what a search mutates, which coverage and goals guide it, and when
+//! it stops.
+
+use std::collections::BTreeMap;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::compat;
+use super::model::ConsolePattern;
+
+/// What a search mutates.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum ExploreMode {
+    /// All of the other modes, weighted by how productive each has been.
+    Hybrid,
+    /// Fault schedules.
+    Faults,
+    /// The guests' random choices.
+    Inputs,
+    /// The interleaving of vCPUs.
+    Schedule,
+    /// Only the seed.
+    Random,
+}
+
+/// The source of the code coverage that guides a search.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+#[schemars(rename = "Coverage")]
+pub enum CoverageSource {
+    /// Conditional branch edges in user programs, recorded by the emulated CPU.
+    Cpu,
+    /// The same as `cpu`, including the kernel.
+    Kernel,
+    /// Edges reported by programs built with SanitizerCoverage.
+    Sancov,
+    /// Edges reported by kernels built with KCOV.
+    Kcov,
+    /// No coverage.
+    None,
+}
+
+/// A published value that a search maximizes or minimizes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Goal")]
+pub struct SearchGoal {
+    /// The name of the value.
+    pub value: String,
+    /// Whether to maximize or minimize it.
+    pub way: GoalDirection,
+}
+
+/// Whether a search maximizes or minimizes a value.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+#[schemars(rename = "Way")]
+pub enum GoalDirection {
+    /// Maximize.
+    Highest,
+    /// Minimize.
+    Lowest,
+}
+
+impl GoalDirection {
+    /// Whether `value` is strictly better than `than` in this direction.
+    #[must_use]
+    pub const fn is_better(self, value: i64, than: i64) -> bool {
+        match self {
+            Self::Highest => value > than,
+            Self::Lowest => value < than,
+        }
+    }
+}
+
+/// The settings of a search.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Explore")]
+pub struct ExploreSpec {
+    /// What the search mutates.
+    pub mode: ExploreMode,
+    /// The number of rounds.
+    pub rounds: u64,
+    /// The number of branches per round.
+    pub branches: u64,
+    /// The maximum number of forks on the path to a branch.
+    pub depth: u64,
+    /// The coverage that guides the search, in addition to the state that guests publish.
+    #[serde(deserialize_with = "compat::coverage")]
+    pub coverage: CoverageSource,
+    /// The name of the node set whose coverage counts; all nodes if absent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub coverage_on: Option<String>,
+    /// The values to maximize or minimize.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub goals: Vec<SearchGoal>,
+    /// Console patterns by value name. The latest match counts as a published value.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub logs: BTreeMap<String, ConsolePattern>,
+    /// Stop after this many consecutive rounds that find nothing new.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub plateau: Option<u64>,
+    /// The seed of the search.
+    pub seed: u64,
+    /// The interval between the snapshots that branches start from.
+    pub checkpoint_every_ns: u64,
+    /// Stop after this many findings; 0 means no limit.
+    pub stop_after: u64,
+    /// Whether findings are minimized.
+    pub minimize: bool,
+    /// The limit on the search's wall-clock time on the host.
+    pub wall_limit_ns: u64,
+}
