@@ -1,10 +1,11 @@
-//! The global allocator: mimalloc, with a reserve for the moment at which an allocation fails.
+//! An allocator for programs that run simulations: mimalloc, plus a reserve that is released when
+//! an allocation fails. The library does not install it; the `chaosrun` binary does.
 //!
-//! Snapshots and boots consist of many thousands of pages. The C library's allocator would ask the kernel
-//! for a few of them at a time and return them as quickly.
+//! Snapshots consist of many thousands of pages. The C library's allocator would request a few
+//! pages at a time from the kernel and return them just as quickly.
 //!
-//! Allocations only fail under `ulimit -v` or `ulimit -d`. The first failure releases the reserve and is
-//! retried, which leaves runs enough memory to stop and write their reports.
+//! Allocations fail only under `ulimit -v` or `ulimit -d`. The first failure releases the reserve
+//! and retries, which leaves runs enough memory to stop and write their reports.
 
 use std::alloc::{GlobalAlloc, Layout};
 use std::ffi::c_void;
@@ -14,50 +15,51 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use mimalloc::{MiMalloc, sys};
 use rustix::process::{Resource, getrlimit};
 
-#[global_allocator]
-static ALLOCATOR: ReserveAllocator = ReserveAllocator;
-
 static RESERVE: Mutex<AddressReserve> = Mutex::new(AddressReserve {
     address: None,
     bytes: 0,
 });
+/// Whether [`init`] was called. Without this allocator, nothing would ever release the reserve.
+static IN_USE: AtomicBool = AtomicBool::new(false);
 /// Whether a failed allocation has released the reserve.
 static RESERVE_SPENT: AtomicBool = AtomicBool::new(false);
 /// Whether an allocation has failed even without the reserve.
 static FAILED: AtomicBool = AtomicBool::new(false);
 
-/// Addresses that count towards the limits of the process but are never touched.
+/// An address range that counts towards the process's limits but is never touched.
 struct AddressReserve {
     address: Option<usize>,
     bytes: usize,
 }
 
-struct ReserveAllocator;
+/// The allocator. Install it with `#[global_allocator]`, and call [`init`] to enable its reserve.
+#[derive(Debug, Clone, Copy)]
+pub struct ReserveAllocator;
 
 // SAFETY: every block comes from mimalloc and returns to it. A failed call changes nothing, so it can be
 // repeated.
 unsafe impl GlobalAlloc for ReserveAllocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller upholds the contract of `GlobalAlloc::alloc`.
         with_retry(|| unsafe { MiMalloc.alloc(layout) })
     }
 
     #[inline]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller upholds the contract of `GlobalAlloc::alloc_zeroed`.
         with_retry(|| unsafe { MiMalloc.alloc_zeroed(layout) })
     }
 
     #[inline]
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller upholds the contract of `GlobalAlloc::realloc`.
         with_retry(|| unsafe { MiMalloc.realloc(block, layout, size) })
     }
 
     #[inline]
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller upholds the contract of `GlobalAlloc::dealloc`.
         unsafe { MiMalloc.dealloc(block, layout) }
     }
 }
@@ -74,7 +76,7 @@ fn with_retry(allocate: impl Fn() -> *mut u8) -> *mut u8 {
 
 #[cold]
 fn retry(allocate: &dyn Fn() -> *mut u8) -> *mut u8 {
-    // The lock keeps other threads from renewing the reserve before the second attempt.
+    // The lock prevents other threads from renewing the reserve before the second attempt.
     let mut reserve = reserve();
     if let Some(address) = reserve.address.take() {
         // SAFETY: nothing points into the reserve.
@@ -96,8 +98,12 @@ fn mapping_limit() -> Option<u64> {
     limits.into_iter().flatten().min()
 }
 
-/// Sets the reserve aside if allocations can fail. Returns false if there is no room for it.
+/// Maps the reserve if this allocator is in use and a limit can make allocations fail. Returns
+/// false if the mapping fails.
 pub(crate) fn renew_reserve() -> bool {
+    if !IN_USE.load(Ordering::Relaxed) {
+        return true;
+    }
     let mut reserve = reserve();
     let (None, Some(limit)) = (reserve.address, mapping_limit()) else {
         return true;
@@ -120,7 +126,7 @@ pub(crate) fn reserve_is_spent() -> bool {
     RESERVE_SPENT.load(Ordering::Relaxed)
 }
 
-/// Whether an allocation has failed for good. Safe to call in a signal handler.
+/// Whether an allocation has failed even after the reserve was released. Async-signal-safe.
 pub(crate) fn has_failed() -> bool {
     FAILED.load(Ordering::Relaxed)
 }
@@ -131,19 +137,20 @@ pub(crate) fn release_unused() {
     unsafe { sys::mi_collect(true) };
 }
 
-/// Runs before `main`, because the first allocation already reserves an arena.
-#[used]
-#[unsafe(link_section = ".init_array")]
-static FIT_ARENAS: extern "C" fn() = fit_arenas;
-
-/// Under a limit, keeps both allocators from reserving addresses that guest RAM will need: by default
-/// mimalloc takes 1 GiB at a time, and glibc 64 MiB for each thread.
-extern "C" fn fit_arenas() {
+/// Enables the reserve, and shrinks the allocators' arenas under `ulimit -v` or `ulimit -d`, to leave address space for
+/// guest RAM. By default mimalloc reserves 1 GiB at a time, and glibc 64 MiB for each thread.
+///
+/// Call it from `.init_array`, because the first allocation already reserves an arena.
+///
+/// # Safety
+/// The process must not have started another thread.
+pub unsafe extern "C" fn init() {
+    IN_USE.store(true, Ordering::Relaxed);
     let Some(limit) = mapping_limit() else {
         return;
     };
     let arena_kib = (limit / 32).clamp(32 << 20, 1 << 30) >> 10;
-    // SAFETY: both calls only set options, and there is no other thread yet.
+    // SAFETY: both calls only set options, and the caller guarantees that there is no other thread.
     unsafe {
         sys::mi_option_set(sys::mi_option_arena_reserve, arena_kib as _);
         #[cfg(target_env = "gnu")]

@@ -1,13 +1,14 @@
-//! The exit codes, which scripts and CI systems rely on, and the error that carries one.
+//! The process exit codes, which scripts and CI systems rely on, and the error type that carries
+//! one.
 
 use std::process::ExitCode;
 
 use miette::{Diagnostic, Report};
 
-use super::guest::exit_of_engine;
-use crate::run::batch::TaskError;
+use crate::campaign::error::ReportedError;
+use crate::campaign::{CampaignError, ErrorClass};
 
-/// The end of `chaosrun --help`.
+/// The last section of `chaosrun --help`.
 pub(super) const HELP: &str = "\
 Exit codes:
   0   all passed
@@ -20,36 +21,41 @@ Exit codes:
   69  this host cannot run what was asked for
   70  internal error";
 
-/// How a run of the program ended. The numbers are an interface and do not change.
+/// The exit code of the `chaosrun` program. The numbers are a stable interface.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Exit {
-    /// Everything that was asked for was done and passed.
+    /// The command succeeded and every property passed.
     Passed = 0,
-    /// A property failed, or a guest panicked, triple-faulted or did not do what was waited for.
+    /// A property failed, or a guest panicked, triple-faulted or never printed the expected text.
     PropertyFailed = 1,
-    /// The command line is wrong, or names a file that cannot be used.
+    /// The command line is invalid, or names a file that cannot be used.
     Usage = 2,
     /// A scenario is invalid.
     InvalidScenario = 3,
-    /// Nothing was selected to run.
+    /// The filters or paths selected nothing to run.
     NothingSelected = 4,
-    /// It could not be decided whether a property holds; this is not a pass.
+    /// chaosrun could not decide whether a property holds. This is not a pass.
     Inconclusive = 5,
     /// Two runs with the same inputs differed.
     Nondeterminism = 6,
-    /// This host lacks something that is needed: a package, the network, a CPU feature.
+    /// The host lacks something that the command needs, such as a package, network access or a CPU
+    /// feature.
     HostCannot = 69,
-    /// A defect or a limit of chaosrun itself, such as an instruction that is not implemented.
+    /// A bug or limitation in chaosrun itself, such as an unimplemented instruction.
     Internal = 70,
 }
 
-impl Exit {
-    /// What ends a subcommand whose world failed.
-    pub(super) fn of(error: &TaskError) -> Self {
-        match error {
-            TaskError::Panicked(_) => Self::Internal,
-            _ => error.engine().map_or(Self::HostCannot, exit_of_engine),
+impl From<ErrorClass> for Exit {
+    fn from(class: ErrorClass) -> Self {
+        match class {
+            ErrorClass::Usage => Self::Usage,
+            ErrorClass::InvalidScenario => Self::InvalidScenario,
+            ErrorClass::NothingSelected => Self::NothingSelected,
+            ErrorClass::Interrupted => Self::Inconclusive,
+            ErrorClass::Nondeterminism => Self::Nondeterminism,
+            ErrorClass::Host => Self::HostCannot,
+            ErrorClass::Internal => Self::Internal,
         }
     }
 }
@@ -60,31 +66,45 @@ impl From<Exit> for ExitCode {
     }
 }
 
-/// An error on its way to the user, with the exit code that it causes.
+/// A command's error, together with the exit code that it causes.
 #[derive(Debug)]
 pub struct Failure {
     /// The exit code of the process.
     pub exit: Exit,
-    /// What is shown on stderr.
+    /// The diagnostic to print on stderr.
     pub report: Report,
 }
 
 impl Failure {
-    /// Makes a failure from any diagnostic.
+    /// Wraps a diagnostic.
     pub fn new(exit: Exit, error: impl Diagnostic + Send + Sync + 'static) -> Self {
         Self {
             exit,
             report: Report::new(error),
         }
     }
+
+    /// Whether the details were already printed, so that only the exit code remains to be set.
+    pub(super) fn is_reported(&self) -> bool {
+        self.report.downcast_ref::<ReportedError>().is_some()
+    }
 }
 
-/// Turns the error of a result into a [`Failure`].
+impl From<CampaignError> for Failure {
+    fn from(error: CampaignError) -> Self {
+        Self {
+            exit: error.class().into(),
+            report: error.into_report(),
+        }
+    }
+}
+
+/// Converts the error of a `Result` into a [`Failure`].
 pub trait OrExit<T> {
-    /// Ends the subcommand with `exit` if this is an error.
+    /// Attaches the exit code `exit` to the error, if there is one.
     ///
     /// # Errors
-    /// The same error, with the exit code.
+    /// Returns the original error as a [`Failure`].
     fn or_exit(self, exit: Exit) -> Result<T, Failure>;
 }
 

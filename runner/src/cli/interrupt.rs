@@ -1,28 +1,29 @@
-//! Ctrl-C, and the signals that ask a process to end.
+//! The handler for Ctrl-C and termination signals. The first signal cancels running work; the
+//! second exits at once.
 
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::{Duration, Instant};
 
 use super::Exit;
 use super::progress::{now, say};
 use crate::artifact::end_programs;
 
-/// A signal so soon after another one is the same request: `timeout` sends its signal to the process, and
-/// then to the process's group.
+/// Signals within this interval count as one, because `timeout` signals first the process and then
+/// its process group.
 const DEBOUNCE: Duration = Duration::from_millis(300);
 
-static INTERRUPTED: AtomicBool = AtomicBool::new(false);
-/// Whether something is under way that ends by itself when the flag is set.
+static INTERRUPTED: LazyLock<Arc<AtomicBool>> = LazyLock::new(Arc::default);
+/// Whether running work polls the flag and stops by itself.
 static WATCHED: AtomicBool = AtomicBool::new(false);
 static INSTALLED: OnceLock<()> = OnceLock::new();
 
-/// From now on, Ctrl-C ends the process with a word about it: what chaosrun prepares, such as kernels and
-/// programs, is made anew next time.
+/// Installs the handler. Until [`watch`] is called, Ctrl-C prints a message and exits; unfinished
+/// downloads and builds start again next time.
 pub(super) fn install() {
     INSTALLED.get_or_init(|| {
         let mut last: Option<Instant> = None;
-        // Without a handler Ctrl-C still ends the process, if less politely.
+        // If the handler cannot be installed, the default action still terminates the process.
         let _ = ctrlc::set_handler(move || {
             if last.is_none_or(|last| last.elapsed() > DEBOUNCE) {
                 on_signal();
@@ -32,33 +33,38 @@ pub(super) fn install() {
     });
 }
 
-/// From now on, Ctrl-C sets the flag that is returned, so that a run can end in good order; a second
-/// Ctrl-C ends the process at once.
+/// Makes Ctrl-C set the returned flag, so that a run can stop cleanly. A second Ctrl-C exits at
+/// once.
 pub(super) fn watch() -> &'static AtomicBool {
     WATCHED.store(true, Ordering::Relaxed);
     install();
     &INTERRUPTED
 }
 
-/// Forgets that Ctrl-C was pressed, because what it was to end has ended. True if it was.
+/// The flag that Ctrl-C sets once [`watch`] has been called.
+pub(super) fn flag() -> Arc<AtomicBool> {
+    Arc::clone(&INTERRUPTED)
+}
+
+/// Clears the flag after the interrupted work has stopped. Returns whether it was set.
 pub(super) fn take() -> bool {
     INTERRUPTED.swap(false, Ordering::Relaxed)
 }
 
-/// Whether Ctrl-C was pressed while something was under way.
-pub(super) fn is_set() -> bool {
-    INTERRUPTED.load(Ordering::Relaxed)
-}
-
 fn on_signal() {
     if !WATCHED.load(Ordering::Relaxed) {
-        say("chaosrun: interrupted before anything was run");
+        say("chaosrun: interrupted before any run started");
     } else if INTERRUPTED.swap(true, Ordering::Relaxed) {
-        say("chaosrun: interrupted again, nothing more is written");
+        say("chaosrun: interrupted again; exiting without saving");
     } else {
-        say("chaosrun: interrupted; what ran so far is written (again ends it at once)");
+        say("chaosrun: interrupted; saving partial results (press Ctrl-C again to quit)");
         return;
     }
+    exit_now(Exit::Inconclusive);
+}
+
+/// Kills the build commands that are still running, and exits without unwinding.
+pub(super) fn exit_now(exit: Exit) -> ! {
     end_programs();
-    std::process::exit(Exit::Inconclusive as i32);
+    std::process::exit(exit as i32)
 }

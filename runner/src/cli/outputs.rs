@@ -1,4 +1,4 @@
-//! The flags that say where reports go, shared by every subcommand that runs scenarios.
+//! The options that write extra copies of the reports, shared by every command that runs scenarios.
 
 use std::path::PathBuf;
 
@@ -10,29 +10,29 @@ use chaosrun_judge::report::write::{ReportTargets, ReportWriteError, write_all};
 
 use super::color::ColorChoice;
 
-/// Where reports go.
+/// Report options.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct ReportArgs {
     /// Also write the JUnit report to this file.
     #[arg(long, value_name = "FILE")]
     pub junit: Option<PathBuf>,
-    /// Write JUnit with nothing but what Jenkins' junit-10.xsd allows.
+    /// Restrict the JUnit report to what Jenkins' junit-10.xsd allows.
     #[arg(long)]
     pub junit_strict: bool,
-    /// Write inconclusive properties as JUnit errors instead of as skipped.
+    /// Report inconclusive properties as JUnit errors instead of as skipped.
     #[arg(long)]
     pub junit_undecided_is_error: bool,
     /// Also write the JSON report to this file.
     #[arg(long, value_name = "FILE")]
     pub json: Option<PathBuf>,
-    /// Also write a report in the Common Test Report Format to this file.
+    /// Also write a Common Test Report Format (CTRF) report to this file.
     #[arg(long, value_name = "FILE")]
     pub ctrf: Option<PathBuf>,
 }
 
 impl ReportArgs {
-    /// The files to write besides those of the output directory. `variable` looks up an environment
-    /// variable: on GitHub the step summary is written, too.
+    /// The files to write in addition to those in the output directory. `variable` looks up an
+    /// environment variable; under GitHub Actions the step summary is included.
     pub fn targets(&self, variable: impl Fn(&str) -> Option<String>) -> ReportTargets {
         let summary = on_github(&variable)
             .then(|| variable("GITHUB_STEP_SUMMARY"))
@@ -48,7 +48,7 @@ impl ReportArgs {
         }
     }
 
-    /// How JUnit is written.
+    /// The JUnit options that the flags select.
     pub fn junit_options(&self) -> JunitOptions {
         JunitOptions {
             flavour: if self.junit_strict {
@@ -64,11 +64,11 @@ impl ReportArgs {
         }
     }
 
-    /// Writes every file that was asked for, and returns GitHub's annotations, which have to be
-    /// printed to stdout and are empty elsewhere.
+    /// Writes every requested file. Returns the GitHub Actions annotations to print on stdout,
+    /// which are empty outside GitHub Actions.
     ///
     /// # Errors
-    /// The first file that can't be written.
+    /// Names the first file that cannot be written.
     pub fn publish(
         &self,
         document: &ReportDocument,
@@ -87,7 +87,8 @@ fn on_github(variable: &impl Fn(&str) -> Option<String>) -> bool {
     variable("GITHUB_ACTIONS").as_deref() == Some("true")
 }
 
-/// The style for a stream; `columns` is the terminal's width if it is one.
+/// The terminal style for an output stream. `columns` is the terminal's width, or `None` if the
+/// stream is not a terminal.
 pub fn style(
     color: ColorChoice,
     columns: Option<usize>,
@@ -105,7 +106,7 @@ mod tests {
     use chaosrun_judge::outcome::model::ErrorCause;
     use chaosrun_judge::outcome::{RunInfo, RunReport, ToolError};
 
-    /// A document of a scenario that could not be run.
+    /// A document for a scenario that could not be run.
     fn document() -> ReportDocument {
         let mut report = RunReport::new(RunInfo::default());
         report.errors.push(ToolError {
@@ -119,7 +120,7 @@ mod tests {
 
     #[test]
     fn every_requested_file_is_written() {
-        let dir = tempfile::tempdir().expect("a folder can be made");
+        let dir = tempfile::tempdir().expect("create a temporary directory");
         let path = |name: &str| dir.path().join("deep").join(name);
         let outputs = ReportArgs {
             junit: Some(path("junit.xml")),
@@ -128,10 +129,10 @@ mod tests {
             ..ReportArgs::default()
         };
         let annotations = outputs.publish(&document(), |_| None);
-        assert_eq!(annotations.expect("they can be written"), "");
+        assert_eq!(annotations.expect("write the reports"), "");
         let mut names: Vec<_> = std::fs::read_dir(dir.path().join("deep"))
-            .expect("it was made")
-            .map(|entry| entry.expect("it can be listed").file_name())
+            .expect("list the directory")
+            .map(|entry| entry.expect("read the entry").file_name())
             .collect();
         names.sort();
         assert_eq!(names, ["ctrf.json", "junit.xml", "report.json"]);
@@ -139,9 +140,9 @@ mod tests {
 
     #[test]
     fn on_github_the_summary_is_appended_and_annotations_are_returned() {
-        let dir = tempfile::tempdir().expect("a folder can be made");
+        let dir = tempfile::tempdir().expect("create a temporary directory");
         let summary = dir.path().join("summary.md");
-        std::fs::write(&summary, "before\n").expect("it can be written");
+        std::fs::write(&summary, "before\n").expect("write the summary");
         let variable = |name: &str| match name {
             "GITHUB_ACTIONS" => Some("true".to_owned()),
             "GITHUB_STEP_SUMMARY" => summary.to_str().map(str::to_owned),
@@ -150,17 +151,17 @@ mod tests {
         let annotations = ReportArgs::default().publish(&document(), variable);
         assert!(
             annotations
-                .expect("it can be written")
+                .expect("append to the summary")
                 .starts_with("::error ")
         );
-        let text = std::fs::read_to_string(&summary).expect("it is there");
+        let text = std::fs::read_to_string(&summary).expect("read the summary");
         assert!(text.starts_with("before\n### "));
     }
 
     #[test]
     fn an_unwritable_file_is_named() {
-        let dir = tempfile::tempdir().expect("a folder can be made");
-        std::fs::write(dir.path().join("file"), "").expect("it can be written");
+        let dir = tempfile::tempdir().expect("create a temporary directory");
+        std::fs::write(dir.path().join("file"), "").expect("write the file");
         let json = dir.path().join("file").join("report.json");
         let outputs = ReportArgs {
             json: Some(json),
@@ -168,7 +169,7 @@ mod tests {
         };
         let error = outputs
             .publish(&document(), |_| None)
-            .expect_err("a file is in the way");
+            .expect_err("the parent is not a directory");
         assert!(error.to_string().contains("report.json"));
     }
 }

@@ -1,17 +1,19 @@
-//! `chaosrun replay RECORDING`: what happened in a recorded run, as it happens again.
+//! `chaosrun replay RECORDING`: replays a recording and prints its events.
 
 use super::color::ColorChoice;
 use super::outputs::style;
+use super::progress::say;
 use super::recorded::RecordingArgs;
-use super::reproduce::{check_prefix, run_label};
 use super::{Exit, Failure, print, terminal_width};
+use crate::campaign::recording::run_label;
+use crate::host_memory::is_shortage;
 use crate::outcome::event::RunEvent;
+use crate::outcome::time::{counted, human_duration};
 use crate::report::terminal;
 use crate::run::RunEndReason;
-use crate::run::host_memory::is_shortage;
 use crate::scenario::scalar;
 
-/// Run a recording again, and show what happens in it.
+/// Replay a recording and print its events.
 ///
 /// Times are virtual and count from power-on, as in reports.
 #[derive(Debug, clap::Args)]
@@ -19,32 +21,32 @@ use crate::scenario::scalar;
 pub(super) struct ReplayArgs {
     #[command(flatten)]
     recorded: RecordingArgs,
-    /// Show what happens from this moment on, as in `4.2s`.
+    /// Show only events from this time on, e.g. `4.2s`.
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     from: Option<u64>,
-    /// End the run at this moment.
+    /// Stop the replay at this time.
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     until: Option<u64>,
-    /// Show what happens on these nodes only.
+    /// Show only events of these nodes.
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     node: Vec<String>,
-    /// Show lines with this text in them only, in small or large letters.
+    /// Show only lines that contain this text (case-insensitive).
     #[arg(long, value_name = "TEXT")]
     grep: Option<String>,
-    /// Show values that programs publish and assertions that hold, too.
+    /// Also show published values and assertions that hold.
     #[arg(long)]
     all: bool,
-    /// Print JSON, one object per line, as in `events.jsonl`.
+    /// Print one JSON object per line, as in `events.jsonl`.
     #[arg(long)]
     json: bool,
-    /// When to use colours.
+    /// When to use color.
     #[arg(long, value_enum, default_value = "auto", value_name = "WHEN")]
     color: ColorChoice,
 }
 
-/// A moment as scenarios write it.
+/// Parses a time in the scenario syntax, such as `4.2s`, into nanoseconds.
 pub(super) fn parse_time(text: &str) -> Result<u64, String> {
-    scalar::duration(text).map_err(|wrong| format!("it {}; {}", wrong.why, wrong.help))
+    scalar::duration(text).map_err(|wrong| format!("the time {}; {}", wrong.why, wrong.help))
 }
 
 impl ReplayArgs {
@@ -74,14 +76,18 @@ impl ReplayArgs {
             let style = style(self.color, terminal_width(), variable);
             super::stdio::print_colored(&terminal::events(&shown, style));
         }
-        let what = check_prefix(&opened.recording, &outcome)?;
-        super::progress::say(&format!(
-            "chaosrun: {}: {what}",
-            run_label(&opened.recording)
+        let hashes = counted(
+            opened.check_replay(&outcome)? as u64,
+            "state hash",
+            "state hashes",
+        );
+        let (label, until) = (run_label(&opened.recording), human_duration(outcome.end_ns));
+        say(&format!(
+            "chaosrun: {label}: matches the recorded run up to {until}, {hashes} equal"
         ));
         match &outcome.end {
             RunEndReason::Stopped(why) if is_shortage(why) => {
-                super::progress::say(&format!("chaosrun: the run was stopped early: {why}"));
+                say(&format!("chaosrun: the run was stopped early: {why}"));
                 Ok(Exit::Inconclusive)
             }
             _ => Ok(Exit::Passed),

@@ -20,8 +20,8 @@ pub(crate) const OUT_OF_MEMORY: &str = "out of memory";
 pub(crate) struct MonitorHooks {
     /// Prints a line.
     pub print: fn(&str),
-    /// Exits the process with the code for "the host cannot run it".
-    pub exit: fn() -> !,
+    /// Exits the process with the code for "the host cannot run it". `None` leaves the process running.
+    pub exit: Option<fn() -> !>,
 }
 
 static HOOKS: OnceLock<MonitorHooks> = OnceLock::new();
@@ -97,12 +97,12 @@ fn poll(hooks: MonitorHooks) {
         resident_when_low = low.map(|_| resident_when_low.unwrap_or_else(resident_bytes));
         // Work that cannot be stopped, such as a boot, has used up the margin. Exit before the OOM
         // killer acts.
-        if let (Some(limit), Some(before)) = (low, resident_when_low)
+        if let (Some(limit), Some(before), Some(exit)) = (low, resident_when_low, hooks.exit)
             && limit.free < margin(limit) / 8
             && resident_bytes() > before + margin(limit) / 2
         {
             (hooks.print)(&format!("chaosrun: {}", describe(*limit)));
-            (hooks.exit)();
+            exit();
         }
         let is_tight = limits.iter().any(|limit| limit.free < 2 << 30);
         std::thread::sleep(Duration::from_millis(if is_tight { 10 } else { 100 }));

@@ -1,14 +1,14 @@
-//! From outcomes to the report of a scenario with a seed.
+//! Conversion of a run's outcome into its report: property verdicts, findings with their events and
+//! faults, and node and network statistics.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::compare::{HashDivergence, ReplayResult};
 use super::injector::fault_to_kdl;
-use super::notes::{CONSOLE_TAIL, console_tail, flood_errors, program_ended, with_startup_details};
+use super::notes::{CONSOLE_TAIL, console_tail, program_ended, with_startup_details};
 use super::{RunEndReason, RunOutcome};
+use crate::run::flood_errors;
 use chaosrun_vmm::engine::EngineError;
-use chaosrun_vmm::world::WorldCounters;
-use chaosrun_vmm::world::fabric::LinkCounters;
 
 use crate::outcome::event::{RunEvent, RunEventKind};
 use crate::outcome::finding::{FaultSchedule, FaultStep};
@@ -16,36 +16,36 @@ use crate::outcome::model::{
     ErrorCause, EvaluationCounts, Evidence, FileLocation, HostTiming, PropertyKind, PropertyResult,
     RunInfo, RunReport, SkippedProperty, TimelinePoint, ToolError, Verdict,
 };
-use crate::outcome::summary::{NetworkSummary, NodeSummary};
+use crate::outcome::summary::NodeSummary;
 use crate::outcome::time::{counted, human_duration};
 use crate::plan::model::EngineSetting;
 use crate::plan::{Plan, PlanOrigins, ScenarioLocation};
 use crate::property::no_hang::describe_startup_failures;
 use crate::property::{CheckResult, StartupFailure};
 
-/// Events shown before a failure.
+/// The number of events shown directly before a failure.
 const RECENT_EVENTS: usize = 15;
-/// Disturbances shown before those.
+/// The number of faults and other disturbances shown before those events.
 const EARLIER_DISTURBANCES: usize = 6;
 
-/// What a report says that is not in the outcome.
+/// The information for a report that is not part of the outcome.
 #[derive(Debug, Clone)]
 pub struct ReportContext {
-    /// The scenario's file, as it was given.
+    /// The scenario's file, as given.
     pub scenario_file: String,
-    /// BLAKE3 of its text.
+    /// The BLAKE3 hash of the file's text.
     pub scenario_hash: String,
-    /// The seed.
+    /// The run's seed.
     pub seed: u64,
-    /// The command that runs this again.
+    /// The command line that repeats the run.
     pub command: String,
-    /// Host time.
+    /// The run's start time and duration on the host.
     pub wall: HostTiming,
-    /// What came of running it again; none with the reason if it was not.
+    /// The result of the determinism check, or why it was skipped.
     pub replay: Result<ReplayResult, String>,
 }
 
-/// Makes the report of a run.
+/// Builds the report of a run.
 #[must_use]
 pub fn build_report(
     plan: &Plan,
@@ -76,7 +76,7 @@ pub fn build_report(
     add_errors(&mut report, plan, outcome);
     report.notes.clone_from(&outcome.notes);
     report.nodes = nodes(plan, outcome);
-    report.networks = networks(plan, &outcome.counters);
+    report.networks = crate::run::network_summaries(plan, &outcome.counters);
     report.faults_injected.clone_from(&outcome.faults);
     report.finish()
 }
@@ -106,7 +106,7 @@ fn run_info(plan: &Plan, outcome: &RunOutcome, context: &ReportContext) -> RunIn
     }
 }
 
-/// What executes the nodes.
+/// The name of the engine or engines that execute the nodes.
 fn engine(plan: &Plan) -> &'static str {
     let on_kvm = |node: &&crate::plan::model::NodeSpec| node.engine == EngineSetting::Kvm;
     match plan.nodes.iter().filter(on_kvm).count() {
@@ -116,7 +116,8 @@ fn engine(plan: &Plan) -> &'static str {
     }
 }
 
-/// What the engines could not keep from the nodes, each sentence with the nodes that it is about.
+/// The sources of nondeterminism that the engines could not hide, each prefixed with the affected
+/// nodes.
 fn caveats(plan: &Plan, outcome: &RunOutcome) -> Vec<String> {
     let mut nodes: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for (node, caveat) in &outcome.caveats {
@@ -127,7 +128,7 @@ fn caveats(plan: &Plan, outcome: &RunOutcome) -> Vec<String> {
     nodes.into_iter().map(describe).collect()
 }
 
-/// The hashes of what nodes are made of, by a name for people.
+/// The hashes of all kernels, disk images and guest programs, by display name.
 fn artifacts(plan: &Plan) -> BTreeMap<String, String> {
     use crate::plan::model::{DiskSource, GuestSource};
     let mut all = BTreeMap::new();
@@ -166,13 +167,14 @@ fn location(location: &ScenarioLocation) -> FileLocation {
     }
 }
 
-/// Forgets of a run, whose files are written, what its report does not need: a campaign keeps the outcomes
-/// of all its runs until what has to happen in one of them is settled.
+/// Drops everything from an outcome that its report does not need. Call it after the run's files
+/// are written. A sweep holds all outcomes until it has merged the verdicts of `sometimes`
+/// properties.
 pub fn trim_outcome(outcome: &mut RunOutcome) {
     let mut needed = BTreeSet::new();
     let mut seen = BTreeSet::new();
     for result in &outcome.judgements {
-        // What was not reached may become a failure when all runs are over.
+        // An unreached property may become a failure once all runs have ended.
         let shown = result.verdict == Verdict::Fail || result.unreached;
         let time_ns = result.moment.as_ref().map(|time_ns| time_ns.vtime_ns);
         if shown && seen.insert((result.seqs.last().copied(), time_ns)) {
@@ -195,7 +197,7 @@ pub fn trim_outcome(outcome: &mut RunOutcome) {
     }
 }
 
-/// The events that are shown with a failure.
+/// The events to show with a failed property.
 fn failure_events(outcome: &RunOutcome, result: &CheckResult) -> Vec<RunEvent> {
     match result.verdict {
         Verdict::Fail => events_before_failure(outcome, result)
@@ -206,7 +208,7 @@ fn failure_events(outcome: &RunOutcome, result: &CheckResult) -> Vec<RunEvent> {
     }
 }
 
-/// The events that lead to a failure: the last ones before it, and before those the last faults.
+/// The last events before a failure, preceded by the most recent earlier disturbances.
 fn events_before_failure<'a>(outcome: &'a RunOutcome, result: &CheckResult) -> Vec<&'a RunEvent> {
     let last_seq = result.seqs.last().copied();
     let time_ns = result
@@ -217,7 +219,7 @@ fn events_before_failure<'a>(outcome: &'a RunOutcome, result: &CheckResult) -> V
         Some(seq) => event.seq <= seq,
         None => event.vtime_ns <= time_ns,
     };
-    // Values are published so often that nothing else would be left.
+    // Published values are so frequent that they would crowd out everything else.
     let interesting = |event: &&RunEvent| {
         !matches!(
             event.kind,
@@ -244,10 +246,9 @@ fn events_before_failure<'a>(outcome: &'a RunOutcome, result: &CheckResult) -> V
     events
 }
 
-/// Whether it is an empty line of a console, or one that begins with blanks, as the one before it does: of
-/// the calls that lead to an exception only the first is shown, so that there is room for what it says.
-/// `within` has the nodes whose last line was such a one, with the program that said it, where there are
-/// several.
+/// Whether a console line is blank, or is indented like the line before it. Dropping these lines
+/// reduces a stack trace to its first frame, which leaves room for the exception's message.
+/// `indented` holds each node and program whose last line was indented.
 fn is_continuation_line<'a>(
     event: &'a RunEvent,
     indented: &mut BTreeSet<(Option<&'a str>, &'a str)>,
@@ -271,7 +272,7 @@ fn is_continuation_line<'a>(
     false
 }
 
-/// The faults up to a failure.
+/// The faults injected before a failure.
 fn fault_schedule(outcome: &RunOutcome, result: &CheckResult) -> FaultSchedule {
     let time_ns = result
         .moment
@@ -294,7 +295,7 @@ fn fault_schedule(outcome: &RunOutcome, result: &CheckResult) -> FaultSchedule {
     }
 }
 
-/// The built-in property about determinism.
+/// Adds the built-in `replay-is-identical` property.
 fn add_replay_property(report: &mut RunReport, outcome: &RunOutcome, context: &ReportContext) {
     let kind = PropertyKind::ReplayIsIdentical;
     let replay = match &context.replay {
@@ -324,13 +325,13 @@ fn add_replay_property(report: &mut RunReport, outcome: &RunOutcome, context: &R
             parts,
         }) => PropertyResult {
             reason: format!(
-                "a second run with the same inputs differs from state hash {} on, at {}, in: {}",
+                "a second run with the same inputs diverged at state hash {} ({}) in: {}",
                 index + 1,
                 human_duration(*time_ns),
                 parts.join(", ")
             ),
             moment: Some(TimelinePoint::at(*time_ns)),
-            evidence: vec![Evidence::new("parts that differ", parts.join("\n"))],
+            evidence: vec![Evidence::new("components that differ", parts.join("\n"))],
             counts: EvaluationCounts {
                 passed: *index as u64,
                 failed: 1,
@@ -341,7 +342,7 @@ fn add_replay_property(report: &mut RunReport, outcome: &RunOutcome, context: &R
     report.properties.push(property);
 }
 
-/// What kept chaosrun from judging the whole run.
+/// Adds an error for everything that prevented chaosrun from checking the whole run.
 fn add_errors(report: &mut RunReport, plan: &Plan, outcome: &RunOutcome) {
     let error = match &outcome.end {
         RunEndReason::Complete
@@ -352,21 +353,21 @@ fn add_errors(report: &mut RunReport, plan: &Plan, outcome: &RunOutcome) {
             cause: ErrorCause::Interrupted,
             code: "chaosrun::run::stopped".to_owned(),
             message: format!(
-                "the run was ended after {}: {why}",
+                "the run was stopped after {}: {why}",
                 human_duration(outcome.end_ns)
             ),
-            help: Some("what is reported is about the part that ran".to_owned()),
+            help: Some("the report covers only the part that ran".to_owned()),
         }),
         RunEndReason::Unimplemented(what) => Some(ToolError {
             cause: ErrorCause::Internal,
             code: "chaosrun::run::unimplemented".to_owned(),
             message: what.clone(),
-            help: Some("this is a limit of the exact engine; please report it".to_owned()),
+            help: Some("this is a limitation of the exact engine; please report it".to_owned()),
         }),
         RunEndReason::Diverged => Some(ToolError {
             cause: ErrorCause::Internal,
             code: "chaosrun::run::diverged".to_owned(),
-            message: "the run did not take the course that was expected of it".to_owned(),
+            message: "the run diverged from its expected state hashes".to_owned(),
             help: None,
         }),
     };
@@ -393,12 +394,13 @@ fn add_errors(report: &mut RunReport, plan: &Plan, outcome: &RunOutcome) {
             cause: ErrorCause::Interrupted,
             code: "chaosrun::run::unhealed".to_owned(),
             message: text.clone(),
-            help: Some("what was judged afterwards was judged under a fault".to_owned()),
+            help: Some("later properties were checked while the fault was still active".to_owned()),
         });
     }
 }
 
-/// A cluster that does not start has hung, also when the scenario does not ask for `no-hang`.
+/// Reports a cluster that never became ready as a `no-hang` failure, even if the scenario does not
+/// declare that property.
 fn add_not_ready(report: &mut RunReport, plan: &Plan, outcome: &RunOutcome) {
     let kind = PropertyKind::NoHang;
     if report
@@ -423,7 +425,7 @@ fn add_not_ready(report: &mut RunReport, plan: &Plan, outcome: &RunOutcome) {
     };
     let evidence = nodes.iter().map(|node| {
         let name = &plan.nodes[*node].name;
-        let label = format!("end of the console of {name}");
+        let label = format!("last console lines of {name}");
         Evidence::new(label, console_tail(&outcome.consoles[*node]))
     });
     report.properties.retain(|property| property.kind != kind);
@@ -464,27 +466,7 @@ fn nodes(plan: &Plan, outcome: &RunOutcome) -> Vec<NodeSummary> {
     plan.nodes.iter().enumerate().map(of).collect()
 }
 
-/// What each network carried.
-pub(super) fn networks(plan: &Plan, counters: &WorldCounters) -> Vec<NetworkSummary> {
-    let of = |(index, network): (usize, &crate::plan::model::NetworkSpec)| {
-        let counters = counters.networks.get(index);
-        let sum = |of: fn(&LinkCounters) -> u64| {
-            counters.map_or(0, |counters| {
-                counters.links.iter().map(|pair| of(&pair.counters)).sum()
-            })
-        };
-        NetworkSummary {
-            name: network.name.clone(),
-            frames_sent: sum(|link| link.sent),
-            frames_delivered: sum(|link| link.delivered),
-            frames_dropped: sum(LinkCounters::dropped),
-            bytes_delivered: sum(|link| link.delivered_bytes),
-        }
-    };
-    plan.networks.iter().enumerate().map(of).collect()
-}
-
-/// The report of a run that could not be run.
+/// Builds the report of a run that produced no outcome.
 #[must_use]
 pub fn error_report(
     plan: &Plan,
@@ -524,11 +506,11 @@ pub fn error_report(
     report.finish()
 }
 
-/// A guest had to be stopped where the host's clock said, so that running again would not give the same.
+/// The failed determinism property for a guest that had to be preempted by the host's clock.
 fn not_deterministic(why: String) -> PropertyResult {
     let kind = PropertyKind::ReplayIsIdentical;
     PropertyResult {
-        reason: format!("{why}; `--allow-nondeterminism` goes on all the same"),
+        reason: format!("{why}; use `--allow-nondeterminism` to continue anyway"),
         counts: EvaluationCounts {
             passed: 0,
             failed: 1,

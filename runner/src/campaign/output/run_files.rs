@@ -1,12 +1,13 @@
-//! The files that one run leaves in its folder.
+//! The files that each run writes to its output directory: consoles, collected guest files, events,
+//! the trace, the recording and findings.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, BufWriter};
 use std::path::{Component, Path};
 
+use super::RECORDING_FILE;
 use super::{OutputDir, OutputError};
-use crate::cli::reproduce;
 use crate::outcome::model::{PropertyOrigin, PropertyResult, RunReport};
 use crate::outcome::summary::ReportAttachment;
 use crate::plan::Plan;
@@ -15,23 +16,23 @@ use crate::report::events::EventWriter;
 use crate::report::timeline::RunTimeline;
 use crate::run::RunOutcome;
 
-/// What was written of a run.
+/// The result of writing a run's files.
 #[derive(Debug, Default)]
-pub(in crate::cli) struct WrittenFiles {
-    /// The files.
+pub(crate) struct WrittenFiles {
+    /// The files that were written.
     pub attachments: Vec<ReportAttachment>,
-    /// Those that could not be written.
+    /// One error for each file that could not be written.
     pub failures: Vec<OutputError>,
 }
 
-/// The names of the files with a plan's network traffic.
-pub(in crate::cli) fn capture_names(plan: &Plan) -> impl Iterator<Item = String> {
+/// The names of a plan's packet capture files.
+pub(crate) fn capture_names(plan: &Plan) -> impl Iterator<Item = String> {
     let networks = plan.networks.iter().filter(|network| network.pcap);
     networks.map(|network| format!("{}.pcapng", network.name))
 }
 
 impl OutputDir {
-    /// Writes a file and lists it as an attachment, or notes why it could not be written.
+    /// Writes a file and adds it to the attachments, or records the error.
     fn attach(
         &self,
         written: &mut WrittenFiles,
@@ -52,10 +53,11 @@ impl OutputDir {
         }
     }
 
-    /// Writes a run's consoles, collected files and events. One failure does not stop the rest.
+    /// Writes a run's consoles, collected files, events and trace. A failed write does not prevent
+    /// the others.
     pub fn write_run(&self, plan: &Plan, outcome: &RunOutcome) -> WrittenFiles {
         let mut written = WrittenFiles::default();
-        // Those of an earlier run would be mistaken for this one's.
+        // Files from an earlier run would be mistaken for this run's.
         let stale = |name: &str| name.starts_with("consoles/") || name.starts_with("files/");
         written.failures.extend(self.remove_where(stale).err());
         for (node, bytes) in plan.nodes.iter().zip(&outcome.consoles) {
@@ -78,7 +80,7 @@ impl OutputDir {
         for file in capture_names(plan) {
             let network = file.strip_suffix(".pcapng").unwrap_or(&file);
             let label = (format!("traffic of {network}"), "application/x-pcapng");
-            // The run itself has written it.
+            // The run has already written the capture.
             self.attach(&mut written, &file, label, |_| Ok(()));
         }
         let label = ("events".to_owned(), "application/jsonl");
@@ -94,7 +96,7 @@ impl OutputDir {
                 RunTimeline::of_nodes(plan.nodes.iter().map(|node| node.name.as_str()));
             outcome.events.iter().for_each(|event| timeline.add(event));
             for file in capture_names(plan) {
-                let traffic = File::open(self.folder.join(file))?;
+                let traffic = File::open(self.dir.join(file))?;
                 timeline.add_traffic(traffic).map_err(io::Error::other)?;
             }
             timeline.write_trace(BufWriter::new(File::create(path)?))
@@ -102,15 +104,15 @@ impl OutputDir {
         written
     }
 
-    /// Writes a run's recording, or removes that of an earlier run.
+    /// Writes a run's recording. If there is none, removes the recording of an earlier run.
     pub fn write_recording(&self, recording: Option<&Recording>, written: &mut WrittenFiles) {
         let Some(recording) = recording else {
             return written
                 .failures
-                .extend(self.remove(&[reproduce::RECORDING_FILE]).err());
+                .extend(self.remove(&[RECORDING_FILE]).err());
         };
         let label = ("recording".to_owned(), "application/octet-stream");
-        self.attach(written, reproduce::RECORDING_FILE, label, |path| {
+        self.attach(written, RECORDING_FILE, label, |path| {
             recording::write(path, recording).map_err(io::Error::other)
         });
     }
@@ -127,7 +129,8 @@ impl OutputDir {
         failures.extend(self.write_assertions(&assertions).err());
     }
 
-    /// Removes the `findings/NNN.json` of an earlier run. A search's findings are folders, and stay.
+    /// Removes the `findings/NNN.json` files of an earlier run. A search's findings are directories
+    /// and are not affected.
     pub fn remove_run_findings(&self) -> Result<(), OutputError> {
         self.remove_where(|name| name.starts_with("findings/") && name.ends_with(".json"))
     }
@@ -143,8 +146,8 @@ impl OutputDir {
     }
 }
 
-/// Where a file collected from a guest goes. The guest chooses `path`, so it must neither leave the node's
-/// folder nor replace one of the files in `taken`.
+/// The output path for a file collected from a guest. The guest controls `path`, so the result must
+/// stay inside the node's directory and differ from every name in `taken`.
 fn collected_name(node: &str, path: &str, taken: &mut BTreeSet<String>) -> String {
     let mut name = format!("files/{node}");
     for part in Path::new(path).components() {
@@ -155,7 +158,7 @@ fn collected_name(node: &str, path: &str, taken: &mut BTreeSet<String>) -> Strin
     let numbered = (2..).map(|number| format!("{name}~{number}"));
     let mut candidates = std::iter::once(name.clone()).chain(numbered);
     let unique = candidates.find(|name| taken.insert(name.clone()));
-    unique.expect("there is no end to numbers")
+    unique.expect("the range is unbounded")
 }
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! Errors of artifacts, with the place in the scenario that asks for what is not there.
+//! Artifact errors with a source span: a missing package is reported at the line of the scenario
+//! that names it.
 
 use std::fmt;
 
@@ -7,11 +8,11 @@ use miette::{Diagnostic, LabeledSpan, NamedSource, SourceCode, SourceOffset};
 use crate::artifact::ArtifactError;
 use crate::plan::{PlanOrigins, ScenarioLocation};
 
-/// An error, with the place.
+/// An artifact error and the scenario text that caused it.
 #[derive(Debug)]
 pub(super) struct SpannedArtifactError {
     error: ArtifactError,
-    /// None if nobody has written what is missing.
+    /// `None` if the scenario does not name the missing artifact.
     label: Option<SourceLabel>,
 }
 
@@ -23,23 +24,20 @@ struct SourceLabel {
 }
 
 impl SpannedArtifactError {
-    /// The error with the place where these origins have what is missing.
+    /// Looks up in `origins` where the scenario names the missing package.
     pub(super) fn new(error: ArtifactError, origins: &PlanOrigins) -> Self {
         let package = error.missing_package();
-        let place = package.and_then(|package| {
+        let label = package.and_then(|package| {
             let location = origins.packages.get(&package)?;
             let text = std::fs::read_to_string(&location.file).ok()?;
-            Some(place(text, location, &package))
+            Some(label_word(text, location, &package))
         });
-        Self {
-            error,
-            label: place,
-        }
+        Self { error, label }
     }
 }
 
-/// Where a word is, with the quotes that may be around it.
-fn place(text: String, location: &ScenarioLocation, word: &str) -> SourceLabel {
+/// The span of `word` at `location`, including any surrounding quotes.
+fn label_word(text: String, location: &ScenarioLocation, word: &str) -> SourceLabel {
     let start = SourceOffset::from_location(&text, location.line, location.column).offset();
     let quotes = match text[start..].starts_with('"') {
         true => 2,
@@ -70,13 +68,17 @@ impl Diagnostic for SpannedArtifactError {
     }
 
     fn source_code(&self) -> Option<&dyn SourceCode> {
-        let place = self.label.as_ref()?;
-        Some(&place.source)
+        let label = self.label.as_ref()?;
+        Some(&label.source)
     }
 
     fn labels(&self) -> Option<Box<dyn Iterator<Item = LabeledSpan> + '_>> {
-        let place = self.label.as_ref()?;
-        let label = LabeledSpan::new(Some("not there".to_owned()), place.start, place.length);
-        Some(Box::new(std::iter::once(label)))
+        let label = self.label.as_ref()?;
+        let span = LabeledSpan::new(
+            Some("package not found".to_owned()),
+            label.start,
+            label.length,
+        );
+        Some(Box::new(std::iter::once(span)))
     }
 }

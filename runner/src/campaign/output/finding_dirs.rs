@@ -1,47 +1,54 @@
-//! The numbered folders in `findings/`. A finding can cost hours of search, so one from an earlier
-//! invocation is never deleted unless the user asks: it moves to `earlier-N/`. That is at the same depth,
-//! so its scenario's `include` and its shared payload are still found.
+//! The numbered directories in `findings/`.
+//!
+//! A finding can cost hours of search, so one from an earlier invocation is deleted only on
+//! request. Otherwise it moves to `earlier-N/`. That directory is at the same depth, so the
+//! finding's `include` path and shared payload still resolve.
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use super::RECORDING_FILE;
 use super::{DOCUMENTS, OutputDir, OutputError, OutputManifest, SCENARIO, SEARCH_FILES};
 use super::{adopt, manifest, writing};
-use crate::cli::progress::say;
-use crate::cli::reproduce;
+use crate::campaign::context::Campaign;
 use crate::outcome::time::counted;
 use crate::recording;
 
 const FINDINGS_DIR: &str = "findings";
 
-/// A finding that an earlier invocation left.
-pub(in crate::cli) struct EarlierFinding {
-    /// Its scenario.
+/// A finding from an earlier invocation.
+pub(crate) struct EarlierFinding {
+    /// The text of its scenario.
     pub text: String,
-    /// The hash of its plan, empty if it has no recording.
+    /// The hash of its plan; empty if it has no recording.
     pub plan: String,
     pub seed: u64,
     /// The properties that fail in it.
     pub failed: BTreeSet<String>,
 }
 
-pub(in crate::cli) struct FindingDirs<'a> {
+pub(crate) struct FindingDirs<'a> {
+    campaign: &'a Campaign,
     out_dir: &'a OutputDir,
     earlier: BTreeMap<usize, EarlierFinding>,
     /// The numbers of the earlier findings that are still in `findings/`.
     untouched: RefCell<BTreeSet<usize>>,
     /// Whether the user asked to delete earlier findings instead of moving them.
     discard: bool,
-    /// The `earlier-N` of this invocation, once it is needed.
+    /// This invocation's `earlier-N` directory, chosen on first use.
     archive: OnceCell<PathBuf>,
 }
 
 impl<'a> FindingDirs<'a> {
-    /// The findings of an output folder, to be continued.
-    pub fn open(out_dir: &'a OutputDir, discard: bool) -> Result<Self, OutputError> {
-        let dir = out_dir.folder.join(FINDINGS_DIR);
+    /// Opens the findings of an output directory, to add to them.
+    pub fn open(
+        campaign: &'a Campaign,
+        out_dir: &'a OutputDir,
+        discard: bool,
+    ) -> Result<Self, OutputError> {
+        let dir = out_dir.dir.join(FINDINGS_DIR);
         if dir.is_symlink() {
             return writing(&dir, || Err(manifest::foreign()));
         }
@@ -55,6 +62,7 @@ impl<'a> FindingDirs<'a> {
             }
         }
         Ok(Self {
+            campaign,
             out_dir,
             untouched: RefCell::new(earlier.keys().copied().collect()),
             earlier,
@@ -63,16 +71,20 @@ impl<'a> FindingDirs<'a> {
         })
     }
 
-    /// Clears the way for a new search. The findings of the last one move aside with its state, unless
-    /// the user asked to `discard` them.
-    pub fn for_new_search(out_dir: &'a OutputDir, discard: bool) -> Result<Self, OutputError> {
+    /// Prepares for a new search. The previous search's findings and state are archived, or deleted
+    /// if `discard` is set.
+    pub fn for_new_search(
+        campaign: &'a Campaign,
+        out_dir: &'a OutputDir,
+        discard: bool,
+    ) -> Result<Self, OutputError> {
         out_dir.ensure_free(SEARCH_FILES)?;
-        let mut dirs = Self::open(out_dir, discard)?;
+        let mut dirs = Self::open(campaign, out_dir, discard)?;
         dirs.truncate(0)?;
         if let Some(archive) = dirs.archive.get() {
             let manifest = writing(archive, || OutputManifest::open(archive))?;
             for name in SEARCH_FILES {
-                let from = out_dir.folder.join(name);
+                let from = out_dir.dir.join(name);
                 if out_dir.manifest.owns(name) {
                     writing(&from, || fs::rename(&from, manifest.claim(name)?))?;
                 }
@@ -88,17 +100,18 @@ impl<'a> FindingDirs<'a> {
         &self.earlier
     }
 
-    /// The folder of a finding.
+    /// The directory of a finding.
     pub fn path(&self, number: usize) -> PathBuf {
-        self.out_dir.folder.join(name(number))
+        self.out_dir.dir.join(name(number))
     }
 
-    /// Creates the folder of a finding, so that relative paths through it resolve.
+    /// Creates the directory of a finding, so that relative paths through it resolve.
     pub fn create(&self, number: usize) -> Result<PathBuf, OutputError> {
-        Ok(self.out_dir.subdirectory(&name(number))?.folder)
+        Ok(self.out_dir.subdirectory(&name(number))?.dir)
     }
 
-    /// The folder for the finding with this scenario. An earlier finding that differs moves aside.
+    /// Opens the directory for a finding whose scenario is `text`. An earlier finding with this
+    /// number and a different scenario is archived.
     pub fn replace(&self, number: usize, text: &str) -> Result<OutputDir, OutputError> {
         if self.untouched.borrow_mut().remove(&number) && self.earlier[&number].text != text {
             self.move_aside(&[number])?;
@@ -108,12 +121,13 @@ impl<'a> FindingDirs<'a> {
         Ok(out_dir)
     }
 
-    /// Leaves the first `count` findings. Of the others, earlier ones move aside, and this invocation's
-    /// are deleted: they are drafts that minimizing has merged.
+    /// Keeps the first `count` findings. Of the rest, those from earlier invocations are archived.
+    /// Those from this invocation are deleted, because they are drafts that minimization has
+    /// merged.
     pub fn truncate(&self, count: usize) -> Result<(), OutputError> {
         let surplus = self.untouched.borrow_mut().split_off(&(count + 1));
         self.move_aside(&Vec::from_iter(surplus))?;
-        let dir = self.out_dir.folder.join(FINDINGS_DIR);
+        let dir = self.out_dir.dir.join(FINDINGS_DIR);
         for (number, path) in numbered(&dir) {
             if number > count && (manifest::exists_in(&path) || is_ours(&path)) {
                 delete(&path)?;
@@ -129,26 +143,28 @@ impl<'a> FindingDirs<'a> {
                 .try_for_each(|number| delete(&self.path(*number)));
         }
         let archive = self.archive.get_or_init(|| {
-            let mut names = (1..).map(|n| self.out_dir.folder.join(format!("earlier-{n}")));
+            let mut names = (1..).map(|n| self.out_dir.dir.join(format!("earlier-{n}")));
             let free = names.find(|path| path.symlink_metadata().is_err());
-            free.expect("there is no end to numbers")
+            free.expect("the range is unbounded")
         });
         writing(archive, || fs::create_dir_all(archive))?;
         for &number in numbers {
             let (from, to) = (self.path(number), archive.join(format!("{number:03}")));
-            // Outside `findings/`, a folder without a manifest would not be recognised in full.
+            // Create the manifest first: outside `findings/`, not all of the files would be
+            // recognized without it.
             writing(&from, || OutputManifest::open(&from))?;
             writing(&to, || fs::rename(&from, &to))?;
         }
         let moved = counted(numbers.len() as u64, "earlier finding", "earlier findings");
-        say(&format!("chaosrun: moved {moved} to {}", archive.display()));
+        self.campaign
+            .note(&format!("moved {moved} to {}", archive.display()));
         Ok(())
     }
 }
 
 impl EarlierFinding {
     fn read(dir: &Path) -> Self {
-        let recording = recording::read(&dir.join(reproduce::RECORDING_FILE)).ok();
+        let recording = recording::read(&dir.join(RECORDING_FILE)).ok();
         let recording = recording.as_ref();
         let failed = recording.iter().flat_map(|it| it.failed());
         Self {
@@ -168,14 +184,14 @@ fn name(number: usize) -> String {
     format!("{FINDINGS_DIR}/{number:03}")
 }
 
-/// Whether chaosrun wrote a finding to this folder.
+/// Whether chaosrun wrote a finding to this directory.
 fn is_ours(dir: &Path) -> bool {
     let has = |name: &str| dir.join(name).is_file();
-    has(reproduce::RECORDING_FILE)
-        || has(SCENARIO) && (manifest::exists_in(dir) || adopt::has_results(dir))
+    has(RECORDING_FILE) || has(SCENARIO) && (manifest::exists_in(dir) || adopt::has_results(dir))
 }
 
-/// The folders in `folder` that are named like findings.
+/// The subdirectories of `dir` that are named like findings (`001`, `002`, ...), with their
+/// numbers.
 fn numbered(dir: &Path) -> Vec<(usize, PathBuf)> {
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     let dirs = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));

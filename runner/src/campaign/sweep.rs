@@ -1,83 +1,49 @@
-//! One scenario with all of its seeds: runs them, writes what each of them did as soon as it is over, and
-//! reports when what has to happen in one of all runs is settled.
+//! A sweep: one scenario run with each of its seeds.
+//!
+//! Each run's files are written as soon as it ends. Reports are built after the last run, because a
+//! `sometimes` property passes if any seed satisfies it.
 
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::path::PathBuf;
 
 use chaosrun_vmm::engine::EngineOptions;
 use chaosrun_vmm::tape::Tape;
 use chaosrun_vmm::world::BootCache;
 
-use super::inputs::{ImageBundler, RecordedInputs};
-use super::out::{OutputDir, OutputError, WrittenFiles, capture_names};
-use super::progress::Bars;
-use super::{Exit, Failure, OrExit, interrupt, recompile, seeds};
+use super::bundler::ImageBundler;
+use super::context::Campaign;
+use super::error::{CampaignError, Classify, ErrorClass};
+use super::monitor::{BatchMonitor, MonitorOptions};
+use super::output::{OutputDir, OutputError, WrittenFiles, capture_names};
+use super::scenario::SelectedScenario;
+use super::{recompile, repeats};
 use crate::artifact::node_image::NodeImage;
 use crate::dashboard::runs::{self, SweepEntry, SweepHeader, SweepProgressWriter};
+use crate::executor::{RunExecutor, RunRequest, execute_runs};
 use crate::outcome::Verdict;
 use crate::outcome::model::{ErrorCause, HostTiming, RunReport, ToolError};
 use crate::outcome::text::shell_line;
 use crate::outcome::time::{counted, human_duration};
-use crate::plan::{CompiledPlan, PlanOrigins};
 use crate::property::{CheckResult, ReachabilityTally};
 use crate::recording::{Recording, RunInputs, SnapshotFile};
-use crate::run::batch::{BatchObserver, RunRange, RunTask, TaskError, run_batch};
-use crate::run::compare::{ReplayPairs, ReplayResult, keep_reported_links};
+use crate::replay::compare::{ReplayPairs, ReplayResult, keep_reported_links};
+use crate::run::batch::{RunRange, RunTask, TaskError};
 use crate::run::report::{ReportContext, build_report, error_report, trim_outcome};
-use crate::run::{ReadyCache, RunEndReason, RunOutcome, RunProgress};
+use crate::run::{ReadyCache, RunEndReason, RunOutcome};
 
-/// A plan that was selected.
-pub(super) struct SelectedScenario {
-    /// The scenario's file, as it was given.
-    pub file: PathBuf,
-    /// BLAKE3 of its text.
-    pub hash: String,
-    /// The plan, with where things were written.
-    pub compiled: CompiledPlan,
-    /// What its nodes boot, if it comes from a recording instead of the project.
-    pub recorded: Option<Arc<RecordedInputs>>,
-}
-
-impl SelectedScenario {
-    /// The scenario of the recording at `path`, with what its nodes booted.
-    pub fn from_recording(
-        path: &Path,
-        recording: &Recording,
-        origins: PlanOrigins,
-        hash: String,
-    ) -> Result<Self, Failure> {
-        Ok(Self {
-            file: PathBuf::from(&recording.file),
-            hash,
-            compiled: CompiledPlan {
-                plan: recording.plan.clone(),
-                origins,
-            },
-            recorded: Some(Arc::new(RecordedInputs::restore(path, recording)?)),
-        })
-    }
-
-    /// The scenario of the snapshot at `path`.
-    pub fn from_snapshot(path: &Path, snapshot: &SnapshotFile) -> Result<Self, Failure> {
-        let (origins, hash) = (snapshot.origins.clone(), snapshot.scenario_hash.clone());
-        Self::from_recording(path, &snapshot.recording, origins, hash)
-    }
-}
-
-/// Which runs are run a second time.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub(super) enum ReplayMode {
-    /// None.
+/// Which seeds are run twice to verify determinism.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::ValueEnum)]
+pub enum ReplayMode {
+    /// Skip the determinism check.
     None,
     /// The first seed of each scenario.
+    #[default]
     First,
-    /// All.
+    /// Every seed.
     All,
 }
 
 impl ReplayMode {
-    /// Whether the run of the seed with this number is one of them.
+    /// Whether the seed at this position in the sweep is run twice.
     fn includes(self, index: usize) -> bool {
         match self {
             Self::None => false,
@@ -87,144 +53,110 @@ impl ReplayMode {
     }
 }
 
-/// What runs heed that are not [interruptible](Sweep::interruptible).
-static NEVER: AtomicBool = AtomicBool::new(false);
-
-/// A scenario with what its nodes boot, where its reports go, and how it is run.
+/// Everything needed to run one scenario with a list of seeds and write the results.
 pub(super) struct Sweep<'a> {
+    pub campaign: &'a Campaign,
     pub selected: &'a SelectedScenario,
     pub images: &'a [NodeImage],
     pub bundler: &'a ImageBundler<'a>,
     pub out_dir: &'a OutputDir,
     pub seeds: Vec<u64>,
-    /// What other timelines showed, which are not reported.
+    /// Property results from runs outside this sweep, such as the branches of a search. They count
+    /// towards `sometimes` properties.
     pub other_runs: ReachabilityTally,
-    /// The snapshot from which its only run goes on, if it does not begin at power-on.
+    /// The snapshot that the sweep's only run resumes. `None` starts at power-on.
     pub from: Option<&'a SnapshotFile>,
-    /// The clusters that need not get ready again.
+    /// The cache of ready snapshots, if it is enabled.
     pub ready: Option<&'a dyn ReadyCache>,
-    /// How many threads to use.
+    /// The number of threads.
     pub jobs: usize,
-    /// How the nodes of the host's KVM are stopped.
     pub engine_options: EngineOptions,
-    /// The boots that need not be executed again.
+    /// The cache of boot snapshots.
     pub boots: &'a BootCache,
-    /// Whether no run begins after one that failed.
+    /// Whether to start no more runs after one has failed.
     pub fail_fast: bool,
-    /// Whether runs that pass leave a recording, too.
+    /// Whether passing runs are recorded too.
     pub record: bool,
     pub replays: ReplayMode,
-    /// Whether nothing is shown of its runs while they are under way.
+    /// Whether to suppress progress events and the dashboard's live log.
     pub quiet: bool,
-    /// Whether the first Ctrl-C ends its runs. The second one always ends the process.
+    /// Whether the cancellation flag stops these runs.
     pub interruptible: bool,
 }
 
-/// What came of a scenario.
+/// The result of running one scenario.
 pub(super) struct SweepResult {
-    /// A report for each seed that was run.
+    /// One report for each seed that ran.
     pub reports: Vec<RunReport>,
-    /// The report about all of them that could not be written, if one could not.
+    /// The error from writing the combined reports, if any.
     pub unwritten: Option<OutputError>,
 }
 
-/// A seed's run.
+/// The run of one seed.
 struct SeedRun {
     tape: Tape,
     dir: PathBuf,
-    /// Its number among the tasks.
+    /// The index of its task in the batch.
     task: usize,
-    /// The number of the task that runs it again.
+    /// The index of the task that repeats it to verify determinism.
     replay_task: Option<usize>,
 }
 
-/// What is kept of a run.
+/// The part of a finished run that its report needs.
 struct FinishedRun {
     outcome: Result<RunOutcome, TaskError>,
     written: WrittenFiles,
-    /// What tells it from the runs of other seeds, if there are any.
+    /// The run's behavior digest, if the sweep has several seeds.
     digest: Option<blake3::Hash>,
 }
 
-/// Prepares the folder of each run when the run begins, so that seeds that never run leave none.
-struct Preparing<'a> {
-    bars: &'a Bars,
-    prepare: &'a (dyn Fn(usize) + Sync),
-}
-
-impl BatchObserver for Preparing<'_> {
-    fn begin(&self, task: usize) {
-        (self.prepare)(task);
-        self.bars.begin(task);
-    }
-
-    fn progress(&self, task: usize, progress: RunProgress) -> Option<String> {
-        self.bars.progress(task, progress)
-    }
-
-    fn end(&self, task: usize, outcome: &Result<RunOutcome, TaskError>) -> bool {
-        self.bars.end(task, outcome)
-    }
-}
-
 impl Sweep<'_> {
-    /// Runs everything and writes the reports.
+    /// Runs all seeds and writes the reports.
     ///
     /// # Errors
-    /// A folder cannot be made.
-    pub fn run(&self) -> Result<SweepResult, Failure> {
+    /// Fails if a run's directory cannot be prepared.
+    pub fn run(&self) -> Result<SweepResult, CampaignError> {
         let reports = self.reports()?;
         let unwritten = self.out_dir.write_documents(&reports).err();
         Ok(SweepResult { reports, unwritten })
     }
 
-    /// Runs everything and writes what each run did, but no reports about all of them.
+    /// Runs all seeds and writes each run's files, but not the combined reports.
     ///
     /// # Errors
-    /// A folder cannot be made.
-    pub fn reports(&self) -> Result<Vec<RunReport>, Failure> {
+    /// Fails if a run's directory cannot be prepared.
+    pub fn reports(&self) -> Result<Vec<RunReport>, CampaignError> {
         let plan = &self.selected.compiled.plan;
         let (runs, task_runs) = self.runs()?;
-        let mut tasks = Vec::new();
+        let mut requests = Vec::new();
         for run in &runs {
-            let task = RunTask {
-                plan,
-                images: self.images,
-                tape: &run.tape,
-                engine_options: self.engine_options,
-                captures: Some(&run.dir),
-                boots: self.boots,
-                jumps: None,
-                leg: match (self.from, self.ready) {
-                    (Some(from), _) => RunRange::From(&from.kept),
-                    (None, Some(ready)) => RunRange::Ready(ready),
-                    (None, None) => RunRange::Whole,
-                },
+            let request = |capture_dir| RunRequest {
+                tape: run.tape.clone(),
+                capture_dir,
             };
-            tasks.push(task);
-            tasks.extend(run.replay_task.map(|_| RunTask {
-                captures: None,
-                ..task
-            }));
+            requests.push(request(Some(run.dir.clone())));
+            requests.extend(run.replay_task.map(|_| request(None)));
         }
+        let Some(first) = requests.first() else {
+            return Ok(Vec::new());
+        };
+        let mut executor = self.executor(&first.tape);
         let live_log = match self.quiet || runs.len() == 1 {
             true => None,
-            // Nobody may be looking.
+            // The live log is optional, so errors are ignored.
             false => self.start_live_log(runs.len()).ok(),
         };
-        let pressed = interrupt::watch();
-        let interrupted = if self.interruptible { pressed } else { &NEVER };
-        let bars = Bars::shown(plan, &tasks, self.fail_fast, interrupted, self.quiet);
         let run_of = |task: usize| task_runs.get(task).and_then(|run| runs.get((*run)?));
-        // A failure shows again, and is reported, when the run's files are written.
+        // Directories are created when a run starts, so that skipped seeds leave none. An error
+        // here recurs, and is reported, when the run's files are written.
         let prepare = |task| drop(run_of(task).map(|run| self.claim_captures(run)));
         let pairs = ReplayPairs::default();
-        let keep = |task: usize, outcome: Result<RunOutcome, TaskError>| {
+        let reduce = |task: usize, outcome: Result<RunOutcome, TaskError>| {
             let run = run_of(task);
             if let Ok(outcome) = &outcome
                 && run.is_none_or(|run| run.replay_task.is_some())
             {
-                // A replay is the task after its run.
+                // A repeat is the task directly after its original run.
                 pairs.add(task - usize::from(run.is_none()), &outcome.chain);
             }
             let finished = self.finish_run(run, outcome);
@@ -233,12 +165,17 @@ impl Sweep<'_> {
             }
             finished
         };
-        let board = Preparing {
-            bars: &bars,
-            prepare: &prepare,
+        let options = MonitorOptions {
+            fail_fast: self.fail_fast,
+            quiet: self.quiet,
+            ignore_cancel: !self.interruptible,
+            until_ns: None,
+            prepare: Some(&prepare),
         };
-        let mut finished = run_batch(&tasks, self.jobs, &board, &keep);
-        let wall_times = bars.finish();
+        let seeds: Vec<u64> = requests.iter().map(|request| request.tape.seed()).collect();
+        let monitor = BatchMonitor::start(self.campaign, plan, &seeds, options);
+        let mut finished = execute_runs(&mut executor, &requests, &monitor, &reduce);
+        let wall_times = monitor.finish();
         merge_verdicts(&runs, &mut finished, self.other_runs.clone());
         let (mut reports, mut digests) = (Vec::new(), Vec::new());
         for run in &runs {
@@ -252,12 +189,30 @@ impl Sweep<'_> {
                 reports.push(self.report(run, first, replay, wall));
             }
         }
-        seeds::note_repeats(&mut reports, &digests);
-        note_skipped_seeds(&mut reports, runs.len());
+        repeats::note_repeats(self.campaign, &mut reports, &digests);
+        note_skipped_seeds(&mut reports, runs.len(), self.campaign.is_cancelled());
         Ok(reports)
     }
+    /// The executor of this sweep's runs. Each request replaces `tape` with its own.
+    fn executor<'a>(&'a self, tape: &'a Tape) -> RunExecutor<'a> {
+        let template = RunTask {
+            plan: self.selected.plan(),
+            images: self.images,
+            tape,
+            engine_options: self.engine_options,
+            captures: None,
+            boots: self.boots,
+            jumps: None,
+            leg: match (self.from, self.ready) {
+                (Some(from), _) => RunRange::From(&from.kept),
+                (None, Some(ready)) => RunRange::Ready(ready),
+                (None, None) => RunRange::Whole,
+            },
+        };
+        RunExecutor::new(template, self.jobs)
+    }
 
-    /// Begins to tell of the runs while they go on.
+    /// Starts the log from which the dashboard shows runs as they finish.
     fn start_live_log(&self, runs: usize) -> std::io::Result<SweepProgressWriter> {
         let plan = &self.selected.compiled.plan;
         let name = match plan.variant.as_str() {
@@ -275,12 +230,12 @@ impl Sweep<'_> {
         SweepProgressWriter::create(self.out_dir.path(), &about)
     }
 
-    /// The subfolder of a seed's files, if there are several seeds.
+    /// The name of a seed's subdirectory. A single seed writes to the output directory itself.
     fn subdirectory(&self, seed: u64) -> Option<String> {
         (self.seeds.len() > 1).then(|| format!("seed-{seed}"))
     }
 
-    /// Calls `write` with the folder of a run, which is created if necessary.
+    /// Calls `write` with a run's directory, creating it if necessary.
     fn in_run_dir<T>(
         &self,
         run: &SeedRun,
@@ -292,7 +247,7 @@ impl Sweep<'_> {
         })
     }
 
-    /// Records the files to which a run writes its networks' traffic.
+    /// Adds a run's packet capture files to the manifest.
     fn claim_captures(&self, run: &SeedRun) -> Result<(), OutputError> {
         let mut names = capture_names(&self.selected.compiled.plan);
         self.in_run_dir(run, |out_dir| {
@@ -300,8 +255,9 @@ impl Sweep<'_> {
         })?
     }
 
-    /// The runs of all seeds, and for each task the run that it is, unless it runs one again.
-    fn runs(&self) -> Result<(Vec<SeedRun>, Vec<Option<usize>>), Failure> {
+    /// Returns the run of each seed, and for each task the index of its run, or `None` if the task
+    /// is a repeat.
+    fn runs(&self) -> Result<(Vec<SeedRun>, Vec<Option<usize>>), CampaignError> {
         let (mut runs, mut tasks) = (Vec::new(), Vec::new());
         for (index, &seed) in self.seeds.iter().enumerate() {
             let mut dir = self.out_dir.path().to_owned();
@@ -318,16 +274,17 @@ impl Sweep<'_> {
                 task: first,
                 replay_task,
             };
-            // Once the run has begun, it is too late to protect a file of the user's.
+            // A run overwrites its capture files as it starts, so check for user files now.
             if run.dir.symlink_metadata().is_ok() {
-                self.claim_captures(&run).or_exit(Exit::HostCannot)?;
+                self.claim_captures(&run).classify(ErrorClass::Host)?;
             }
             runs.push(run);
         }
         Ok((runs, tasks))
     }
 
-    /// Writes what a run did, unless it only runs another one again, and keeps what reports need.
+    /// Writes a run's files and trims its outcome to what the report needs. `run` is `None` for a
+    /// repeat, which writes nothing.
     fn finish_run(
         &self,
         run: Option<&SeedRun>,
@@ -342,7 +299,7 @@ impl Sweep<'_> {
                 });
                 written.failures.extend(done.err());
                 if self.seeds.len() > 1 {
-                    digest = seeds::behavior_digest(&self.selected.compiled.plan, outcome);
+                    digest = repeats::behavior_digest(&self.selected.compiled.plan, outcome);
                 }
             }
             trim_outcome(outcome);
@@ -355,9 +312,9 @@ impl Sweep<'_> {
         }
     }
 
-    /// The recording of a run that did not pass, or of any if that is asked for.
+    /// Builds the recording of a run that did not pass, or of any run if `record` is set.
     fn recording(&self, run: &SeedRun, outcome: &RunOutcome) -> Option<Recording> {
-        // Another run may settle what was not reached in this one.
+        // Another seed may satisfy a property that this run did not reach.
         let fine = |one: &CheckResult| one.verdict == Verdict::Pass || one.unreached;
         let failed = outcome.end != RunEndReason::Complete || !outcome.judgements.iter().all(fine);
         let whole = !matches!(outcome.end, RunEndReason::Stopped(_));
@@ -376,7 +333,7 @@ impl Sweep<'_> {
         })
     }
 
-    /// What runs the same again, and nothing else of the file.
+    /// The command line that repeats this run, without the file's other seeds and variants.
     fn command(&self, run: &SeedRun) -> String {
         if recompile::is_copy(self.bundler.selected) {
             return shell_line(&["chaosrun", "reproduce", &run.dir.to_string_lossy()]);
@@ -394,7 +351,7 @@ impl Sweep<'_> {
         shell_line(&[&["chaosrun", &file, "--seed", &seed], only].concat())
     }
 
-    /// The report of a run, of which nothing is written.
+    /// Builds the report of a run without writing anything.
     fn build_report(
         &self,
         run: &SeedRun,
@@ -417,12 +374,12 @@ impl Sweep<'_> {
         }
     }
 
-    /// What is told of a run before all are over.
+    /// The live log entry for a run, with a provisional verdict.
     fn live_entry(&self, run: &SeedRun, outcome: &Result<RunOutcome, TaskError>) -> SweepEntry {
-        let replay = Err("other runs go on".to_owned());
+        let replay = Err("other runs are still in progress".to_owned());
         let mut report = self.build_report(run, outcome, HostTiming::default(), replay);
         let judgements = outcome.iter().flat_map(|outcome| &outcome.judgements);
-        // Another run may yet reach it.
+        // A later run may still reach the property.
         for open in judgements.filter(|judgement| judgement.unreached) {
             report.properties.retain(|one| one.name != open.name);
         }
@@ -451,7 +408,7 @@ impl Sweep<'_> {
         }
     }
 
-    /// The report of a run, with its findings written.
+    /// Builds the final report of a run and writes its findings.
     fn report(
         &self,
         run: &SeedRun,
@@ -468,7 +425,7 @@ impl Sweep<'_> {
         if let Some(from) = self.from {
             let at = human_duration(from.recording.end_ns);
             let note =
-                format!("the run went on from a snapshot at {at}, and was judged as a whole");
+                format!("resumed from a snapshot at {at}; properties were checked from power-on");
             own.notes.push(note);
         }
         let done = self.in_run_dir(run, |out_dir| {
@@ -481,28 +438,28 @@ impl Sweep<'_> {
                 cause: ErrorCause::Host,
                 code: "chaosrun::run::unwritable".to_owned(),
                 message: failure.to_string(),
-                help: Some("what is missing is missing in this folder only".to_owned()),
+                help: Some("only this file is missing; the run itself is not affected".to_owned()),
             }));
         own.finish()
     }
 }
 
-/// Says in the last report how many runs there should have been, but were not.
-fn note_skipped_seeds(reports: &mut [RunReport], wanted: usize) {
+/// Notes in the last report how many seeds were skipped, and why.
+fn note_skipped_seeds(reports: &mut [RunReport], wanted: usize, cancelled: bool) {
     let missing = wanted - reports.len();
     let Some(last) = reports.last_mut().filter(|_| missing > 0) else {
         return;
     };
     let what = format!("{} of {}", missing, counted(wanted as u64, "seed", "seeds"));
-    if interrupt::is_set() {
+    if cancelled {
         mark_interrupted(last, &what);
     } else {
-        let note = format!("{what} were not run, because of --fail-fast");
+        let note = format!("{what} were not run because of --fail-fast");
         last.notes.push(note);
     }
 }
 
-/// Says in a report that something was not run, and that therefore nothing is passed.
+/// Adds an error saying that `what` was not run, so that the report cannot pass.
 pub(super) fn mark_interrupted(report: &mut RunReport, what: &str) {
     report.errors.push(ToolError {
         cause: ErrorCause::Interrupted,
@@ -513,7 +470,8 @@ pub(super) fn mark_interrupted(report: &mut RunReport, what: &str) {
     *report = report.clone().finish();
 }
 
-/// What running again showed. The second run is missing if none was wanted, or if it did not begin.
+/// The result of the determinism check, or why it was skipped. `second` is `None` if no repeat was
+/// requested, and `Some(None)` if the repeat never started.
 fn replay_result(
     first: &Result<RunOutcome, TaskError>,
     second: Option<Option<FinishedRun>>,
@@ -521,18 +479,19 @@ fn replay_result(
 ) -> Result<ReplayResult, String> {
     let stopped = |outcome: &RunOutcome| matches!(outcome.end, RunEndReason::Stopped(_));
     let Some(second) = second else {
-        return Err("`--replay` did not ask for this run".to_owned());
+        return Err("determinism check skipped (use `--replay all`)".to_owned());
     };
     match (first, second.map(|finished| finished.outcome)) {
         (Ok(first), Some(Ok(second))) if stopped(first) || stopped(&second) => {
-            Err("a run was ended before its time".to_owned())
+            Err("a run was stopped early".to_owned())
         }
         (_, Some(Err(error))) => Err(format!("the second run failed: {error}")),
-        _ => compared.ok_or_else(|| "there was no second run".to_owned()),
+        _ => compared.ok_or_else(|| "the second run did not start".to_owned()),
     }
 }
 
-/// Gives what has to happen in one of all runs the verdict that holds over all of them.
+/// Merges the verdicts of `sometimes` properties across all runs, and writes the merged verdict
+/// back to each.
 fn merge_verdicts(
     runs: &[SeedRun],
     finished: &mut [Option<FinishedRun>],

@@ -1,18 +1,19 @@
-//! Scenarios derived from one that has already run, such as findings and the minimiser's trials.
+//! Compilation of scenarios that are derived from one that has already run, such as findings and
+//! minimizer candidates.
 //!
-//! They are compiled without looking at programs, kernels or other files, and boot what the original
-//! booted. So they keep working after the user has rebuilt or deleted the project.
+//! They are compiled without reading programs, kernels or other host files, and they boot the
+//! original's images. They therefore keep working after the project has been rebuilt or deleted.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::path::{Component, Path, PathBuf};
 
-use super::edits::read_current;
-use super::out::{OutputManifest, writing};
-use super::progress::say;
-use super::sweep::SelectedScenario;
-use super::{Exit, Failure, OrExit};
+use super::context::Campaign;
+use super::edits::current_text;
+use super::error::{CampaignError, Classify, ErrorClass};
+use super::output::{OutputManifest, writing};
+use super::scenario::SelectedScenario;
 use crate::plan::artifacts::{ArtifactLookupError, CargoPackage};
 use crate::plan::model::{Artifact, DiskSource};
 use crate::plan::{ArtifactResolver, CompiledPlan, NameOnlyResolver, compile_all};
@@ -20,16 +21,17 @@ use crate::recording::resolve_path;
 use crate::scenario::source::ScenarioSyntax;
 use crate::scenario::{load, load_text};
 
-/// The folder, below an output folder, for the scenario's files as they were recorded.
+/// The subdirectory of an output directory that holds a copy of the recorded scenario files.
 const COPY_DIR: &str = "recorded-scenario";
 
-/// Compiles `text`, a scenario in `folder` that includes the one of `original`. `None` if it is invalid.
+/// Compiles `text`, a scenario in `dir` that includes the scenario of `original`. Returns `None` if
+/// it is invalid.
 pub(super) fn compile_derived(
     original: &CompiledPlan,
     dir: &Path,
     text: &str,
 ) -> Option<CompiledPlan> {
-    // Reports name places in the included files relative to this.
+    // Reports give locations in included files relative to this path.
     let name = dir.join("scenario.kdl").display().to_string();
     let mut loaded = load_text(text, ScenarioSyntax::Kdl, &name, Path::new(""));
     let mut compiled = compile_all(&mut loaded, &RecordedArtifacts(original)).pop()?;
@@ -52,7 +54,8 @@ pub(super) fn compile_derived(
     Some(compiled)
 }
 
-/// Stands in for the host's files. Only the sizes of disk images affect the rest of a plan.
+/// Resolves artifacts from the original plan instead of from host files. Only the sizes of disk
+/// images affect the rest of a plan.
 struct RecordedArtifacts<'a>(&'a CompiledPlan);
 
 impl ArtifactResolver for RecordedArtifacts<'_> {
@@ -62,7 +65,8 @@ impl ArtifactResolver for RecordedArtifacts<'_> {
             DiskSource::Image { file } | DiskSource::Base { file } => Some(file),
             DiskSource::Blank | DiskSource::Formatted { .. } => None,
         });
-        // The scenario may be a copy in another folder, so paths are compared from their end.
+        // The scenario may be a copy in another directory, so pick the image with the longest
+        // common path suffix.
         let common_suffix = |image: &&Artifact| {
             let own = self.0.origins.files.get(image.hash());
             let own = own.into_iter().flat_map(|own| own.components().rev());
@@ -94,16 +98,17 @@ impl ArtifactResolver for RecordedArtifacts<'_> {
     }
 }
 
-/// Points a recorded scenario at files that say what was recorded: the project's if they are unchanged, or
-/// else a copy below `out`. `folder` is where the run was started.
+/// Points `selected` at files that hold the recorded scenario text: the project's files if they are
+/// unchanged, otherwise a copy below `out`. `dir` is the working directory of the recorded run.
 pub(super) fn locate(
+    campaign: &Campaign,
     selected: &mut SelectedScenario,
     dir: &Path,
     out: &Path,
-) -> Result<(), Failure> {
+) -> Result<(), CampaignError> {
     let texts = &selected.compiled.origins.texts;
     let is_unchanged = |(name, recorded): (&String, &String)| {
-        read_current(dir, name).is_some_and(|now| now == *recorded)
+        current_text(dir, name).is_some_and(|current| current == *recorded)
     };
     if texts.iter().all(is_unchanged) {
         selected.file = resolve_path(dir, &selected.file);
@@ -116,34 +121,35 @@ pub(super) fn locate(
         }
         write_copy(texts, dir, &root)
     };
-    writing(&root, copy).or_exit(Exit::HostCannot)?;
+    writing(&root, copy).classify(ErrorClass::Host)?;
     selected.file = root.join(confine(&dir.join(&selected.file)).0);
-    say("chaosrun: the scenario has changed or is gone, so its recorded text is used");
+    campaign.note("the scenario has changed or is missing; using its recorded text");
     check_includes(selected)
 }
 
-/// A recorded scenario includes a file of the host.
+/// A recorded scenario includes a host file whose text is not in the recording.
 #[derive(Debug, thiserror::Error, miette::Diagnostic)]
-#[error("the recorded scenario includes `{0}`, which is not as the recording has it")]
+#[error("the recorded scenario includes `{0}`, which differs from the recorded copy")]
 #[diagnostic(
     code(chaosrun::recording::other_include),
     help("restore that file, or use `chaosrun reproduce`, which needs no scenario")
 )]
 struct OtherInclude(String);
 
-/// Makes sure that a recorded scenario's includes lead to recorded texts only. Otherwise a forged
-/// recording could have a file of the host copied into the results.
-fn check_includes(selected: &SelectedScenario) -> Result<(), Failure> {
+/// Checks that a recorded scenario includes only recorded texts. Otherwise a forged recording could
+/// make chaosrun copy a host file into the results.
+fn check_includes(selected: &SelectedScenario) -> Result<(), CampaignError> {
     let recorded = &selected.compiled.origins.texts;
     let loaded = load(&selected.file);
     let mut sources = loaded.sources.all().iter();
     match sources.find(|source| recorded.values().all(|text| **text != *source.text)) {
-        Some(other) => Err(OtherInclude(other.name.clone())).or_exit(Exit::HostCannot),
+        Some(other) => Err(OtherInclude(other.name.clone())).classify(ErrorClass::Host),
         None => Ok(()),
     }
 }
 
-/// Whether a scenario's file is such a copy, whose paths lead to no programs.
+/// Whether the scenario file is a copy made by [`locate`]. Relative paths to programs do not
+/// resolve from there.
 pub(super) fn is_copy(selected: &SelectedScenario) -> bool {
     selected.recorded.is_some() && selected.file.iter().any(|part| part == COPY_DIR)
 }
@@ -153,7 +159,7 @@ fn write_copy(texts: &BTreeMap<String, String>, dir: &Path, root: &Path) -> io::
     for (name, text) in texts {
         let (file, detours) = confine(&dir.join(name));
         for detour in detours {
-            // Claiming a name creates its folder, without following links.
+            // Claiming a file creates its parent directory without following symbolic links.
             manifest.claim(&detour.join(".keep").to_string_lossy())?;
         }
         if fs::read(root.join(&file)).ok().as_deref() != Some(text.as_bytes()) {
@@ -163,8 +169,9 @@ fn write_copy(texts: &BTreeMap<String, String>, dir: &Path, root: &Path) -> io::
     Ok(())
 }
 
-/// An absolute path as a relative one that cannot lead upwards, and the folders that it enters and leaves
-/// again with `..`. Those must exist, because includes pass through them.
+/// Converts an absolute path into a relative one without `..`. Also returns the directories that
+/// the path enters and leaves again with `..`; they must exist, because `include` paths pass
+/// through them.
 fn confine(path: &Path) -> (PathBuf, Vec<PathBuf>) {
     let (mut inside, mut detours) = (PathBuf::new(), Vec::new());
     for component in path.components() {

@@ -1,19 +1,19 @@
-//! The output folder of a run or a search. All writes go through its [`OutputManifest`].
+//! The output directory of a run, sweep or search. All writes go through its [`OutputManifest`], so
+//! that files of the user are never overwritten or deleted.
 
 mod adopt;
-pub(super) mod finding_dirs;
+pub(crate) mod finding_dirs;
 mod manifest;
 mod run_files;
+
+pub(crate) use manifest::OutputManifest;
+pub(crate) use run_files::{WrittenFiles, capture_names};
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-pub(super) use manifest::OutputManifest;
-pub(super) use run_files::{WrittenFiles, capture_names};
-
-use super::{gaps, reproduce, resume};
 use crate::artifact::{DEFAULT_OUTPUT_DIR, GITIGNORE_ALL};
 use crate::dashboard::runs;
 use crate::explore::checkpoint;
@@ -21,7 +21,13 @@ use crate::outcome::model::{ReportDocument, RunReport};
 use crate::plan::Plan;
 use crate::report::write::{ReportTargets, ReportWriteError, write_all};
 
-/// The reports about all runs of a folder.
+/// The name of the recording in a run's output directory.
+pub(crate) const RECORDING_FILE: &str = "recording.crr";
+/// The name of a search's power-on snapshot, which holds its plan and boot images.
+pub(crate) const START_FILE: &str = "start.snap";
+/// The name of the scenario that repeats a search's first inconclusive branch.
+pub(crate) const UNCHECKED_FILE: &str = "unjudged.kdl";
+/// The reports that cover all runs in a directory.
 const DOCUMENTS: &[&str] = &[
     "report.json",
     "junit.xml",
@@ -29,32 +35,29 @@ const DOCUMENTS: &[&str] = &[
     "report.txt",
     runs::PROGRESS_FILE,
 ];
-/// The files of every run that have fixed names.
+/// The files with fixed names that each run writes.
 const RUN_FILES: &[&str] = &[
     "events.jsonl",
     "trace.json",
     "assertions.json",
-    reproduce::RECORDING_FILE,
+    RECORDING_FILE,
 ];
-/// The state of a search.
-const SEARCH_FILES: &[&str] = &[
-    checkpoint::FILE_NAME,
-    resume::START_SNAPSHOT,
-    gaps::FILE_NAME,
-];
-/// The scenario in a finding's folder.
-pub(super) const SCENARIO: &str = "scenario.kdl";
-/// The longest folder name that is made from a scenario's name, in bytes. File systems allow 255.
+/// The files that hold the state of a search.
+const SEARCH_FILES: &[&str] = &[checkpoint::FILE_NAME, START_FILE, UNCHECKED_FILE];
+/// The name of the scenario file in a finding's directory.
+pub(crate) const SCENARIO: &str = "scenario.kdl";
+/// The maximum length in bytes of a directory name derived from a scenario name. File systems allow
+/// 255.
 const NAME_MAX: usize = 200;
 
-/// Something could not be written.
+/// A file in the output directory could not be written.
 #[derive(Debug, thiserror::Error, miette::Diagnostic)]
-#[error("can't write `{}`: {why}", path.display())]
+#[error("cannot write `{}`: {why}", path.display())]
 #[diagnostic(
     code(chaosrun::run::unwritable),
-    help("`--out DIR` names another folder for the reports")
+    help("use `--out DIR` to write the reports to another directory")
 )]
-pub(super) struct OutputError {
+pub struct OutputError {
     path: PathBuf,
     why: io::Error,
 }
@@ -68,19 +71,19 @@ impl From<ReportWriteError> for OutputError {
     }
 }
 
-/// An output folder.
-pub(super) struct OutputDir {
-    folder: PathBuf,
+/// An open output directory, or a subdirectory of one.
+pub(crate) struct OutputDir {
+    dir: PathBuf,
     manifest: OutputManifest,
-    /// Where the documents are, to which the names of files are relative.
+    /// The directory that holds the reports. Attachment paths are relative to it.
     root: PathBuf,
-    /// The folder of the whole run or search, which has the object store.
+    /// The top-level output directory, which holds the shared object store.
     top: PathBuf,
 }
 
 impl OutputDir {
-    /// The folder of a scenario's reports.
-    pub fn folder(out: Option<&Path>, plan: &Plan, several: bool) -> PathBuf {
+    /// The output directory of a scenario. `several` is true if other scenarios share `out`.
+    pub fn path_for(out: Option<&Path>, plan: &Plan, several: bool) -> PathBuf {
         let name = directory_name(&match plan.variant.as_str() {
             "" => plan.name.clone(),
             variant => format!("{}-{variant}", plan.name),
@@ -92,11 +95,11 @@ impl OutputDir {
         }
     }
 
-    /// The folders of several scenarios. Those with the same name are numbered.
+    /// The output directories of several scenarios. Duplicate names get a numeric suffix.
     pub fn paths_for(out: Option<&Path>, plans: &[&Plan]) -> Vec<PathBuf> {
         let mut taken = BTreeSet::new();
         let unique = |plan: &&Plan| {
-            let dir = Self::folder(out, plan, plans.len() > 1);
+            let dir = Self::path_for(out, plan, plans.len() > 1);
             let (mut unique, mut number) = (dir.clone(), 1);
             while !taken.insert(unique.clone()) {
                 number += 1;
@@ -109,79 +112,84 @@ impl OutputDir {
         plans.iter().map(unique).collect()
     }
 
-    /// Creates and locks an output folder, and removes the reports of an earlier run.
+    /// Creates and locks an output directory, and removes the reports of an earlier run.
     ///
     /// # Errors
-    /// It is not writable, another chaosrun is using it, or the user has files where the reports go.
+    /// Fails if the directory is not writable, is locked by another process, or has user files with
+    /// the names of reports.
     pub fn create(dir: &Path) -> Result<Self, OutputError> {
         let is_new = !dir.exists();
-        let busy = || io::Error::new(io::ErrorKind::ResourceBusy, "another chaosrun is using it");
+        let busy = || {
+            io::Error::new(
+                io::ErrorKind::ResourceBusy,
+                "another chaosrun process is using it",
+            )
+        };
         let manifest = writing(dir, || OutputManifest::open_locked(dir)?.ok_or_else(busy))?;
         let out_dir = Self {
-            folder: dir.to_owned(),
+            dir: dir.to_owned(),
             manifest,
             root: dir.to_owned(),
             top: dir.to_owned(),
         };
         if is_new {
-            // It may be in a project's folder. A folder that was there before may be the project's own.
+            // The directory may be inside a repository. One that already existed may be the project
+            // itself, so it gets no `.gitignore`.
             let path = dir.join(".gitignore");
             writing(&path, || fs::write(&path, GITIGNORE_ALL))?;
         }
         out_dir.ensure_free(DOCUMENTS.iter().chain(RUN_FILES))?;
-        // Should this run be killed, an old report must not be taken for its own.
+        // If this run is killed, an old report must not be mistaken for its result.
         out_dir.remove(DOCUMENTS)?;
         Ok(out_dir)
     }
 
-    /// A subfolder for the files of one run.
+    /// Opens or creates a subdirectory for the files of one run.
     pub fn subdirectory(&self, name: &str) -> Result<Self, OutputError> {
-        let dir = self.folder.join(name);
+        let dir = self.dir.join(name);
         let mut between = dir.ancestors().take(Path::new(name).components().count());
         let manifest = writing(&dir, || match between.any(Path::is_symlink) {
             true => Err(manifest::foreign()),
             false => OutputManifest::open(&dir),
         })?;
         Ok(Self {
-            folder: dir,
+            dir,
             manifest,
             root: self.root.clone(),
             top: self.top.clone(),
         })
     }
 
-    /// The same folder, for reports that can be read without the others.
+    /// Makes attachment paths relative to this directory, for reports that are read on their own.
     pub fn standalone(mut self) -> Self {
-        self.root.clone_from(&self.folder);
+        self.root.clone_from(&self.dir);
         self
     }
 
-    /// The folder.
+    /// The path of this directory.
     pub fn path(&self) -> &Path {
-        &self.folder
+        &self.dir
     }
 
-    /// The folder of the whole run or search.
+    /// The top-level output directory that contains this one.
     pub fn top(&self) -> &Path {
         &self.top
     }
 
-    /// Refuses at once if the user has a file with one of these names, instead of after the run.
+    /// Fails if the user has a file with one of these names. Call it before a run, so that the
+    /// conflict is not found afterwards.
     pub fn ensure_free(
         &self,
         names: impl IntoIterator<Item = impl AsRef<str>>,
     ) -> Result<(), OutputError> {
         let mut names = names.into_iter();
         match names.find(|name| self.manifest.is_foreign(name.as_ref())) {
-            Some(name) => writing(
-                &self.folder.join(name.as_ref()),
-                || Err(manifest::foreign()),
-            ),
+            Some(name) => writing(&self.dir.join(name.as_ref()), || Err(manifest::foreign())),
             None => Ok(()),
         }
     }
 
-    /// Records a file that the caller will write, and returns its path.
+    /// Adds a file that the caller will write to the manifest, and returns its path.
     pub fn claim(&self, name: &str) -> Result<PathBuf, OutputError> {
         self.write(name, |_| Ok(()))
     }
@@ -191,12 +199,12 @@ impl OutputDir {
         name: &str,
         write: impl FnOnce(&Path) -> io::Result<()>,
     ) -> Result<PathBuf, OutputError> {
-        let path = self.folder.join(name);
+        let path = self.dir.join(name);
         writing(&path, || write(&self.manifest.claim(name)?))?;
         Ok(path)
     }
 
-    /// Writes a text beside the reports, and returns where it is.
+    /// Writes a text file and returns its path.
     pub fn write_text(&self, name: &str, text: &str) -> Result<PathBuf, OutputError> {
         self.write(name, |path| fs::write(path, text))
     }
@@ -207,13 +215,13 @@ impl OutputDir {
     }
 
     fn remove_where(&self, unwanted: impl Fn(&str) -> bool) -> Result<(), OutputError> {
-        writing(&self.folder, || self.manifest.remove(unwanted))
+        writing(&self.dir, || self.manifest.remove(unwanted))
     }
 
-    /// Writes what is about all seeds.
+    /// Writes the JSON, JUnit, HTML and text reports that cover all seeds.
     pub fn write_documents(&self, reports: &[RunReport]) -> Result<(), OutputError> {
         let document = ReportDocument::new(env!("CARGO_PKG_VERSION"), reports.to_vec());
-        let targets = ReportTargets::in_directory(&self.folder);
+        let targets = ReportTargets::in_directory(&self.dir);
         let paths = [&targets.json, &targets.junit, &targets.html, &targets.text];
         for name in paths.into_iter().flatten().filter_map(|it| it.file_name()) {
             self.claim(&name.to_string_lossy())?;
@@ -222,7 +230,7 @@ impl OutputDir {
     }
 }
 
-/// A scenario's name, which may be any text, as the name of a folder.
+/// Converts a scenario name, which may be any text, into a single safe path component.
 fn directory_name(name: &str) -> String {
     let only_dots = name.chars().all(|c| c == '.');
     let safe = |c: char| match c.is_alphanumeric() || "-_.".contains(c) && !only_dots {
@@ -240,7 +248,7 @@ fn directory_name(name: &str) -> String {
     }
 }
 
-pub(super) fn writing<T>(
+pub(crate) fn writing<T>(
     path: &Path,
     write: impl FnOnce() -> io::Result<T>,
 ) -> Result<T, OutputError> {

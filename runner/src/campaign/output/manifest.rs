@@ -1,7 +1,8 @@
-//! The list of the files that chaosrun wrote in an output folder. No other file is overwritten or deleted.
+//! The manifest of an output directory: the list of files that chaosrun wrote there. No other file
+//! is overwritten or deleted.
 //!
-//! Each folder of results has its own manifest, so that it can be moved or copied. A manifest may come
-//! from somebody else, so its entries cannot lead out of the folder, by name or through links.
+//! Each result directory has its own manifest, so that it can be moved or copied. Manifests are
+//! untrusted: an entry cannot escape the directory, either by its name or through symbolic links.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, TryLockError};
@@ -12,22 +13,23 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use super::adopt;
 
-/// The manifest's file: one JSON string per line, each a path relative to the folder.
+/// The manifest's file name. Each line is a JSON string with a path relative to the directory.
 const NAME: &str = ".chaosrun-manifest";
 
-pub(in crate::cli) struct OutputManifest {
+pub(crate) struct OutputManifest {
     dir: PathBuf,
     file: File,
     entries: Mutex<BTreeSet<String>>,
 }
 
 impl OutputManifest {
-    /// Opens the manifest of a folder, and creates both if necessary.
+    /// Opens the manifest of a directory, creating both if necessary.
     pub fn open(dir: &Path) -> io::Result<Self> {
         Self::read(dir, open_file(dir)?)
     }
 
-    /// As [`OutputManifest::open`], and keeps other processes out until it is dropped. `None` if one is in.
+    /// Like [`Self::open`], but holds an exclusive file lock until dropped. Returns `None` if
+    /// another process holds the lock.
     pub fn open_locked(dir: &Path) -> io::Result<Option<Self>> {
         let file = open_file(dir)?;
         match file.try_lock() {
@@ -45,7 +47,7 @@ impl OutputManifest {
             true => adopt::files_without_manifest(dir),
             false => lines.flat_map(serde_json::from_slice).collect(),
         };
-        // The user may put a file of their own where one was deleted.
+        // Drop entries whose file is gone, because the user may create a file with that name later.
         entries.retain(|name| matches!(inspect(dir, name), Ok(Some(_))));
         let manifest = Self {
             dir: dir.to_owned(),
@@ -60,8 +62,8 @@ impl OutputManifest {
         self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Rewrites the file in place, because it carries the lock. The first line tells an empty manifest
-    /// from a missing one.
+    /// Rewrites the file in place, because the lock is attached to it. The header line
+    /// distinguishes an empty manifest from a missing one.
     fn save(&self, entries: &BTreeSet<String>) -> io::Result<()> {
         let mut text = "# chaosrun overwrites and deletes only these files here.\n".to_owned();
         text.extend(entries.iter().map(|name| line(name)));
@@ -74,15 +76,17 @@ impl OutputManifest {
         self.entries().contains(name)
     }
 
-    /// Whether this is a file with content that chaosrun did not write.
+    /// Whether this is a non-empty file that chaosrun did not write.
     pub fn is_foreign(&self, name: &str) -> bool {
         !self.owns(name) && matches!(inspect(&self.dir, name), Ok(Some(1..)))
     }
 
-    /// Records a file that is about to be written, creates its parents, and returns its path.
+    /// Adds a file that is about to be written, creates its parent directories, and returns its
+    /// path.
     ///
     /// # Errors
-    /// Something that chaosrun did not write is in the way, or the name leads out of the folder.
+    /// Fails if a file that chaosrun did not write is at that path, or if the name escapes the
+    /// directory.
     pub fn claim(&self, name: &str) -> io::Result<PathBuf> {
         let size = inspect(&self.dir, name)?;
         let mut entries = self.entries();
@@ -99,7 +103,7 @@ impl OutputManifest {
         Ok(path)
     }
 
-    /// Deletes the files of the manifest that `unwanted` selects, and the folders that this leaves empty.
+    /// Deletes the listed files that `unwanted` selects, and any directories that become empty.
     pub fn remove(&self, unwanted: impl Fn(&str) -> bool) -> io::Result<()> {
         let mut entries = self.entries();
         let names = entries.iter().filter(|name| unwanted(name));
@@ -120,7 +124,7 @@ impl OutputManifest {
         self.save(&entries)
     }
 
-    /// Deletes all of its files and itself, and the folder unless something else is in it.
+    /// Deletes all listed files and the manifest, and then the directory if it is empty.
     pub fn remove_all(self) -> io::Result<()> {
         self.remove(|_| true)?;
         fs::remove_file(self.dir.join(NAME))?;
@@ -129,14 +133,14 @@ impl OutputManifest {
     }
 }
 
-/// Whether a folder has a manifest.
+/// Whether a directory has a manifest.
 pub(super) fn exists_in(dir: &Path) -> bool {
     dir.join(NAME).is_file()
 }
 
-/// The error for a path at which something of the user's is.
+/// The error for a path that is occupied by a file of the user.
 pub(super) fn foreign() -> io::Error {
-    let why = "something that chaosrun did not write is in the way";
+    let why = "the path exists and was not written by chaosrun";
     io::Error::new(io::ErrorKind::AlreadyExists, why)
 }
 
@@ -156,15 +160,16 @@ fn open_file(dir: &Path) -> io::Result<File> {
     }
 }
 
-/// The size of the regular file `name` below `folder`, or `None` if nothing is there.
+/// The size of the regular file `name` below `dir`, or `None` if it does not exist.
 ///
 /// # Errors
-/// The name leads out of the folder, or there is a link or the wrong type of file on the way.
+/// Fails if the name escapes the directory, or if a component is a symbolic link or has the wrong
+/// file type.
 fn inspect(dir: &Path, name: &str) -> io::Result<Option<u64>> {
     let mut parts = Path::new(name).components().peekable();
     let is_plain = |part| matches!(part, Component::Normal(_));
     if name.is_empty() || name == NAME || !parts.clone().all(is_plain) {
-        let why = "the name leads out of the output folder";
+        let why = "the path is outside the output directory";
         return Err(io::Error::new(io::ErrorKind::InvalidInput, why));
     }
     let mut path = dir.to_owned();

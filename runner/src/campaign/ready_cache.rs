@@ -1,48 +1,49 @@
-//! The moments at which all nodes of a cluster are ready, in the cache, so that running a scenario again
-//! begins there.
+//! The on-disk cache of ready snapshots. A ready snapshot is taken when all nodes have become
+//! ready, and later runs of the same cluster and seed start from it.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
 
 use chaosrun_vmm::envelope::EnvelopeFormat;
 
-use super::artifact::open_store;
-use super::progress::say;
-use super::{Exit, Failure, OrExit};
+use super::context::{BootMode, Campaign};
+use super::error::{CampaignError, Classify, ErrorClass};
 use crate::artifact::DiskCache;
 use crate::run::{ReadyCache, StoredRun};
 
-/// What files have in front of their name, which stands for plan and seed, and of the run. The version
-/// changes with what a [`StoredRun`] has.
+/// The file header. The payload is the cache key, which covers plan and seed, followed by the
+/// serialized run. Raise the version when the contents of a [`StoredRun`] change.
 const HEADER: EnvelopeFormat = EnvelopeFormat {
     magic: *b"CRREADY\n",
     version: 2,
 };
-/// How many instructions getting ready has to take besides the boots, for being kept. They are about half a
-/// second, and to read or write a cluster of four nodes is a tenth. By the host's clock, its load would
-/// decide where the next run begins.
+/// A snapshot is stored only if becoming ready took this many instructions, not counting boots.
+/// That is about half a second, against a tenth to read or write a four-node snapshot. A wall-clock
+/// threshold would let host load decide where the next run starts.
 const MIN_INSTRUCTIONS: u64 = 50_000_000;
-/// How many runs of one process are kept. More would only push each other out of the cache.
+/// The most snapshots that one cache handle stores. More would only evict each other.
 const MAX_STORED: usize = 50;
 
-/// See the module.
+/// A handle to the cache. Dropping it waits for pending writes.
 pub(super) struct DiskReadyCache {
+    campaign: Campaign,
     files: Arc<DiskCache>,
-    /// Runs that are being written while they go on.
+    /// Threads that write snapshots while their runs continue.
     writers: Mutex<Vec<JoinHandle<()>>>,
 }
 
-impl DiskReadyCache {
-    /// What is in the user's cache.
-    ///
-    /// # Errors
-    /// There is none.
-    pub fn open() -> Result<Self, Failure> {
-        let files = DiskCache::for_ready_snapshots(&open_store()?).or_exit(Exit::HostCannot)?;
-        Ok(Self {
+impl Campaign {
+    /// Opens the user's cache of ready snapshots. `None` with [`BootMode::Fresh`].
+    pub(super) fn ready_cache(&self) -> Result<Option<DiskReadyCache>, CampaignError> {
+        if self.options().boot == BootMode::Fresh {
+            return Ok(None);
+        }
+        let files = DiskCache::for_ready_snapshots(&self.store()?).classify(ErrorClass::Host)?;
+        Ok(Some(DiskReadyCache {
+            campaign: self.clone(),
             files: Arc::new(files),
             writers: Mutex::default(),
-        })
+        }))
     }
 }
 
@@ -52,7 +53,7 @@ impl ReadyCache for DiskReadyCache {
         let content = HEADER.decode(&file).map_err(|error| error.to_string());
         let run = content.and_then(|content| {
             let run = content.strip_prefix(name.as_bytes());
-            run.ok_or_else(|| "it is of another plan or seed".to_owned())
+            run.ok_or_else(|| "it belongs to a different plan or seed".to_owned())
         });
         let run = run.inspect_err(|why| self.refuse(name, why));
         run.ok().map(<[u8]>::to_vec)
@@ -65,19 +66,20 @@ impl ReadyCache for DiskReadyCache {
 
     fn keep(&self, name: &str, run: StoredRun) {
         let (files, name) = (Arc::clone(&self.files), name.to_owned());
+        let campaign = self.campaign.clone();
         let write = move || {
             let named = run.to_bytes().map(|run| [name.as_bytes(), &run].concat());
             let stored = named.and_then(|bytes| files.store(&name, &HEADER.encode(&bytes)));
             if let Err(error) = stored {
                 let path = files.path(&name);
                 let path = path.display();
-                say(&format!(
-                    "chaosrun: a ready cluster was not kept as {path}: {error}"
+                campaign.note(&format!(
+                    "cannot cache the ready snapshot as {path}: {error}"
                 ));
             }
         };
         let writer = thread::Builder::new().name("ready".to_owned()).spawn(write);
-        // What the host does not give is done without.
+        // If the thread cannot be spawned, the snapshot is not cached.
         if let Ok(writer) = writer {
             let mut writers = self.writers.lock().unwrap_or_else(PoisonError::into_inner);
             writers.push(writer);
@@ -86,10 +88,9 @@ impl ReadyCache for DiskReadyCache {
 
     fn refuse(&self, name: &str, why: &str) {
         let path = self.files.path(name);
-        let shown = path.display();
-        say(&format!(
-            "chaosrun: {shown} is not used, and executed again: {why}"
-        ));
+        let path = path.display();
+        self.campaign
+            .note(&format!("discarding the cached snapshot {path}: {why}"));
         self.files.remove(name);
     }
 }
@@ -101,7 +102,7 @@ impl Drop for DiskReadyCache {
             .get_mut()
             .unwrap_or_else(PoisonError::into_inner);
         for writer in writers.drain(..) {
-            // A panic has been told already.
+            // The panic hook has already reported any panic.
             let _ = writer.join();
         }
     }

@@ -1,5 +1,5 @@
-//! Recognises chaosrun's files in a folder without a manifest. Releases up to 678e370 wrote none, and
-//! some CI systems leave out hidden files when they copy a folder.
+//! Recognition of chaosrun's files in an output directory that has no manifest. Releases up to
+//! 678e370 wrote none, and some CI systems drop hidden files when they copy a directory.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -9,7 +9,7 @@ use std::path::Path;
 use super::{DOCUMENTS, RUN_FILES, SCENARIO, SEARCH_FILES};
 use crate::explore::checkpoint;
 
-/// The files that chaosrun wrote in `folder`, as far as its layout shows.
+/// The files in `dir` that chaosrun wrote, judging by their names and the layout.
 pub(super) fn files_without_manifest(dir: &Path) -> BTreeSet<String> {
     let mut files = BTreeSet::new();
     if !has_results(dir) {
@@ -41,7 +41,7 @@ pub(super) fn files_without_manifest(dir: &Path) -> BTreeSet<String> {
     files
 }
 
-/// Whether a run, a sweep or a search has written to this folder.
+/// Whether a run, sweep or search has written to this directory.
 pub(super) fn has_results(dir: &Path) -> bool {
     let starts_with = |name: &str, text: &str| {
         let (path, mut start) = (dir.join(name), Vec::new());
@@ -60,7 +60,7 @@ pub(super) fn has_results(dir: &Path) -> bool {
             && starts_with("events.jsonl", "\"vtime_ns\"")
 }
 
-/// The entries of the subfolder `prefix`, each with that prefix.
+/// Lists the entries of the subdirectory `prefix`, as paths that start with `prefix`.
 fn list(dir: &Path, prefix: &str) -> impl Iterator<Item = String> + use<> {
     let entries = fs::read_dir(dir.join(prefix))
         .into_iter()

@@ -1,0 +1,166 @@
+//! Re-running a recording's faults against the current programs and scenario, to check a fix.
+
+use std::path::{Path, PathBuf};
+
+use miette::Diagnostic;
+use thiserror::Error;
+
+use super::check::{CheckOptions, check_files};
+use super::context::Campaign;
+use super::error::{CampaignError, Classify, ErrorClass};
+use super::load::SeedChoice;
+use super::run::{RunOptions, RunResults};
+use super::sweep::ReplayMode;
+use super::{files, recording, snapshot};
+use crate::outcome::text::short_line;
+use crate::plan::Plan;
+use crate::plan::model::DecisionSpec;
+use crate::recording::{Recording, SnapshotFile, resolve_path};
+use crate::scenario::vocab::NEWEST_MODEL;
+
+#[derive(Debug, Error, Diagnostic)]
+enum CurrentError {
+    #[error("cannot find the current version of scenario `{name}`, which was in `{file}`")]
+    #[diagnostic(
+        code(chaosrun::recording::no_scenario),
+        help("run this command in the project directory, or name the file with `--current=FILE`")
+    )]
+    NoScenario { name: String, file: String },
+    #[error("the recorded faults need {what}, which `{}` no longer has", file.display())]
+    #[diagnostic(
+        code(chaosrun::recording::other_cluster),
+        help("run the scenario itself, or start a new search")
+    )]
+    OtherCluster { what: String, file: PathBuf },
+}
+
+impl Campaign {
+    /// Runs the current version of a recorded scenario with the recorded faults, seed and decisions.
+    ///
+    /// `path` is a recording or a snapshot. `file` is the scenario; by default it is looked for where it was
+    /// recorded. The reports go to the directory `current` next to the recording.
+    ///
+    /// # Errors
+    /// Fails as [`Self::run`] does, or if the scenario is missing or has lost a part of the recorded cluster.
+    pub fn run_current(
+        &self,
+        path: &Path,
+        file: Option<&Path>,
+    ) -> Result<RunResults, CampaignError> {
+        let recording = match SnapshotFile::has_magic(path) {
+            true => snapshot::read(path)?.recording,
+            false => recording::read(path)?,
+        };
+        let missing = |file: &Path| {
+            let (name, file) = (recording.plan.name.clone(), file.display().to_string());
+            CampaignError::new(ErrorClass::Host, CurrentError::NoScenario { name, file })
+        };
+        let file = file
+            .map(Path::to_owned)
+            .or_else(|| locate(&recording, self.options().no_build));
+        let file = file.ok_or_else(|| missing(Path::new(&recording.file)))?;
+        let options = RunOptions {
+            seeds: SeedChoice::One(recording.tape.seed()),
+            out: Some(recording::beside(path, "current")),
+            replay: ReplayMode::None,
+            ..RunOptions::default()
+        };
+        let files = std::slice::from_ref(&file);
+        let mut all = self.load_with(files, recording.plan.model, None, &options.seeds)?;
+        let found = all
+            .iter()
+            .position(|scenario| is_version_of(scenario.plan(), &recording.plan));
+        let found = found.or((all.len() == 1).then_some(0));
+        let mut scenario = all.swap_remove(found.ok_or_else(|| missing(&file))?);
+        if let Some(what) = removed_part(scenario.plan(), &recording.plan) {
+            return Err(CurrentError::OtherCluster { what, file })
+                .classify(ErrorClass::InvalidScenario);
+        }
+        self.note(&format!(
+            "running the faults of {} against the current {}",
+            short_line(&recording::run_label(&recording)),
+            short_line(&file.display().to_string()),
+        ));
+        copy_faults(&mut scenario.compiled.plan, &recording);
+        self.run(&[scenario], &options)
+    }
+}
+
+/// Finds the recorded scenario's file, or else a file that it included. If a finding was moved, its
+/// `include` path is broken, but the included scenario describes the same cluster.
+fn locate(recording: &Recording, no_build: bool) -> Option<PathBuf> {
+    let names = std::iter::once(&recording.file).chain(recording.texts.keys());
+    let paths = names.map(|name| resolve_path(&recording.folder, name));
+    let existing: Vec<PathBuf> = paths.filter(|path| path.is_file()).collect();
+    let has_scenario = |path: &&PathBuf| {
+        let found = files::find(std::slice::from_ref(path), no_build).unwrap_or_default();
+        let options = CheckOptions {
+            presence_only: true,
+            model: NEWEST_MODEL,
+            no_build,
+        };
+        let mut plans = check_files(&found, options)
+            .into_iter()
+            .flat_map(|file| file.plans);
+        plans.any(|one| is_version_of(&one.plan, &recording.plan))
+    };
+    let own = resolve_path(&recording.folder, &recording.file);
+    // If no candidate is valid, compiling the recorded file reports why.
+    let best = existing.iter().find(has_scenario).cloned();
+    best.or(own.is_file().then_some(own))
+}
+
+/// Whether `plan` is the recorded scenario, or the scenario whose search produced the recorded
+/// finding.
+fn is_version_of(plan: &Plan, recorded: &Plan) -> bool {
+    let finding = match plan.variant.as_str() {
+        "" => format!("{}-finding-", plan.name),
+        variant => format!("{}-{variant}-finding-", plan.name),
+    };
+    (&plan.name, &plan.variant) == (&recorded.name, &recorded.variant)
+        || recorded.name.starts_with(&finding)
+}
+
+/// Describes a network, node, disk or guest that `recorded` has and `plan` lacks. Faults can refer
+/// to any of them.
+fn removed_part(plan: &Plan, recorded: &Plan) -> Option<String> {
+    let parts = |plan: &Plan| {
+        let networks = plan.networks.iter();
+        let mut parts: Vec<_> = networks
+            .map(|it| format!("the network `{}`", it.name))
+            .collect();
+        for node in &plan.nodes {
+            let name = &node.name;
+            parts.push(format!("the node `{name}`"));
+            let disks = node.disks.iter();
+            parts.extend(disks.map(|disk| format!("the disk `{}` of `{name}`", disk.name)));
+            let guests = node.workloads.iter();
+            parts.extend(guests.map(|it| format!("the guest `{}` on `{name}`", it.guest)));
+        }
+        parts
+    };
+    let current: std::collections::BTreeSet<String> = parts(plan).into_iter().collect();
+    parts(recorded)
+        .into_iter()
+        .find(|part| !current.contains(part))
+}
+
+/// Copies everything that determines which faults happen from the recording into `plan`.
+fn copy_faults(plan: &mut Plan, recording: &Recording) {
+    let recorded = &recording.plan;
+    plan.model = recorded.model;
+    plan.explore = None;
+    plan.faults.clone_from(&recorded.faults);
+    plan.run.clone_from(&recorded.run);
+    plan.ready.seed = recorded.ready.seed;
+    for (selector, nodes) in &recorded.node_sets {
+        (plan.node_sets.entry(selector.clone())).or_insert_with(|| nodes.clone());
+    }
+    // `whatif` changes the tape but not the plan, so the overrides come from the tape.
+    let decision = |(stream, number, value): (&str, u64, u64)| DecisionSpec {
+        stream: stream.to_owned(),
+        number,
+        value,
+    };
+    plan.run.decisions = recording.tape.overrides().map(decision).collect();
+}

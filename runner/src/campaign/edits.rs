@@ -1,0 +1,45 @@
+//! Detection of edits to a scenario's files since a recording or search was made from them.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use super::context::Campaign;
+use crate::outcome::text::short_line;
+use crate::recording::resolve_path;
+use crate::scenario::source;
+
+impl Campaign {
+    /// Warns about each file that now differs from its recorded text, so that a user who has fixed a scenario
+    /// does not mistake an old run for a run of the fix. Names are relative to `dir`; missing files are skipped.
+    pub(crate) fn note_edits(&self, dir: &Path, texts: &BTreeMap<String, String>) {
+        for (name, recorded) in texts {
+            if let Some(current) = current_text(dir, name)
+                && let Some((number, line)) = first_changed_line(recorded, &current)
+            {
+                let (name, line) = (short_line(name), short_line(line.trim()));
+                self.note(&format!(
+                    "{name} has changed since it was recorded; line {number} was `{line}`"
+                ));
+            }
+        }
+    }
+}
+
+/// The current text of a scenario file that a recording names. A recording can name any path, so only files
+/// with a scenario extension are opened, and the text is only ever compared.
+pub(super) fn current_text(dir: &Path, name: &str) -> Option<String> {
+    let path = resolve_path(dir, name);
+    let current = source::ScenarioSyntax::of_path(&path).map(|_| source::read(&path, name, None));
+    Some(current?.ok()?.text.to_string())
+}
+
+/// The number (from 1) and the recorded text of the first line that differs.
+fn first_changed_line<'a>(recorded: &'a str, current: &str) -> Option<(usize, &'a str)> {
+    let same = recorded
+        .lines()
+        .zip(current.lines())
+        .take_while(|(a, b)| a == b)
+        .count();
+    let (old, new) = (recorded.lines().nth(same), current.lines().nth(same));
+    (old != new).then(|| (same + 1, old.unwrap_or_default()))
+}

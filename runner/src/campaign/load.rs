@@ -1,0 +1,223 @@
+//! Loading and preparing scenarios: finds and compiles the files, applies the selection, chooses the seeds,
+//! and builds the images that the nodes boot.
+
+use std::path::{Path, PathBuf};
+
+use super::check::{CheckOptions, check_files};
+use super::context::Campaign;
+use super::error::{CampaignError, Classify, ErrorClass, ReportedError};
+use super::event::CampaignEvent;
+use super::files;
+use super::scenario::SelectedScenario;
+use super::spanned_error::SpannedArtifactError;
+use crate::artifact::ArtifactStore;
+use crate::artifact::node_image::{NodeImage, node_images};
+use crate::filter::SeedRange;
+use crate::plan::guest::GuestSource;
+use crate::plan::model::Artifact;
+use crate::plan::{CompiledPlan, Plan};
+use crate::scenario::diag::{DiagFormat, DiagSeverity, render};
+use crate::scenario::vocab::NEWEST_MODEL;
+
+/// The most seeds in one scenario's sweep.
+const MAX_SEEDS: u128 = 1_000_000;
+
+/// The seeds to run each scenario with.
+#[derive(Debug, Clone, Copy, Default)]
+#[non_exhaustive]
+pub enum SeedChoice {
+    /// The seeds in the scenario's `run` block.
+    #[default]
+    Scenario,
+    /// One seed. A scenario with an `explore` block starts its search from it.
+    One(u64),
+    /// A range of seeds, each as a plain run. `explore` blocks are ignored.
+    Many(SeedRange),
+}
+
+#[derive(Debug, thiserror::Error, miette::Diagnostic)]
+enum SeedChoiceError {
+    #[error("the sweep has more than a million runs")]
+    #[diagnostic(code(chaosrun::run::too_many), help("give fewer seeds"))]
+    TooMany,
+    #[error("seed {0} is too large for a scenario file")]
+    #[diagnostic(
+        code(chaosrun::run::large_seed),
+        help("findings are written as scenarios, so give a seed of at most 63 bits")
+    )]
+    TooLarge(u64),
+}
+
+impl Campaign {
+    /// Compiles scenario files, and the scenario files below directories, and returns the selected variants.
+    ///
+    /// Emits [`CampaignEvent::Checked`] for each file. Downloads or builds the kernels and packages that the
+    /// cache lacks.
+    ///
+    /// # Errors
+    /// Fails if no file is found, a scenario is invalid, or this host cannot run it.
+    pub fn load(&self, paths: &[impl AsRef<Path>]) -> Result<Vec<SelectedScenario>, CampaignError> {
+        let paths: Vec<PathBuf> = paths.iter().map(|path| path.as_ref().to_owned()).collect();
+        self.load_with(&paths, NEWEST_MODEL, None, &SeedChoice::Scenario)
+    }
+
+    /// Like [`Self::load`]. `model` is the default machine model, `store` replaces the user's store for missing
+    /// artifacts, and a scenario is dropped if this CI partition has none of `seeds`.
+    pub(crate) fn load_with(
+        &self,
+        paths: &[PathBuf],
+        model: u32,
+        store: Option<&ArtifactStore>,
+        seeds: &SeedChoice,
+    ) -> Result<Vec<SelectedScenario>, CampaignError> {
+        let selected = self.compile(paths, model, seeds, false)?;
+        if !selected
+            .iter()
+            .any(|scenario| lacks_artifacts(scenario.plan()))
+        {
+            return Ok(selected);
+        }
+        // Fetch the artifacts and compile again. Otherwise these plans would differ from all later ones, which
+        // identify kernels and packages by content.
+        for scenario in selected
+            .iter()
+            .filter(|scenario| lacks_artifacts(scenario.plan()))
+        {
+            let scenario = std::slice::from_ref(scenario);
+            store.map_or_else(
+                || self.images(scenario),
+                |store| self.images_in(store, scenario),
+            )?;
+        }
+        self.compile(paths, model, seeds, true)
+    }
+
+    /// Compiles against the cache as it is now. The second pass does not repeat the warnings.
+    fn compile(
+        &self,
+        paths: &[PathBuf],
+        model: u32,
+        seeds: &SeedChoice,
+        is_second_pass: bool,
+    ) -> Result<Vec<SelectedScenario>, CampaignError> {
+        let selector = self
+            .options()
+            .selection
+            .parse()
+            .classify(ErrorClass::Usage)?;
+        let no_build = self.options().no_build;
+        let options = CheckOptions {
+            presence_only: false,
+            model,
+            no_build,
+        };
+        let (mut all, mut errors) = (Vec::new(), None);
+        for checked in check_files(&files::find(paths, no_build)?, options) {
+            if checked.count(DiagSeverity::Error) > 0 {
+                let format = DiagFormat::Graphical {
+                    color: false,
+                    width: 100,
+                };
+                let text = render(&checked.sources, &checked.diags, format);
+                errors.get_or_insert_with(String::new).push_str(&text);
+            }
+            if !is_second_pass || errors.is_some() {
+                self.emit(CampaignEvent::Checked(&checked));
+            }
+            all.extend(SelectedScenario::from_checked(checked));
+        }
+        if let Some(errors) = errors {
+            return Err(ReportedError::InvalidScenario(errors))
+                .classify(ErrorClass::InvalidScenario);
+        }
+        let mut selected = selector.select_plans(all, SelectedScenario::plan);
+        // Invalid seeds are reported when the scenario runs.
+        selected.retain(|scenario| {
+            !self
+                .seeds(scenario.plan(), seeds)
+                .is_ok_and(|seeds| seeds.is_empty())
+        });
+        for scenario in &mut selected {
+            self.select_engines(&mut scenario.compiled.plan)?;
+        }
+        tracing::debug!(
+            scenarios = selected.len(),
+            is_second_pass,
+            "compiled scenarios"
+        );
+        Ok(selected)
+    }
+
+    /// Fails with a hint if no scenario is selected.
+    pub(super) fn require_any(&self, scenarios: &[SelectedScenario]) -> Result<(), CampaignError> {
+        if scenarios.is_empty() {
+            self.note("nothing is selected; `chaosrun list FILE...` shows the available scenarios");
+            return Err(CampaignError::nothing_selected());
+        }
+        Ok(())
+    }
+
+    /// The seeds of `plan` that belong to this CI partition.
+    pub(super) fn seeds(
+        &self,
+        plan: &Plan,
+        choice: &SeedChoice,
+    ) -> Result<Vec<u64>, CampaignError> {
+        let seeds = match *choice {
+            SeedChoice::Scenario => SeedRange::between(plan.run.seed_first, plan.run.seed_last),
+            SeedChoice::One(seed) => SeedRange::one(seed),
+            SeedChoice::Many(seeds) => seeds,
+        };
+        if seeds.count() > MAX_SEEDS {
+            return Err(SeedChoiceError::TooMany).classify(ErrorClass::Usage);
+        }
+        if let Some(seed) = seeds.iter().find(|seed| i64::try_from(*seed).is_err()) {
+            return Err(SeedChoiceError::TooLarge(seed)).classify(ErrorClass::Usage);
+        }
+        let is_ours = |seed: &u64| self.options().selection.has_seed(plan, *seed);
+        Ok(seeds.iter().filter(is_ours).collect())
+    }
+
+    /// Downloads and builds the boot images of every node of every scenario.
+    pub(crate) fn images(
+        &self,
+        scenarios: &[SelectedScenario],
+    ) -> Result<Vec<Vec<NodeImage>>, CampaignError> {
+        self.images_in(&self.store()?, scenarios)
+    }
+
+    /// Like [`Self::images`], with a given store.
+    pub(crate) fn images_in(
+        &self,
+        store: &ArtifactStore,
+        scenarios: &[SelectedScenario],
+    ) -> Result<Vec<Vec<NodeImage>>, CampaignError> {
+        let build = |scenario: &SelectedScenario| {
+            if let Some(recorded) = &scenario.recorded {
+                return Ok(recorded.images.clone());
+            }
+            let CompiledPlan { plan, origins } = &scenario.compiled;
+            let images = node_images(store, plan, origins)
+                .map_err(|error| SpannedArtifactError::new(error, origins))
+                .classify(ErrorClass::Host)?;
+            self.check_images(plan, &images)?;
+            Ok(images)
+        };
+        scenarios.iter().map(build).collect()
+    }
+}
+
+/// Whether a plan needs a kernel or packages that are not in the cache.
+fn lacks_artifacts(plan: &Plan) -> bool {
+    let kernels = plan.nodes.iter().map(|node| &node.kernel.image);
+    let trees = plan
+        .guests
+        .values()
+        .filter_map(|guest| match &guest.program {
+            GuestSource::Packages { tree, .. } => Some(tree),
+            _ => None,
+        });
+    kernels
+        .chain(trees)
+        .any(|artifact| matches!(artifact, Artifact::Recipe { .. }))
+}

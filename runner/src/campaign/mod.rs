@@ -1,0 +1,65 @@
+//! The high-level API: load scenarios, run sweeps and searches, write reports, and replay recordings.
+//!
+//! Everything starts from a [`Campaign`], which holds the settings that its operations share. The
+//! `chaosrun` command line is a thin layer over it.
+//!
+//! | task | method |
+//! |---|---|
+//! | compile scenario files | [`Campaign::load`] |
+//! | run each seed and write reports | [`Campaign::run`] |
+//! | search for failures | [`Campaign::search`], [`Campaign::resume`] |
+//! | reduce a failure to the faults that it needs | [`Campaign::minimize`] |
+//! | check determinism | [`Campaign::verify`] |
+//! | replay a recording | [`Campaign::open_recording`], [`OpenRecording::reproduce`] |
+//! | check a fix against recorded faults | [`Campaign::run_current`] |
+//! | save and resume a run | [`Campaign::take_snapshot`], [`Campaign::run_snapshot`] |
+//!
+//! This module prints nothing and installs no signal handler. Progress arrives as [`CampaignEvent`]s, and
+//! a flag cancels running work. A failed property is a result, not a [`CampaignError`].
+
+pub(crate) mod bundler;
+pub(crate) mod check;
+pub(crate) mod clock;
+mod context;
+mod current;
+mod debugger;
+mod edits;
+pub(crate) mod error;
+mod event;
+pub(crate) mod files;
+mod finding;
+pub(crate) mod host;
+pub(crate) mod inputs;
+mod load;
+mod minimize;
+mod monitor;
+pub(crate) mod output;
+mod ready_cache;
+mod recompile;
+pub(crate) mod recording;
+mod repeats;
+mod run;
+mod scenario;
+mod search;
+mod search_event;
+pub(crate) mod snapshot;
+mod spanned_error;
+mod sweep;
+mod verify;
+pub mod whatif;
+
+pub use check::CheckedFile;
+pub use context::{BootMode, Campaign, CampaignOptions};
+pub use error::{CampaignError, ErrorClass};
+pub use event::CampaignEvent;
+pub use load::SeedChoice;
+pub use minimize::MinimizeOptions;
+pub use output::OutputError;
+pub use recording::{OpenRecording, Reproduction};
+pub use run::{RunOptions, RunResults};
+pub use scenario::SelectedScenario;
+pub use search::{ResumeOptions, SearchOptions};
+pub use search_event::SearchEvent;
+pub use snapshot::SnapshotOutcome;
+pub use sweep::ReplayMode;
+pub use verify::{Verification, VerifyOptions};

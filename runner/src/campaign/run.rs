@@ -1,0 +1,259 @@
+//! [`Campaign::run`]: runs scenarios one after another, each as a sweep or a search, in their own output
+//! directories.
+
+use std::path::{Path, PathBuf};
+
+use chaosrun_vmm::world::BootCache;
+
+use super::bundler::ImageBundler;
+use super::context::Campaign;
+use super::error::{CampaignError, Classify, ErrorClass};
+use super::event::CampaignEvent;
+use super::load::SeedChoice;
+use super::output::finding_dirs::FindingDirs;
+use super::output::{OutputDir, OutputError, RECORDING_FILE};
+use super::scenario::SelectedScenario;
+use super::sweep::{ReplayMode, Sweep, SweepResult, mark_interrupted};
+use crate::explore::checkpoint::SearchCheckpoint;
+use crate::outcome::model::{ReportDocument, ReportExitStatus, RunReport};
+use crate::plan::Plan;
+use crate::property::ReachabilityTally;
+use crate::recording::SnapshotFile;
+
+/// The options of [`Campaign::run`]. Start from the default and assign fields.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct RunOptions {
+    /// The seeds to run; by default the scenario's own.
+    pub seeds: SeedChoice,
+    /// The output directory; by default `chaosrun-out/<scenario>`. Several scenarios get subdirectories.
+    pub out: Option<PathBuf>,
+    /// Delete the findings of an earlier search in the output directory instead of keeping them.
+    pub discard_findings: bool,
+    /// Start no more runs after the first failure.
+    pub fail_fast: bool,
+    /// The seeds that are run twice to verify determinism; by default the first.
+    pub replay: ReplayMode,
+    /// Write a recording of passing runs too.
+    pub record: bool,
+}
+
+/// The reports of a sweep, a search or a minimization.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct RunResults {
+    /// The contents of `report.json` for all scenarios: one report for each seed or finding.
+    pub document: ReportDocument,
+    /// The output directory of each scenario.
+    pub dirs: Vec<PathBuf>,
+    /// The first error from writing the combined reports. `document` is complete regardless.
+    pub unwritten: Option<OutputError>,
+}
+
+impl RunResults {
+    pub(super) fn new(
+        reports: Vec<RunReport>,
+        dirs: Vec<PathBuf>,
+        unwritten: Option<OutputError>,
+    ) -> Self {
+        let document = ReportDocument::new(env!("CARGO_PKG_VERSION"), reports);
+        Self {
+            document,
+            dirs,
+            unwritten,
+        }
+    }
+
+    /// Whether every run completed and every property passed.
+    #[must_use]
+    pub fn passed(&self) -> bool {
+        self.document.exit_status() == ReportExitStatus::Passed
+    }
+}
+
+/// The state from which a scenario starts.
+#[derive(Clone, Copy)]
+pub(super) enum StartPoint<'a> {
+    PowerOn,
+    /// One run resumes from a snapshot file.
+    Snapshot(&'a SnapshotFile),
+    /// A search resumes from its checkpoint.
+    Search(&'a SearchCheckpoint),
+}
+
+impl Campaign {
+    /// Runs each scenario with each of its seeds, and writes reports and recordings to its output directory.
+    ///
+    /// A scenario with an `explore` block is searched instead, unless the seeds are [`SeedChoice::Many`].
+    ///
+    /// # Errors
+    /// Fails if `scenarios` is empty, the seeds are invalid, an image cannot be built, or an output directory
+    /// cannot be used. A run that fails or cannot execute is not an error; its report says what happened.
+    pub fn run(
+        &self,
+        scenarios: &[SelectedScenario],
+        options: &RunOptions,
+    ) -> Result<RunResults, CampaignError> {
+        self.run_from(scenarios, options, StartPoint::PowerOn)
+    }
+
+    pub(super) fn run_from(
+        &self,
+        scenarios: &[SelectedScenario],
+        options: &RunOptions,
+        start: StartPoint<'_>,
+    ) -> Result<RunResults, CampaignError> {
+        self.require_any(scenarios)?;
+        let plans: Vec<&Plan> = scenarios.iter().map(SelectedScenario::plan).collect();
+        plans
+            .iter()
+            .try_for_each(|plan| self.seeds(plan, &options.seeds).map(drop))?;
+        let dirs = OutputDir::paths_for(options.out.as_deref(), &plans);
+        // Open every directory now, to fail before anything is built or run. Each lock holds a file
+        // descriptor, so only the directory of the next scenario stays locked.
+        let mut next = None;
+        for dir in dirs.iter().rev() {
+            next = Some(OutputDir::create(dir).classify(ErrorClass::Host)?);
+        }
+        let images = self.images(scenarios)?;
+        let (boots, ready) = (self.boot_cache()?, self.ready_cache()?);
+        let (mut reports, mut unwritten) = (Vec::<RunReport>::new(), None);
+        for (index, (scenario, images)) in scenarios.iter().zip(&images).enumerate() {
+            let out_dir = next
+                .take()
+                .map_or_else(|| OutputDir::create(&dirs[index]), Ok);
+            let out_dir = out_dir.classify(ErrorClass::Host)?;
+            let bundler = ImageBundler::new(self, scenario, images);
+            let sweep = Sweep {
+                ready: ready.as_ref().map(|ready| ready as _),
+                ..self.sweep(options, &bundler, &out_dir, &boots)?
+            };
+            if sweep.seeds.is_empty() {
+                // All of its seeds belong to other CI partitions.
+                continue;
+            }
+            let result = self.run_scenario(sweep, options, start)?;
+            let failed = result.reports.iter().any(|report| report.totals.failed > 0);
+            reports.extend(result.reports);
+            unwritten = unwritten.or(result.unwritten);
+            let left = scenarios.len() - index - 1;
+            let skipped = format!("{left} of {} scenarios", scenarios.len());
+            match reports.last_mut().filter(|_| left > 0) {
+                Some(last) if self.is_cancelled() => mark_interrupted(last, &skipped),
+                Some(last) if options.fail_fast && failed => {
+                    last.notes
+                        .push(format!("{skipped} were not run because of --fail-fast"));
+                }
+                _ => continue,
+            }
+            break;
+        }
+        Ok(RunResults::new(reports, dirs, unwritten))
+    }
+
+    /// Runs one scenario, as a search if it asks for one and as a sweep otherwise.
+    fn run_scenario<'a>(
+        &self,
+        mut sweep: Sweep<'a>,
+        options: &RunOptions,
+        start: StartPoint<'a>,
+    ) -> Result<SweepResult, CampaignError> {
+        let mut resumed = None;
+        match start {
+            StartPoint::PowerOn => {}
+            StartPoint::Snapshot(snapshot) => sweep.from = Some(snapshot),
+            StartPoint::Search(checkpoint) => resumed = Some(checkpoint),
+        }
+        let plan = sweep.selected.plan();
+        // A seed range or a snapshot asks for exactly those runs.
+        let may_search = !matches!(options.seeds, SeedChoice::Many(_)) && sweep.from.is_none();
+        let explore = plan.explore.as_ref().filter(|_| may_search);
+        let (dir, seeds, is_search) = (sweep.out_dir.path(), &sweep.seeds[..], explore.is_some());
+        tracing::info!(
+            scenario = plan.name,
+            seeds = seeds.len(),
+            is_search,
+            ?dir,
+            "starting scenario"
+        );
+        self.emit(CampaignEvent::ScenarioStarted {
+            plan,
+            dir,
+            seeds,
+            is_search,
+        });
+        if let Some(explore) = explore {
+            return super::search::run(&sweep, explore, resumed, options.discard_findings);
+        }
+        if options.discard_findings {
+            FindingDirs::for_new_search(self, sweep.out_dir, true).classify(ErrorClass::Host)?;
+        }
+        sweep.run()
+    }
+
+    /// Sets up the sweep of the bundler's scenario. It starts at power-on, without the ready cache.
+    pub(super) fn sweep<'a>(
+        &'a self,
+        options: &RunOptions,
+        bundler: &'a ImageBundler<'a>,
+        out_dir: &'a OutputDir,
+        boots: &'a BootCache,
+    ) -> Result<Sweep<'a>, CampaignError> {
+        Ok(Sweep {
+            campaign: self,
+            selected: bundler.selected,
+            images: bundler.images,
+            bundler,
+            out_dir,
+            seeds: self.seeds(bundler.selected.plan(), &options.seeds)?,
+            other_runs: ReachabilityTally::default(),
+            from: None,
+            ready: None,
+            jobs: self.jobs(),
+            engine_options: self.options().engine,
+            boots,
+            fail_fast: options.fail_fast,
+            record: options.record,
+            replays: options.replay,
+            quiet: false,
+            interruptible: true,
+        })
+    }
+
+    /// Records the first seed of the only scenario in `file`, and returns the directory with the recording.
+    pub(super) fn record_first_seed(&self, file: &Path) -> Result<PathBuf, CampaignError> {
+        let scenarios = match self.load(&[file]) {
+            Err(error) if error.class() == ErrorClass::InvalidScenario => Vec::new(),
+            loaded => loaded?,
+        };
+        let [scenario] = &*scenarios else {
+            return Err(NotOneScenario(file.to_owned())).classify(ErrorClass::Usage);
+        };
+        let options = RunOptions {
+            seeds: SeedChoice::One(scenario.plan().run.seed_first),
+            replay: ReplayMode::None,
+            record: true,
+            ..RunOptions::default()
+        };
+        let dir = OutputDir::path_for(None, scenario.plan(), false);
+        let out_dir = OutputDir::create(&dir).classify(ErrorClass::Host)?;
+        let (images, boots) = (self.images(&scenarios)?, self.boot_cache()?);
+        // If this run writes no recording, an earlier one must not be mistaken for its result.
+        out_dir
+            .remove(&[RECORDING_FILE])
+            .classify(ErrorClass::Host)?;
+        let bundler = ImageBundler::new(self, scenario, &images[0]);
+        self.sweep(&options, &bundler, &out_dir, &boots)?.run()?;
+        Ok(dir)
+    }
+}
+
+#[derive(Debug, thiserror::Error, miette::Diagnostic)]
+#[error("`{}` does not contain exactly one valid scenario", .0.display())]
+#[diagnostic(
+    code(chaosrun::run::not_one),
+    help(
+        "if the scenario has variants, run one of them with `--record` and give its output directory"
+    )
+)]
+struct NotOneScenario(PathBuf);

@@ -1,0 +1,90 @@
+//! [`SelectedScenario`]: a compiled scenario that is ready to run, from a file or from a recording.
+
+use std::fmt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use super::check::CheckedFile;
+use super::context::Campaign;
+use super::error::CampaignError;
+use super::inputs::RecordedInputs;
+use crate::plan::{CompiledPlan, Plan, PlanOrigins};
+use crate::recording::{Recording, SnapshotFile};
+
+/// A compiled scenario, or one variant of a scenario's matrix.
+pub struct SelectedScenario {
+    /// The scenario's file, as given.
+    pub(crate) file: PathBuf,
+    /// The BLAKE3 hash of the file's text, in hexadecimal.
+    pub(crate) hash: String,
+    /// The plan and the source locations of its parts.
+    pub(crate) compiled: CompiledPlan,
+    /// The boot images, if they come from a recording instead of the project.
+    pub(crate) recorded: Option<Arc<RecordedInputs>>,
+}
+
+impl SelectedScenario {
+    /// The scenario's plan.
+    #[must_use]
+    pub fn plan(&self) -> &Plan {
+        &self.compiled.plan
+    }
+
+    /// The scenario's file, as given.
+    #[must_use]
+    pub fn file(&self) -> &Path {
+        &self.file
+    }
+
+    /// One scenario for each plan of a compiled file.
+    pub(super) fn from_checked(checked: CheckedFile) -> Vec<Self> {
+        let text = std::fs::read(&checked.path).unwrap_or_default();
+        let hash = blake3::hash(&text).to_hex().to_string();
+        let select = |compiled| Self {
+            file: checked.path.clone(),
+            hash: hash.clone(),
+            compiled,
+            recorded: None,
+        };
+        checked.plans.into_iter().map(select).collect()
+    }
+
+    /// The scenario of the recording at `path`, with its recorded boot images.
+    pub(crate) fn from_recording(
+        campaign: &Campaign,
+        path: &Path,
+        recording: &Recording,
+        origins: PlanOrigins,
+        hash: String,
+    ) -> Result<Self, CampaignError> {
+        let plan = recording.plan.clone();
+        Ok(Self {
+            file: PathBuf::from(&recording.file),
+            hash,
+            compiled: CompiledPlan { plan, origins },
+            recorded: Some(Arc::new(RecordedInputs::restore(
+                campaign, path, recording,
+            )?)),
+        })
+    }
+
+    /// The scenario of the snapshot at `path`, with its recorded boot images.
+    pub(crate) fn from_snapshot(
+        campaign: &Campaign,
+        path: &Path,
+        snapshot: &SnapshotFile,
+    ) -> Result<Self, CampaignError> {
+        let (origins, hash) = (snapshot.origins.clone(), snapshot.scenario_hash.clone());
+        Self::from_recording(campaign, path, &snapshot.recording, origins, hash)
+    }
+}
+
+impl fmt::Debug for SelectedScenario {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SelectedScenario")
+            .field("file", &self.file)
+            .field("name", &self.plan().name)
+            .field("variant", &self.plan().variant)
+            .finish_non_exhaustive()
+    }
+}

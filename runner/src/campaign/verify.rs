@@ -1,0 +1,150 @@
+//! The determinism check: runs a scenario several times with one seed and compares the outcomes.
+
+use miette::Diagnostic;
+use thiserror::Error;
+
+use super::context::Campaign;
+use super::error::{CampaignError, Classify, ErrorClass};
+use super::event::CampaignEvent;
+use super::monitor::{BatchMonitor, MonitorOptions};
+use super::scenario::SelectedScenario;
+use crate::executor::run_batch;
+use crate::plan::Plan;
+use crate::replay::compare::difference;
+use crate::run::batch::{RunRange, RunTask, TaskError};
+use crate::run::{RunEndReason, RunOutcome};
+
+/// The runs differ or cannot be compared.
+#[derive(Debug, Error, Diagnostic)]
+enum VerifyScenarioError {
+    #[error("run {run} of `{scenario}` differs from run 1: {difference}")]
+    #[diagnostic(
+        code(chaosrun::verify::nondeterminism),
+        help("this is a bug in chaosrun; please report it with the scenario and the seed")
+    )]
+    Differs {
+        scenario: String,
+        run: usize,
+        difference: String,
+    },
+    #[error("failed to run `{scenario}`")]
+    #[diagnostic(code(chaosrun::verify::failed))]
+    Failed { scenario: String, source: TaskError },
+}
+
+/// The options of [`Campaign::verify`]. Start from the default and assign fields.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct VerifyOptions {
+    /// The number of runs of each scenario; by default 10.
+    pub runs: u32,
+    /// The seed; by default the scenario's first.
+    pub seed: Option<u64>,
+    /// Save and restore snapshots at random times in every run but the first.
+    pub restore: bool,
+}
+
+impl Default for VerifyOptions {
+    fn default() -> Self {
+        Self {
+            runs: 10,
+            seed: None,
+            restore: false,
+        }
+    }
+}
+
+/// The result of [`Campaign::verify`]. Runs that differ are an error instead.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Verification {
+    /// All runs of each scenario were identical.
+    Identical,
+    /// A run was cancelled or reached a limit. The runs before it were identical.
+    Incomplete,
+}
+
+impl Campaign {
+    /// Runs each scenario several times and compares every run with the first. Writes no files.
+    ///
+    /// Use [`BootMode::Fresh`](super::BootMode::Fresh) to include the boots in the check.
+    ///
+    /// # Errors
+    /// Fails with [`ErrorClass::Nondeterminism`] if two runs differ, or if a run cannot execute.
+    pub fn verify(
+        &self,
+        scenarios: &[SelectedScenario],
+        options: &VerifyOptions,
+    ) -> Result<Verification, CampaignError> {
+        self.require_any(scenarios)?;
+        let (images, boots) = (self.images(scenarios)?, self.boot_cache()?);
+        let mut result = Verification::Identical;
+        for (scenario, images) in scenarios.iter().zip(&images) {
+            let plan = scenario.plan();
+            let seed = options.seed.unwrap_or(plan.run.seed_first);
+            let tape = crate::run::tape(plan, seed);
+            let task = |run: u32| RunTask {
+                plan,
+                images,
+                tape: &tape,
+                engine_options: self.options().engine,
+                captures: None,
+                boots: &boots,
+                jumps: (options.restore && run > 0).then_some(run.into()),
+                leg: RunRange::Whole,
+            };
+            let tasks: Vec<RunTask<'_>> = (0..options.runs).map(task).collect();
+            let monitor = BatchMonitor::start(
+                self,
+                plan,
+                &vec![seed; tasks.len()],
+                MonitorOptions::default(),
+            );
+            let outcomes = run_batch(&tasks, self.jobs(), &monitor, &|_, outcome| outcome);
+            monitor.finish();
+            if self.compare_runs(plan, outcomes)? == Verification::Incomplete {
+                result = Verification::Incomplete;
+            }
+        }
+        Ok(result)
+    }
+
+    /// Compares every outcome with the first.
+    fn compare_runs(
+        &self,
+        plan: &Plan,
+        outcomes: Vec<Option<Result<RunOutcome, TaskError>>>,
+    ) -> Result<Verification, CampaignError> {
+        let mut first: Option<RunOutcome> = None;
+        for (number, outcome) in (1..).zip(outcomes) {
+            let scenario = plan.name.clone();
+            let outcome = match outcome {
+                Some(Ok(outcome)) if !matches!(outcome.end, RunEndReason::Stopped(_)) => outcome,
+                Some(Err(source)) => {
+                    let class = source
+                        .engine()
+                        .map_or(ErrorClass::Host, ErrorClass::of_engine);
+                    return Err(VerifyScenarioError::Failed { scenario, source }).classify(class);
+                }
+                _ => return Ok(Verification::Incomplete),
+            };
+            self.emit(CampaignEvent::Comparing {
+                plan,
+                number,
+                outcome: &outcome,
+            });
+            let Some(first) = &first else {
+                first = Some(outcome);
+                continue;
+            };
+            if let Some(difference) = difference(first, &outcome) {
+                let error = VerifyScenarioError::Differs {
+                    scenario,
+                    run: number,
+                    difference,
+                };
+                return Err(error).classify(ErrorClass::Nondeterminism);
+            }
+        }
+        Ok(Verification::Identical)
+    }
+}

@@ -1,0 +1,194 @@
+//! The `campaign` API as a program uses it: sweeps, events, cancellation, replay, snapshots and errors.
+
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+
+use chaosrun::campaign::{
+    Campaign, CampaignEvent, CampaignOptions, ErrorClass, OutputError, ReplayMode, Reproduction,
+    RunOptions, SeedChoice, SnapshotOutcome, Verification, VerifyOptions,
+};
+use miette::Diagnostic;
+use tempfile::TempDir;
+
+/// A temporary directory with a one-node scenario.
+struct Project(TempDir);
+
+impl Project {
+    fn new(properties: &str) -> Self {
+        let guest = Path::new(env!("CARGO_MANIFEST_DIR")).join("../guests/misbehave");
+        let guest = guest.canonicalize().unwrap();
+        let text = format!(
+            r#"scenario "library" schema=1 {{
+    kernel "tiny"
+    guest "calm" crate="{}" {{ args "calm"; }}
+    node "n1" {{ guest "calm"; memory "64MiB"; }}
+    ready within="10s"
+    properties {{ {properties}; }}
+    run duration="300ms"
+}}"#,
+            guest.display()
+        );
+        let project = Self(tempfile::tempdir().unwrap());
+        std::fs::write(project.path("s.kdl"), text).unwrap();
+        project
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+
+    fn options(&self, seeds: &str) -> RunOptions {
+        let mut options = RunOptions::default();
+        options.seeds = SeedChoice::Many(seeds.parse().unwrap());
+        options.out = Some(self.path("out"));
+        options
+    }
+}
+
+fn campaign() -> Campaign {
+    let mut options = CampaignOptions::default();
+    options.jobs = 1.try_into().ok();
+    Campaign::new(options)
+}
+
+#[test]
+fn a_sweep_emits_events_and_writes_reports() {
+    let project = Project::new("no-panic");
+    let log = Arc::new(Mutex::new(Vec::new()));
+    let sink = Arc::clone(&log);
+    let campaign = campaign().with_observer(move |event| {
+        let entry = match event {
+            CampaignEvent::BatchStarted { seeds, .. } => format!("{seeds:?}"),
+            CampaignEvent::RunStarted { run, .. } => format!("+{run}"),
+            CampaignEvent::RunFinished { run, .. } => format!("-{run}"),
+            CampaignEvent::BatchFinished => "done".to_owned(),
+            _ => return,
+        };
+        sink.lock().unwrap().push(entry);
+    });
+    let scenarios = campaign.load(&[project.path("s.kdl")]).unwrap();
+    assert_eq!(scenarios[0].file(), project.path("s.kdl"));
+    let results = campaign.run(&scenarios, &project.options("1..2")).unwrap();
+
+    assert!(results.passed(), "{results:?}");
+    let seeds: Vec<&str> = results
+        .document
+        .reports
+        .iter()
+        .map(|report| &*report.run.seed)
+        .collect();
+    assert_eq!(seeds, ["1", "2"]);
+    // The first seed runs twice, to check determinism.
+    assert_eq!(
+        log.lock().unwrap().join(" "),
+        "[1, 1, 2] +0 -0 +1 -1 +2 -2 done"
+    );
+    assert_eq!(results.dirs, [project.path("out")]);
+    for name in [
+        "out/report.json",
+        "out/junit.xml",
+        "out/seed-2/events.jsonl",
+    ] {
+        assert!(project.path(name).is_file(), "{name}");
+    }
+}
+
+#[test]
+fn a_cancelled_sweep_keeps_partial_results_and_does_not_pass() {
+    let project = Project::new("no-panic");
+    let cancel = Arc::new(AtomicBool::new(false));
+    let campaign = campaign()
+        .with_cancel_flag(Arc::clone(&cancel))
+        .with_observer(move |event| {
+            if let CampaignEvent::RunFinished { .. } = event {
+                cancel.store(true, Ordering::Relaxed);
+            }
+        });
+    let scenarios = campaign.load(&[project.path("s.kdl")]).unwrap();
+    let mut options = project.options("1..5");
+    options.replay = ReplayMode::None;
+    let results = campaign.run(&scenarios, &options).unwrap();
+
+    assert!(!results.passed());
+    let [report] = &results.document.reports[..] else {
+        panic!("{results:?}")
+    };
+    assert_eq!(report.errors[0].code, "chaosrun::run::interrupted");
+    assert!(project.path("out/report.json").is_file());
+}
+
+#[test]
+fn a_failure_is_a_result_and_its_recording_reproduces() {
+    let project = Project::new("sometimes \"no guest reports this\"");
+    let campaign = campaign();
+    let scenarios = campaign.load(&[project.path("s.kdl")]).unwrap();
+    let mut options = project.options("1..1");
+    options.record = true;
+    assert!(!campaign.run(&scenarios, &options).unwrap().passed());
+
+    let recording = campaign.open_recording(project.path("out")).unwrap();
+    assert_eq!(recording.reproduce().unwrap(), Reproduction::Identical);
+    let outcome = recording.replay(None).unwrap();
+    assert_eq!(
+        recording.check_replay(&outcome).unwrap(),
+        recording.recording.chain.len()
+    );
+}
+
+#[test]
+fn a_run_is_deterministic_and_resumes_from_a_snapshot() {
+    let project = Project::new("no-panic");
+    let campaign = campaign();
+    let scenarios = campaign.load(&[project.path("s.kdl")]).unwrap();
+    let mut verify = VerifyOptions::default();
+    verify.runs = 2;
+    assert_eq!(
+        campaign.verify(&scenarios, &verify).unwrap(),
+        Verification::Identical
+    );
+
+    let options = project.options("7..7");
+    let whole = campaign
+        .run(&scenarios, &options)
+        .unwrap()
+        .document
+        .reports
+        .remove(0)
+        .run;
+    let (at_ns, file) = (whole.virtual_time_ns - 200_000_000, project.path("s.snap"));
+    let taken = campaign
+        .take_snapshot(&scenarios[0], Some(7), at_ns, &file)
+        .unwrap();
+    assert!(
+        matches!(taken, SnapshotOutcome::Saved { seed: 7, .. }),
+        "{taken:?}"
+    );
+    let resumed = campaign.run_snapshot(&file, &options).unwrap();
+    assert_eq!(resumed.document.reports[0].run.state_hash, whole.state_hash);
+}
+
+#[test]
+fn errors_have_a_class_a_code_and_their_details() {
+    let campaign = campaign();
+    let invalid = Project::new("no-such-property");
+    let error = campaign.load(&[invalid.path("s.kdl")]).unwrap_err();
+    assert_eq!(error.class(), ErrorClass::InvalidScenario);
+    assert!(error.to_string().contains("no-such-property"), "{error}");
+
+    let error = campaign.run(&[], &RunOptions::default()).unwrap_err();
+    assert_eq!(error.class(), ErrorClass::NothingSelected);
+
+    let project = Project::new("no-panic");
+    std::fs::write(project.path("out"), "a file").unwrap();
+    let scenarios = campaign.load(&[project.path("s.kdl")]).unwrap();
+    let error = campaign
+        .run(&scenarios, &project.options("1..1"))
+        .unwrap_err();
+    assert_eq!(error.class(), ErrorClass::Host);
+    assert_eq!(
+        error.code().unwrap().to_string(),
+        "chaosrun::run::unwritable"
+    );
+    assert!(error.downcast_ref::<OutputError>().is_some());
+}
