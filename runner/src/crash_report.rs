@@ -171,8 +171,8 @@ fn report_panic(message: &str, location: &str, details: &str) {
     let (command, print, runs) = {
         let state = context();
         let Some(state) = state.as_ref() else { return };
-        let own = RUN.with_borrow(Clone::clone);
-        let runs = own.map_or_else(|| state.runs.clone(), |own| vec![own]);
+        let current = RUN.with_borrow(Clone::clone);
+        let runs = current.map_or_else(|| state.runs.clone(), |current| vec![current]);
         (state.command.clone(), state.print, runs)
     };
     let mut text = format!(

@@ -3,9 +3,9 @@
 use super::progress::say;
 use super::{Exit, Failure, OrExit, interrupt};
 use crate::artifact::{
-    ArtifactError, ArtifactProgress, ArtifactStore, BootSnapshotStore, CacheUsage, DiskCache,
-    KernelArtifact,
+    ArtifactProgress, ArtifactStore, BootSnapshotStore, CacheUsage, DiskCache, KernelArtifact,
 };
+use crate::boot::class_of_artifact;
 use crate::outcome::text::shell_line;
 
 /// List, build or remove cached kernels and other artifacts.
@@ -48,21 +48,9 @@ impl ArtifactArgs {
 
 /// Opens the artifact cache for fetching and building, and installs the signal handlers that kill
 /// build tools when chaosrun exits.
-pub(super) fn open_store() -> Result<ArtifactStore, Failure> {
+fn open_store() -> Result<ArtifactStore, Failure> {
     interrupt::install();
     ArtifactStore::open(ArtifactProgress::detect()).or_exit(Exit::HostCannot)
-}
-
-/// The exit code for an unavailable artifact: a usage error for a bad name or file, otherwise a
-/// limitation of the host.
-pub(super) fn exit_of(error: &ArtifactError) -> Exit {
-    match error {
-        ArtifactError::Unknown { .. }
-        | ArtifactError::BadChoice { .. }
-        | ArtifactError::NotAFile { .. }
-        | ArtifactError::TooLarge { .. } => Exit::Usage,
-        _ => Exit::HostCannot,
-    }
 }
 
 fn list(store: &ArtifactStore, json: bool) -> Result<Exit, Failure> {
@@ -139,7 +127,7 @@ fn build(store: &ArtifactStore, names: &[String]) -> Result<Exit, Failure> {
     for name in names {
         let kernel = store
             .build(name)
-            .map_err(|error| Failure::new(exit_of(&error), error))?;
+            .map_err(|error| Failure::new(class_of_artifact(&error).into(), error))?;
         super::print(&format!("{name}: {}\n", describe_kernel(&kernel)));
     }
     Ok(Exit::Passed)

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use super::diagnostics::{MessageArgs, check_all};
+use super::diagnostics::MessageArgs;
 use super::progress::say;
 use super::{Exit, Failure, files};
 use crate::scenario::diag::DiagSeverity;
@@ -26,7 +26,7 @@ pub(super) struct CheckArgs {
 impl CheckArgs {
     pub(super) fn run(self) -> Result<Exit, Failure> {
         let mut exit = Exit::Passed;
-        for checked in check_all(&files::find(&self.files)?, true) {
+        for checked in files::check_all(&files::find(&self.files)?, true) {
             let (errors, warnings) = (
                 checked.count(DiagSeverity::Error),
                 checked.count(DiagSeverity::Warning),

@@ -19,7 +19,7 @@ const DEFAULT_ADDRESS: SocketAddr =
 #[derive(Debug, clap::Args)]
 pub(super) struct DashboardArgs {
     /// The output directory: the value of `--out`, by default `chaosrun-out/SCENARIO`.
-    folder: PathBuf,
+    dir: PathBuf,
     /// The address to listen on. Unless it is a loopback address, the URL contains a random token.
     #[arg(long, default_value_t = DEFAULT_ADDRESS, value_name = "ADDRESS:PORT")]
     listen: SocketAddr,
@@ -39,7 +39,7 @@ struct DashboardUnavailable {
 impl DashboardArgs {
     pub(super) fn run(self) -> Result<Exit, Failure> {
         let unavailable = |source| DashboardUnavailable { source };
-        let server = DashboardServer::new(WatchedDir::new(&self.folder), self.listen);
+        let server = DashboardServer::new(WatchedDir::new(&self.dir), self.listen);
         let server = server.map_err(unavailable).or_exit(Exit::HostCannot)?;
         print_url(&server);
         let interrupted = interrupt::watch();

@@ -2,7 +2,6 @@
 
 use std::io::{BufRead, IsTerminal};
 use std::net::{SocketAddr, TcpListener};
-use std::sync::atomic::Ordering;
 
 use miette::Diagnostic;
 use rustyline::DefaultEditor;
@@ -12,16 +11,14 @@ use thiserror::Error;
 use super::color::ColorChoice;
 use super::outputs::style;
 use super::progress::say;
-use super::recorded::{OpenRecording, RecordingArgs};
-use super::reproduce::{check_prefix, run_label};
+use super::recorded::RecordingArgs;
 use super::stdio::print_colored;
-use super::{Exit, Failure, OrExit, engines, interrupt, print, terminal_width};
+use super::{Exit, Failure, OrExit, interrupt, print, terminal_width};
 use crate::artifact::node_image::GuestSymbols;
-use crate::debug::session::{DebugError, DebugOutput, DebugSession, ProgramLookup};
+use crate::campaign::OpenRecording;
+use crate::debug::session::{DebugError, DebugOutput, DebugSession};
 use crate::outcome::text::shell_line;
 use crate::report::terminal::TerminalStyle;
-use crate::run::cluster::{self, ClusterError, HostResources};
-use crate::run::{RunError, RunObserver, RunProgress, RunSetup};
 
 /// Step through a recording forwards and backwards, or attach gdb.
 ///
@@ -39,11 +36,11 @@ pub(super) struct DebugArgs {
     /// Print each command's result as one line of JSON.
     #[arg(long)]
     json: bool,
-    /// Serve one node to gdb at this address (default: 127.0.0.1:1234).
+    /// Serve one node to gdb at this address [default: 127.0.0.1:1234].
     #[arg(long, value_name = "ADDRESS:PORT", num_args = 0..=1, require_equals = true,
           default_missing_value = "127.0.0.1:1234", conflicts_with = "commands")]
     gdb: Option<SocketAddr>,
-    /// The node to serve to gdb (default: the node of the first failure, or else the first node).
+    /// The node to serve to gdb [default: the node of the first failure, or else the first node].
     #[arg(long, value_name = "NAME", requires = "gdb")]
     node: Option<String>,
     /// When to use color.
@@ -51,15 +48,9 @@ pub(super) struct DebugArgs {
     color: ColorChoice,
 }
 
-/// A debug session cannot start, or one of its commands failed.
+/// A debugger command failed, or gdb cannot be served.
 #[derive(Debug, Error, Diagnostic)]
 pub(super) enum DebugCliError {
-    #[error("cannot replay the recording")]
-    #[diagnostic(code(chaosrun::debug::failed))]
-    Run { source: RunError },
-    #[error("cannot create the cluster")]
-    #[diagnostic(code(chaosrun::debug::cluster))]
-    Cluster { source: ClusterError },
     #[error("cannot listen on {address}")]
     #[diagnostic(
         code(chaosrun::debug::address),
@@ -77,23 +68,12 @@ pub(super) enum DebugCliError {
     Unknown { line: String, why: String },
 }
 
-/// Stops the initial replay on Ctrl-C.
-struct InterruptWatch;
-
-impl RunObserver for InterruptWatch {
-    fn look(&mut self, _: RunProgress) -> Option<String> {
-        let interrupted = interrupt::watch().load(Ordering::Relaxed);
-        interrupted.then(|| "it was interrupted".to_owned())
-    }
-}
-
 impl DebugArgs {
     pub(super) fn run(self) -> Result<Exit, Failure> {
         let opened = self.recorded.open()?;
         let variable = |name: &str| std::env::var(name).ok();
         let style = style(self.color, terminal_width(), variable);
-        let programs = |guest: &str| opened.program(guest);
-        let mut session = start_session(&opened, style, &programs)?;
+        let mut session = start_session(&opened, style)?;
         if let Some(address) = self.gdb {
             let node = self.node.unwrap_or_else(|| session.failing_node());
             let symbols = opened.symbols(&node);
@@ -115,39 +95,13 @@ impl DebugArgs {
 
 /// Replays a recording once, taking snapshots, and returns a session positioned at its first
 /// failure.
-pub(super) fn start_session<'a>(
-    opened: &'a OpenRecording,
+pub(super) fn start_session(
+    opened: &OpenRecording,
     style: TerminalStyle,
-    programs: ProgramLookup<'a>,
-) -> Result<DebugSession<'a>, Failure> {
-    let recording = &opened.recording;
-    let resources = HostResources {
-        engine_options: engines::EngineArgs::default().options(),
-        boots: opened.boots.clone(),
-        ..HostResources::default()
-    };
-    say(&format!("chaosrun: replaying {}", run_label(recording)));
-    let world = cluster::world(
-        &recording.plan,
-        &opened.inputs.images,
-        &recording.tape,
-        resources,
-    );
-    let mut world = world
-        .map_err(|source| DebugCliError::Cluster { source })
-        .or_exit(Exit::HostCannot)?;
-    world.set_jobs(opened.jobs());
-    let setup = RunSetup {
-        plan: &recording.plan,
-        tape: &recording.tape,
-        world,
-    };
-    let session = DebugSession::new(setup, style, programs, &mut InterruptWatch)
-        .map_err(|source| DebugCliError::Run { source })
-        .or_exit(Exit::HostCannot)?;
-    if !interrupt::take() {
-        check_prefix(recording, session.outcome())?;
-    }
+) -> Result<DebugSession<'_>, Failure> {
+    let session = opened.debug(style)?;
+    // Ctrl-C only cuts the replay short. The session continues with the part that has run.
+    interrupt::take();
     Ok(session)
 }
 

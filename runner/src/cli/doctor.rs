@@ -6,9 +6,7 @@ use miette::Diagnostic;
 use thiserror::Error;
 
 use super::{Exit, Failure, OrExit};
-
-#[path = "../doctor.rs"]
-mod probes;
+use crate::doctor::{current_exe, diagnose};
 
 /// The column at which the table wraps.
 const WIDTH: usize = 100;
@@ -38,7 +36,7 @@ impl DoctorArgs {
         if let Some(name) = self.probe {
             return one_probe(&name);
         }
-        let report = probes::diagnose(&probes::current_exe().or_exit(Exit::HostCannot)?);
+        let report = diagnose(&current_exe().or_exit(Exit::HostCannot)?);
         if self.json {
             super::print(&format!("{}\n", json(&report)));
         } else {
@@ -62,21 +60,6 @@ fn one_probe(name: &str) -> Result<Exit, Failure> {
         .or_exit(Exit::Usage)?;
     super::print(&json(&measurement));
     Ok(Exit::Passed)
-}
-
-// MOVED
-pub(super) fn kvm_bare_blocker() -> Result<Option<String>, Failure> {
-    probes::kvm_bare_blocker().or_exit(Exit::HostCannot)
-}
-
-// MOVED
-pub(super) fn kvm_linux_blocker() -> Result<Option<String>, Failure> {
-    probes::kvm_linux_blocker().or_exit(Exit::HostCannot)
-}
-
-// MOVED
-pub(super) fn auto_engine() -> Result<EngineKind, Failure> {
-    probes::auto_engine().or_exit(Exit::HostCannot)
 }
 
 fn grade_label(grade: ProbeGrade) -> &'static str {

@@ -5,9 +5,10 @@ use std::path::{Path, PathBuf};
 use miette::Diagnostic;
 use thiserror::Error;
 
-use super::diagnostics::{CheckedFile, MessageArgs};
+use super::diagnostics::MessageArgs;
 use super::progress::say;
 use super::{Exit, Failure, files};
+use crate::campaign::CheckedFile;
 use crate::outcome::text::shell_line;
 use crate::scenario::diag::{DiagSeverity, Diags};
 use crate::scenario::source::{ScenarioSyntax, SourceMap, read};

@@ -13,7 +13,7 @@ use std::fmt::Write;
 
 use clap::{Arg, ArgAction, Command, CommandFactory};
 
-use self::layout::{GROUPS, OptionLayout};
+use self::layout::{GROUPS, OptionLayout, REWORDED};
 use super::{Cli, exit};
 
 const USAGE: &str = "\
@@ -92,6 +92,12 @@ fn arrange(command: Command, parent: &str, globals: &[Arg]) -> Command {
     }
     for name in hidden.split_whitespace() {
         command = with_option(command, name, |arg| arg.hide(true));
+    }
+    for (_, id, value_name, help) in REWORDED.iter().filter(|entry| entry.0 == path) {
+        command = command.mut_args(|arg| match arg.get_id() == id {
+            true => arg.value_name(value_name).help(help).long_help(None),
+            false => arg,
+        });
     }
     command
 }

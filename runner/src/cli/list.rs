@@ -4,8 +4,9 @@ use std::path::{Path, PathBuf};
 
 use serde::Serialize;
 
-use super::diagnostics::{CheckedFile, check_all, write};
+use super::diagnostics::write;
 use super::{Exit, Failure, OrExit, files, print};
+use crate::campaign::CheckedFile;
 use crate::filter::{FilterSubject, SelectionArgs};
 use crate::outcome::text;
 use crate::outcome::time::counted;
@@ -60,10 +61,10 @@ struct ListDocument<'a> {
 impl ListArgs {
     pub(super) fn run(self) -> Result<Exit, Failure> {
         let selector = self.selection.parse().or_exit(Exit::Usage)?;
-        files::check_exist(&self.paths)?;
+        crate::campaign::files::check_exist(&self.paths)?;
         let (mut all, mut fragments) = (Vec::new(), Vec::new());
         let mut invalid = false;
-        for checked in check_all(&files::find(&self.paths)?, true) {
+        for checked in files::check_all(&files::find(&self.paths)?, true) {
             invalid |= print_diagnostics(&checked);
             if checked.fragment {
                 fragments.push(checked.path.display().to_string());

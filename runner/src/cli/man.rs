@@ -15,26 +15,23 @@ use super::{Exit, Failure, OrExit, help};
 #[derive(Debug, clap::Args)]
 pub(super) struct ManArgs {
     /// The output directory. It is created if necessary.
-    folder: PathBuf,
+    dir: PathBuf,
 }
 
 #[derive(Debug, Error, Diagnostic)]
-#[error("cannot write man pages to `{}`", folder.display())]
+#[error("cannot write man pages to `{}`", dir.display())]
 #[diagnostic(code(chaosrun::man::write))]
 struct ManError {
-    folder: PathBuf,
+    dir: PathBuf,
     source: io::Error,
 }
 
 impl ManArgs {
     pub(super) fn run(self) -> Result<Exit, Failure> {
-        let Self { folder: dir } = self;
+        let Self { dir } = self;
         std::fs::create_dir_all(&dir)
             .and_then(|()| clap_mangen::generate_to(help::command(), &dir))
-            .map_err(|source| ManError {
-                folder: dir,
-                source,
-            })
+            .map_err(|source| ManError { dir, source })
             .or_exit(Exit::Usage)?;
         Ok(Exit::Passed)
     }

@@ -6,7 +6,6 @@
 //! entries to the tables in `help/layout.rs`.
 
 use std::ffi::{OsStr, OsString};
-use std::num::NonZeroUsize;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::process::ExitCode;
@@ -16,43 +15,34 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
 mod artifact;
 mod boot;
-mod boots;
+mod campaign;
 mod causes;
 mod check;
 mod color;
 mod completions;
-mod current;
 mod dashboard;
 mod debug;
 mod diagnostics;
 mod dlog;
 mod doctor;
-mod edits;
 mod engines;
 mod exit;
 mod explain;
 mod explore;
 mod files;
-mod findings;
 mod fmt;
-mod gaps;
 mod guest;
 mod help;
-mod inputs;
 mod interrupt;
 mod list;
 mod logging;
 mod man;
 mod minimize;
 mod new;
-mod out;
 mod outputs;
 mod pack;
-mod placed;
 mod plan;
 mod progress;
-mod ready;
-mod recompile;
 mod recorded;
 mod replay;
 mod reproduce;
@@ -61,22 +51,17 @@ mod run;
 mod schema;
 mod searching;
 mod seeds;
-mod session;
 mod shell;
-mod smallest;
 mod snapshot;
 mod stdio;
-mod sweep;
 mod triage;
 mod units;
 mod verify;
-mod verify_scenario;
 mod whatif;
 
 pub use exit::{Exit, Failure, OrExit};
 
 use crate::crash_report;
-use crate::debug::dlog_diff; // MOVED
 use crate::scenario::source::ScenarioSyntax;
 use stdio::print;
 
@@ -200,7 +185,9 @@ pub(crate) fn guarded(run: impl FnOnce() -> Result<Exit, Failure>) -> Exit {
         Ok(Ok(Exit::Passed)) if crash_report::has_panicked() => Exit::Internal,
         Ok(Ok(exit)) => exit,
         Ok(Err(failure)) => {
-            stdio::print_error(&failure.report);
+            if !failure.is_reported() {
+                stdio::print_error(&failure.report);
+            }
             failure.exit
         }
         Err(_) => Exit::Internal,
@@ -239,12 +226,6 @@ fn parse(args: Vec<OsString>) -> Result<Cli, clap::Error> {
         }
     }
     Cli::from_arg_matches(&matches)
-}
-
-/// The number of threads: `jobs` if given, or else one per core.
-fn cores(jobs: Option<NonZeroUsize>) -> usize {
-    let all = || std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
-    jobs.map_or_else(all, NonZeroUsize::get)
 }
 
 /// The width of stdout in columns, if it is a terminal.

@@ -10,12 +10,12 @@ use crate::starter;
 #[derive(Debug, clap::Args)]
 pub(super) struct NewArgs {
     /// A new or empty directory. Its name becomes the project's name.
-    folder: PathBuf,
+    dir: PathBuf,
 }
 
 impl NewArgs {
     pub(super) fn run(self) -> Result<Exit, Failure> {
-        let dir = &self.folder;
+        let dir = &self.dir;
         let name = starter::write(dir).or_exit(Exit::Usage)?;
         print(&format!(
             "created {name}: a counter that loses acknowledged writes, and a client that checks it

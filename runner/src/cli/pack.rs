@@ -2,12 +2,8 @@
 
 use std::path::PathBuf;
 
-use miette::Diagnostic;
-use thiserror::Error;
-
 use super::recorded::RecordingArgs;
-use super::{Exit, Failure, OrExit, print};
-use crate::recording::{self, RecordingFileError};
+use super::{Exit, Failure, print};
 
 /// Make a recording self-contained, for replay without a network.
 ///
@@ -21,29 +17,11 @@ pub(super) struct PackArgs {
     output: PathBuf,
 }
 
-#[derive(Debug, Error, Diagnostic)]
-#[error("cannot write `{}`", path.display())]
-#[diagnostic(code(chaosrun::recording::unwritable))]
-struct PackWriteError {
-    path: PathBuf,
-    source: RecordingFileError,
-}
-
 impl PackArgs {
     pub(super) fn run(self) -> Result<Exit, Failure> {
         let mut opened = self.recorded.open()?;
         let path = self.output;
-        let bundle = opened.inputs.pack(&opened.recording);
-        let written = bundle.map_err(RecordingFileError::from).and_then(|bundle| {
-            opened.recording.embed(&bundle);
-            recording::write(&path, &opened.recording)
-        });
-        written
-            .map_err(|source| PackWriteError {
-                path: path.clone(),
-                source,
-            })
-            .or_exit(Exit::HostCannot)?;
+        opened.pack(&path)?;
         let size = std::fs::metadata(&path).map_or(0, |file| file.len());
         print(&format!(
             "{}: {} KiB\n",

@@ -2,10 +2,11 @@
 
 use std::path::PathBuf;
 
-use super::diagnostics::{CheckedFile, MessageArgs, check_all, write};
+use super::diagnostics::{MessageArgs, write};
 use super::progress::say;
 use super::stdio::write_exact;
 use super::{Exit, Failure, files};
+use crate::campaign::CheckedFile;
 use crate::plan::canonical;
 use crate::scenario::diag::DiagSeverity;
 
@@ -30,7 +31,7 @@ pub(super) struct PlanArgs {
 impl PlanArgs {
     pub(super) fn run(self) -> Result<Exit, Failure> {
         let mut exit = Exit::Passed;
-        for checked in check_all(&files::find(&self.files)?, false) {
+        for checked in files::check_all(&files::find(&self.files)?, false) {
             if self.messages.show(&checked).is_err() {
                 return Ok(Exit::Internal);
             }

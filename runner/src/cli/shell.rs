@@ -23,8 +23,8 @@ pub(super) struct ShellArgs {
     /// The node. It must have `sh`, as nodes built from packages, a tree or an image do.
     node: String,
     /// A virtual time since power-on such as `4.2s`, or `start`, `ready`, `failure` or `end`
-    /// (default: the first failure, or else the end).
-    #[arg(long, value_name = "MOMENT")]
+    /// [default: the first failure, or else the end].
+    #[arg(long, value_name = "TIME")]
     at: Option<String>,
 }
 
@@ -33,7 +33,7 @@ impl ShellArgs {
         let opened = self.recorded.open()?;
         let variable = |name: &str| std::env::var(name).ok();
         let style = style(ColorChoice::Never, terminal_width(), variable);
-        let mut session = debug::start_session(&opened, style, &|_| None)?;
+        let mut session = debug::start_session(&opened, style)?;
         if let Some(time) = &self.at {
             debug::execute(&mut session, &format!("goto {time}")).or_exit(Exit::Usage)?;
         }

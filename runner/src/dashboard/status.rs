@@ -79,7 +79,7 @@ impl WatchedDir {
 
     /// The first finding of each failed property, by property name.
     fn finding_files(&self) -> BTreeMap<String, FindingFile> {
-        let mut told = BTreeMap::new();
+        let mut by_property = BTreeMap::new();
         for dir in self.finding_dirs() {
             let files = fs::read_dir(self.0.join(&dir).join("findings"))
                 .into_iter()
@@ -94,11 +94,13 @@ impl WatchedDir {
                 if let Some(finding) = finding {
                     let dir = dir.clone();
                     let property = finding.property.clone();
-                    told.entry(property).or_insert(FindingFile { finding, dir });
+                    by_property
+                        .entry(property)
+                        .or_insert(FindingFile { finding, dir });
                 }
             }
         }
-        told
+        by_property
     }
 
     /// The complete current status, in the form that the page's script expects.
@@ -131,7 +133,7 @@ impl WatchedDir {
                 "at_ns": found.first.at_ns,
                 "round": found.first.round,
                 "arm": found.first.arm.name(),
-                "told": files.get(property).map(|files| self.finding_details(files)),
+                "told": files.get(property).map(|file| self.finding_details(file)),
             })
         };
         let name = match saved.variant.as_str() {

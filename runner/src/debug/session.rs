@@ -26,10 +26,11 @@ use crate::outcome::model::Verdict;
 use crate::outcome::text;
 use crate::outcome::time::{human_duration, seconds_nanos};
 use crate::plan::Plan;
+use crate::replay::ReplayTimeline;
 use crate::report::faults::{FaultSpan, FaultSpans};
 use crate::report::terminal::{self, TerminalStyle};
 use crate::report::timeline::describe_frame;
-use crate::run::{ReplayTimeline, RunError, RunObserver, RunOutcome, RunSetup};
+use crate::run::{RunError, RunObserver, RunOutcome, RunSetup};
 
 use commands::{DebugCommand, PromptLine};
 pub use files::ProgramLookup;

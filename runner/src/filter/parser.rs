@@ -165,11 +165,11 @@ impl FilterParser<'_> {
         };
         match NameMatcher::parse(argument, predicate.default_operator()) {
             Ok(matcher) => Ok(FilterExpr::Test(predicate, matcher)),
-            Err(wrong) => {
+            Err(error) => {
                 let span =
-                    argument_span.start + wrong.span.start..argument_span.start + wrong.span.end;
-                let help = Some(wrong.help.to_owned());
-                Err(self.error(wrong.code, &wrong.message, &wrong.label, span, help))
+                    argument_span.start + error.span.start..argument_span.start + error.span.end;
+                let help = Some(error.help.to_owned());
+                Err(self.error(error.code, &error.message, &error.label, span, help))
             }
         }
     }

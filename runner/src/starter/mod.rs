@@ -55,7 +55,7 @@ chaosrun-sdk = { path = "sdk" }
 
 /// The project's files: relative paths and contents.
 fn files(name: &str) -> Vec<(PathBuf, String)> {
-    let own = [
+    let project = [
         (format!("{name}.kdl"), include_str!("scenario.kdl")),
         ("README.md".into(), include_str!("README.md")),
         ("Cargo.toml".into(), MANIFEST),
@@ -69,8 +69,8 @@ fn files(name: &str) -> Vec<(PathBuf, String)> {
         ),
         (".gitignore".into(), "/target\n/chaosrun-out\n"),
     ];
-    let own = own.map(|(path, text)| (path.into(), text.replace("NAME", name)));
-    own.into_iter().chain(sdk::files()).collect()
+    let project = project.map(|(path, text)| (path.into(), text.replace("NAME", name)));
+    project.into_iter().chain(sdk::files()).collect()
 }
 
 /// Writes the project into a new or empty directory, and returns its name, which is that of the

@@ -52,6 +52,22 @@ const SEARCH_EXECUTION: Section = ("Execution", "jobs replay boot interpret no-b
 const REPLAY_EXECUTION: Section = ("Execution", "jobs boot no-build");
 const MACHINE: Section = ("Machine", "memory vcpus cmdline interleave avx2 model");
 
+/// Shared arguments that mean something else in one command: command, id, value name and help.
+pub(super) const REWORDED: &[(&str, &str, &str, &str)] = &[
+    (
+        "verify",
+        "kernel",
+        "SCENARIO|KERNEL",
+        "A scenario file, a directory of scenarios, or a kernel as for `chaosrun boot`",
+    ),
+    (
+        "minimize",
+        "out",
+        "DIR",
+        "The output directory [default: `minimal` next to the recording]",
+    ),
+];
+
 /// The layout of a command, such as `run` or `snapshot take`.
 pub(super) fn options_of(path: &str) -> OptionLayout {
     let found = LAYOUTS.iter().find(|(name, ..)| *name == path);

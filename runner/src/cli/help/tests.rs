@@ -94,6 +94,17 @@ fn help_lists_the_options_of_the_sections_in_order() {
 }
 
 #[test]
+fn reworded_arguments_exist() {
+    for (path, _, _, help) in REWORDED {
+        let shown = help_of(path)
+            .split_whitespace()
+            .collect::<Vec<_>>()
+            .join(" ");
+        assert!(shown.contains(help), "{shown}");
+    }
+}
+
+#[test]
 fn options_without_effect_are_accepted_but_not_listed() {
     for (path, arguments) in [
         ("new", "demo --no-build"),

@@ -17,9 +17,9 @@ use serde::Serialize;
 
 use super::threads::QUERY_TIMEOUT_NS;
 use super::{DebugError, DebugOutput, DebugSession};
+use crate::guest_exec::{encode_request, run};
 use crate::outcome::text;
 use crate::outcome::time::counted;
-use crate::run::guest_exec::{encode_request, run};
 
 /// The maximum number of byte ranges listed per disk.
 const RANGES_MAX: usize = 16;

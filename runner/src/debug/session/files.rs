@@ -14,7 +14,7 @@ use super::threads::{CodeMapping, ProcessTable, QUERY_TIMEOUT_NS};
 use super::{DebugError, DebugSession};
 use chaosrun_vmm::world::World;
 
-use crate::run::guest_exec::fetch;
+use crate::guest_exec::fetch;
 
 /// The maximum number of addresses listed for an ambiguous symbol.
 const MATCHES_MAX: usize = 8;

@@ -12,9 +12,9 @@ use serde_json::json;
 
 use super::vcpu::{aligned_watchpoints, in_user_mode};
 use super::{DebugError, DebugOutput, DebugSession};
+use crate::guest_exec::{CommandOutput, encode_request, run};
 use crate::outcome::text;
 use crate::outcome::time::human_duration;
-use crate::run::guest_exec::{CommandOutput, encode_request, run};
 
 /// A script that runs one shell line and saves the environment and working directory for the next.
 /// Each line is a separate command from the host, so no shell process persists.

@@ -12,8 +12,8 @@ use syscalls::Sysno;
 
 use super::vcpu::in_user_mode;
 use super::{DebugError, DebugOutput, DebugSession};
+use crate::guest_exec::{AddressSpaceMarker, encode_request, find_address_spaces, run};
 use crate::outcome::text;
-use crate::run::guest_exec::{AddressSpaceMarker, encode_request, find_address_spaces, run};
 
 /// The time limit for a query to init, in nanoseconds of virtual time.
 pub(super) const QUERY_TIMEOUT_NS: u64 = 5_000_000_000;

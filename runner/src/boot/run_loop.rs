@@ -1,84 +1,105 @@
-//! Runs one machine to its end, in steps of virtual time between which the world outside is looked
-//! at: the console, the user's Ctrl-C, and the time limit.
+//! The run loop for a single machine without a scenario. It advances in steps of virtual time, and
+//! between steps checks the console, the cancellation flag and the time limit.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::fmt;
+use std::sync::atomic::Ordering;
 
 use chaosrun_vmm::engine::EngineError;
 use chaosrun_vmm::machine::{Machine, MachineStop, StateHash};
 use chaosrun_vmm::time::VirtTime;
 
-use super::progress::say;
+use crate::campaign::Campaign;
+use crate::host_memory::shortage;
 use crate::property::no_panic::KERNEL_PANIC;
 use crate::recording::MachineEventLog;
-use crate::run::host_memory::shortage;
 
-/// The length of a step in nanoseconds of virtual time. It decides at which moment a run that waits
-/// for a pattern ends, so it is a constant.
+/// The length of a step in virtual nanoseconds. It determines when a run that waits for console
+/// text ends, so it is not configurable.
 const STEP_NS: u64 = 10_000_000;
 
-/// When a run is over, and how often its state is hashed.
+/// When a run ends, and how often its state is hashed. Start from the default and assign fields.
 #[derive(Debug, Clone, Default)]
-pub(super) struct MachineLimits {
-    /// The text that ends the run when the console shows it.
+#[non_exhaustive]
+pub struct MachineLimits {
+    /// End the run when the console prints this text.
     pub until: Option<String>,
-    /// The end in nanoseconds of virtual time.
+    /// End the run at this virtual time, in nanoseconds.
     pub end: Option<u64>,
-    /// The distance of state hashes in nanoseconds of virtual time.
+    /// The interval between state hashes, in virtual nanoseconds.
     pub hash_every: Option<u64>,
 }
 
-/// Why a run is over.
+/// Why a run ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum MachineEnd {
-    /// The console showed the text that was waited for.
+#[non_exhaustive]
+pub enum MachineEnd {
+    /// The console printed the expected text.
     Found,
-    /// The time is up.
+    /// The virtual time limit was reached.
     TimeUp,
-    /// The user pressed Ctrl-C, memory ran out, or the listener does not want more.
+    /// The run was cancelled, memory ran out, or the listener asked to stop.
     Interrupted,
     /// The machine stopped by itself.
     Stopped(MachineStop),
 }
 
-/// How a run went.
+impl fmt::Display for MachineEnd {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Found => "the text was found",
+            Self::TimeUp => "time limit reached",
+            Self::Interrupted => "interrupted",
+            Self::Stopped(MachineStop::PowerOff) => "powered off",
+            Self::Stopped(MachineStop::Reset) => "reset",
+            Self::Stopped(MachineStop::TripleFault { .. }) => "triple fault",
+            Self::Stopped(MachineStop::HaltedForever { .. }) => "halted forever",
+            Self::Stopped(MachineStop::Unimplemented(_)) => "unimplemented instruction",
+            Self::Stopped(MachineStop::Reached) => "stopped",
+        })
+    }
+}
+
+/// The result of running a machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct MachineSummary {
-    /// Why it is over.
+#[non_exhaustive]
+pub struct MachineSummary {
+    /// Why the run ended.
     pub end: MachineEnd,
     /// Whether the guest's kernel panicked.
     pub panicked: bool,
 }
 
-/// What a run tells while it is under way.
-pub(super) trait MachineListener {
-    /// The console printed something.
+/// Receives a machine's console output and state hashes while it runs.
+pub trait MachineListener {
+    /// Called with new console output.
     fn console(&mut self, bytes: &[u8]);
-    /// A state hash was taken. False ends the run.
+    /// Called with each state hash. Returning false ends the run.
     fn hash(&mut self, hash: StateHash) -> bool;
 }
 
-/// Runs a new machine until it is over. If states are hashed, the last state is, too.
+/// Runs a new machine to its end. If hashing is enabled, the final state is hashed too.
 pub(super) fn run(
+    campaign: &Campaign,
     machine: &mut Machine,
     limits: &MachineLimits,
-    interrupt: &AtomicBool,
     listener: &mut dyn MachineListener,
 ) -> Result<MachineSummary, EngineError> {
     let mut log = MachineEventLog::new(false);
-    let summary = resume(machine, &mut log, limits, interrupt, listener)?;
+    let summary = resume(campaign, machine, &mut log, limits, listener)?;
     hash_last(machine, &log, limits, listener)?;
     Ok(summary)
 }
 
-/// Runs `machine` on until it is over. The listener is told again what came of it so far, as if it had been
-/// there. [`hash_last`] belongs behind it.
+/// Continues a machine to its end. The listener first receives the console output and the last hash
+/// from `log`, as if it had observed the run from power-on. Call [`hash_last`] afterwards.
 pub(super) fn resume(
+    campaign: &Campaign,
     machine: &mut Machine,
     log: &mut MachineEventLog,
     limits: &MachineLimits,
-    interrupt: &AtomicBool,
     listener: &mut dyn MachineListener,
 ) -> Result<MachineSummary, EngineError> {
+    let cancelled = campaign.start_running();
     let mut until = limits
         .until
         .as_deref()
@@ -101,7 +122,8 @@ pub(super) fn resume(
     if let Some(hash) = &log.hash {
         listener.hash(hash.clone());
     }
-    // Where it was looked at before, it is looked at again, for others look for something else.
+    // If the machine was saved at a polling point, poll there again, because this run may have
+    // different limits.
     let mut repeat_poll = log.on_beat;
     let end = loop {
         let now = machine.now();
@@ -109,7 +131,7 @@ pub(super) fn resume(
             .hash_every
             .map_or(VirtTime(u64::MAX), |every| log.hashed.after(every));
         let limit = VirtTime(limits.end.unwrap_or(u64::MAX));
-        // Steps end at multiples of their length, wherever the last one ended.
+        // Steps end at multiples of the step length, wherever the previous step ended.
         let step = VirtTime((now.0 / STEP_NS).saturating_add(1).saturating_mul(STEP_NS));
         let next_poll = if repeat_poll {
             now
@@ -138,10 +160,10 @@ pub(super) fn resume(
             break MachineEnd::Stopped(stop);
         } else if machine.now() >= limit {
             break MachineEnd::TimeUp;
-        } else if interrupt.load(Ordering::Relaxed) {
+        } else if cancelled.load(Ordering::Relaxed) {
             break MachineEnd::Interrupted;
         } else if let Some(why) = shortage() {
-            say(&format!("chaosrun: {why}"));
+            campaign.note(&why);
             break MachineEnd::Interrupted;
         }
     };
@@ -151,7 +173,7 @@ pub(super) fn resume(
     })
 }
 
-/// Hashes the last state, if states are hashed and that was not yet.
+/// Hashes the final state, if hashing is enabled and that state has no hash yet.
 pub(super) fn hash_last(
     machine: &mut Machine,
     log: &MachineEventLog,
@@ -164,7 +186,8 @@ pub(super) fn hash_last(
     Ok(())
 }
 
-/// Whether a run with these limits comes to where a machine was kept at `now`, and is not over before.
+/// Whether a run with these limits would reach `now`, the time of a snapshot with this `log`,
+/// without ending earlier.
 pub(super) fn reaches(log: &MachineEventLog, now: VirtTime, limits: &MachineLimits) -> bool {
     let text = limits.until.as_deref().unwrap_or_default().as_bytes();
     let mut matcher = StreamMatcher::new(text);
@@ -177,10 +200,10 @@ pub(super) fn reaches(log: &MachineEventLog, now: VirtTime, limits: &MachineLimi
     !found && limits.end.is_none_or(|end| now.0 <= end)
 }
 
-/// Looks for a text in a stream that arrives in pieces.
+/// Searches for a byte string in a stream that arrives in chunks.
 struct StreamMatcher {
     text: Vec<u8>,
-    /// The end of what came so far, too short to hold the text.
+    /// The end of the stream so far, always shorter than `text`.
     tail: Vec<u8>,
     found: bool,
 }

@@ -1,21 +1,20 @@
-//! The starting state of `chaosrun boot`: power-on, a cached snapshot of an identical earlier boot,
+//! The starting state of a single machine: power-on, a cached snapshot of an identical earlier boot,
 //! or a snapshot file.
 
 use std::path::Path;
 
 use chaosrun_vmm::SOURCES;
-use chaosrun_vmm::engine::{EngineKind, EngineOptions};
+use chaosrun_vmm::engine::EngineKind;
 use chaosrun_vmm::machine::{Machine, MachineError};
 use chaosrun_vmm::model::MachineModel;
 use miette::Diagnostic;
 use thiserror::Error;
 
-use super::super::artifact::open_store;
-use super::super::guest::{LoadedGuest, MachineArgs, boot_refused};
-use super::super::progress::say;
-use super::super::session::{self, MachineLimits};
-use super::super::{Exit, Failure, OrExit};
+use super::guest::{LoadedGuest, MachineOptions, boot_refused};
+use super::run_loop::{self, MachineLimits};
 use crate::artifact::DiskCache;
+use crate::campaign::error::Classify;
+use crate::campaign::{Campaign, CampaignError, ErrorClass};
 use crate::outcome::time::human_duration;
 use crate::recording::{
     MachineEventLog, MachineSnapshot, MachineSnapshotError, MachineSpec, RecordingFileError,
@@ -74,8 +73,8 @@ enum SavedMachineError {
 /// A machine that is ready to run, with the state needed to snapshot it afterwards.
 pub(super) struct BootSession {
     pub machine: Machine,
-    pub course: MachineEventLog,
-    pub hardware: MachineSpec,
+    pub log: MachineEventLog,
+    pub spec: MachineSpec,
     /// The cache entry for this machine; `None` if caching is off.
     cache: Option<MachineCacheSlot>,
 }
@@ -89,12 +88,14 @@ struct MachineCacheSlot {
 impl MachineCacheSlot {
     /// The entry for a machine. The key includes the hash interval, which affects the hash chain.
     fn of(
-        hardware: &MachineSpec,
+        campaign: &Campaign,
+        spec: &MachineSpec,
         model: MachineModel,
         limits: &MachineLimits,
-    ) -> Result<Self, Failure> {
-        let files = DiskCache::for_machine_snapshots(&open_store()?).or_exit(Exit::HostCannot)?;
-        let parts = (SOURCES, model, hardware, limits.hash_every);
+    ) -> Result<Self, CampaignError> {
+        let files =
+            DiskCache::for_machine_snapshots(&campaign.store()?).classify(ErrorClass::Host)?;
+        let parts = (SOURCES, model, spec, limits.hash_every);
         let text = serde_json::to_vec(&parts).unwrap_or_default();
         let name = format!("{:.32}", blake3::hash(&text).to_hex());
         Ok(Self { files, name })
@@ -104,9 +105,10 @@ impl MachineCacheSlot {
     /// damaged entry is reported and removed.
     fn find(
         &self,
+        campaign: &Campaign,
         limits: &MachineLimits,
-        options: EngineOptions,
     ) -> Option<(Machine, MachineEventLog)> {
+        let options = campaign.options().engine;
         let file = self.files.load(&self.name)?;
         let found = MachineSnapshot::from_bytes(&file).map_err(|error| error.to_string());
         let found = found
@@ -114,14 +116,14 @@ impl MachineCacheSlot {
         let found =
             found.and_then(|snapshot| snapshot.resume(options).map_err(|error| error.to_string()));
         match found {
-            Ok((machine, course)) => {
-                session::reaches(&course, machine.now(), limits).then_some((machine, course))
+            Ok((machine, log)) => {
+                run_loop::reaches(&log, machine.now(), limits).then_some((machine, log))
             }
             Err(why) => {
                 let path = self.files.path(&self.name);
                 let path = path.display();
-                say(&format!(
-                    "chaosrun: ignoring the cached snapshot {path} and booting again: {why}"
+                campaign.note(&format!(
+                    "ignoring the cached snapshot {path} and booting again: {why}"
                 ));
                 self.files.remove(&self.name);
                 None
@@ -131,72 +133,86 @@ impl MachineCacheSlot {
 }
 
 impl BootSession {
-    /// Creates or restores the machine that `args` describe. `cached` allows using the cache.
-    pub fn new(args: MachineArgs, limits: &MachineLimits, cached: bool) -> Result<Self, Failure> {
-        if let Some(snapshot) = open(&args.kernel)? {
-            return Self::from_file(snapshot, args, limits);
+    /// Creates or restores the machine that `options` describe.
+    pub fn new(
+        campaign: &Campaign,
+        options: MachineOptions,
+        limits: &MachineLimits,
+        use_cache: bool,
+    ) -> Result<Self, CampaignError> {
+        if let Some(snapshot) = read_snapshot(&options.kernel)? {
+            return Self::from_file(campaign, snapshot, options.kernel, limits);
         }
-        let (options, model) = (args.engine_options(), args.model);
-        let guest = LoadedGuest::load(args)?;
-        let hardware = guest.hardware();
-        let exact = hardware.engine == EngineKind::Exact;
-        let cache = (cached && exact).then(|| MachineCacheSlot::of(&hardware, model, limits));
+        let model = options.model;
+        let guest = LoadedGuest::load(campaign, options)?;
+        let spec = guest.spec();
+        let exact = spec.engine == EngineKind::Exact;
+        let cache =
+            (use_cache && exact).then(|| MachineCacheSlot::of(campaign, &spec, model, limits));
         let cache = cache.transpose()?;
-        let cached_machine = cache.as_ref().and_then(|cache| cache.find(limits, options));
-        let (machine, course) = match cached_machine {
+        let cached_machine = cache
+            .as_ref()
+            .and_then(|cache| cache.find(campaign, limits));
+        let (machine, log) = match cached_machine {
             Some(cached_machine) => cached_machine,
-            None => (guest.machine(&hardware)?, MachineEventLog::new(true)),
+            None => (guest.machine(&spec)?, MachineEventLog::new(true)),
         };
         Ok(Self {
             machine,
-            course,
-            hardware,
+            log,
+            spec,
             cache,
         })
     }
 
     fn from_file(
+        campaign: &Campaign,
         snapshot: MachineSnapshot,
-        args: MachineArgs,
+        path: String,
         limits: &MachineLimits,
-    ) -> Result<Self, Failure> {
-        let options = args.engine_options();
-        let path = args.kernel;
-        let (machine, course) = match snapshot.resume(options) {
+    ) -> Result<Self, CampaignError> {
+        let options = campaign.options().engine;
+        let (machine, log) = match snapshot.resume(options) {
             Ok(resumed) => resumed,
             Err(MachineSnapshotError::Machine(source @ MachineError::Engine(_))) => {
                 return Err(boot_refused(&path, source));
             }
             Err(source) => {
-                return Err(SavedMachineError::ResumeFailed { path, source }).or_exit(Exit::Usage);
+                return Err(SavedMachineError::ResumeFailed { path, source })
+                    .classify(ErrorClass::Usage);
             }
         };
         if limits.end.is_some_and(|end| end < snapshot.at_ns) {
             let now_ns = snapshot.at_ns;
-            return Err(SavedMachineError::Past { path, now_ns }).or_exit(Exit::Usage);
+            return Err(SavedMachineError::Past { path, now_ns }).classify(ErrorClass::Usage);
         }
         Ok(Self {
             machine,
-            course,
-            hardware: snapshot.hardware,
+            log,
+            spec: snapshot.hardware,
             cache: None,
         })
     }
 
     /// Saves a snapshot to `file` if given, and to the cache if `executed` reaches
     /// [`CACHE_THRESHOLD`].
-    pub fn save(&mut self, file: Option<&Path>, executed: u64) -> Result<(), Failure> {
+    pub fn save(
+        &mut self,
+        campaign: &Campaign,
+        file: Option<&Path>,
+        executed: u64,
+    ) -> Result<(), CampaignError> {
         let cache = self.cache.take().filter(|_| executed >= CACHE_THRESHOLD);
         if file.is_none() && cache.is_none() {
             return Ok(());
         }
-        let snapshot = MachineSnapshot::new(self.hardware.clone(), &mut self.machine, &self.course);
+        let snapshot = MachineSnapshot::new(self.spec.clone(), &mut self.machine, &self.log);
         let snapshot = match snapshot {
             Ok(snapshot) => snapshot,
             // The cache is only an optimization.
             Err(_) if file.is_none() => return Ok(()),
             Err(source) => {
-                return Err(SavedMachineError::SaveFailed { source }).or_exit(Exit::HostCannot);
+                return Err(SavedMachineError::SaveFailed { source }).classify(ErrorClass::Host);
             }
         };
         if let Some(file) = file {
@@ -207,7 +223,7 @@ impl BootSession {
             snapshot
                 .write(file)
                 .map_err(unwritable)
-                .or_exit(Exit::HostCannot)?;
+                .classify(ErrorClass::Host)?;
         }
         if let Some(MachineCacheSlot { files, name }) = cache {
             // A failed write only means that the next boot is executed again.
@@ -219,8 +235,8 @@ impl BootSession {
             };
             if let Err(why) = bytes.and_then(store) {
                 let path = files.path(&name);
-                say(&format!(
-                    "chaosrun: cannot cache the machine as {}: {why}",
+                campaign.note(&format!(
+                    "cannot cache the machine as {}: {why}",
                     path.display()
                 ));
             }
@@ -233,18 +249,20 @@ impl BootSession {
 ///
 /// # Errors
 /// The snapshot is damaged, or this build cannot resume it.
-pub(in super::super) fn open(path: &str) -> Result<Option<MachineSnapshot>, Failure> {
+fn read_snapshot(path: &str) -> Result<Option<MachineSnapshot>, CampaignError> {
     if !Path::new(path).is_file() {
         return Ok(None);
     }
     let path = path.to_owned();
     match MachineSnapshot::read(Path::new(&path)) {
         Ok(Some(snapshot)) if !snapshot.can_resume() => {
-            Err(SavedMachineError::OtherBuild { path }).or_exit(Exit::Usage)
+            Err(SavedMachineError::OtherBuild { path }).classify(ErrorClass::Usage)
         }
         Ok(snapshot) => Ok(snapshot),
         // The kernel loader reports an unreadable file with a better message.
         Err(RecordingFileError::Io(_)) => Ok(None),
-        Err(source) => Err(SavedMachineError::Unusable { path, source }).or_exit(Exit::Usage),
+        Err(source) => {
+            Err(SavedMachineError::Unusable { path, source }).classify(ErrorClass::Usage)
+        }
     }
 }

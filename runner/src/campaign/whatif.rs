@@ -1,0 +1,190 @@
+//! Rerunning a recording with [changes](RunChanges) or an edited scenario, next to its original run.
+
+use std::path::{Path, PathBuf};
+
+use miette::Diagnostic;
+use thiserror::Error;
+
+use super::bundler::ImageBundler;
+use super::error::{CampaignError, Classify, ErrorClass, ReportedError};
+use super::{CampaignEvent, CheckedFile, OpenRecording, SeedChoice, SelectedScenario};
+use crate::artifact::node_image::NodeImage;
+use crate::debug::faults::{RecordedFault, SOURCE_NAME};
+use crate::debug::whatif::{RejectedChange, RunChanges};
+use crate::plan::PlanOrigins;
+use crate::recording::{self, Recording, RecordingFileError, RunInputs};
+use crate::run::RunOutcome;
+use crate::run::batch::RunTask;
+use crate::scenario::diag::{DiagFormat, render};
+
+/// The edited scenario does not match, or the new recording cannot be saved.
+#[derive(Debug, Error, Diagnostic)]
+enum WhatIfError {
+    #[error("`{}` does not contain the recorded scenario `{name}`", file.display())]
+    #[diagnostic(
+        code(chaosrun::whatif::other_scenario),
+        help("copy the recorded scenario and edit it without changing its name")
+    )]
+    OtherScenario { file: PathBuf, name: String },
+    #[error("cannot write `{}`", path.display())]
+    #[diagnostic(code(chaosrun::whatif::unwritable))]
+    Unwritable {
+        path: PathBuf,
+        source: RecordingFileError,
+    },
+}
+
+/// The unchanged replay of a recording, from which modified runs are derived.
+pub struct WhatIfBaseline<'a> {
+    /// The events and verdicts of the original run.
+    pub outcome: RunOutcome,
+    /// Its faults, in order.
+    pub faults: Vec<RecordedFault>,
+    source: &'a OpenRecording,
+}
+
+/// A finished rerun with changes.
+pub struct ModifiedRun<'a> {
+    /// Its events and verdicts.
+    pub outcome: RunOutcome,
+    source: &'a OpenRecording,
+    /// The original recording with the modified plan and tape.
+    inputs: Recording,
+    images: Vec<NodeImage>,
+    edited: Option<SelectedScenario>,
+}
+
+impl OpenRecording {
+    /// Replays the recording as the baseline for modified runs.
+    ///
+    /// # Errors
+    /// Fails if the replay cannot execute, diverges from the recording or is stopped early.
+    pub fn what_if(&self) -> Result<WhatIfBaseline<'_>, CampaignError> {
+        let outcome = self.replay(None)?;
+        self.check_replay(&outcome)?;
+        self.campaign.require_finished(&outcome)?;
+        Ok(WhatIfBaseline {
+            faults: RecordedFault::all(&outcome, &self.recording.tape),
+            outcome,
+            source: self,
+        })
+    }
+}
+
+impl<'a> WhatIfBaseline<'a> {
+    /// Runs the recording with `changes`. `scenario` is an edited copy of the recorded scenario to use
+    /// in its place.
+    ///
+    /// # Errors
+    /// Fails if a change or the scenario is invalid, or the run cannot execute or is stopped early.
+    pub fn rerun(
+        &self,
+        changes: &RunChanges,
+        scenario: Option<&Path>,
+    ) -> Result<ModifiedRun<'a>, CampaignError> {
+        let (source, campaign) = (self.source, &self.source.campaign);
+        let edited = scenario.map(|file| self.load_edited(file)).transpose()?;
+        let mut inputs = source.recording.clone();
+        let images = match &edited {
+            None => source.inputs.images.clone(),
+            Some(edited) => {
+                inputs.plan = edited.compiled.plan.clone();
+                inputs.files = edited.compiled.origins.files.clone();
+                campaign.images(std::slice::from_ref(edited))?.concat()
+            }
+        };
+        changes
+            .apply(&mut inputs, &self.outcome, &self.faults)
+            .map_err(|rejected| self.report(rejected))?;
+        let task = RunTask {
+            images: &images,
+            ..source.task(&inputs.plan, &inputs.tape)
+        };
+        let outcome = campaign.run_task(task, None)?;
+        campaign.require_finished(&outcome)?;
+        Ok(ModifiedRun {
+            outcome,
+            source,
+            inputs,
+            images,
+            edited,
+        })
+    }
+
+    /// Loads the scenario in `file` that has the recorded name and variant.
+    fn load_edited(&self, file: &Path) -> Result<SelectedScenario, CampaignError> {
+        let (plan, file) = (&self.source.recording.plan, file.to_owned());
+        let paths = std::slice::from_ref(&file);
+        let all =
+            (self.source.campaign).load_with(paths, plan.model, None, &SeedChoice::Scenario)?;
+        let same = all.into_iter().find(|scenario| {
+            let other = &scenario.compiled.plan;
+            (&other.name, &other.variant) == (&plan.name, &plan.variant)
+        });
+        let name = plan.name.clone();
+        let mut edited = same
+            .ok_or(WhatIfError::OtherScenario { file, name })
+            .classify(ErrorClass::Usage)?;
+        // Otherwise the machine model would be a second change.
+        edited.compiled.plan.model = plan.model;
+        Ok(edited)
+    }
+
+    /// Converts a rejected change into a usage error, and emits the diagnostics of an invalid fault.
+    fn report(&self, rejected: RejectedChange) -> CampaignError {
+        let loaded = match rejected {
+            RejectedChange::Mismatch(error) => return CampaignError::new(ErrorClass::Usage, error),
+            RejectedChange::InvalidFault(loaded) => loaded,
+        };
+        let (sources, diags) = (loaded.sources, loaded.diags.into_sorted());
+        let format = DiagFormat::Graphical {
+            color: false,
+            width: 100,
+        };
+        let error = ReportedError::InvalidScenario(render(&sources, &diags, format));
+        let checked = CheckedFile::unplanned(Path::new(SOURCE_NAME), sources, diags);
+        self.source.campaign.emit(CampaignEvent::Checked(&checked));
+        CampaignError::new(ErrorClass::Usage, error)
+    }
+}
+
+impl ModifiedRun<'_> {
+    /// The reason why the run was not fully checked, if any. Its passing verdicts then prove nothing.
+    #[must_use]
+    pub fn inconclusive_reason(&self) -> Option<String> {
+        self.outcome.inconclusive_reason(&self.inputs.plan)
+    }
+
+    /// Writes a recording of this run to `path`.
+    ///
+    /// # Errors
+    /// Fails if the images cannot be embedded or the file cannot be written.
+    pub fn save(&self, path: &Path) -> Result<(), CampaignError> {
+        let origins = PlanOrigins {
+            files: self.inputs.files.clone(),
+            ..PlanOrigins::default()
+        };
+        let inputs = RunInputs {
+            file: &self.inputs.file,
+            plan: &self.inputs.plan,
+            origins: &origins,
+            images: &self.images,
+            tape: &self.inputs.tape,
+        };
+        let mut recording = Recording::new(inputs, &self.outcome);
+        let mut write = || -> Result<(), RecordingFileError> {
+            match &self.edited {
+                Some(edited) => {
+                    ImageBundler::new(&self.source.campaign, edited, &self.images)
+                        .embed(&mut recording);
+                }
+                None => recording.embed(&self.source.inputs.bundle(&self.inputs)?),
+            }
+            recording::write(path, &recording)
+        };
+        let path = path.to_owned();
+        write()
+            .map_err(|source| WhatIfError::Unwritable { path, source })
+            .classify(ErrorClass::Host)
+    }
+}
