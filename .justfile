@@ -40,7 +40,7 @@ fuzz language='kdl':
 
 # Looks for programs that the compiler gets wrong, for so many seconds of processor time.
 hunt seconds='7200':
-    CHAOSRUN_HUNT_SECONDS={{ seconds }} cargo test --release --package chaosrun-x86 --test changing_code -- --ignored --nocapture
+    CHAOSRUN_HUNT_SECONDS={{ seconds }} cargo test --release --package chaosrun-x86 --test system -- jit_fuzz --ignored --nocapture
 
 # Writes anew what is generated from the sources: schemas, and the reference in docs/SCENARIOS.md.
 docs:
@@ -49,4 +49,4 @@ docs:
 
 # Writes anew the chains that all hosts have to agree on. The commit says why they are others.
 golden:
-    CHAOSRUN_WRITE_GOLDEN=1 cargo test --release --package chaosrun-x86 --test golden
+    CHAOSRUN_WRITE_GOLDEN=1 cargo test --release --package chaosrun-x86 --test system golden::

@@ -20,15 +20,12 @@ KNOWN = {
 }
 
 
-def options(program: Path, command: tuple[str, ...] = ()) -> Iterator[str]:
-    """All subcommands and options that `--help` lists."""
-    text = output(program, *command, "--help")
-    for short, long in re.findall(r"^ +(?:(-\w), )?(--[\w-]+)", text, re.MULTILINE):
-        yield from (" ".join(["option:", *command, name]) for name in (short, long) if name)
-    listed = re.search(r"^Commands:\n(.*?)\n\n", text, re.MULTILINE | re.DOTALL)
-    for name in re.findall(r"^  (\w[\w-]*)", listed[1] if listed else "", re.MULTILINE):
-        if name != "help":
-            yield from options(program, (*command, name))
+def options(program: Path) -> Iterator[str]:
+    """All subcommands and options that the program accepts. Unlike `--help`, the completions hide none."""
+    script = output(program, "completions", "bash")
+    for path, words in re.findall(r'^ +chaosrun(\w*)\)\n +opts="(.*)"', script, re.MULTILINE):
+        command = path.split("__subcmd__")[1:]
+        yield from (" ".join(["option:", *command, word]) for word in words.split() if word[0] not in "<[")
 
 
 def fields(schema: Any, node: Any, path: str, within: frozenset[str]) -> Iterator[str]:

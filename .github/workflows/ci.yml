@@ -35,11 +35,12 @@ jobs:
         with:
           go-version: stable
           cache: false
-      - name: Install the linters that Debian lacks
+      - name: Install the tools that Debian lacks
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           rustup component add clippy rustfmt
           go install github.com/rhysd/actionlint/cmd/actionlint@v1.7.7
+          cargo install --locked mdbook@0.5.2
       - run: .ci/run
       - if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
         run: .ci/nightly --budget 270

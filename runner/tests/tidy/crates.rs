@@ -1,7 +1,7 @@
 //! Arrows between packages go down, which is stricter than what cargo refuses.
 
 use crate::Finding;
-use crate::arrows::{OTHERS, PACKAGES};
+use crate::layers::{OTHERS, PACKAGES};
 use crate::manifest::{self, Kind};
 use crate::sources::Sources;
 
@@ -25,7 +25,7 @@ pub fn findings(sources: &Sources) -> Vec<Finding> {
             path: package.path.to_owned(),
             line: 0,
             what: format!("{} -> {}", package.name, dependency.name),
-            advice: "the order in arrows.rs has no such arrow".to_owned(),
+            advice: "the order in layers.rs has no such arrow".to_owned(),
         }));
     }
     found

@@ -28,7 +28,7 @@ pub const EXCEPTIONS: &[Allowed] = &[
     },
     Allowed {
         rule: "plan_fields",
-        what: "Network.subnet",
+        what: "NetworkSpec.subnet",
         paths: &["language/src/plan/model.rs"],
         why: "the key takes effect through the nodes' addresses, which are derived from it",
     },

@@ -24,7 +24,7 @@ pub fn findings(sources: &Sources) -> Vec<Finding> {
     for file in sources.rust() {
         let published = PUBLISHED.iter().any(|folder| file.path.starts_with(folder));
         levels(&file.code, &mut |level| {
-            if !published && !file.is_test() {
+            if !published && !file.is_test() && !file.is_compat() {
                 found.extend(public(level).map(|item| (file, item)));
             }
         });

@@ -6,7 +6,6 @@
 //! `exceptions` (for good) or `known` (until somebody has the time).
 
 mod allowed;
-mod arrows;
 mod columns;
 mod crates;
 mod dependencies;
@@ -15,6 +14,7 @@ mod fixtures;
 mod functions;
 mod items;
 mod known;
+mod layers;
 mod lengths;
 mod manifest;
 mod modules;
@@ -22,6 +22,7 @@ mod order;
 mod plan_fields;
 mod sources;
 mod tokens;
+mod type_names;
 mod words;
 
 use std::fmt;
@@ -68,6 +69,7 @@ fn findings(sources: &Sources) -> Vec<Finding> {
         crates::findings,
         order::findings,
         plan_fields::findings,
+        type_names::findings,
     ];
     let mut found: Vec<_> = rules.iter().flat_map(|rule| rule(sources)).collect();
     found.sort();

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::Finding;
-use crate::arrows::FOLDERS;
+use crate::layers::FOLDERS;
 use crate::modules::{self, Module};
 use crate::sources::Sources;
 use crate::tokens::{Tree, without_tests};
@@ -32,7 +32,10 @@ fn in_crate(sources: &Sources, folder: &str, order: &str) -> Vec<Finding> {
     };
     let mut found = Vec::new();
     let mut seen = BTreeSet::new();
-    for module in modules.iter().filter(|module| !module.test) {
+    for module in modules
+        .iter()
+        .filter(|module| !module.test && !module.file.is_compat())
+    {
         let Some(own) = module.path.first() else {
             continue;
         };
@@ -45,7 +48,7 @@ fn in_crate(sources: &Sources, folder: &str, order: &str) -> Vec<Finding> {
         };
         let Some(height) = place(own) else {
             if module.path.len() > 1 && seen.insert(*own) {
-                let advice = "give this folder a place in arrows.rs";
+                let advice = "give this folder a place in layers.rs";
                 found.push(finding(0, own.to_string(), advice));
             }
             continue;

@@ -89,6 +89,11 @@ impl File {
         self.path.ends_with(".rs")
     }
 
+    /// Whether the file holds deprecated aliases, which exist for programs outside the repository.
+    pub fn is_compat(&self) -> bool {
+        self.path.ends_with("/src/compat.rs") || self.path.contains("/src/compat/")
+    }
+
     /// Whether the name or a folder says that it is tests or benches.
     pub fn is_test(&self) -> bool {
         self.path.ends_with("/tests.rs")

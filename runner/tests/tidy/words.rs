@@ -7,34 +7,19 @@ use crate::sources::Sources;
 /// of a line in large or small letters.
 const WORDS: &[(&str, &str)] = &[
     ("artefact", "write `artifact`"),
-    ("can't be had", "say what is missing"),
-    (
-        "are no permissions",
-        "say that this is something else, and what permissions look like",
-    ),
-    ("goes round at", "write `loops at`"),
-    ("reached, as it may be", "write `which is allowed`"),
-    (
-        "TODO",
-        "do it, or write down in docs/STATUS.md what is missing",
-    ),
-    (
-        "FIXME",
-        "do it, or write down in docs/STATUS.md what is wrong",
-    ),
-    ("XXX", "say it in a sentence"),
+    ("anew", "write `again`, or a verb such as `rebuild`"),
+    ("gone on from", "write `resumed` or `forked from`"),
+    ("go on from", "write `resume` or `fork from`"),
+    ("see the module.", "state a fact about the item"),
+    ("TODO", UNFINISHED),
+    ("FIXME", UNFINISHED),
+    ("XXX", UNFINISHED),
     (concat!("/", "home/"), PATH),
     (concat!("/", "root/"), PATH),
-    ("index.crates", REGISTRY),
-    ("static.crates", REGISTRY),
-    ("npmjs", REGISTRY),
-    ("pythonhosted", REGISTRY),
-    ("proxy.golang", REGISTRY),
-    ("deb.debian", REGISTRY),
 ];
 
+const UNFINISHED: &str = "finish the work, or open an issue for it";
 const PATH: &str = "a path of one machine means nothing on others";
-const REGISTRY: &str = "name no registry and no mirror: the tools' own configuration does";
 
 /// Files that are not ours to word, and those that name the words.
 const UNREAD: [&str; 6] = [

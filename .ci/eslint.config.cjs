@@ -1,0 +1,8 @@
+// ESLint's recommended rules. The project's JavaScript runs in the browser, as part of the HTML reports.
+const js = require("@eslint/js");
+const globals = require("globals");
+
+module.exports = [
+  js.configs.recommended,
+  { files: ["**/*.js"], languageOptions: { sourceType: "script", globals: globals.browser } },
+];
