@@ -8,7 +8,7 @@ use chaosrun_vmm::machine::StateHash;
 
 use crate::outcome::time::human_duration;
 use crate::run::RunOutcome;
-pub(crate) use crate::run::hash_chain::{push_link, same_link}; // MOVED
+use crate::run::hash_chain::same_link;
 
 /// The result of comparing the state hashes of a run and its replay.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -268,7 +268,7 @@ mod tests {
     use chaosrun_vmm::time::VirtTime;
 
     use super::*;
-    use crate::run::hash_chain::DETAILED_LINKS;
+    use crate::run::hash_chain::{DETAILED_LINKS, push_link};
 
     fn hash(time: u64, ram: u128) -> StateHash {
         let component = |name: &str, digest| HashComponent {

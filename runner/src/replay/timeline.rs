@@ -157,6 +157,7 @@ impl<'a> ReplayTimeline<'a> {
             diversion: None,
             before_inspection: None,
         };
+        tracing::debug!(snapshots = timeline.snapshot_count(), "timeline is ready");
         Ok((timeline, outcome))
     }
 

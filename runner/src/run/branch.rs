@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use chaosrun_vmm::engine::EdgeHit;
 use chaosrun_vmm::tape::{StreamTopic, Tape};
-use chaosrun_vmm::world::{World, WorldCounters, WorldSnapshot};
+use chaosrun_vmm::world::{World, WorldCounters};
 
 use super::controller::RunController;
 use super::decisions::{DecisionTracker, RandomDecision};
@@ -14,62 +14,11 @@ use super::monitor::evidence::{self, flood_errors};
 use super::observed::ObservedState;
 use super::outcome::{RunEndReason, network_summaries};
 use super::simulation::{RunError, RunObserver, RunSetup, Simulation};
-use super::snapshot::{EventBatch, MAX_BATCH_BYTES, RunSnapshot};
+use super::snapshot::{BranchSnapshot, EventBatch, MAX_BATCH_BYTES, ReadySnapshot};
 use crate::host_memory::is_shortage;
 use crate::outcome::summary::NetworkSummary;
 use crate::plan::Plan;
 use crate::property::CheckResult;
-
-/// A snapshot from which branches start: the world, the checkers and the fault injector at one point
-/// of a run. It can be restored into any world of the same plan.
-#[derive(Clone)]
-pub struct BranchSnapshot<'a> {
-    pub(super) run: RunSnapshot<'a>,
-    pub(super) state_hash: u64,
-}
-
-impl BranchSnapshot<'_> {
-    /// The world's part of the snapshot, from which further worlds can be built.
-    #[must_use]
-    pub fn checkpoint(&self) -> &WorldSnapshot {
-        &self.run.world
-    }
-
-    /// The snapshot's time, in nanoseconds of virtual time since power-on.
-    #[must_use]
-    pub fn at_ns(&self) -> u64 {
-        self.run.world.time().as_nanos()
-    }
-
-    /// The tape with which the run would continue.
-    #[must_use]
-    pub fn tape(&self) -> &Tape {
-        &self.run.tape
-    }
-
-    /// The low 64 bits of the world's state hash. It is not chained to earlier hashes, so it does not
-    /// depend on where the run was paused or restored.
-    #[must_use]
-    pub const fn state_hash(&self) -> u64 {
-        self.state_hash
-    }
-}
-
-/// A snapshot of a ready cluster, with the events that led to it. Any plan for the same nodes can
-/// start from it, by replaying those events to its own checkers.
-pub struct ReadySnapshot {
-    pub(super) batches: Vec<EventBatch>,
-    pub(super) next_hash: u64,
-    pub(super) world: WorldSnapshot,
-}
-
-impl ReadySnapshot {
-    /// The world's part of the snapshot, from which further worlds can be built.
-    #[must_use]
-    pub fn checkpoint(&self) -> &WorldSnapshot {
-        &self.world
-    }
-}
 
 /// A world that repeatedly restores a snapshot and runs one branch from it.
 pub struct BranchRunner<'a> {

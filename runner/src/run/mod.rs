@@ -41,10 +41,7 @@ pub(crate) use outcome::network_summaries;
 pub(crate) use simulation::Simulation;
 pub(crate) use tape_policy::TapePolicy;
 
-pub use crate::replay::{ReplayTimeline, compare, run_with_restores}; // MOVED
-pub use crate::{guest_exec, host_memory}; // MOVED
-use monitor::evidence; // MOVED
-use snapshot::{self as restore_stress, self as stored, ready_cache}; // MOVED
+pub use crate::{host_memory, replay::compare}; // MOVED
 
 use crate::plan::Plan;
 use chaosrun_vmm::model::{MachineModel, UnknownModel};

@@ -8,7 +8,6 @@ use crate::outcome::time::{counted, human_duration, thousands};
 use crate::plan::Plan;
 use crate::plan::property::PropertyCheck;
 use crate::property::CheckResult;
-pub(crate) use crate::run::monitor::evidence::flood_errors; // MOVED
 use crate::run::{RunEndReason, RunOutcome};
 
 /// The limit on exited programs, and on ineffective faults, that notes list.

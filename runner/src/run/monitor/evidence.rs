@@ -23,7 +23,8 @@ const PROPERTY: &str = "all evidence is read";
 /// A JSON object that has been incomplete for this long is considered stalled rather than still
 /// being written.
 const STALLED_NS: u64 = 100_000_000;
-/// What Antithesis's Go SDK logs before it discards all its output: a pipe cannot be truncated.
+/// The message that Antithesis's Go SDK logs when it fails to truncate its output pipe. It discards
+/// all its output afterwards.
 const GO_SDK_GAVE_UP: &str = "Failed to truncate file at /run/chaosrun/";
 /// The limit on incomplete objects tracked per node. Guests choose the names of their sources.
 const MAX_PARTIAL: usize = 1024;
@@ -72,7 +73,8 @@ impl LostEvidence {
     pub fn history_step(&mut self, plan: &Plan, name: &str) {
         let is_checked = plan.properties.iter().any(|property| {
             matches!(&property.check,
-                PropertyCheck::Linearizable { history, .. } | PropertyCheck::AppendList { history, .. } if history == name)
+                PropertyCheck::Linearizable { history, .. }
+                | PropertyCheck::AppendList { history, .. } if history == name)
         });
         if !is_checked && self.unchecked.len() < MAX_UNCHECKED && !self.unchecked.contains(name) {
             self.unchecked.insert(name.to_owned());
@@ -191,7 +193,9 @@ fn has_forbidden_regex(plan: &Plan, node: &str) -> bool {
     plan.properties.iter().any(|property| {
         matches!(
             &property.check,
-            PropertyCheck::Never { subject: PropertySubject::Console { pattern: ConsolePattern::Regex(_), on } }
+            PropertyCheck::Never {
+                subject: PropertySubject::Console { pattern: ConsolePattern::Regex(_), on }
+            }
                 if plan.node_sets.get(on).is_none_or(|set| set.iter().any(|name| name == node))
         )
     })

@@ -9,7 +9,7 @@
 //! | [`BootSnapshot`] | a machine before it learns its identity | memory, cache | skipping boots |
 //! | [`WorldSnapshot`] | all machines and networks | memory | the forms below |
 //! | `RunSnapshot` | a world and a clone of the controller | memory | time travel, restore stress |
-//! | [`BranchSnapshot`] | a `RunSnapshot`, as a public type | memory | searches |
+//! | [`BranchSnapshot`] | a `RunSnapshot` and its state hash | memory | searches |
 //! | [`ReadySnapshot`] | a ready world and its start-up events | memory | variants of a plan |
 //! | [`StoredRun`] | a world and its `EventLog` | memory, [cache](ReadyCache) | other processes |
 //! | [`SnapshotFile`] | a `StoredRun` and a `Recording` | file | `snapshot take`, `run --from` |
@@ -29,12 +29,13 @@
 //! [`MachineSnapshot`]: crate::recording::MachineSnapshot
 //! [`Recording`]: crate::recording::Recording
 
+mod branch;
 mod event_log;
 mod in_memory;
-pub(super) mod ready_cache;
+mod ready_cache;
 mod stored;
 
-pub use super::branch::{BranchSnapshot, ReadySnapshot};
+pub use branch::{BranchSnapshot, ReadySnapshot};
 pub use ready_cache::{ReadyCache, load_ready_snapshot};
 pub use stored::{SnapshotRequest, StoredRun};
 

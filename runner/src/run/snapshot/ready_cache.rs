@@ -11,13 +11,11 @@ use chaosrun_vmm::tape::Tape;
 use chaosrun_vmm::world::World;
 use serde::Serialize;
 
-use super::event_log::EventLog;
+use super::branch::ReadySnapshot;
 use super::stored::{StoredRun, resume_run};
 use crate::artifact::node_image::{DiskContent, DiskImage, NodeImage};
 use crate::plan::Plan;
 use crate::plan::model::{EngineSetting, RunSpec};
-use crate::run::batch::RunTask;
-use crate::run::branch::ReadySnapshot;
 use crate::run::cluster::{self, ClusterError, HostResources};
 use crate::run::outcome::RunOutcome;
 use crate::run::simulation::{RunError, RunObserver, RunSetup, Simulation};
@@ -38,44 +36,6 @@ pub trait ReadyCache: Sync {
 
     /// Reports that the entry under `name` is unusable, and why.
     fn refuse(&self, name: &str, why: &str);
-}
-
-/// A restored run and its event log.
-type ResumedRun<'a> = (RunSetup<'a>, EventLog);
-
-/// The constructors for a run's world.
-pub(crate) struct WorldFactories<'a> {
-    /// Creates the world at power-on.
-    pub new: &'a dyn Fn() -> Result<RunSetup<'a>, ClusterError>,
-    /// Creates the world from a serialized [`StoredRun`].
-    pub resume: &'a dyn Fn(&[u8]) -> Result<ResumedRun<'a>, ClusterError>,
-}
-
-/// Runs a plan to its end, starting from its cached ready snapshot if there is one.
-///
-/// # Errors
-/// Fails if a world cannot be created, or if the VMM fails.
-pub(crate) fn run_with_ready_cache(
-    cache: &dyn ReadyCache,
-    task: &RunTask<'_>,
-    factories: &WorldFactories<'_>,
-    observer: &mut dyn RunObserver,
-) -> Result<RunOutcome, RunError> {
-    let Some(name) = cache_key(task.plan, task.images, task.tape) else {
-        return crate::run::run((factories.new)()?, observer);
-    };
-    if let Some(stored) = cache.find(&name) {
-        match (factories.resume)(&stored) {
-            Ok((setup, log)) => match resume_run(setup, log, observer) {
-                // A changed property would have ended the run before the snapshot, so run from
-                // power-on.
-                Err(RunError::OtherCourse) => {}
-                ended => return ended,
-            },
-            Err(error) => cache.refuse(&name, &error.to_string()),
-        }
-    }
-    run_and_store((factories.new)()?, cache, &name, task.captures, observer)
 }
 
 /// Runs a plan to its end, starting from its cached ready snapshot if there is one.

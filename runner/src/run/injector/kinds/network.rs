@@ -230,15 +230,13 @@ impl FaultInjector<'_> {
         (self.plan.networks.len() > 1).then(|| ("network", one.as_str().into()))
     }
 
-    fn prepare_partition(
+    /// Resolves the sides of a partition. With `isolate`, the last side holds the remaining nodes.
+    fn draw_sides(
         &mut self,
         name: &str,
-        networks: &[String],
+        networks: &[usize],
         split: &PartitionLayout,
-        one_way: bool,
-    ) -> Option<PreparedFault> {
-        let network_detail = self.network_detail(networks);
-        let networks = self.networks(networks);
+    ) -> Option<Vec<Vec<usize>>> {
         let mut members: Vec<usize> = networks.iter().flat_map(|n| self.members(*n)).collect();
         members.sort_unstable();
         members.dedup();
@@ -248,7 +246,7 @@ impl FaultInjector<'_> {
             let among = self.node_set(among);
             members.retain(|node| among.contains(node));
         }
-        let sides: Vec<Vec<usize>> = match split {
+        Some(match split {
             PartitionLayout::Sides { sides } => {
                 sides.iter().map(|side| self.node_set(side)).collect()
             }
@@ -269,7 +267,19 @@ impl FaultInjector<'_> {
                 sides.push(rest);
                 sides
             }
-        };
+        })
+    }
+
+    fn prepare_partition(
+        &mut self,
+        name: &str,
+        networks: &[String],
+        split: &PartitionLayout,
+        one_way: bool,
+    ) -> Option<PreparedFault> {
+        let network_detail = self.network_detail(networks);
+        let networks = self.networks(networks);
+        let sides = self.draw_sides(name, &networks, split)?;
         let isolates = matches!(split, PartitionLayout::Isolate { .. });
         let mut prepared = PreparedFault::default();
         for network in networks {
