@@ -3,11 +3,12 @@
 import json
 import re
 import shutil
+import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from .common import RELEASES, WORK, current, output, release, require, run
+from .common import RELEASES, ROOT, WORK, current, output, release, require, run, sources
 
 # The crates that both releases agree on. The others changed between them, so 678e370 is their baseline.
 SDK = ["chaosrun-sdk"]
@@ -20,12 +21,25 @@ KNOWN = {
 }
 
 
-def options(program: Path) -> Iterator[str]:
-    """All subcommands and options that the program accepts. Unlike `--help`, the completions hide none."""
-    script = output(program, "completions", "bash")
-    for path, words in re.findall(r'^ +chaosrun(\w*)\)\n +opts="(.*)"', script, re.MULTILINE):
-        command = path.split("__subcmd__")[1:]
-        yield from (" ".join(["option:", *command, word]) for word in words.split() if word[0] not in "<[")
+def options(program: Path, command: tuple[str, ...] = ()) -> Iterator[tuple[str, ...]]:
+    """The command line of each subcommand and option that `--help` lists."""
+    text = output(program, *command, "--help")
+    for short, long in re.findall(r"^ +(?:(-\w), )?(--[\w-]+)", text, re.MULTILINE):
+        yield from ((*command, name) for name in (short, long) if name)
+    before_options = re.split(r"^(?:Arguments|Options):$", text.partition("Usage:")[2], flags=re.MULTILINE)[0]
+    for name in re.findall(r"^  (\w[\w-]*)", before_options, re.MULTILINE):
+        if name != "help":
+            yield (*command, name)
+            yield from options(program, (*command, name))
+
+
+def accepts(program: Path, words: tuple[str, ...]) -> bool:
+    """Whether the parser knows these words. Help is no proof, because it hides some options."""
+    ended = subprocess.run([program, *words, "--help"], capture_output=True, text=True)
+    if re.search("unexpected argument|unrecognized subcommand", ended.stderr):
+        return False
+    # An unknown first word is taken for a file, and then the help is that of `run`.
+    return words[-1].startswith("-") or f"Usage: chaosrun {' '.join(words)}" in ended.stdout
 
 
 def fields(schema: Any, node: Any, path: str, within: frozenset[str]) -> Iterator[str]:
@@ -45,8 +59,8 @@ def fields(schema: Any, node: Any, path: str, within: frozenset[str]) -> Iterato
         yield from fields(schema, inner, path, within)
 
 
-def surface(commit: str, program: Path) -> set[str]:
-    found = set(options(program))
+def surface(commit: str) -> set[str]:
+    found: set[str] = set()
     for name in output("git", "ls-tree", "--name-only", f"{commit}:schemas").split():
         if name.endswith(".json"):
             schema = json.loads(output("git", "show", f"{commit}:schemas/{name}"))
@@ -58,7 +72,8 @@ def surface(commit: str, program: Path) -> set[str]:
 
 def libraries() -> list[str]:
     packages = json.loads(output("cargo", "metadata", "--no-deps", "--format-version", "1"))["packages"]
-    return [package["name"] for package in packages if any("lib" in t["kind"] for t in package["targets"])]
+    public = [package for package in packages if package["publish"] != []]
+    return [package["name"] for package in public if any("lib" in t["kind"] for t in package["targets"])]
 
 
 def semver_checks() -> Path:
@@ -69,15 +84,57 @@ def semver_checks() -> Path:
     return program
 
 
+def rustdoc(folder: Path, package: str) -> Any:
+    """The rustdoc JSON of a library, as cargo-semver-checks would generate it."""
+    target = WORK / "rustdoc"
+    flags = "-Zunstable-options --output-format=json --document-private-items --document-hidden-items"
+    environment = {"RUSTC_BOOTSTRAP": "1", "RUSTDOCFLAGS": f"{flags} --cap-lints=allow"}
+    cargo = ["cargo", "doc", "--locked", "--lib", "--no-deps", f"--target-dir={target}"]
+    run(*cargo, f"--package={package}", cwd=folder, env=environment)
+    return json.loads((target / "doc" / f"{package.replace('-', '_')}.json").read_text())
+
+
+def compare(package: str, baseline: Any) -> None:
+    then, now = WORK / "baseline.json", WORK / "current.json"
+    then.write_text(json.dumps(baseline))
+    now.write_text(json.dumps(rustdoc(ROOT, package)))
+    files = [f"--baseline-rustdoc={then}", f"--current-rustdoc={now}"]
+    run(semver_checks(), "semver-checks", "--release-type=minor", *files)
+
+
+def check_split_crate(commit: str) -> None:
+    """Checks `chaosrun` against a release in which `artifact` was a module, not a re-exported crate.
+
+    cargo-semver-checks does not follow re-exports of other crates. So the release's module is compared with
+    today's crate, and the rest of the release with the rest.
+    """
+    baseline = rustdoc(sources(commit, WORK / "sources" / commit), "chaosrun")
+    index = baseline["index"]
+    children = index[str(baseline["root"])]["inner"]["module"]["items"]
+    artifact = next(child for child in children if index[str(child)]["name"] == "artifact")
+    children.remove(artifact)
+    compare("chaosrun", baseline)
+
+    baseline["root"] = artifact
+    index[str(artifact)]["name"] = "chaosrun_artifact"
+    index[str(artifact)]["inner"]["module"]["is_crate"] = True
+    compare("chaosrun-artifact", baseline)
+
+
 def check() -> None:
-    now = surface("HEAD", current())
+    program, now = current(), surface("HEAD")
     for commit in RELEASES:
-        then = surface(commit, release(commit))
-        for kind in ["option:", "code:", "report.schema.json:"]:
+        then, lines = surface(commit), list(options(release(commit)))
+        require(("run", "--seed") in lines, f"the options of {commit} were found")
+        for kind in ["code:", "report.schema.json:"]:
             require(any(item.startswith(kind) for item in then), f"{commit} has any {kind}")
         gone = sorted(item for item in then - now if not re.match(KNOWN.get(commit, "$^"), item))
+        gone += [f"option: {' '.join(words)}" for words in lines if not accepts(program, words)]
         require(not gone, f"nothing is gone since {commit}, but:\n" + "\n".join(gone))
     for commit in RELEASES:
         crates = SDK if commit == RELEASES[0] else libraries()
+        if commit == "678e370":
+            crates = [name for name in crates if name not in ("chaosrun", "chaosrun-artifact")]
+            check_split_crate(commit)
         chosen = [f"--package={name}" for name in crates]
         run(semver_checks(), "semver-checks", "--release-type=minor", f"--baseline-rev={commit}", *chosen)
