@@ -1,137 +1,185 @@
-//! What is seen of a search while it is under way, and what reports say of it.
+//! The terminal display for searches and the minimizer: progress bars on a terminal, and occasional lines
+//! elsewhere.
 
-use std::cell::Cell;
 use std::io::IsTerminal;
+use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 
 use super::progress::{now, say, show};
+use crate::campaign::SearchEvent;
 use crate::explore::search::Search;
-use crate::outcome::text::short_line;
+use crate::outcome::text::{shell_line, short_line};
 use crate::outcome::time::counted;
 use crate::plan::Plan;
-use crate::plan::model::ExploreSpec;
 
-/// How often a line is printed where there is no terminal.
+/// The time between two progress lines when stderr is not a terminal.
 const LINE_INTERVAL: Duration = Duration::from_secs(15);
 
-/// The host's clock, which may end a search.
-pub(super) struct Stopwatch {
-    began: Instant,
-    limit: Duration,
+/// Prints [`SearchEvent`]s to stderr.
+#[derive(Default)]
+pub(super) struct SearchDisplay {
+    search: Mutex<Option<SearchProgress>>,
+    spinner: Mutex<Option<ProgressBar>>,
 }
 
-impl Stopwatch {
-    pub fn new(limit_ns: u64) -> Self {
-        Self {
-            began: now(),
-            limit: Duration::from_nanos(limit_ns),
+impl SearchDisplay {
+    pub fn handle(&self, event: SearchEvent<'_>) {
+        let mut progress = self.search.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut spinner = self.spinner.lock().unwrap_or_else(PoisonError::into_inner);
+        match event {
+            SearchEvent::Started {
+                plan,
+                max_rounds,
+                search,
+            } => {
+                *progress = Some(SearchProgress::new(plan, max_rounds, search));
+            }
+            SearchEvent::Round { search } => progress.iter_mut().for_each(|it| it.update(search)),
+            SearchEvent::Found {
+                property,
+                round,
+                dir,
+            } => say(&format!(
+                "chaosrun: `{}` fails in round {round}; inspect it with `{}`",
+                short_line(property),
+                shell_line(&["chaosrun", "debug", &dir.to_string_lossy()]),
+            )),
+            SearchEvent::Finished { search, reason } => {
+                if let Some(progress) = progress.take() {
+                    progress.finish(search, reason);
+                }
+            }
+            SearchEvent::MinimizeStarted { property } => *spinner = start_spinner(property),
+            SearchEvent::MinimizeProgress { faults, runs } => {
+                if let Some(spinner) = &*spinner {
+                    let faults = counted(faults as u64, "fault", "faults");
+                    spinner.set_message(format!(
+                        "trying {faults} ({} so far)",
+                        counted(runs as u64, "run", "runs")
+                    ));
+                }
+            }
+            SearchEvent::MinimizeFinished => clear(spinner.take()),
         }
     }
-
-    pub fn is_over(&self) -> bool {
-        self.began.elapsed() > self.limit
-    }
 }
 
-/// The bar of a search, or its lines.
-pub(super) struct SearchProgress {
+/// The display of one running search.
+struct SearchProgress {
     name: String,
     bar: Option<ProgressBar>,
-    began: Instant,
-    /// The branches that there were then, if the search was resumed.
-    before: u64,
-    said: Cell<Duration>,
+    started: Instant,
+    /// The number of branches before this invocation, which do not count toward its speed.
+    resumed_branches: u64,
+    /// When the last progress line was printed, relative to `started`.
+    last_line: Duration,
 }
 
 impl SearchProgress {
-    pub fn new(plan: &Plan, explore: &ExploreSpec, search: &Search) -> Self {
+    fn new(plan: &Plan, max_rounds: u64, search: &Search) -> Self {
         let name = match plan.variant.as_str() {
-            "" => plan.name.clone(),
-            variant => format!("{}[{variant}]", plan.name),
+            "" => short_line(&plan.name),
+            variant => short_line(&format!("{}[{variant}]", plan.name)),
         };
-        let name = short_line(&name);
-        let bar = std::io::stderr().is_terminal().then(|| {
-            let screen = MultiProgress::new();
-            let bar = screen.add(ProgressBar::new(explore.rounds));
-            show(Some(screen));
-            let style = ProgressStyle::with_template(
-                "{prefix} [{wide_bar}] round {pos} of {len}\n  {wide_msg}",
-            );
-            if let Ok(style) = style {
-                bar.set_style(style.progress_chars("=> "));
-            }
-            bar.set_prefix(format!("exploring {name}"));
-            bar.set_message("boots");
-            bar
+        let template = "{prefix} [{wide_bar}] round {pos} of {len}\n  {wide_msg}";
+        let bar = show_bar(format!("exploring {name}"), template, || {
+            ProgressBar::new(max_rounds)
         });
-        if bar.is_none() {
-            say(&format!("chaosrun: exploring {name}"));
-        }
         Self {
             name,
             bar,
-            began: now(),
-            before: search.branches,
-            said: Cell::new(Duration::ZERO),
+            started: now(),
+            resumed_branches: search.branches,
+            last_line: Duration::ZERO,
         }
     }
 
-    /// A round is over.
-    pub fn round(&self, search: &Search) {
-        let elapsed = self.began.elapsed();
-        let line = line(search, self.before, elapsed);
+    fn update(&mut self, search: &Search) {
+        let elapsed = self.started.elapsed();
         match &self.bar {
             Some(bar) => {
                 bar.set_position(search.rounds.len() as u64);
-                bar.set_message(line);
+                bar.set_message(self.status(search));
             }
-            None if elapsed >= self.said.get() + LINE_INTERVAL => {
-                self.said.set(elapsed);
+            None if elapsed >= self.last_line + LINE_INTERVAL => {
+                self.last_line = elapsed;
                 let rounds = counted(search.rounds.len() as u64, "round", "rounds");
                 say(&format!(
-                    "chaosrun: exploring {}: {rounds}, {line}",
-                    self.name
+                    "chaosrun: exploring {}: {rounds}, {}",
+                    self.name,
+                    self.status(search)
                 ));
             }
             None => {}
         }
     }
 
-    /// The search is over.
-    pub fn finish(self, search: &Search, ended: &str) {
-        if let Some(bar) = self.bar {
-            bar.finish_and_clear();
-            show(None);
-        }
-        let line = line(search, self.before, self.began.elapsed());
+    fn finish(mut self, search: &Search, reason: &str) {
+        clear(self.bar.take());
+        let status = self.status(search);
         say(&format!(
-            "chaosrun: explored {}: {line}; {ended}",
+            "chaosrun: explored {}: {status}; stopped because {reason}",
             self.name
         ));
     }
+
+    /// For example `192 branches (21.0/s), 34 states (3% chance of a new one), 1 finding; best strategy: faults`.
+    fn status(&self, search: &Search) -> String {
+        let millis = u64::try_from(self.started.elapsed().as_millis())
+            .unwrap_or(u64::MAX)
+            .max(1);
+        let tenths_per_second =
+            (search.branches - self.resumed_branches).saturating_mul(10_000) / millis;
+        let best = search.arms.0.iter().max_by_key(|(_, stats)| {
+            (stats.new + 10 * stats.failed) * 1_000_000 / stats.branches.max(1)
+        });
+        let best = best.map_or(String::new(), |(strategy, _)| {
+            format!("; best strategy: {}", strategy.name())
+        });
+        format!(
+            "{} ({}.{}/s), {} ({}% chance of a new one), {}{best}",
+            counted(search.branches, "branch", "branches"),
+            tenths_per_second / 10,
+            tenths_per_second % 10,
+            counted(search.corpus.cells() as u64, "state", "states"),
+            search.corpus.novelty_per_mille().div_ceil(10),
+            counted(search.found.len() as u64, "finding", "findings"),
+        )
+    }
 }
 
-/// `192 branches (21 a second), 34 states (3 % of ends are new), 1 finding, best by faults`.
-fn line(search: &Search, before: u64, elapsed: Duration) -> String {
-    let millis = u64::try_from(elapsed.as_millis())
-        .unwrap_or(u64::MAX)
-        .max(1);
-    let speed = (search.branches - before).saturating_mul(10_000) / millis;
-    let best = search.arms.0.iter().max_by_key(|(_, tried)| {
-        (tried.new + 10 * tried.failed) * 1_000_000 / tried.branches.max(1)
-    });
-    let best = best.map_or(String::new(), |(strategy, _)| {
-        format!(", best by {}", strategy.name())
-    });
-    format!(
-        "{} ({}.{} a second), {} ({} % of ends are new), {}{best}",
-        counted(search.branches, "branch", "branches"),
-        speed / 10,
-        speed % 10,
-        counted(search.corpus.cells() as u64, "state", "states"),
-        search.corpus.novelty_per_mille().div_ceil(10),
-        counted(search.found.len() as u64, "finding", "findings"),
-    )
+fn start_spinner(property: &str) -> Option<ProgressBar> {
+    let title = format!("minimizing the faults of `{}`", short_line(property));
+    let spinner = show_bar(title, "{spinner} {prefix}, {msg}", ProgressBar::new_spinner)?;
+    spinner.enable_steady_tick(Duration::from_millis(100));
+    Some(spinner)
+}
+
+/// Shows a bar with `title` as its prefix, or only prints the title if stderr is not a terminal.
+fn show_bar(
+    title: String,
+    template: &str,
+    new: impl FnOnce() -> ProgressBar,
+) -> Option<ProgressBar> {
+    if !std::io::stderr().is_terminal() {
+        say(&format!("chaosrun: {title}"));
+        return None;
+    }
+    let screen = MultiProgress::new();
+    let bar = screen.add(new());
+    show(Some(screen));
+    if let Ok(style) = ProgressStyle::with_template(template) {
+        bar.set_style(style.progress_chars("=> "));
+    }
+    bar.set_prefix(title);
+    Some(bar)
+}
+
+fn clear(bar: Option<ProgressBar>) {
+    if let Some(bar) = bar {
+        bar.finish_and_clear();
+        show(None);
+    }
 }

@@ -4,10 +4,9 @@
 
 use chaosrun_vmm::engine::EdgeHit;
 
-use crate::executor::{BranchExecutor, ClusterSpec, ExecutorError, StopCheck};
+use crate::executor::{BranchExecutor, ClusterSpec, ExecutorError, StopCheck, TaskError};
 use crate::explore::driver::{RoundCallback, drive_search};
 use crate::explore::search::Search;
-use crate::run::batch::TaskError;
 use crate::run::observed::ObservedState;
 use crate::run::{
     BranchRunner, BranchSnapshot, RandomDecision, RunEndReason, RunError, RunObserver,

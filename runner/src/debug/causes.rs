@@ -13,14 +13,13 @@ use chaosrun_vmm::tape::{Stream, Tape};
 use super::faults::RecordedFault;
 use super::root_cause::{self, BranchPoint, RootCause, SearchWindow};
 use crate::executor::{
-    BranchExecutor, BranchRequest, ClusterSpec, Executor, ExecutorError, PathStep, RunRequest,
-    SegmentTape, StopCheck, execute_all, execute_runs,
+    BatchObserver, BranchExecutor, BranchRequest, ClusterSpec, Executor, ExecutorError, PathStep,
+    RunRequest, SegmentTape, StopCheck, execute_all, execute_runs,
 };
 use crate::explore::strategy::Strategy;
 use crate::outcome::event::RunEvent;
 use crate::outcome::time::seconds_millis;
 use crate::plan::Plan;
-use crate::run::batch::BatchObserver;
 use crate::run::{RunEndReason, RunOutcome};
 
 /// The number of evenly spaced snapshots sampled first.

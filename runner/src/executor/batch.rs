@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use super::interface::{Executor, Request, RequestQueue, Response, StopCheck};
-use crate::run::batch::TaskError;
+use super::task::TaskError;
 use crate::run::{RunError, RunProgress};
 
 /// The callbacks of a batch. They are called on the executor's threads, with the index of a request.

@@ -5,9 +5,9 @@ use chaosrun_vmm::tape::Tape;
 use chaosrun_vmm::world::{BootCache, ThreadPool, World, WorldSnapshot};
 
 use super::interface::ExecutorError;
+use super::task::TaskError;
 use crate::artifact::node_image::NodeImage;
 use crate::plan::Plan;
-use crate::run::batch::TaskError;
 use crate::run::cluster::{self, HostResources};
 use crate::run::{
     BranchRunner, ReadyCache, ReadySnapshot, RunEndReason, RunSetup, load_ready_snapshot,

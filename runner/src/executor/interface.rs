@@ -7,7 +7,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::request::CacheHint;
-use crate::run::batch::TaskError;
+use super::task::TaskError;
 use crate::run::{RunError, RunProgress};
 
 /// A unit of work that can be sent to another process. Its result depends only on the request and on the

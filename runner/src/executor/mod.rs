@@ -25,6 +25,7 @@ mod request;
 mod result;
 mod runs;
 mod snapshot_cache;
+mod task;
 mod trials;
 
 pub use assertions::AssertionCounts;
@@ -36,5 +37,6 @@ pub(crate) use ordered::{OrderedQueue, with_ordered_queue};
 pub use request::{BranchRequest, CacheHint, PathStep, Segment, SegmentTape, SnapshotId};
 pub use result::{BranchResult, BranchSummary};
 pub(crate) use runs::execute_runs;
-pub use runs::{RunExecutor, RunRequest, run_batch};
+pub use runs::{BatchObserver, RunExecutor, RunRequest, run_batch};
+pub use task::{RunRange, RunTask, TaskError};
 pub use trials::{TrialBatchResult, TrialExecutor, TrialRequest};

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use chaosrun_vmm::world::ThreadPool;
 
 use super::interface::RequestQueue;
+use super::task::TaskError;
 use crate::host_memory::shortage;
-use crate::run::batch::{TaskError, catch_panic};
 use crate::run::{RunObserver, RunProgress};
 
 /// The maximum number of threads, whatever `--jobs` says.
@@ -97,6 +97,17 @@ fn work<Req, W: Worker<Req>>(
             }
         }
     }
+}
+
+/// Converts a panic into an error, so that a bug in one run or branch does not discard the results
+/// of the others. After a panic, the state that `attempt` used must not be reused.
+fn catch_panic<T, E: From<TaskError>>(attempt: impl FnOnce() -> Result<T, E>) -> Result<T, E> {
+    std::panic::catch_unwind(std::panic::AssertUnwindSafe(attempt)).unwrap_or_else(|panic| {
+        let text = panic.downcast_ref::<String>().cloned();
+        let text = text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));
+        let text = text.unwrap_or_else(|| "unknown cause".to_owned());
+        Err(TaskError::Panicked(text).into())
+    })
 }
 
 /// Stops a run when the function returns a reason, or when the host is running out of memory.

@@ -14,10 +14,10 @@ use serde::{Deserialize, Serialize};
 use super::batch::BatchClient;
 use super::interface::{Executor, Request, RequestQueue};
 use super::pool::{Disposition, MAX_THREADS, Worker, run_workers};
+use super::task::{RunTask, TaskError, run_task};
 use crate::host_memory::{concurrent_runs, is_shortage, notify};
 use crate::plan::Plan;
-use crate::run::batch::{BatchObserver, RunTask, TaskError, run_task};
-use crate::run::{RunEndReason, RunObserver, RunOutcome};
+use crate::run::{RunEndReason, RunObserver, RunOutcome, RunProgress};
 
 type RunResponse = Result<RunOutcome, TaskError>;
 type RunFn<'a, Req> = &'a (dyn Fn(&Req, &ThreadPool, &mut dyn RunObserver) -> RunResponse + Sync);
@@ -69,6 +69,17 @@ impl Executor<RunRequest> for RunExecutor<'_> {
             },
         );
     }
+}
+
+/// Observes and controls the runs of a batch. Its methods are called from several threads, with the
+/// index of the task.
+pub trait BatchObserver: Sync {
+    /// Called when a run starts.
+    fn begin(&self, task: usize);
+    /// Called periodically during a run. Returning a reason stops the run.
+    fn progress(&self, task: usize, progress: RunProgress) -> Option<String>;
+    /// Called when a run has ended. Returning false skips all runs that have not started.
+    fn end(&self, task: usize, outcome: &Result<RunOutcome, TaskError>) -> bool;
 }
 
 /// Executes `requests` and returns, in their order, what `reduce` makes of each outcome. `reduce` is called

@@ -7,9 +7,8 @@ use super::search::{PlannedBranch, Search};
 use super::tree::{ROOT, SearchTree, TreeNodeId};
 use crate::executor::{
     BranchRequest, BranchResult, CacheHint, Executor, ExecutorError, OrderedQueue, PathStep,
-    Segment, SegmentTape, SnapshotId, StopCheck, with_ordered_queue,
+    Segment, SegmentTape, SnapshotId, StopCheck, TaskError, with_ordered_queue,
 };
-use crate::run::batch::TaskError;
 
 /// A callback before the first round of a search and after each one. It returns the reason to stop, if any.
 pub type RoundCallback<'a> = &'a mut dyn FnMut(&Search) -> Option<String>;

@@ -33,14 +33,3 @@ pub mod ground {
     pub use super::compat::Ground;
     pub use crate::executor::{ClusterSpec, ExecutorError, StopCheck};
 }
-/// Old paths.
-pub mod trials {
-    pub use crate::executor::{TrialExecutor, TrialRequest};
-    pub(crate) fn is_inconclusive(
-        results: &[crate::property::CheckResult],
-        property: &str,
-    ) -> bool {
-        (results.iter())
-            .any(|it| it.name == property && it.verdict == crate::outcome::Verdict::Inconclusive)
-    }
-}

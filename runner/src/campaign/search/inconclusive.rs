@@ -1,43 +1,40 @@
-//! What the report of a search says of branches that were not judged in full.
+//! The part of a search's report about branches that were not fully checked.
 
-use super::out::OutputError;
-use super::sweep::Sweep;
+use crate::campaign::output::{OutputError, UNCHECKED_FILE};
+use crate::campaign::sweep::Sweep;
 use crate::explore::reproducer::{Reproducer, scenario_text};
 use crate::explore::search::{Search, Witness};
 use crate::outcome::model::{ErrorCause, RunReport, ToolError};
 use crate::outcome::text::shell_line;
 use crate::outcome::time::counted;
 
-/// The scenario of the first such branch, beside the reports.
-pub(super) const FILE_NAME: &str = "unjudged.kdl";
-
-/// Adds to a report what a search has left open. A branch that would be an error as a run is one here, too,
-/// unless something failed anyway.
+/// Adds the search's inconclusive branches to `report`, and writes the first one as a scenario. A branch that
+/// would be an error as a plain run is an error here too, unless a property has failed anyway.
 ///
 /// # Errors
-/// Its scenario can't be written; the report is complete all the same.
+/// The scenario cannot be written. The report is complete nevertheless.
 pub(super) fn add_to_report(
     search: &Search,
     sweep: &Sweep<'_>,
     report: &mut RunReport,
 ) -> Result<(), OutputError> {
-    let gaps = &search.gaps;
-    for (property, count) in &gaps.undecided {
-        let ends = counted(gaps.ends, "timeline", "timelines");
+    let inconclusive = &search.gaps;
+    for (property, count) in &inconclusive.undecided {
+        let complete = counted(inconclusive.ends, "complete timeline", "complete timelines");
         report.notes.push(format!(
-            "`{property}` could not be decided in {count} of {ends} that came to the end"
+            "`{property}` was inconclusive in {count} of {complete}"
         ));
     }
-    let Some((first, why)) = &gaps.first else {
+    let Some((first, reason)) = &inconclusive.first else {
         return Ok(());
     };
     let written = sweep
         .out_dir
-        .write_text(FILE_NAME, &text(sweep, first, why));
+        .write_text(UNCHECKED_FILE, &reproducer_text(sweep, first, reason));
     let branches = counted(search.branches, "branch", "branches");
     let message = format!(
-        "{} of {branches} could not be judged in full; in the first, {why}",
-        gaps.unjudged
+        "{} of {branches} could not be fully checked; in the first, {reason}",
+        inconclusive.unjudged
     );
     if report.totals.failed > 0 {
         report.notes.push(message);
@@ -48,19 +45,19 @@ pub(super) fn add_to_report(
             cause: ErrorCause::Interrupted,
             code: "chaosrun::explore::unjudged".to_owned(),
             message,
-            help: command.map(|command| format!("`{command}` runs that one")),
+            help: command.map(|command| format!("run that branch with `{command}`")),
         });
         *report = report.clone().finish();
     }
     written.map(drop)
 }
 
-/// The scenario that goes the way of a branch.
-fn text(sweep: &Sweep<'_>, branch: &Witness, why: &str) -> String {
+/// The scenario that follows the path of `branch` from power-on.
+fn reproducer_text(sweep: &Sweep<'_>, branch: &Witness, reason: &str) -> String {
     let plan = &sweep.selected.compiled.plan;
     let reproducer = Reproducer::drawn(plan, sweep.seeds[0], &branch.forks, &branch.redraws);
     let name = format!("{}-unjudged", plan.name);
-    let about = format!("`chaosrun explore` could not judge this in full:\n{why}");
+    let comment = format!("`chaosrun explore` could not fully check this run:\n{reason}");
     let (original, dir) = (&sweep.selected.file, sweep.out_dir.path());
-    scenario_text(&name, &about, plan, original, dir, &reproducer)
+    scenario_text(&name, &comment, plan, original, dir, &reproducer)
 }

@@ -1,0 +1,277 @@
+//! Findings: a violated property is written as a scenario of its own, run from power-on, and reported.
+//!
+//! The report of a finding always comes from that run, never from the branch that discovered it. This
+//! confirms that the scenario reproduces the failure, and produces the recording, events and consoles.
+
+use std::fs::{self, File};
+use std::io::Write;
+use std::path::{Path, PathBuf};
+
+use super::bundler::ImageBundler;
+use super::error::{CampaignError, Classify, ErrorClass};
+use super::output::finding_dirs::FindingDirs;
+use super::output::{OutputDir, SCENARIO, writing};
+use super::recompile::compile_derived;
+use super::scenario::SelectedScenario;
+use super::sweep::{ReplayMode, Sweep};
+use crate::artifact::node_image::{NodeImage, node_images};
+use crate::explore::minimize::Minimized;
+use crate::explore::reproducer::{Reproducer, scenario_text};
+use crate::outcome::Verdict;
+use crate::outcome::model::{ErrorCause, RunReport, ToolError};
+use crate::outcome::text::short_line;
+use crate::plan::CompiledPlan;
+use crate::plan::model::{ForkSpec, RedrawSpec};
+use crate::property::ReachabilityTally;
+
+/// The scenario that a finding includes no longer compiles.
+#[derive(Debug, thiserror::Error, miette::Diagnostic)]
+#[error("`{}` is no longer valid, so its findings cannot be run", .0.display())]
+#[diagnostic(
+    code(chaosrun::explore::edited),
+    help("restore the file, then run `chaosrun resume DIR` to report the findings")
+)]
+struct ScenarioEdited(PathBuf);
+
+/// A violated property with the timeline that violates it, before it is minimized and reported.
+pub(super) struct FindingCandidate<'a> {
+    /// The original scenario, with its images and options.
+    pub sweep: &'a Sweep<'a>,
+    /// The finding's number, counted from one.
+    pub number: usize,
+    pub property: String,
+    /// The times at which seeds change, with the new seeds.
+    pub forks: Vec<ForkSpec>,
+    /// Individual decisions that are redrawn with other seeds.
+    pub redraws: Vec<RedrawSpec>,
+    /// A sentence for the scenario's header that says where the failure was found.
+    pub provenance: String,
+    /// The number of timelines in which the property failed.
+    pub timelines: u64,
+    /// Whether a search found it, in which case earlier findings in the directory belong to the same search.
+    pub from_search: bool,
+    /// A further copy of the scenario to write, for use as a regression test.
+    pub keep: Option<KeptScenario<'a>>,
+}
+
+/// Where `minimize --keep` writes a finding's scenario.
+#[derive(Clone, Copy)]
+pub(super) struct KeptScenario<'a> {
+    /// The file to create.
+    pub file: &'a Path,
+    /// The project's scenario, which the new file includes.
+    pub original: &'a Path,
+}
+
+impl FindingCandidate<'_> {
+    /// The reproducer of the timeline as it was found.
+    pub fn unminimized(&self) -> Reproducer {
+        let plan = &self.sweep.selected.compiled.plan;
+        Reproducer::drawn(plan, self.sweep.seeds[0], &self.forks, &self.redraws)
+    }
+
+    /// Writes the finding's scenario to its directory, runs it there, and returns the report.
+    pub fn report(
+        &self,
+        dirs: &FindingDirs<'_>,
+        minimized: Option<&Minimized>,
+    ) -> Result<RunReport, CampaignError> {
+        let unminimized = self.unminimized();
+        let reproducer = minimized.map_or(&unminimized, |minimized| &minimized.difference);
+        if let Some(KeptScenario { file, original }) = self.keep {
+            let dir = file.parent().filter(|dir| *dir != Path::new(""));
+            let dir = dir.unwrap_or(Path::new("."));
+            writing(dir, || fs::create_dir_all(dir)).classify(ErrorClass::Host)?;
+            let text = self.text_including(original, dir, reproducer, minimized);
+            writing(file, || File::create_new(file)?.write_all(text.as_bytes()))
+                .classify(ErrorClass::Host)?;
+            (self.sweep.campaign).note(&format!("saved the scenario as {}", file.display()));
+        }
+        let dir = dirs.create(self.number).classify(ErrorClass::Host)?;
+        // If minimizing was interrupted this time, an earlier result is at least as good.
+        let earlier = minimized.is_none().then(|| self.earlier(dirs)).flatten();
+        let (text, seed) =
+            earlier.unwrap_or_else(|| (self.text(&dir, reproducer, minimized), reproducer.seed));
+        let out_dir = dirs
+            .replace(self.number, &text)
+            .classify(ErrorClass::Host)?;
+        self.run_in(&out_dir, (&text, seed), minimized, false)
+    }
+
+    /// Like [`Self::report`], for use during a search: unminimized, without progress events, and with report
+    /// files of its own.
+    pub fn report_early(&self, dirs: &FindingDirs<'_>) -> Result<RunReport, CampaignError> {
+        let dir = dirs.create(self.number).classify(ErrorClass::Host)?;
+        let reproducer = self.unminimized();
+        let text = self.text(&dir, &reproducer, None);
+        let out_dir = dirs
+            .replace(self.number, &text)
+            .classify(ErrorClass::Host)?;
+        let out_dir = out_dir.standalone();
+        let report = self.run_in(&out_dir, (&text, reproducer.seed), None, true)?;
+        out_dir
+            .write_documents(std::slice::from_ref(&report))
+            .classify(ErrorClass::Host)?;
+        Ok(report)
+    }
+
+    /// The scenario and seed with which an earlier invocation reported this finding, if they still compile to
+    /// the same plan.
+    fn earlier(&self, dirs: &FindingDirs<'_>) -> Option<(String, u64)> {
+        let earlier = dirs.earlier().get(&self.number)?;
+        let original = &self.sweep.selected.compiled;
+        let plan = compile_derived(original, &dirs.path(self.number), &earlier.text)?.plan;
+        let is_same = earlier.failed.contains(&self.property) && plan.hash() == earlier.plan;
+        (self.from_search && is_same).then(|| (earlier.text.clone(), earlier.seed))
+    }
+
+    fn run_in(
+        &self,
+        out_dir: &OutputDir,
+        (text, seed): (&str, u64),
+        minimized: Option<&Minimized>,
+        quiet: bool,
+    ) -> Result<RunReport, CampaignError> {
+        let file = out_dir
+            .write_text(SCENARIO, text)
+            .classify(ErrorClass::Host)?;
+        let compiled = compile_derived(&self.sweep.selected.compiled, out_dir.path(), text)
+            .ok_or_else(|| ScenarioEdited(self.sweep.selected.file.clone()))
+            .classify(ErrorClass::InvalidScenario)?;
+        let selected = SelectedScenario {
+            file,
+            hash: blake3::hash(text.as_bytes()).to_hex().to_string(),
+            compiled,
+            recorded: None,
+        };
+        let images = self.images(&selected.compiled)?;
+        let own_bundler = ImageBundler::new(self.sweep.campaign, &selected, &images);
+        let has_all_nodes = images.len() == self.sweep.images.len();
+        let sweep = Sweep {
+            selected: &selected,
+            images: &images,
+            bundler: if has_all_nodes {
+                self.sweep.bundler
+            } else {
+                &own_bundler
+            },
+            out_dir,
+            seeds: vec![seed],
+            other_runs: ReachabilityTally::default(),
+            record: true,
+            replays: ReplayMode::None,
+            quiet,
+            // Otherwise Ctrl-C would turn the failure into an inconclusive run without a recording.
+            interruptible: false,
+            ..*self.sweep
+        };
+        let mut report = sweep.reports()?.pop().expect("a run has a report");
+        self.annotate(&mut report, minimized);
+        Ok(report)
+    }
+
+    /// The images for one of the finding's scenarios. An image lists the other nodes, so all images are rebuilt
+    /// if a node has been removed.
+    pub fn images(&self, compiled: &CompiledPlan) -> Result<Vec<NodeImage>, CampaignError> {
+        if compiled.plan.nodes.len() == self.sweep.images.len() {
+            return Ok(self.sweep.images.to_vec());
+        }
+        let store = match self.sweep.selected.recorded {
+            Some(_) => self.sweep.campaign.store_for_stored_plans()?,
+            None => self.sweep.campaign.store()?,
+        };
+        node_images(&store, &compiled.plan, &compiled.origins).classify(ErrorClass::Host)
+    }
+
+    /// The scenario for `reproducer`, as a file in `dir`.
+    pub fn text(
+        &self,
+        dir: &Path,
+        reproducer: &Reproducer,
+        minimized: Option<&Minimized>,
+    ) -> String {
+        self.text_including(&self.sweep.selected.file, dir, reproducer, minimized)
+    }
+
+    /// The header is part of a finding's identity: if it changes, `resume` moves the earlier finding aside.
+    fn text_including(
+        &self,
+        original: &Path,
+        dir: &Path,
+        reproducer: &Reproducer,
+        minimized: Option<&Minimized>,
+    ) -> String {
+        let plan = &self.sweep.selected.compiled.plan;
+        let variant = match plan.variant.as_str() {
+            "" => String::new(),
+            variant => format!("-{variant}"),
+        };
+        let name = match self.keep.and_then(|keep| keep.file.file_stem()) {
+            Some(name) => name.to_string_lossy().into_owned(),
+            None => format!("{}{variant}-finding-{}", plan.name, self.number),
+        };
+        let mut header = format!(
+            "`{}` fails here. {}\n",
+            short_line(&self.property),
+            self.provenance
+        );
+        if let Some(minimized) = minimized.filter(|minimized| minimized.faults_before > 0) {
+            header.push_str(&format!("It {}.\n", minimized.claim()));
+        }
+        if self.keep.is_none() {
+            header.push_str(
+                "To keep it as a test, copy it and fix the path of the file that it includes.",
+            );
+        }
+        scenario_text(&name, &header, plan, original, dir, reproducer)
+    }
+
+    /// Adds what the search and the minimizer know to the report. If the run did not reproduce the failure,
+    /// execution is not deterministic, and an internal error is added instead.
+    fn annotate(&self, report: &mut RunReport, minimized: Option<&Minimized>) {
+        let mut findings = report.findings.iter_mut();
+        if let Some(finding) = findings.find(|finding| finding.property == self.property) {
+            finding.seen_in_timelines = self.timelines;
+            if let Some(minimized) = minimized {
+                finding.faults.minimal = minimized.complete;
+                finding.faults.original_count = minimized.faults_before as u64;
+                if !minimized.complete {
+                    report
+                        .notes
+                        .push(format!("`{}` {}", self.property, minimized.claim()));
+                }
+            } else if self.sweep.campaign.is_cancelled() {
+                let note = "chaosrun was interrupted; the finding was not minimized this time";
+                report.notes.push(note.to_owned());
+            }
+            return;
+        }
+        // The run hit its `wall-limit`, which the report already says.
+        if report
+            .errors
+            .iter()
+            .any(|error| error.code == "chaosrun::run::stopped")
+        {
+            return;
+        }
+        report.errors.push(ToolError {
+            cause: ErrorCause::Internal,
+            code: "chaosrun::explore::not_shown_again".to_owned(),
+            message: format!(
+                "`{}` failed earlier, but not when the same timeline was run from power-on",
+                self.property
+            ),
+            help: Some("this is a bug in chaosrun; please report it with the scenario".to_owned()),
+        });
+        *report = report.clone().finish();
+    }
+}
+
+/// The names of the properties that failed in a report.
+pub(super) fn failed_properties(report: &RunReport) -> impl Iterator<Item = String> {
+    let failed = report
+        .properties
+        .iter()
+        .filter(|property| property.verdict == Verdict::Fail);
+    failed.map(|property| property.name.clone())
+}

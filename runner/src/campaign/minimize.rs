@@ -1,0 +1,209 @@
+//! Minimizing the failures of a recording into scenarios with as few faults as possible.
+
+mod passes;
+
+use std::path::{Path, PathBuf};
+
+use miette::Diagnostic;
+use thiserror::Error;
+
+pub(super) use self::passes::minimize_finding;
+use super::bundler::ImageBundler;
+use super::context::Campaign;
+use super::error::{CampaignError, Classify, ErrorClass};
+use super::finding::{FindingCandidate, KeptScenario, failed_properties};
+use super::load::SeedChoice;
+use super::output::OutputDir;
+use super::output::finding_dirs::FindingDirs;
+use super::recompile;
+use super::run::{RunOptions, RunResults};
+use super::scenario::SelectedScenario;
+use super::sweep::Sweep;
+use crate::outcome::model::RunReport;
+use crate::plan::PlanOrigins;
+use crate::recording::{Recording, resolve_path};
+
+/// Options of [`Campaign::minimize`].
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MinimizeOptions {
+    /// The property to minimize. By default, every property that failed in the recording.
+    pub property: Option<String>,
+    /// A new file that also receives the first finding's scenario, for use as a regression test.
+    pub keep: Option<PathBuf>,
+}
+
+/// A recording cannot be minimized.
+#[derive(Debug, Error, Diagnostic)]
+enum MinimizeError {
+    #[error("`{}` already exists", file.display())]
+    #[diagnostic(
+        code(chaosrun::minimize::exists),
+        help("pass the name of a new file to `--keep`")
+    )]
+    KeepFileExists { file: PathBuf },
+    /// Minimized scenarios include the recorded one, so its text is needed.
+    #[error("`{}` does not contain the text of its scenario", recording.display())]
+    #[diagnostic(
+        code(chaosrun::minimize::other_scenario),
+        help(
+            "a recording made by `whatif` cannot be minimized; minimize the original recording instead"
+        )
+    )]
+    MissingScenarioText { recording: PathBuf },
+    #[error("a recording can only be minimized with its own seed")]
+    #[diagnostic(
+        code(chaosrun::minimize::seeds),
+        help("omit `--seed` and `--seeds`; to use another seed, run the scenario with it first")
+    )]
+    OtherSeed,
+}
+
+impl Campaign {
+    /// Minimizes the failures in the recording at `path`, like `chaosrun minimize`, and returns one report for
+    /// each finding. They are written to `options.out`, by default to `minimal` next to the recording.
+    ///
+    /// # Errors
+    /// The recording cannot be used, no matching property failed in it, `options` sets a seed, or the output
+    /// cannot be written.
+    pub fn minimize(
+        &self,
+        path: &Path,
+        minimize: &MinimizeOptions,
+        options: &RunOptions,
+    ) -> Result<RunResults, CampaignError> {
+        if let Some(file) = minimize.keep.clone().filter(|file| file.exists()) {
+            return Err(MinimizeError::KeepFileExists { file }).classify(ErrorClass::Usage);
+        }
+        let recording = super::recording::read(path)?;
+        let is_wanted = |name: &&str| {
+            minimize
+                .property
+                .as_deref()
+                .is_none_or(|wanted| wanted == *name)
+        };
+        let properties: Vec<&str> = recording.failed().filter(is_wanted).collect();
+        if properties.is_empty() {
+            self.note("no matching property failed in this run, so there is nothing to minimize");
+            return Err(CampaignError::nothing_selected());
+        }
+        let mut scenario = self.recorded_scenario(path, &recording)?;
+        if !matches!(options.seeds, SeedChoice::Scenario) {
+            return Err(MinimizeError::OtherSeed).classify(ErrorClass::Usage);
+        }
+        let seed = recording.tape.seed();
+        let out = self.minimize_dir(
+            super::recording::beside(path, "minimal"),
+            options.out.clone(),
+        );
+        let out_dir = OutputDir::create(&out).classify(ErrorClass::Host)?;
+        let options = RunOptions {
+            seeds: SeedChoice::One(seed),
+            out: Some(out.clone()),
+            ..options.clone()
+        };
+        recompile::locate(self, &mut scenario, &recording.folder, out_dir.path())?;
+        let images = self.images(std::slice::from_ref(&scenario))?;
+        let boots = self.boot_cache()?;
+        let bundler = ImageBundler::new(self, &scenario, &images[0]);
+        let ready = self.ready_cache()?;
+        let sweep = Sweep {
+            ready: ready.as_ref().map(|ready| ready as _),
+            ..self.sweep(&options, &bundler, &out_dir, &boots)?
+        };
+        let dirs = FindingDirs::open(self, &out_dir, options.discard_findings)
+            .classify(ErrorClass::Host)?;
+        let original = resolve_path(&recording.folder, &recording.file);
+        let keep = minimize.keep.as_deref().map(|file| KeptScenario {
+            file,
+            original: &original,
+        });
+        let reports = minimize_all(&sweep, &dirs, &properties, (seed, keep))?;
+        let unwritten = out_dir.write_documents(&reports).err();
+        Ok(RunResults::new(reports, vec![out], unwritten))
+    }
+
+    /// The scenario of a recording, with its recorded text and images.
+    fn recorded_scenario(
+        &self,
+        path: &Path,
+        recording: &Recording,
+    ) -> Result<SelectedScenario, CampaignError> {
+        self.note_edits(&recording.folder, &recording.texts);
+        let Some(text) = recording.texts.get(&recording.file) else {
+            let recording = path.to_owned();
+            return Err(MinimizeError::MissingScenarioText { recording })
+                .classify(ErrorClass::Host);
+        };
+        let hash = blake3::hash(text.as_bytes()).to_hex().to_string();
+        let origins = PlanOrigins {
+            files: recording.files.clone(),
+            texts: recording.texts.clone(),
+            ..PlanOrigins::default()
+        };
+        SelectedScenario::from_recording(self, path, recording, origins, hash)
+    }
+
+    /// Chooses `out` as the output directory unless it contains the recording, which the results would then
+    /// displace. `default` is next to the recording.
+    fn minimize_dir(&self, default: PathBuf, mut out: Option<PathBuf>) -> PathBuf {
+        let absolute = |path: &Path| {
+            path.canonicalize()
+                .or_else(|_| std::path::absolute(path))
+                .ok()
+        };
+        let recording_dir = default
+            .parent()
+            .and_then(absolute)
+            .or_else(|| absolute(&default));
+        let contains_recording = |out: &mut PathBuf| {
+            recording_dir
+                .zip(absolute(out))
+                .is_some_and(|(inner, out)| inner.starts_with(out))
+        };
+        if let Some(out) = out.take_if(contains_recording) {
+            self.note(&format!(
+                "{} contains the recording, so reports go to {}",
+                out.display(),
+                default.display()
+            ));
+        }
+        out.unwrap_or(default)
+    }
+}
+
+/// Minimizes and reports each of `properties`, which failed in the sweep's plan with `seed`.
+fn minimize_all(
+    sweep: &Sweep<'_>,
+    dirs: &FindingDirs<'_>,
+    properties: &[&str],
+    (seed, keep): (u64, Option<KeptScenario<'_>>),
+) -> Result<Vec<RunReport>, CampaignError> {
+    let plan = &sweep.selected.compiled.plan;
+    let mut reports: Vec<RunReport> = Vec::new();
+    for property in properties {
+        // A property that also fails in an earlier finding has been reported with it.
+        if reports
+            .iter()
+            .flat_map(failed_properties)
+            .any(|name| name == *property)
+        {
+            continue;
+        }
+        let finding = FindingCandidate {
+            sweep,
+            number: reports.len() + 1,
+            property: (*property).to_owned(),
+            forks: plan.run.forks.clone(),
+            redraws: plan.run.redraws.clone(),
+            provenance: format!("It was first seen in `{}` with seed {seed}.", plan.name),
+            timelines: 1,
+            from_search: false,
+            keep: keep.filter(|_| reports.is_empty()),
+        };
+        let minimized = minimize_finding(&finding, dirs)?;
+        reports.push(finding.report(dirs, minimized.as_ref())?);
+    }
+    dirs.truncate(reports.len()).classify(ErrorClass::Host)?;
+    Ok(reports)
+}

@@ -1,0 +1,396 @@
+//! Runs the minimizer's passes for one finding, within an instruction budget.
+//!
+//! Each candidate is rendered as a scenario and compiled, so only failures that a scenario file reproduces
+//! are accepted. Candidates with the same nodes run as trials from the ready cluster. Candidates with fewer
+//! nodes run from power-on.
+
+use std::convert::Infallible;
+use std::path::Path;
+
+use crate::artifact::ArtifactStore;
+use crate::campaign::error::Classify;
+use crate::campaign::finding::FindingCandidate;
+use crate::campaign::output::finding_dirs::FindingDirs;
+use crate::campaign::recompile::{compile_derived, is_copy};
+use crate::campaign::{Campaign, CampaignError, CampaignEvent, ErrorClass, SearchEvent};
+use crate::executor::{
+    ClusterSpec, ExecutorError, RunExecutor, RunRange, RunRequest, RunTask, TrialExecutor,
+    TrialRequest, execute_runs,
+};
+use crate::explore::burst::CrashBurst;
+use crate::explore::minimize::{BatchOutcome, Minimized, minimize};
+use crate::explore::reproducer::{Reproducer, ScheduledFault};
+use crate::outcome::Verdict;
+use crate::outcome::text::short_line;
+use crate::outcome::time::counted;
+use crate::plan::Plan;
+use crate::plan::kernel::KernelName;
+use crate::plan::model::EngineSetting;
+use crate::property::CheckResult;
+use crate::run::RunOutcome;
+
+/// The extra time that a trial gets to fail after its last fault, in nanoseconds.
+const EXTRA_TIME_NS: u64 = 1_000_000_000;
+/// The instruction budget of one stage, which takes about a minute.
+const INSTRUCTION_BUDGET: u64 = 12_000_000_000;
+/// The budget is raised if necessary to cover this many runs of the unminimized finding.
+const BUDGET_RUNS: u64 = 60;
+/// The maximum number of nodes whose removal is tried. Each takes up to two runs from power-on.
+const MAX_NODES_TRIED: usize = 8;
+
+/// Minimizes a finding's faults, and then its nodes. Returns `None` if it cannot be minimized or the campaign
+/// is cancelled.
+pub(in crate::campaign) fn minimize_finding(
+    finding: &FindingCandidate<'_>,
+    dirs: &FindingDirs<'_>,
+) -> Result<Option<Minimized>, CampaignError> {
+    let campaign = finding.sweep.campaign;
+    if campaign.is_cancelled() {
+        return Ok(None);
+    }
+    let dir = &dirs.create(finding.number).classify(ErrorClass::Host)?;
+    let minimizer = FindingMinimizer {
+        campaign,
+        finding,
+        dir,
+    };
+    let mut minimized = minimizer.minimize_faults();
+    if let Some(minimized) = &mut minimized {
+        minimizer.remove_nodes(minimized);
+    }
+    Ok(minimized)
+}
+
+struct FindingMinimizer<'a> {
+    campaign: &'a Campaign,
+    finding: &'a FindingCandidate<'a>,
+    /// The finding's directory, to which the include paths of candidates are relative.
+    dir: &'a Path,
+}
+
+/// The timing of the original failure, which bounds the length of trials.
+struct FailureTiming {
+    /// When the property failed, in nanoseconds after the cluster was ready.
+    at_ns: u64,
+    /// How long a trial continues after its last fault. `None` if trials must run to the end.
+    tail_ns: Option<u64>,
+}
+
+impl FindingMinimizer<'_> {
+    /// Finds the smallest reproducer. Returns `None` if the failure does not reproduce with explicit faults, or
+    /// if there is nothing to remove.
+    fn minimize_faults(&self) -> Option<Minimized> {
+        let plan = &self.finding.sweep.selected.compiled.plan;
+        if plan
+            .nodes
+            .iter()
+            .any(|node| node.engine == EngineSetting::Kvm)
+        {
+            self.note_skipped("runs with nodes on KVM cannot be forked deterministically");
+            return None;
+        }
+        let original = self.finding.unminimized();
+        let (_, outcome) = self.run_from_power_on(&original)?;
+        let violation = CheckResult::violated(&outcome.judgements, &self.finding.property)?;
+        let ready_ns = outcome.ready_ns?;
+        let at_ns = violation
+            .moment
+            .as_ref()
+            .map_or(outcome.end_ns, |point| point.vtime_ns);
+        let at_ns = at_ns.checked_sub(ready_ns)?;
+        let mut faults = ScheduledFault::from_outcome(&outcome);
+        faults.retain(|fault| fault.at_ns <= at_ns);
+        // A failure in the quiet period may need the whole run, so its trials are not shortened.
+        let tail_ns = (faults.last().map(|fault| at_ns - fault.at_ns))
+            .filter(|_| at_ns < plan.faults.quiet_from_ns)
+            .map(|delay_ns| delay_ns + delay_ns / 4 + EXTRA_TIME_NS);
+        let mut from = original.clone();
+        if !faults.is_empty() {
+            from.faults = Some(faults);
+            for fork in &mut from.forks {
+                // Storms and ambushes apply only to random faults.
+                (fork.storms, fork.ambushes) = (None, None);
+            }
+        } else if from.decisions.is_empty() && from.redraws.is_empty() {
+            return None;
+        }
+        let burst = tail_ns.and_then(|_| CrashBurst::before_failure(from.faults.as_ref()?, at_ns));
+        let burst = burst.map(|burst| burst.with_events(&outcome.events, ready_ns));
+        let minimized = self.run_passes(from, &FailureTiming { at_ns, tail_ns }, burst);
+        if self.campaign.is_cancelled() {
+            // A cancelled run does not fail, but that is no evidence that a fault is needed.
+            return None;
+        }
+        let minimized = minimized.unwrap_or_else(|error| {
+            self.note_skipped(&error.to_string());
+            None
+        })?;
+        let changed = |one: &Reproducer| one.decisions.len() + one.redraws.len();
+        let claim = match &minimized.difference.faults {
+            Some(_) => minimized.claim(),
+            None => {
+                let all = counted(
+                    changed(&original) as u64,
+                    "changed decision",
+                    "changed decisions",
+                );
+                minimized.claim_about(changed(&minimized.difference), &all)
+            }
+        };
+        let (property, stats) = (short_line(&self.finding.property), &minimized.tried);
+        tracing::info!(property, %stats, "minimized a finding");
+        let runs = counted(stats.total() as u64, "run", "runs");
+        self.campaign
+            .note(&format!("`{property}` {claim} ({runs} tried)"));
+        Some(minimized)
+    }
+
+    fn note_skipped(&self, reason: &str) {
+        let property = short_line(&self.finding.property);
+        self.campaign.note(&format!(
+            "the faults of `{property}` were not minimized: {reason}"
+        ));
+    }
+
+    /// Runs the three stages: the main passes, the crash burst, and the confirmation of the result.
+    fn run_passes(
+        &self,
+        from: Reproducer,
+        timing: &FailureTiming,
+        burst: Option<CrashBurst>,
+    ) -> Result<Option<Minimized>, ExecutorError> {
+        let (sweep, &FailureTiming { at_ns, tail_ns }) = (self.finding.sweep, timing);
+        let Some(first) = self.trial(&from, tail_ns) else {
+            self.note_skipped("the scenario or its images have changed since the run");
+            return Ok(None);
+        };
+        let spec = ClusterSpec {
+            plan: &first.plan,
+            images: sweep.images,
+            tape: &first.tape,
+            engine_options: sweep.engine_options,
+            boots: sweep.boots,
+            ready: sweep.ready,
+        };
+        let campaign = self.campaign;
+        let stop = || campaign.is_cancelled().then(|| "interrupted".to_owned());
+        let Ok(executor) = TrialExecutor::new(spec, sweep.jobs, &stop)? else {
+            self.note_skipped("with `stop-on-failure`, the run ends before the cluster is ready");
+            return Ok(None);
+        };
+        let mut tester = BudgetedTester::new(self, executor);
+        let mut minimized = minimize(from, tail_ns.is_some(), &mut |batch| {
+            tester.test(batch, tail_ns, 1).map(|(outcome, _)| outcome)
+        })?;
+        if let (Some(minimized), Some(burst)) = (&mut minimized, burst) {
+            let tail_ns = Some((at_ns - burst.last_ns()) * 3 / 2 + EXTRA_TIME_NS / 10);
+            burst.reduce(&self.finding.unminimized(), minimized, &mut |batch| {
+                tester.test(batch, tail_ns, 2).map(|(outcome, _)| outcome)
+            })?;
+        }
+        if let Some(minimized) = &mut minimized {
+            // These runs decide whether the result is called minimal, so they are not shortened.
+            minimized.confirm(|batch| tester.test(batch, None, 3))?;
+        }
+        drop(tester);
+        if minimized.is_none() && !campaign.is_cancelled() {
+            self.note_skipped("a run with the same faults at fixed times did not fail");
+        }
+        Ok(minimized)
+    }
+
+    /// Compiles a candidate to a trial that ends `tail_ns` after its last fault. Returns `None` if the
+    /// candidate is invalid or needs other images.
+    fn trial(&self, candidate: &Reproducer, tail_ns: Option<u64>) -> Option<TrialRequest> {
+        let original = &self.finding.sweep.selected.compiled;
+        let text = self.finding.text(self.dir, candidate, None);
+        let mut plan = compile_derived(original, self.dir, &text)?.plan;
+        if plan.nodes != original.plan.nodes || plan.guests != original.plan.guests {
+            return None;
+        }
+        plan.run.stop_on_failure = true;
+        let last = candidate.faults.as_ref().and_then(|faults| faults.last());
+        // A trigger may fire later than expected.
+        let last_ns = last.map_or(0, |fault| {
+            fault.at_ns + fault.cue.as_ref().map_or(0, |_| fault.at_ns / 2)
+        });
+        Some(TrialRequest {
+            tape: crate::run::tape(&plan, candidate.seed),
+            plan,
+            most_ns: tail_ns.map_or(u64::MAX, |tail_ns| tail_ns + last_ns),
+        })
+    }
+
+    /// Removes nodes that the scenario does not refer to by name and that the failure does not need.
+    fn remove_nodes(&self, minimized: &mut Minimized) {
+        if !self.can_build_images() {
+            return;
+        }
+        let is_cancelled = || self.campaign.is_cancelled();
+        for image in self.finding.sweep.images.iter().rev().take(MAX_NODES_TRIED) {
+            let mut fewer = minimized.difference.clone();
+            fewer.left_out.insert(0, image.node.clone());
+            // If it fails even without faults, the missing node is the cause, and that is another failure.
+            let without_faults = Reproducer {
+                faults: Some(Vec::new()),
+                decisions: Vec::new(),
+                redraws: Vec::new(),
+                ..fewer.clone()
+            };
+            if !is_cancelled()
+                && self.fails(&fewer) == Some(true)
+                && self.fails(&without_faults) == Some(false)
+            {
+                self.campaign.note(&format!(
+                    "`{}` does not need {}: it also fails without that node",
+                    short_line(&self.finding.property),
+                    image.node
+                ));
+                minimized.difference = fewer;
+            }
+        }
+        if minimized.complete && !minimized.difference.left_out.is_empty() {
+            // The removals of faults were confirmed on the whole cluster, so confirm them again.
+            let Ok(()) = minimized.confirm::<Infallible>(|candidates| {
+                let mut in_doubt = false;
+                let found = candidates.iter().position(|candidate| {
+                    let fails = (!is_cancelled()).then(|| self.fails(candidate)).flatten();
+                    in_doubt |= fails.is_none();
+                    fails == Some(true)
+                });
+                Ok((
+                    found.map_or(BatchOutcome::None, BatchOutcome::Shows),
+                    in_doubt,
+                ))
+            });
+        }
+    }
+
+    /// Whether images for fewer nodes can be built. A recording only has those of the whole cluster, so that
+    /// needs the project, and kernels that do not have to be fetched.
+    fn can_build_images(&self) -> bool {
+        let selected = self.finding.sweep.selected;
+        let has_kernels = |store: ArtifactStore| {
+            let mut kernels = selected.compiled.plan.nodes.iter().map(|node| &node.kernel);
+            kernels.all(|kernel| {
+                let cached = store.cached_kernel(&kernel.artifact(), kernel.image.hash());
+                kernel.name == KernelName::File || cached.is_some()
+            })
+        };
+        selected.recorded.is_none()
+            || !is_copy(selected) && self.campaign.store().is_ok_and(has_kernels)
+    }
+
+    /// Whether a run of `candidate` from power-on violates the property, or `None` if that is inconclusive.
+    fn fails(&self, candidate: &Reproducer) -> Option<bool> {
+        let property = &self.finding.property;
+        let (plan, outcome) = self.run_from_power_on(candidate)?;
+        let mut results = outcome.judgements.iter();
+        let is_inconclusive =
+            results.any(|one| one.name == *property && one.verdict == Verdict::Inconclusive);
+        outcome
+            .violates(&plan, property)
+            .filter(|_| !is_inconclusive)
+    }
+
+    /// Compiles and runs a candidate. Returns `None` if it is invalid or cannot be run.
+    fn run_from_power_on(&self, candidate: &Reproducer) -> Option<(Plan, RunOutcome)> {
+        let sweep = self.finding.sweep;
+        let text = self.finding.text(self.dir, candidate, None);
+        let compiled = compile_derived(&sweep.selected.compiled, self.dir, &text)?;
+        let (images, mut plan) = (self.finding.images(&compiled).ok()?, compiled.plan);
+        plan.run.stop_on_failure = true;
+        let requests = [RunRequest {
+            tape: crate::run::tape(&plan, candidate.seed),
+            capture_dir: None,
+        }];
+        let template = RunTask {
+            plan: &plan,
+            images: &images,
+            tape: &requests[0].tape,
+            engine_options: sweep.engine_options,
+            captures: None,
+            boots: sweep.boots,
+            jumps: None,
+            leg: RunRange::Whole,
+        };
+        let (executor, observer) = (
+            &mut RunExecutor::new(template, sweep.jobs),
+            self.campaign.silent_observer(),
+        );
+        let outcome = execute_runs(executor, &requests, &observer, &|_, outcome| outcome)
+            .pop()??
+            .ok()?;
+        Some((plan, outcome))
+    }
+}
+
+/// Runs batches of candidates as trials, and accounts for their cost in instructions, which unlike host time
+/// is deterministic. It emits the minimizer's progress events during its lifetime.
+struct BudgetedTester<'a> {
+    minimizer: &'a FindingMinimizer<'a>,
+    executor: TrialExecutor,
+    /// The instruction budget of one stage, which is known after the first run.
+    budget: u64,
+    spent: u64,
+    /// The number of candidates submitted so far.
+    runs: usize,
+}
+
+impl<'a> BudgetedTester<'a> {
+    fn new(minimizer: &'a FindingMinimizer<'a>, executor: TrialExecutor) -> Self {
+        let tester = Self {
+            minimizer,
+            executor,
+            budget: 0,
+            spent: 0,
+            runs: 0,
+        };
+        let property = &minimizer.finding.property;
+        tester.emit(SearchEvent::MinimizeStarted { property });
+        tester
+    }
+
+    fn emit(&self, event: SearchEvent<'_>) {
+        self.minimizer.campaign.emit(CampaignEvent::Search(event));
+    }
+
+    /// Finds the first candidate that reproduces the failure, unless the budgets of stages 1 to `stage` are
+    /// spent. Also returns whether a candidate was inconclusive.
+    fn test(
+        &mut self,
+        batch: &[Reproducer],
+        tail_ns: Option<u64>,
+        stage: u64,
+    ) -> Result<(BatchOutcome, bool), ExecutorError> {
+        if self.spent > stage * self.budget {
+            return Ok((BatchOutcome::Unknown, false));
+        }
+        self.emit(SearchEvent::MinimizeProgress {
+            faults: batch[0].faults.as_ref().map_or(0, Vec::len),
+            runs: self.runs,
+        });
+        let FindingMinimizer {
+            campaign, finding, ..
+        } = *self.minimizer;
+        let trials = Vec::from_iter(batch.iter().map(|one| self.minimizer.trial(one, tail_ns)));
+        let stop = || campaign.is_cancelled().then(|| "interrupted".to_owned());
+        let result = self.executor.first(&trials, &finding.property, &stop)?;
+        if self.runs == 0 {
+            // The first batch is the unminimized finding alone.
+            self.budget = INSTRUCTION_BUDGET.max(BUDGET_RUNS * result.instructions);
+        }
+        self.spent += result.instructions;
+        self.runs += batch.len();
+        Ok((
+            result.found.map_or(BatchOutcome::None, BatchOutcome::Shows),
+            result.in_doubt,
+        ))
+    }
+}
+
+impl Drop for BudgetedTester<'_> {
+    fn drop(&mut self) {
+        self.emit(SearchEvent::MinimizeFinished);
+    }
+}

@@ -1,0 +1,281 @@
+//! Searches as a campaign: validates a scenario, runs the search, and writes its findings and reports.
+//!
+//! The algorithm itself is in [`crate::explore`]. This module adds everything that touches the host: stop
+//! rules, the checkpoint, the output directory and progress events.
+
+mod inconclusive;
+mod reporter;
+mod resume;
+mod session;
+
+pub use resume::ResumeOptions;
+
+use miette::Diagnostic;
+use thiserror::Error;
+
+use self::reporter::FindingReporter;
+use self::session::SearchSession;
+use super::context::Campaign;
+use super::error::{CampaignError, Classify, ErrorClass};
+use super::load::SeedChoice;
+use super::output::finding_dirs::FindingDirs;
+use super::run::{RunOptions, RunResults};
+use super::scenario::SelectedScenario;
+use super::sweep::{Sweep, SweepResult, mark_interrupted};
+use crate::explore::checkpoint::{self, SearchCheckpoint};
+use crate::explore::strategy::Strategy;
+use crate::explore::summary::summary;
+use crate::host_memory::is_shortage;
+use crate::outcome::model::{ErrorCause, RunReport, ToolError};
+use crate::plan::default_explore;
+use crate::plan::model::{CoverageSource, EngineSetting, ExploreMode, ExploreSpec};
+
+/// Overrides for a scenario's `explore` block. `None` keeps the scenario's value, or the default if the
+/// scenario has no such block.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SearchOptions {
+    /// The maximum number of rounds.
+    pub rounds: Option<u64>,
+    /// The number of branches in a round, from 1 to 65,536.
+    pub branches: Option<u64>,
+    /// Which random decisions the search mutates.
+    pub mode: Option<ExploreMode>,
+    /// Which code coverage guides the search.
+    pub coverage: Option<CoverageSource>,
+    /// The seed of the search's own random choices.
+    pub seed: Option<u64>,
+    /// Stop after this many properties have failed. Zero means no limit.
+    pub stop_after: Option<u64>,
+    /// Stop after this many consecutive rounds that find nothing new.
+    pub plateau: Option<u64>,
+    /// The limit on host time, in nanoseconds.
+    pub wall_limit_ns: Option<u64>,
+}
+
+impl SearchOptions {
+    fn apply(&self, explore: &mut ExploreSpec) {
+        explore.rounds = self.rounds.unwrap_or(explore.rounds);
+        explore.branches = self.branches.unwrap_or(explore.branches);
+        explore.mode = self.mode.unwrap_or(explore.mode);
+        explore.coverage = self.coverage.unwrap_or(explore.coverage);
+        explore.seed = self.seed.unwrap_or(explore.seed);
+        explore.stop_after = self.stop_after.unwrap_or(explore.stop_after);
+        explore.plateau = self.plateau.or(explore.plateau);
+        explore.wall_limit_ns = self.wall_limit_ns.unwrap_or(explore.wall_limit_ns);
+    }
+}
+
+/// The maximum number of branches in a round, as in the scenario language.
+const MAX_BRANCHES: u64 = 65_536;
+
+/// A search cannot start.
+#[derive(Debug, Error, Diagnostic)]
+enum SearchRefused {
+    #[error("a search takes a single seed, not a range of seeds")]
+    #[diagnostic(
+        code(chaosrun::explore::seeds),
+        help(
+            "vary the search with `--seed` or `--search-seed`, or run plain seeds with \
+             `chaosrun FILE --seeds 1..20`"
+        )
+    )]
+    SeedRange,
+    #[error("a round cannot have {0} branches")]
+    #[diagnostic(
+        code(chaosrun::explore::failed),
+        help("choose a number from 1 to {MAX_BRANCHES}")
+    )]
+    Branches(u64),
+    #[error(
+        "cannot search `{scenario}`: it has nodes on KVM, whose runs cannot be forked deterministically"
+    )]
+    #[diagnostic(
+        code(chaosrun::explore::kvm),
+        help("set `engine \"exact\"`, or run plain seeds with `--seeds 1..20`")
+    )]
+    Kvm { scenario: String },
+    #[error("cannot search `{scenario}`: its `fork` entries already select one specific timeline")]
+    #[diagnostic(
+        code(chaosrun::explore::forked),
+        help("explore the scenario that it includes, or remove `fork` from `run`")
+    )]
+    Forked { scenario: String },
+    #[error("`{scenario}` has nothing that the search mode `{mode}` can change")]
+    #[diagnostic(code(chaosrun::explore::nothing_to_change), help("{help}"))]
+    NothingToChange {
+        scenario: String,
+        mode: String,
+        help: &'static str,
+    },
+}
+
+impl Campaign {
+    /// Searches each scenario for runs that violate a property, like `chaosrun explore`.
+    ///
+    /// The result has one report for each finding, or the report of the scenario's own run if nothing was
+    /// found. Progress arrives as [`SearchEvent`]s. A cancelled search can be [resumed](Self::resume).
+    ///
+    /// # Errors
+    /// The options are invalid, a scenario cannot be searched, its images cannot be built, the output
+    /// directory cannot be written, or a world failed. A failed property is a result, not an error.
+    pub fn search(
+        &self,
+        mut scenarios: Vec<SelectedScenario>,
+        search: &SearchOptions,
+        options: &RunOptions,
+    ) -> Result<RunResults, CampaignError> {
+        check_single_seed(options)?;
+        if let Some(branches) = search.branches.filter(|n| !(1..=MAX_BRANCHES).contains(n)) {
+            return Err(SearchRefused::Branches(branches)).classify(ErrorClass::Usage);
+        }
+        for scenario in &mut scenarios {
+            search.apply(
+                scenario
+                    .compiled
+                    .plan
+                    .explore
+                    .get_or_insert_with(default_explore),
+            );
+        }
+        self.run(&scenarios, options)
+    }
+}
+
+fn check_single_seed(options: &RunOptions) -> Result<(), CampaignError> {
+    match options.seeds {
+        SeedChoice::Many(_) => Err(SearchRefused::SeedRange).classify(ErrorClass::Usage),
+        _ => Ok(()),
+    }
+}
+
+/// Runs or resumes the search of one scenario, and reports its findings. Without findings, it reports the
+/// scenario's own run.
+pub(super) fn run(
+    sweep: &Sweep<'_>,
+    explore: &ExploreSpec,
+    resumed: Option<&SearchCheckpoint>,
+    discard_findings: bool,
+) -> Result<SweepResult, CampaignError> {
+    let (campaign, out_dir) = (sweep.campaign, sweep.out_dir);
+    let strategies = strategies(sweep, explore)?;
+    let dirs = match resumed {
+        Some(_) => FindingDirs::open(campaign, out_dir, discard_findings),
+        None => FindingDirs::for_new_search(campaign, out_dir, discard_findings),
+    };
+    let dirs = dirs.classify(ErrorClass::Host)?;
+    if sweep.selected.recorded.is_none() {
+        resume::write_start_snapshot(sweep);
+    }
+    out_dir
+        .claim(checkpoint::FILE_NAME)
+        .classify(ErrorClass::Host)?;
+    let (search, reason) = SearchSession::new(sweep, explore, resumed, &dirs).run(strategies)?;
+    // Read before minimizing, whose cancellation does not make the search itself incomplete.
+    let was_cancelled = campaign.is_cancelled();
+    let mut reports = match &search {
+        Some(search) => FindingReporter::new(sweep, &dirs).report_all(search, explore)?,
+        None => Vec::new(),
+    };
+    if reports.is_empty() {
+        let tally = search.as_ref().map(|search| search.tally.clone());
+        let own_run = Sweep {
+            other_runs: tally.unwrap_or_default(),
+            seeds: vec![sweep.seeds[0]],
+            ..*sweep
+        };
+        reports = own_run.reports()?;
+    }
+    let mut unwritten = None;
+    if let (Some(search), Some(report)) = (&search, reports.first_mut()) {
+        report.exploration = Some(summary(search, explore, &reason));
+        unwritten = inconclusive::add_to_report(search, sweep, report).err();
+        if was_cancelled {
+            let left = explore.rounds.saturating_sub(search.rounds.len() as u64);
+            mark_interrupted(report, &format!("{left} of {} rounds", explore.rounds));
+        }
+        if is_shortage(&reason) {
+            mark_out_of_memory(report, &reason);
+        }
+    }
+    if search.as_ref().is_none_or(|search| search.branches == 0) {
+        for report in &mut reports {
+            mark_unexplored(report, &reason);
+        }
+    }
+    // The HTML report shows the assertions over all branches, which include the reported run.
+    if let Some(search) = &search {
+        let assertions = search.assertions.properties();
+        let written = out_dir.write_assertions(&Vec::from_iter(&assertions));
+        unwritten = unwritten.or(written.err());
+    }
+    let written = out_dir.write_documents(&reports);
+    let unwritten = unwritten.or(written.err());
+    Ok(SweepResult { reports, unwritten })
+}
+
+/// Checks that the plan can be searched, and returns the mutation strategies that apply to it.
+fn strategies(sweep: &Sweep<'_>, explore: &ExploreSpec) -> Result<Vec<Strategy>, CampaignError> {
+    let plan = &sweep.selected.compiled.plan;
+    let scenario = plan.name.clone();
+    if plan
+        .nodes
+        .iter()
+        .any(|node| node.engine == EngineSetting::Kvm)
+    {
+        return Err(SearchRefused::Kvm { scenario }).classify(ErrorClass::Host);
+    }
+    if !plan.run.forks.is_empty() {
+        return Err(SearchRefused::Forked { scenario }).classify(ErrorClass::InvalidScenario);
+    }
+    let strategies = Strategy::for_mode(explore.mode, plan);
+    if strategies.is_empty() && explore.mode != ExploreMode::Random {
+        let help = match explore.mode {
+            ExploreMode::Schedule => {
+                "give a node `vcpus 2` or more and `interleave \"races\"`, so that its vCPU schedule is random"
+            }
+            _ => "add a `faults` block or a network, or use the mode `hybrid` or `random`",
+        };
+        let mode = format!("{:?}", explore.mode).to_lowercase();
+        return Err(SearchRefused::NothingToChange {
+            scenario,
+            mode,
+            help,
+        })
+        .classify(ErrorClass::InvalidScenario);
+    }
+    if explore.branches == 1 && !strategies.is_empty() {
+        sweep.campaign.note(
+            "with one branch per round, the search only runs new seeds; forking needs at least two branches",
+        );
+    }
+    Ok(strategies)
+}
+
+/// Keeps a search that ran out of memory from passing.
+fn mark_out_of_memory(report: &mut RunReport, reason: &str) {
+    report.errors.push(ToolError {
+        cause: ErrorCause::Interrupted,
+        code: "chaosrun::explore::out_of_memory".to_owned(),
+        message: format!("the search ended early: {reason}"),
+        help: Some("free some memory or use fewer jobs, then run `chaosrun resume`".to_owned()),
+    });
+    *report = report.clone().finish();
+}
+
+/// Keeps a search that ran no branch from passing on the strength of the scenario's own run.
+fn mark_unexplored(report: &mut RunReport, reason: &str) {
+    if report.totals.failed > 0 || !report.errors.is_empty() {
+        return;
+    }
+    report.errors.push(ToolError {
+        cause: ErrorCause::Interrupted,
+        code: "chaosrun::explore::no_branch".to_owned(),
+        message: format!("the search ended before its first branch: {reason}"),
+        help: Some(
+            "`wall-limit` includes the time to boot the nodes and for them to become ready"
+                .to_owned(),
+        ),
+    });
+    *report = report.clone().finish();
+}

@@ -1,0 +1,236 @@
+//! Resuming a search from its output directory.
+//!
+//! The directory has the search's state in `checkpoint.json`, and its plan and images in `start.snap`, so the
+//! project is not needed. Directories of release 678e370 lack `start.snap`; their scenario is compiled again
+//! and must produce the same plan.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use miette::Diagnostic;
+use thiserror::Error;
+
+use super::check_single_seed;
+use crate::campaign::error::Classify;
+use crate::campaign::inputs::check_recorded_images;
+use crate::campaign::output::{RECORDING_FILE, START_FILE};
+use crate::campaign::run::StartPoint;
+use crate::campaign::sweep::Sweep;
+use crate::campaign::{
+    Campaign, CampaignError, ErrorClass, RunOptions, RunResults, SeedChoice, SelectedScenario,
+    recompile, snapshot,
+};
+use crate::explore::checkpoint::{CheckpointError, FILE_NAME, SearchCheckpoint, plan_hash};
+use crate::filter::FilterSubject;
+use crate::recording::{self, RunInputs, SnapshotFile, resolve_path};
+use crate::scenario::vocab::NEWEST_MODEL;
+
+/// New limits for a resumed search. `None` keeps the limit that the search had.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ResumeOptions {
+    /// The total number of rounds, including those already completed.
+    pub rounds: Option<u64>,
+    /// Stop after this many properties have failed. Zero means no limit.
+    pub stop_after: Option<u64>,
+    /// The limit on host time for this invocation, in nanoseconds.
+    pub wall_limit_ns: Option<u64>,
+}
+
+/// A search cannot be resumed.
+#[derive(Debug, Error, Diagnostic)]
+enum ResumeError {
+    #[error("`{}` contains no search that can be resumed", dir.display())]
+    #[diagnostic(
+        code(chaosrun::resume::unusable),
+        help(
+            "`chaosrun explore FILE --out DIR` writes `{FILE_NAME}` to DIR; if that file is damaged, start a \
+             new search"
+        )
+    )]
+    Unusable {
+        dir: PathBuf,
+        source: CheckpointError,
+    },
+    #[error("`{scenario}` in `{file}` has changed since the search began")]
+    #[diagnostic(
+        code(chaosrun::resume::other_scenario),
+        help(
+            "this search has no `{START_FILE}`, so it needs the original scenario, programs and kernel. Its \
+             findings are untouched, and `chaosrun reproduce --current` checks each against the current build"
+        )
+    )]
+    ScenarioChanged { scenario: String, file: String },
+    #[error("a resumed search keeps its seed and its output directory")]
+    #[diagnostic(
+        code(chaosrun::resume::begun),
+        help(
+            "omit `--seed` and `--out`; to continue elsewhere, copy the directory and resume the copy"
+        )
+    )]
+    SeedOrDirectory,
+}
+
+impl Campaign {
+    /// Continues the search whose output directory is `dir`, like `chaosrun resume`. The results are those of a
+    /// search that was never interrupted. `options` must not set a seed or an output directory.
+    ///
+    /// # Errors
+    /// `dir` has no usable checkpoint, the scenario is no longer available, or as [`Campaign::search`].
+    pub fn resume(
+        &self,
+        dir: &Path,
+        limits: &ResumeOptions,
+        options: &RunOptions,
+    ) -> Result<RunResults, CampaignError> {
+        let unusable = |source| ResumeError::Unusable {
+            dir: dir.to_owned(),
+            source,
+        };
+        let mut checkpoint = SearchCheckpoint::read(dir)
+            .map_err(unusable)
+            .classify(ErrorClass::Usage)?;
+        let explore = &mut checkpoint.explore;
+        explore.rounds = limits.rounds.unwrap_or(explore.rounds);
+        explore.stop_after = limits.stop_after.unwrap_or(explore.stop_after);
+        explore.wall_limit_ns = limits.wall_limit_ns.unwrap_or(explore.wall_limit_ns);
+        self.note_edits(&checkpoint.folder, &checkpoint.texts);
+        let mut scenario = match dir.join(START_FILE).exists() {
+            true => self.load_start_snapshot(dir, &checkpoint)?,
+            false => {
+                // The images are rebuilt, and need not be the same in every byte.
+                checkpoint.forget_state_hashes();
+                self.load_from_project(dir, &checkpoint, &options.seeds)?
+            }
+        };
+        scenario.compiled.plan.explore = Some(checkpoint.explore.clone());
+        if matches!(options.seeds, SeedChoice::One(_)) || options.out.is_some() {
+            return Err(ResumeError::SeedOrDirectory).classify(ErrorClass::Usage);
+        }
+        check_single_seed(options)?;
+        let options = RunOptions {
+            seeds: SeedChoice::One(checkpoint.seed),
+            out: Some(dir.to_owned()),
+            ..options.clone()
+        };
+        self.run_from(&[scenario], &options, StartPoint::Search(&checkpoint))
+    }
+
+    /// Loads the plan and images of a search from its `start.snap`.
+    fn load_start_snapshot(
+        &self,
+        dir: &Path,
+        checkpoint: &SearchCheckpoint,
+    ) -> Result<SelectedScenario, CampaignError> {
+        let path = dir.join(START_FILE);
+        let start = snapshot::read(&path)?;
+        let recording = &start.recording;
+        if plan_hash(&recording.plan) != checkpoint.plan {
+            return Err(scenario_changed(checkpoint));
+        }
+        let selector = self
+            .options()
+            .selection
+            .parse()
+            .classify(ErrorClass::Usage)?;
+        if selector
+            .select(vec![&recording.plan], |plan| FilterSubject::of_plan(plan))
+            .is_empty()
+        {
+            return Err(self.filtered_out());
+        }
+        if recording.model_may_differ() {
+            self.note(&format!(
+                "another build began this search, and machine model {} is unreleased; if the model has \
+                 changed, earlier findings may not reproduce",
+                recording.plan.model
+            ));
+        }
+        let mut scenario = SelectedScenario::from_snapshot(self, &path, &start)?;
+        recompile::locate(self, &mut scenario, &recording.folder, dir)?;
+        self.note("continuing with the programs that the search began with");
+        Ok(scenario)
+    }
+
+    /// Compiles the scenario of a search that has no `start.snap`, and checks that it is unchanged.
+    fn load_from_project(
+        &self,
+        dir: &Path,
+        checkpoint: &SearchCheckpoint,
+        seeds: &SeedChoice,
+    ) -> Result<SelectedScenario, CampaignError> {
+        // The checkpoint names the scenario, and neither is trusted.
+        let store = self.store_for_stored_plans()?;
+        let file = resolve_path(&checkpoint.folder, &checkpoint.file);
+        let mut found = None;
+        // The checkpoint has only the plan's hash, which covers the machine model.
+        for model in 1..=NEWEST_MODEL {
+            let all = self.load_with(std::slice::from_ref(&file), model, Some(&store), seeds)?;
+            if all.is_empty() {
+                return Err(self.filtered_out());
+            }
+            found = all
+                .into_iter()
+                .find(|one| plan_hash(&one.compiled.plan) == checkpoint.plan);
+            if found.is_some() {
+                break;
+            }
+        }
+        let scenario = found.ok_or_else(|| scenario_changed(checkpoint))?;
+        // The plan does not cover init. With another init, the findings would not reproduce and be replaced.
+        let images = self
+            .images_in(&store, std::slice::from_ref(&scenario))?
+            .concat();
+        for entry in fs::read_dir(dir.join("findings"))
+            .into_iter()
+            .flatten()
+            .flatten()
+        {
+            if let Ok(finding) = recording::read(&entry.path().join(RECORDING_FILE))
+                && finding.images.len() == images.len()
+            {
+                check_recorded_images(&entry.path(), &finding, &images)?;
+            }
+        }
+        Ok(scenario)
+    }
+
+    fn filtered_out(&self) -> CampaignError {
+        self.note(
+            "nothing is selected; `resume` needs no filter to find the scenario of the search",
+        );
+        CampaignError::nothing_selected()
+    }
+}
+
+fn scenario_changed(checkpoint: &SearchCheckpoint) -> CampaignError {
+    let (scenario, file) = (checkpoint.scenario.clone(), checkpoint.file.clone());
+    CampaignError::new(
+        ErrorClass::Host,
+        ResumeError::ScenarioChanged { scenario, file },
+    )
+}
+
+/// Writes a search's plan and images to its directory, as a snapshot at power-on.
+pub(super) fn write_start_snapshot(sweep: &Sweep<'_>) {
+    let compiled = &sweep.selected.compiled;
+    let inputs = RunInputs {
+        file: &sweep.selected.file.display().to_string(),
+        plan: &compiled.plan,
+        origins: &compiled.origins,
+        images: sweep.images,
+        tape: &crate::run::tape(&compiled.plan, sweep.seeds[0]),
+    };
+    let mut start = SnapshotFile::at_power_on(inputs, &sweep.selected.hash);
+    sweep.bundler.embed(&mut start.recording);
+    let path = sweep
+        .out_dir
+        .claim(START_FILE)
+        .map_err(|error| error.to_string());
+    let written = path.and_then(|path| start.write(&path).map_err(|error| error.to_string()));
+    if let Err(error) = written {
+        sweep.campaign.note(&format!(
+            "cannot write {START_FILE}, so `resume` will need the project unchanged: {error}"
+        ));
+    }
+}
