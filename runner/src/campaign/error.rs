@@ -5,7 +5,7 @@ use std::fmt;
 use chaosrun_vmm::engine::EngineError;
 use miette::{Diagnostic, LabeledSpan, SourceCode};
 
-use crate::run::batch::TaskError;
+use crate::executor::TaskError;
 
 /// The category of a [`CampaignError`]. Each one corresponds to an exit code of the command line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

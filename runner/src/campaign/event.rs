@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use super::check::CheckedFile;
 use super::search_event::SearchEvent;
+use crate::executor::TaskError;
 use crate::plan::Plan;
-use crate::run::batch::TaskError;
 use crate::run::{RunOutcome, RunProgress};
 
 /// A progress event. Events of concurrent runs arrive from several threads.

@@ -17,7 +17,7 @@ use crate::outcome::text::shell_line;
 use crate::plan::PlanOrigins;
 use crate::recording::{self, Bundle, BundleContents, BundleError, Recording, SnapshotFile};
 
-/// The restored inputs of a recorded run.
+/// The boot images and guest programs of a recorded run, restored for a replay.
 pub(crate) struct RecordedInputs {
     campaign: Campaign,
     pub images: Vec<NodeImage>,

@@ -38,6 +38,7 @@ mod ready_cache;
 mod recompile;
 pub(crate) mod recording;
 mod repeats;
+pub mod report;
 mod run;
 mod scenario;
 mod search;

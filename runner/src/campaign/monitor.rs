@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 use super::clock;
 use super::context::Campaign;
 use super::event::CampaignEvent;
+use crate::executor::{BatchObserver, TaskError};
 use crate::outcome::model::HostTiming;
 use crate::plan::Plan;
 use crate::property::CheckResult;
-use crate::run::batch::{BatchObserver, TaskError};
 use crate::run::{RunOutcome, RunProgress};
 
 /// The minimum interval between two progress events, and two checks of the wall limit, in one run.

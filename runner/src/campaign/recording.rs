@@ -20,13 +20,13 @@ use super::monitor::{BatchMonitor, MonitorOptions};
 use super::output::RECORDING_FILE;
 use crate::artifact::node_image::GuestSymbols;
 use crate::executor::run_batch;
+use crate::executor::{RunRange, RunTask, TaskError};
 use crate::explore::ground::ClusterSpec;
 use crate::outcome::text::{shell_line, short_line};
 use crate::outcome::time::human_duration;
 use crate::plan::Plan;
 use crate::recording;
 use crate::recording::{Recording, RecordingFileError, ReproductionResult};
-use crate::run::batch::{RunRange, RunTask, TaskError};
 use crate::run::{RunEndReason, RunOutcome};
 
 /// A recording cannot be replayed, or its replay diverges.
@@ -45,10 +45,10 @@ enum ReproduceError {
         source: RecordingFileError,
     },
     /// The path is the output directory of a search or of several runs.
-    #[error("`{}` has no recording of its own", folder.display())]
+    #[error("`{}` has no recording of its own", dir.display())]
     #[diagnostic(code(chaosrun::recording::elsewhere), help("try `{}`{others}", first.display()))]
     Elsewhere {
-        folder: PathBuf,
+        dir: PathBuf,
         /// The first subdirectory that has a recording.
         first: PathBuf,
         /// The suffix of the help text that counts the other subdirectories.
@@ -361,7 +361,7 @@ fn recording_in(dir: &Path) -> Result<PathBuf, ReproduceError> {
         return Ok(own);
     };
     Err(ReproduceError::Elsewhere {
-        folder: dir.to_owned(),
+        dir: dir.to_owned(),
         first,
         others: match found.len() {
             0 => String::new(),

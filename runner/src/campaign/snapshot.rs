@@ -15,11 +15,11 @@ use super::recording::check_prefix;
 use super::run::{RunOptions, RunResults, StartPoint};
 use super::scenario::SelectedScenario;
 use crate::artifact::node_image::NodeImage;
+use crate::executor::{RunRange, RunTask};
 use crate::outcome::text::shell_line;
 use crate::outcome::time::human_duration;
 use crate::plan::Plan;
 use crate::recording::{MachineSnapshot, Recording, RecordingFileError, RunInputs, SnapshotFile};
-use crate::run::batch::{RunRange, RunTask};
 use crate::run::{RunEndReason, RunOutcome, SnapshotRequest, StoredRun};
 
 /// A snapshot cannot be taken or used.

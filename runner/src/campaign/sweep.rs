@@ -14,11 +14,13 @@ use super::context::Campaign;
 use super::error::{CampaignError, Classify, ErrorClass};
 use super::monitor::{BatchMonitor, MonitorOptions};
 use super::output::{OutputDir, OutputError, WrittenFiles, capture_names};
+use super::report::{ReportContext, build_report, error_report, trim_outcome};
 use super::scenario::SelectedScenario;
 use super::{recompile, repeats};
 use crate::artifact::node_image::NodeImage;
 use crate::dashboard::runs::{self, SweepEntry, SweepHeader, SweepProgressWriter};
 use crate::executor::{RunExecutor, RunRequest, execute_runs};
+use crate::executor::{RunRange, RunTask, TaskError};
 use crate::outcome::Verdict;
 use crate::outcome::model::{ErrorCause, HostTiming, RunReport, ToolError};
 use crate::outcome::text::shell_line;
@@ -26,8 +28,6 @@ use crate::outcome::time::{counted, human_duration};
 use crate::property::{CheckResult, ReachabilityTally};
 use crate::recording::{Recording, RunInputs, SnapshotFile};
 use crate::replay::compare::{ReplayPairs, ReplayResult, keep_reported_links};
-use crate::run::batch::{RunRange, RunTask, TaskError};
-use crate::run::report::{ReportContext, build_report, error_report, trim_outcome};
 use crate::run::{ReadyCache, RunEndReason, RunOutcome};
 
 /// Which seeds are run twice to verify determinism.
@@ -315,10 +315,11 @@ impl Sweep<'_> {
     /// Builds the recording of a run that did not pass, or of any run if `record` is set.
     fn recording(&self, run: &SeedRun, outcome: &RunOutcome) -> Option<Recording> {
         // Another seed may satisfy a property that this run did not reach.
-        let fine = |one: &CheckResult| one.verdict == Verdict::Pass || one.unreached;
-        let failed = outcome.end != RunEndReason::Complete || !outcome.judgements.iter().all(fine);
-        let whole = !matches!(outcome.end, RunEndReason::Stopped(_));
-        (whole && (failed || self.record)).then(|| {
+        let may_pass = |result: &CheckResult| result.verdict == Verdict::Pass || result.unreached;
+        let failed =
+            outcome.end != RunEndReason::Complete || !outcome.judgements.iter().all(may_pass);
+        let is_complete = !matches!(outcome.end, RunEndReason::Stopped(_));
+        (is_complete && (failed || self.record)).then(|| {
             let compiled = &self.selected.compiled;
             let origin = RunInputs {
                 file: &self.selected.file.display().to_string(),
@@ -343,12 +344,12 @@ impl Sweep<'_> {
             run.tape.seed().to_string(),
         );
         let plan = &self.selected.compiled.plan;
-        let only = format!("scenario(={}[{}])", plan.name, plan.variant);
-        let only: &[&str] = match plan.variant.is_empty() {
+        let filterset = format!("scenario(={}[{}])", plan.name, plan.variant);
+        let filter: &[&str] = match plan.variant.is_empty() {
             true => &[],
-            false => &["-E", &only],
+            false => &["-E", &filterset],
         };
-        shell_line(&[&["chaosrun", &file, "--seed", &seed], only].concat())
+        shell_line(&[&["chaosrun", &file, "--seed", &seed], filter].concat())
     }
 
     /// Builds the report of a run without writing anything.
@@ -378,14 +379,16 @@ impl Sweep<'_> {
     fn live_entry(&self, run: &SeedRun, outcome: &Result<RunOutcome, TaskError>) -> SweepEntry {
         let replay = Err("other runs are still in progress".to_owned());
         let mut report = self.build_report(run, outcome, HostTiming::default(), replay);
-        let judgements = outcome.iter().flat_map(|outcome| &outcome.judgements);
+        let results = outcome.iter().flat_map(|outcome| &outcome.judgements);
         // A later run may still reach the property.
-        for open in judgements.filter(|judgement| judgement.unreached) {
-            report.properties.retain(|one| one.name != open.name);
+        for unreached in results.filter(|result| result.unreached) {
+            report
+                .properties
+                .retain(|property| property.name != unreached.name);
         }
         let report = report.finish();
         let decisive = report.properties.iter();
-        let mut decisive = decisive.filter(|one| one.verdict == report.verdict);
+        let mut decisive = decisive.filter(|property| property.verdict == report.verdict);
         let failure = match report.verdict {
             Verdict::Pass => None,
             _ => decisive
@@ -421,26 +424,27 @@ impl Sweep<'_> {
             mut written,
             ..
         } = first;
-        let mut own = self.build_report(run, &outcome, wall, replay);
+        let mut report = self.build_report(run, &outcome, wall, replay);
         if let Some(from) = self.from {
             let at = human_duration(from.recording.end_ns);
             let note =
                 format!("resumed from a snapshot at {at}; properties were checked from power-on");
-            own.notes.push(note);
+            report.notes.push(note);
         }
         let done = self.in_run_dir(run, |out_dir| {
-            out_dir.write_verdicts(&own, &mut written.failures)
+            out_dir.write_verdicts(&report, &mut written.failures)
         });
         written.failures.extend(done.err());
-        own.attachments.append(&mut written.attachments);
-        own.errors
+        report.attachments.append(&mut written.attachments);
+        report
+            .errors
             .extend(written.failures.iter().map(|failure| ToolError {
                 cause: ErrorCause::Host,
                 code: "chaosrun::run::unwritable".to_owned(),
                 message: failure.to_string(),
                 help: Some("only this file is missing; the run itself is not affected".to_owned()),
             }));
-        own.finish()
+        report.finish()
     }
 }
 

@@ -9,9 +9,9 @@ use super::event::CampaignEvent;
 use super::monitor::{BatchMonitor, MonitorOptions};
 use super::scenario::SelectedScenario;
 use crate::executor::run_batch;
+use crate::executor::{RunRange, RunTask, TaskError};
 use crate::plan::Plan;
 use crate::replay::compare::difference;
-use crate::run::batch::{RunRange, RunTask, TaskError};
 use crate::run::{RunEndReason, RunOutcome};
 
 /// The runs differ or cannot be compared.

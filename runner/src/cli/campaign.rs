@@ -15,11 +15,11 @@ use super::searching::SearchDisplay;
 use super::{Exit, dashboard, files, interrupt, print};
 use crate::artifact::ArtifactProgress;
 use crate::campaign::{Campaign, CampaignEvent, CampaignOptions};
+use crate::executor::TaskError;
 use crate::outcome::model::Verdict;
 use crate::outcome::text::short_line;
 use crate::outcome::time::{counted, human_duration, seconds_millis};
 use crate::plan::Plan;
-use crate::run::batch::TaskError;
 use crate::run::{RunEndReason, RunOutcome, RunProgress};
 
 /// The length of a run's progress bar, in steps.

@@ -11,14 +11,14 @@ use crate::campaign::{CampaignError, ErrorClass};
 /// The last section of `chaosrun --help`.
 pub(super) const HELP: &str = "\
 Exit codes:
-  0   all passed
-  1   a property failed, or the guest ended badly
-  2   wrong usage
+  0   success
+  1   a property failed, or a guest crashed
+  2   invalid command line
   3   invalid scenario
   4   nothing was selected
-  5   inconclusive: it could not be decided
+  5   inconclusive: a property could not be checked, or the run was interrupted
   6   nondeterminism was detected
-  69  this host cannot run what was asked for
+  69  the host lacks something that the command needs
   70  internal error";
 
 /// The exit code of the `chaosrun` program. The numbers are a stable interface.

@@ -6,8 +6,9 @@ use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::{Duration, Instant};
 
 use super::Exit;
-use super::progress::{now, say};
+use super::progress::say;
 use crate::artifact::end_programs;
+use crate::campaign::clock::now;
 
 /// Signals within this interval count as one, because `timeout` signals first the process and then
 /// its process group.

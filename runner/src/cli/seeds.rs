@@ -4,7 +4,7 @@ use std::str::FromStr;
 
 use crate::filter::SeedRange;
 
-/// The value of `--seeds`.
+/// The value of `--seeds`: a range such as `1..20`, or a single seed.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct SeedsArg {
     pub seeds: SeedRange,
