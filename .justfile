@@ -1,52 +1,52 @@
-# What is done to this repository, a name each. Without `just`, copy the lines: each stands by itself in a
-# shell here. CI runs `.ci/run`, which takes nothing from this file.
+# Common development tasks. Without `just`, run the lines in a shell from the repository root.
+# CI runs `.ci/run`, which does not use this file.
 
-# Names the recipes.
+# List the recipes.
 list:
     @just --list --unsorted
 
-# What a compiler can say: format and lints.
+# Check formatting and run clippy.
 check:
     cargo fmt --all --check
     cargo clippy --workspace --all-targets -- -D warnings
 
-# All tests, or those that arguments of cargo's choose: `just test -p chaosrun-vmm`.
+# Run all tests, or those that the cargo arguments select: `just test -p chaosrun-vmm`.
 test *which='--workspace':
     cargo test --release {{ which }}
 
-# What only the sources say: sizes, words, arrows, what nobody uses.
+# Check file sizes, wording, layering and unused items.
 tidy:
     cargo test --release --package chaosrun --test tidy
 
-# Everything that has to pass before a change is merged.
+# Run everything that must pass before a change is merged.
 ci:
     .ci/run
 
-# The long checks, or some of their parts: `just nightly --budget 60 releases`.
+# Run the long checks, or some of them: `just nightly --budget 60 releases`.
 nightly *arguments:
     .ci/nightly {{ arguments }}
 
-# A package for Debian and an archive for all else, in target/package.
+# Build a Debian package and a tarball in target/package.
 package:
     .ci/package
 
-# Speed of the engines and of the checkers; compare before and after on a machine that does nothing else.
+# Benchmark the engines, checkers and snapshots. Use an otherwise idle machine.
 bench:
     cargo bench --bench engines --bench engine --bench property --bench snapshot
 
-# Throws random texts at the scenario parsers until one breaks them: `kdl` or `toml`. Wants cargo-fuzz.
+# Fuzz a scenario parser, `kdl` or `toml`. Needs cargo-fuzz.
 fuzz language='kdl':
     cd runner && cargo +nightly fuzz run {{ language }}
 
-# Looks for programs that the compiler gets wrong, for so many seconds of processor time.
+# Fuzz the JIT against the interpreter for this many seconds of CPU time.
 hunt seconds='7200':
     CHAOSRUN_HUNT_SECONDS={{ seconds }} cargo test --release --package chaosrun-x86 --test system -- jit_fuzz --ignored --nocapture
 
-# Writes anew what is generated from the sources: schemas, and the reference in docs/SCENARIOS.md.
+# Regenerate the schemas and the reference in docs/SCENARIOS.md.
 docs:
     cargo run --release --package chaosrun -- schema --write schemas
     UPDATE_DOCS=1 cargo test --release --package chaosrun-language --test scenario reference
 
-# Writes anew the chains that all hosts have to agree on. The commit says why they are others.
+# Regenerate the golden hash chains that all hosts must agree on. Say in the commit why they changed.
 golden:
     CHAOSRUN_WRITE_GOLDEN=1 cargo test --release --package chaosrun-x86 --test system golden::

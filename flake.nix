@@ -6,7 +6,7 @@
   outputs =
     { self, nixpkgs }:
     let
-      # The machines are x86-64, and their code is compiled to the host's.
+      # Guests are x86-64, and the JIT emits x86-64 code.
       system = "x86_64-linux";
       pkgs = nixpkgs.legacyPackages.${system};
       project = import ./runner/nix { inherit pkgs; };
@@ -30,7 +30,7 @@
       overlays.default = final: _: { inherit ((import ./runner/nix { pkgs = final; }).packages) chaosrun; };
       templates.default = {
         path = ./runner/nix/template;
-        description = "A server, a client, what goes wrong between them, and a check that runs them";
+        description = "A flake check that runs a server and a client under injected faults";
       };
     };
 }

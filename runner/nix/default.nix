@@ -1,4 +1,4 @@
-# Everything that flake.nix offers, made of a set of packages like nixpkgs.
+# The outputs of flake.nix, for a given nixpkgs.
 { pkgs }:
 let
   inherit (pkgs) lib;
@@ -13,7 +13,7 @@ let
   mkChaosInitrd = import ./initrd.nix { inherit pkgs; };
   mkChaosTest = import ./test.nix { inherit pkgs chaosrun mkChaosKernel; };
 
-  # The examples that need nothing of Debian, with the programs of their guests.
+  # An example scenario that needs no Debian packages, with its guest programs built by Nix.
   example =
     name: programs:
     mkChaosTest {
@@ -49,7 +49,7 @@ in
     tiny = mkChaosKernel { };
     tiny-kcov = mkChaosKernel { kcov = true; };
     tiny-kvm = mkChaosKernel { kvm = true; };
-    # Searches the timelines of three Raft nodes; its arguments are those of `chaosrun explore`.
+    # Searches the Raft example for failures. It takes the arguments of `chaosrun explore`.
     explore-raft = pkgs.writeShellScriptBin "explore-raft" ''
       exec ${chaosrun}/bin/chaosrun explore ${examples.raft.scenario} "$@"
     '';
@@ -65,7 +65,7 @@ in
       touch $out
     '';
   };
-  # For work on chaosrun itself: what `.ci/run` needs, besides Debian.
+  # A development shell for chaosrun itself. `.ci/run` also needs a Debian host.
   shell = pkgs.mkShell {
     inputsFrom = [ chaosrun ];
     packages = with pkgs; [

@@ -1,9 +1,9 @@
-# mkChaosInitrd: an initial RAM disk whose first process is a program of yours.
+# mkChaosInitrd: an initrd that runs your program as PID 1.
 { pkgs }:
 {
-  # A static program: its path, or the package whose main program it is.
+  # A static program: a path, or a package with a main program.
   init,
-  # More files: what they are called on the machine, and where they are.
+  # Extra files, from their path in the guest to their source.
   files ? { },
 }:
 let

@@ -1,14 +1,14 @@
-# mkChaosKernel: a small kernel, by the script and the answers to Kconfig of `chaosrun artifact build`, but
-# from kernel.org's source instead of Debian's. The result has `vmlinux`, `System.map` and `config`.
+# mkChaosKernel: a minimal kernel, built with the script and configuration of `chaosrun artifact build`, but
+# from kernel.org's source instead of Debian's. The output contains `vmlinux`, `System.map` and `config`.
 { pkgs }:
 {
-  # Whether machines can be on networks.
+  # Whether to include the network driver.
   virtioNet ? true,
-  # Whether the kernel reports its own coverage.
+  # Whether to include kernel coverage (KCOV).
   kcov ? false,
-  # Whether it is for the kvm engine, and does without the time stamp counter.
+  # Whether to build for the kvm engine, without the time stamp counter.
   kvm ? false,
-  # More answers, a line each, as in `CONFIG_BTRFS_FS=y`.
+  # Extra Kconfig lines, such as `CONFIG_BTRFS_FS=y`.
   extraConfig ? "",
 }:
 let
@@ -32,7 +32,7 @@ pkgs.stdenv.mkDerivation {
   ];
   hardeningDisable = [ "all" ];
   postPatch = "patchShebangs scripts tools";
-  # The script takes an archive, and would take away by what variables Nix's compilers find libraries.
+  # The script expects an archive. It also clears the environment, which Nix's compilers need to find libraries.
   buildPhase = ''
     cp -r --no-preserve=mode ${../../guests/kernel} ../recipe
     substituteInPlace ../recipe/build.sh --replace-fail '$(compgen -e)' ""

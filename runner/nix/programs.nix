@@ -1,4 +1,4 @@
-# chaosrun, and the programs that its guests run.
+# The packages: chaosrun, its guest programs and the C SDK.
 { pkgs }:
 let
   inherit (pkgs) lib rustPlatform;
@@ -19,13 +19,13 @@ let
       ];
     };
     cargoLock.lockFile = ../../Cargo.lock;
-    # Compressors come from the sources in their crates, as in every other build.
+    # Build the compression libraries from their crates, as other builds do.
     dontCargoUseSystemLibs = true;
     # The tests fetch Debian's kernels and packages.
     doCheck = false;
   };
 
-  # Static, since they are all that there is on a machine; and without symbols, which each boot would copy.
+  # Static, because a guest has no libraries, and stripped, because each boot would copy the symbols.
   guests = rustPlatform.buildRustPackage (
     common
     // {
@@ -86,8 +86,8 @@ let
     }
   );
 
-  # Something that cargo does with the sources instead of building programs.
-  inspected =
+  # A check that runs cargo on the sources and installs nothing.
+  cargoCheck =
     name: tools: script:
     rustPlatform.buildRustPackage (
       common
@@ -104,11 +104,11 @@ let
 in
 {
   inherit chaosrun guests sdk;
-  lints = inspected "lints" [ pkgs.clippy ] ''
+  lints = cargoCheck "lints" [ pkgs.clippy ] ''
     cargo clippy --offline --release --workspace --all-targets -- -D warnings
   '';
-  # All that need neither a network nor a kernel. `.ci/run` has the others.
-  tests = inspected "tests" [ ] ''
+  # The tests that need neither a network nor a kernel. `.ci/run` runs the others.
+  tests = cargoCheck "tests" [ ] ''
     cargo test --offline --release ${
       lib.concatMapStringsSep " " (name: "--package chaosrun-${name}") [
         "chance"

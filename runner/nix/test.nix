@@ -1,4 +1,4 @@
-# mkChaosTest: a scenario as a derivation. It needs no `kvm` feature of the builder, and fetches nothing.
+# mkChaosTest: runs a scenario as a derivation. It needs neither the `kvm` system feature nor a network.
 {
   pkgs,
   chaosrun,
@@ -6,24 +6,24 @@
 }:
 {
   name,
-  # A scenario file. One that names other files is "${./folder}/file.kdl". Without it a cluster of `vms` machines
-  # is made, which all boot `initrd`.
+  # A scenario file. If it refers to other files, pass "${./directory}/file.kdl". Without a scenario, the test
+  # runs `vms` nodes that boot `initrd`.
   scenario ? null,
   initrd ? null,
   vms ? 3,
-  # What machines boot: what mkChaosKernel makes, or a file; null leaves it to the scenario.
+  # The kernel: a result of mkChaosKernel, a file, or null for the scenario's own.
   kernel ? mkChaosKernel { },
-  # Static programs for guests of the scenario, by their names, instead of what the scenario says.
+  # Static programs that replace the scenario's guests, by guest name.
   guests ? { },
-  # One seed, or several as in "1..20".
+  # One seed, or a range such as "1..20".
   seed ? null,
   seeds ? null,
-  # How many rounds of how many branches are searched for other timelines.
+  # The budget of the search: the number of rounds, and of branches in each.
   rounds ? null,
   branches ? null,
-  # Anything else that a scenario can say, which wins; see docs/SCENARIOS.md for the keys in TOML.
+  # Scenario settings that override all others, with the TOML keys of docs/SCENARIOS.md.
   settings ? { },
-  # More arguments of `chaosrun run`.
+  # Extra arguments for `chaosrun run`.
   flags ? [ ],
 }:
 let
@@ -54,15 +54,15 @@ let
     explore = { inherit rounds branches; };
   };
 
-  # What is not given is not said, so that the scenario's own settings hold.
-  said = lib.filterAttrsRecursive (_: value: value != null && value != { }) given;
+  # Drop unset arguments, so that the scenario's own settings apply.
+  overrides = lib.filterAttrsRecursive (_: value: value != null && value != { }) given;
   whole = lib.foldl' lib.recursiveUpdate source [
-    (lib.filterAttrs (_: value: value != { }) said)
+    (lib.filterAttrs (_: value: value != { }) overrides)
     settings
   ];
   file = (pkgs.formats.toml { }).generate "${name}.toml" whole;
 
-  # Whatever comes of the run is kept, unless it could not be made.
+  # This derivation succeeds for any verdict, so that reports of failures stay in the store.
   report = pkgs.runCommand "${name}-report" { } ''
     export XDG_CACHE_HOME=$PWD/cache
     mkdir $out

@@ -1,16 +1,16 @@
-# Runs scenarios in a job of GitHub's: installs the chaosrun of this version, keeps what it has built, shows what fails
-# at its line, and leaves the reports as an artifact. docs/CI.md has an example.
+# Runs scenarios in a GitHub Actions job: installs this version of chaosrun, caches its artifacts, annotates
+# failures at their source lines, and uploads the reports. docs/CI.md has an example.
 name: chaosrun
-description: Runs scenarios of chaosrun, and keeps what they leave
+description: Run chaosrun scenarios and upload the reports
 inputs:
   scenarios:
-    description: Files of scenarios, and folders that are searched for them
+    description: Scenario files, or directories to search for them
     default: .
   arguments:
-    description: More arguments, as `chaosrun run --help` has them
+    description: Extra arguments for `chaosrun run`
     default: ''
   artifact:
-    description: What the artifact with the reports is called
+    description: The name of the uploaded artifact with the reports
     default: chaosrun
 runs:
   using: composite
@@ -21,7 +21,7 @@ runs:
       shell: bash
       run: |
         cd "$GITHUB_ACTION_PATH/../../.."
-        hash=$(find Cargo.* guests/init runner sdk vmm -type f -print0 | sort -z | xargs -0 sha256sum | sha256sum)
+        hash=$(find Cargo.* guests runner sdk vmm -type f -print0 | sort -z | xargs -0 sha256sum | sha256sum)
         echo "hash=${hash:0:16}" >> "$GITHUB_OUTPUT"
     - uses: actions/cache@v4
       with:
@@ -30,7 +30,7 @@ runs:
           ~/.cargo/bin/chaosrun
         key: chaosrun-${{ steps.version.outputs.hash }}-${{ github.run_id }}
         restore-keys: chaosrun-${{ steps.version.outputs.hash }}-
-    # All of the repository is there, at the version that the workflow names.
+    # GitHub checks out the whole repository of an action, at the version that the workflow names.
     - shell: bash
       run: command -v chaosrun || cargo install --locked --path "$GITHUB_ACTION_PATH/../../../runner"
     - shell: bash

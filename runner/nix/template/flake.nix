@@ -9,7 +9,7 @@
       inherit (chaosrun.packages.${system}) guests;
     in
     {
-      # `nix build .#checks.x86_64-linux.answers.report` leaves the reports in ./result, also of a failure.
+      # `nix build .#checks.x86_64-linux.answers.report` puts the reports in ./result, even after a failure.
       checks.${system}.answers = mkChaosTest {
         name = "answers";
         scenario = ./answers.kdl;
