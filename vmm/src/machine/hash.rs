@@ -7,7 +7,7 @@ use twox_hash::XxHash3_128;
 
 use crate::time::VirtTime;
 
-/// The size of the buffer in front of the hasher. A CPU feeds its state in thousands of tiny
+/// The size of the buffer that feeds the hasher. A CPU feeds its state in thousands of tiny
 /// pieces, and each hasher call has a fixed cost.
 const BUFFER_SIZE: usize = 4096;
 

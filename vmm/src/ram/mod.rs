@@ -1,7 +1,7 @@
 //! Guest RAM: its mapping, dirty tracking, digest and copy-on-write snapshots.
 //!
 //! [`GuestRam`] is one lazily populated host mapping, which loaders, devices and CPUs access as
-//! [`chaosrun_x86::Memory`]. The state hash and snapshots each need the pages written since their
+//! [`chaosrun_x86::CpuMemory`]. The state hash and snapshots each need the pages written since their
 //! own last use, so each has a dirty set, fed from the one in `Memory`.
 
 mod hashes;

@@ -9,7 +9,7 @@ use chaosrun_language::plan::property::DeadlineStart;
 
 /// An interval of virtual time that opens at a phase change or after a fault.
 ///
-/// With [`Since::LastFault`], each fault closes the window, which reopens when no fault is active;
+/// With [`DeadlineStart::LastFault`], each fault closes the window, which reopens when no fault is active;
 /// earlier observations then no longer count. The window is final only once the quiet period has
 /// begun or the run has ended.
 #[derive(Debug, Clone)]

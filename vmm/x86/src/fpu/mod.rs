@@ -87,7 +87,7 @@ pub(crate) struct FpuOp {
 
 /// Resolves a decoded x87 instruction. `bytes` is its whole encoding, including prefixes. Returns
 /// `None` for non-x87 instructions and for those that save or load state images, which have
-/// separate functions (see [`forms`]).
+/// separate functions (see [`mod@forms`]).
 pub(crate) fn lower(instruction: &Instruction, bytes: &[u8]) -> Option<FpuOp> {
     let op = forms::operation(instruction.code())?;
     let opcode = fop(bytes);

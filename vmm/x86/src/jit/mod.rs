@@ -32,14 +32,14 @@
 //!   generation, and its content is immutable: identical bytes for all who share the page, or the
 //!   bytes that one machine decoded. So a store address has at most one block, which is correct for
 //!   every guest page bound to it.
-//! - **`bound` and `guest_pages`** are inverses and are updated together ([`JitBindings::unbind`]).
+//! - **`bound` and `guest_pages`** are inverses and are updated together ([`bind::JitBindings::unbind`]).
 //!   An unbound page maps to store page 0, which is empty.
 //! - **Chained jumps** ([`PatchSite`]) within a page execute only in that page, which is then
 //!   bound. All others need a fast TLB code entry.
 //! - **Fast TLB code entries** are cleared with their TLB entries, and before the next block after
 //!   their page is unbound (`Cpu::sync_bindings`).
 //! - **An instruction that spans two pages** has its store address in the first page, and needs a
-//!   code entry for the second ([`JitBindings::compile_cross_page`]).
+//!   code entry for the second ([`bind::JitBindings::compile_cross_page`]).
 //! - **A trace** has the store address of its first block. It enters another page, and returns from
 //!   it, only after checking that page's code entry since the trace was entered. The interpreter
 //!   never enters a trace in the middle.
@@ -51,7 +51,7 @@
 //! - **`blocks`** maps store block numbers to the machine's decoded blocks. Entries of an unbound
 //!   page are removed before any page is bound, and JIT code looks up only blocks of its own page,
 //!   which is bound. A missing block is decoded on demand.
-//! - **`attached`** holds only valid blocks ([`JitBindings::invalidate`]). A block gets only code
+//! - **`attached`** holds only valid blocks ([`bind::JitBindings::invalidate`]). A block gets only code
 //!   compiled from a block with the same [shape](crate::block::BlockShape) and store address, and
 //!   all bytes that a block depends on are marked as decoded.
 //! - **Handler pointers** in an invalid block may refer to freed code. Such a block is never
@@ -75,9 +75,9 @@
 //!   generation when it starts. Machines share only the store, whose metadata is guarded by its
 //!   mutex and whose code by its execution lock.
 //!
-//! [`JitBindings::unbind`]: bind::JitBindings::unbind
-//! [`JitBindings::compile_cross_page`]: bind::JitBindings::compile_cross_page
-//! [`JitBindings::invalidate`]: bind::JitBindings::invalidate
+//! [`bind::JitBindings::unbind`]: bind::JitBindings::unbind
+//! [`bind::JitBindings::compile_cross_page`]: bind::JitBindings::compile_cross_page
+//! [`bind::JitBindings::invalidate`]: bind::JitBindings::invalidate
 
 #![expect(
     clippy::useless_conversion,

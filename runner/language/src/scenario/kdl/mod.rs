@@ -2,8 +2,8 @@
 //!
 //! The `kdl` crate, which takes about 1.3 ms per KB, decides what is valid and what it means, for
 //! files of every size. The submodules add what the crate lacks: bounds on time, stack and memory
-//! ([`structure`], [`parser`]), several helpful errors in one pass ([`diagnose`]), and recovery
-//! after an error ([`patched`]).
+//! (`structure`, `parser`), several helpful errors in one pass (`diagnose`), and recovery
+//! after an error (`patched`).
 
 mod diagnose;
 mod format;
