@@ -1,5 +1,5 @@
-//! Uses what the feature `disabled` removes, and nothing else. `tests/disabled.rs` builds it both ways
-//! and looks into the executables.
+//! A program that uses only the parts of the SDK that the `disabled` feature removes.
+//! `tests/disabled.rs` builds it with and without the feature and inspects the executables.
 
 use chaosrun_sdk::{
     assert_always, assert_always_greater_than, assert_always_some, assert_reachable,
@@ -9,18 +9,18 @@ use serde_json::json;
 
 fn main() {
     let count = std::env::args().count();
-    // What is not compiled is not evaluated either.
+    // With the feature, macro arguments must not be evaluated.
     assert_always!(
-        said("condition", count > 0),
+        traced("condition", count > 0),
         "marker-always",
         &json!({ "marker-details": count })
     );
-    assert_always_greater_than!(count, said("left side", 0), "marker-compare");
-    assert_always_some!({ one: said("one of them", true) }, "marker-some");
-    assert_sometimes_all!({ all: said("all of them", true) }, "marker-all");
+    assert_always_greater_than!(count, traced("left side", 0), "marker-compare");
+    assert_always_some!({ one: traced("one of them", true) }, "marker-some");
+    assert_sometimes_all!({ all: traced("all of them", true) }, "marker-all");
     assert_reachable!("marker-reachable");
     if buggify!("marker-buggify") {
-        said("fault", ());
+        traced("fault", ());
     }
     lifecycle::setup_complete(&"marker-setup");
     lifecycle::send_event("marker-event", &count);
@@ -28,7 +28,7 @@ fn main() {
     history::invoke("marker-history", 1, "write", None, &count);
 }
 
-fn said<T>(what: &str, value: T) -> T {
+fn traced<T>(what: &str, value: T) -> T {
     println!("{what}");
     value
 }

@@ -1,17 +1,16 @@
-/* What a program under test tells chaosrun, and asks of it, for C and C++.
+/* The chaosrun SDK for C and C++: assertions, events, controlled randomness and operation histories.
  *
  * Link with the static library of the crate chaosrun-sdk-c:
  *
  *     cargo build --release -p chaosrun-sdk-c
  *     cc program.c -Isdk/include target/release/libchaosrun_sdk_c.a -lpthread -ldl -lm
  *
- * In a machine of chaosrun this reaches the host. Elsewhere, with the environment variable
- * CHAOSRUN_SDK_LOCAL_OUTPUT, it becomes lines of JSON in the file of that name; without, it does nothing.
- * With CHAOSRUN_DISABLED defined, the macros are empty, and the library is needed only for what is called
- * by name.
+ * In a chaosrun VM, messages go to the host. Elsewhere they are appended as JSON lines to the file that
+ * the environment variable CHAOSRUN_SDK_LOCAL_OUTPUT names, or discarded if it is not set. If
+ * CHAOSRUN_DISABLED is defined, the macros do nothing, and only direct function calls need the library.
  *
- * Texts are UTF-8 and end with a zero. Those called `json` are one JSON value; NULL means null. All
- * functions may be called from any thread.
+ * Strings are NUL-terminated UTF-8. A parameter named `json` holds one JSON value, and NULL means null.
+ * All functions are thread-safe.
  */
 #ifndef CHAOSRUN_H
 #define CHAOSRUN_H
@@ -24,36 +23,37 @@
 extern "C" {
 #endif
 
-/* Where the program runs: 0 nowhere special, 1 with a file for its messages, 2 in a machine. */
+/* Initializes the SDK. Returns 2 in a chaosrun VM, 1 if messages go to a file, and 0 otherwise. */
 int chaosrun_init(void);
 
-/* The program is ready to be tested. */
+/* Signals that the program is ready to be tested. */
 void chaosrun_setup_complete(const char *json);
-/* Something happened that scenarios and reports can refer to. */
+/* Sends a named event that scenarios and reports can refer to. */
 void chaosrun_send_event(const char *name, const char *json);
 
-/* Random numbers that chaosrun chooses: any; below `end` (0 if `end` is 0); of a stream of its own. */
+/* Random numbers that chaosrun controls: any 64-bit value, a value below `end` (0 if `end` is 0),
+ * the next value of an independent named stream, or bytes. */
 uint64_t chaosrun_random_u64(void);
 uint64_t chaosrun_random_below(uint64_t end);
 uint64_t chaosrun_random_named(const char *stream);
 void chaosrun_random_fill(void *buffer, size_t length);
 
-/* Values that the host's checkers follow. */
+/* Publish a value that the host's checkers track, as in `monotonic "term"`. */
 void chaosrun_publish_int(const char *key, int64_t value);
 void chaosrun_publish_uint(const char *key, uint64_t value);
 void chaosrun_publish_text(const char *key, const char *value);
 
-/* Histories of operations. `key` may be NULL. */
+/* Records the invocation or completion of an operation in a history. `key` may be NULL. */
 enum chaosrun_op {
-    CHAOSRUN_INVOKE = 0, /* it begins; `json` is its argument */
-    CHAOSRUN_OK = 1,     /* it happened; `json` is its result */
-    CHAOSRUN_FAIL = 2,   /* it did not happen, and never will */
-    CHAOSRUN_INFO = 3    /* nobody knows */
+    CHAOSRUN_INVOKE = 0, /* the operation starts; `json` is its argument */
+    CHAOSRUN_OK = 1,     /* it took effect; `json` is its result */
+    CHAOSRUN_FAIL = 2,   /* it did not take effect, and never will */
+    CHAOSRUN_INFO = 3    /* its outcome is unknown */
 };
 void chaosrun_history(const char *history, uint64_t process, enum chaosrun_op op, const char *f,
                       const char *key, const char *json);
 
-/* Below here is what the macros need. */
+/* Internals for the macros at the end of this file. Do not use them directly. */
 struct chaosrun_site {
     const char *message;
     const char *file;
@@ -79,14 +79,14 @@ bool chaosrun_point_taken(struct chaosrun_point *point, uint64_t numerator, uint
 
 #ifndef CHAOSRUN_DISABLED
 
-/* Each site leaves its address in a section; the linker brackets the section with these two. */
+/* Each site stores its address in a section, whose bounds the linker defines as these symbols. */
 extern struct chaosrun_site *const __start_chaosrun_sites[]
     __attribute__((weak, visibility("hidden")));
 extern struct chaosrun_site *const __stop_chaosrun_sites[]
     __attribute__((weak, visibility("hidden")));
 
 __attribute__((constructor)) static void chaosrun_register_all_sites(void) {
-    /* Without any site both are null. */
+    /* Both are null if the program has no sites. */
     chaosrun_register_sites(__start_chaosrun_sites, __stop_chaosrun_sites);
 }
 
@@ -122,19 +122,19 @@ __attribute__((constructor)) static void chaosrun_register_all_sites(void) {
 
 #endif
 
-/* Holds each time, and is reached. `message` is a literal and names the property. `json` is evaluated
- * only if it is sent, or the condition does not hold. */
+/* Asserts that this site is reached, and that the condition holds every time. `message` is a string
+ * literal that names the property. `json` is evaluated only on the first success and on failures. */
 #define CHAOSRUN_ALWAYS(condition, message, json) CHAOSRUN_SITE_(0, condition, message, json)
-/* Holds each time, if it is reached at all. */
+/* Asserts that the condition holds every time this site is reached, which may be never. */
 #define CHAOSRUN_ALWAYS_OR_UNREACHABLE(condition, message, json)                                       \
     CHAOSRUN_SITE_(1, condition, message, json)
-/* Holds at least once. */
+/* Asserts that the condition holds at least once. */
 #define CHAOSRUN_SOMETIMES(condition, message, json) CHAOSRUN_SITE_(2, condition, message, json)
-/* Is reached. */
+/* Asserts that this site is reached at least once. */
 #define CHAOSRUN_REACHABLE(message, json) CHAOSRUN_SITE_(3, true, message, json)
-/* Is never reached. */
+/* Asserts that this site is never reached. */
 #define CHAOSRUN_UNREACHABLE(message, json) CHAOSRUN_SITE_(4, false, message, json)
-/* Whether to do something that is rare but legal, with this chance where the point is switched on. */
+/* Whether to do something rare but legal. An enabled point returns true with the given probability. */
 #define CHAOSRUN_BUGGIFY(name, numerator, denominator) CHAOSRUN_BUGGIFY_(name, numerator, denominator)
 
 #endif

@@ -1,4 +1,5 @@
-//! Named fault points.
+//! The implementation of [`buggify!`](crate::buggify): named fault points in the style of
+//! FoundationDB.
 
 use core::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
@@ -7,16 +8,17 @@ use chaosrun_protocol::Message;
 use crate::random::{self, ChaosRng};
 use crate::transport;
 
-/// One process in so many has a point switched on.
-const SWITCHED_ON: u64 = 4;
-/// How often "taken" is sent, before only those times are whose number is a power of two.
+/// A fault point is enabled in one of this many processes.
+const ENABLED_ONE_IN: u64 = 4;
+/// A point reports the first this many times that it is taken, and then only when the count is a
+/// power of two.
 const TAKEN_SENT: u32 = 8;
 
 const UNDECIDED: u32 = 0;
 const OFF: u32 = 1;
 const ON: u32 = 2;
 
-/// A fault point of the program. [`buggify!`](crate::buggify) makes one for each place where it is used.
+/// The state of a fault point. Each use of [`buggify!`](crate::buggify) defines one as a static.
 #[derive(Debug)]
 pub struct Point {
     name: &'static str,
@@ -25,7 +27,7 @@ pub struct Point {
 }
 
 impl Point {
-    /// A point that was not reached yet.
+    /// Creates a point that has not been reached yet.
     #[must_use]
     pub const fn new(name: &'static str) -> Self {
         Self {
@@ -35,13 +37,15 @@ impl Point {
         }
     }
 
-    /// Whether it is taken this time: with a chance of `numerator` in `denominator`, if it is on.
+    /// Returns whether the point is taken this time. An enabled point is taken with probability
+    /// `numerator / denominator`.
     #[inline]
     pub fn taken(&'static self, numerator: u64, denominator: u64) -> bool {
         Self::decide(self.name, &self.state, &self.taken, numerator, denominator)
     }
 
-    /// The same for a point that is kept elsewhere, in two numbers that start as 0.
+    /// Like [`Point::taken`], for a point whose state is stored elsewhere (in C), in two integers
+    /// that start at 0.
     #[inline]
     pub fn decide(
         name: &str,
@@ -54,7 +58,7 @@ impl Point {
     }
 }
 
-/// Draws whether a point that is not off is taken.
+/// Decides whether a point that is enabled or still undecided is taken.
 #[cold]
 fn draw(
     name: &str,
@@ -63,7 +67,7 @@ fn draw(
     numerator: u64,
     denominator: u64,
 ) -> bool {
-    // Only chaosrun may make these decisions.
+    // Fault points are never taken outside chaosrun.
     let Some(mut numbers) = random::machine_stream(&["buggify/", name]) else {
         state.store(OFF, Relaxed);
         return false;
@@ -81,12 +85,12 @@ fn draw(
     true
 }
 
-/// Whether a point is on, which is drawn when it is first reached. Two threads may both draw; the first
-/// that decides counts.
+/// Returns whether a point is enabled, which is drawn when it is first reached. If two threads both
+/// draw, the first to store its result wins.
 fn is_on(state: &AtomicU32, numbers: &mut ChaosRng) -> bool {
     let mut decided = state.load(Relaxed);
     if decided == UNDECIDED {
-        let drawn = if numbers.below(SWITCHED_ON) == 0 {
+        let drawn = if numbers.below(ENABLED_ONE_IN) == 0 {
             ON
         } else {
             OFF

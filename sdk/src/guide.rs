@@ -1,6 +1,8 @@
-//! What a program tells a search (`chaosrun explore`) about where it is and where it is worth going.
+//! Guidance for a search (`chaosrun explore`): the program's current state, and values to maximize
+//! or minimize.
 //!
-//! All of it is [`publish`]ed, so that programs in other languages get the same by the same names.
+//! These functions only call [`publish`], so programs in other languages get the same effect by
+//! publishing the same keys.
 //!
 //! ```
 //! use chaosrun_sdk::guide;
@@ -16,8 +18,9 @@ use chaosrun_protocol::{HIGHEST, LOWEST};
 
 use crate::{ENABLED, json, publish};
 
-/// The program is in this state, mostly a tuple. A search goes on from each state that it has seen, and more
-/// often from rare ones. Up to 64 states of a name are told apart, by the first 512 bytes of their JSON.
+/// Reports the program's current state, typically a tuple. A search branches from every state that
+/// it has seen, and more often from rare ones. It distinguishes up to 64 states per name, by the
+/// first 512 bytes of their JSON.
 #[inline]
 pub fn state(name: &str, state: &impl serde::Serialize) {
     if ENABLED {
@@ -25,7 +28,7 @@ pub fn state(name: &str, state: &impl serde::Serialize) {
     }
 }
 
-/// A search is to drive this value up. It is published as `highest:NAME`.
+/// Asks the search to maximize this value. It is published as `highest:NAME`.
 #[inline]
 pub fn maximize(name: &str, value: i64) {
     if ENABLED {
@@ -33,7 +36,7 @@ pub fn maximize(name: &str, value: i64) {
     }
 }
 
-/// A search is to drive this value down. It is published as `lowest:NAME`.
+/// Asks the search to minimize this value. It is published as `lowest:NAME`.
 #[inline]
 pub fn minimize(name: &str, value: i64) {
     if ENABLED {

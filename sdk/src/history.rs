@@ -1,18 +1,19 @@
-//! Histories of operations, as a client of the system under test sees them. Checkers on the host look
-//! for an order of the operations that explains the results, as in `linearizable "kv"`.
+//! Jepsen-style histories of client operations. Checkers on the host, such as `linearizable "kv"`,
+//! search for an order of the operations that explains their results.
 //!
-//! A process (a number of your choice, within one node and history) does one operation at a time:
-//! [`invoke`], and then [`ok`] if it happened, [`fail`] if it certainly did not, or [`info`] if nobody
-//! knows. After `info` the process must not go on; give its work to a new number.
+//! A process is a number of your choice, unique within a node and history. It runs one operation at
+//! a time: call [`invoke`], and then [`ok`] if the operation took effect, [`fail`] if it definitely
+//! did not, or [`info`] if the outcome is unknown. After `info`, continue with a new process
+//! number.
 //!
 //! ```
 //! use chaosrun_sdk::history;
 //!
 //! history::invoke("kv", 1, "write", Some("x"), &3);
-//! // ... ask the server ...
+//! // ... send the request to the server ...
 //! history::ok("kv", 1, "write", Some("x"), &3);
 //!
-//! // The same with a guard, which records `info` if it is dropped, as by `?` or a panic.
+//! // The same with a guard, which records `info` if it is dropped early, as by `?` or a panic.
 //! let read = history::begin("kv", 1, "read", Some("x"), &());
 //! read.ok(&3);
 //! ```
@@ -24,31 +25,32 @@ use serde::Serialize;
 
 use crate::{ENABLED, json, transport};
 
-/// An operation begins; `value` is its argument.
+/// Records the start of an operation. `f` is its function, such as `read`, and `value` is its
+/// argument.
 #[inline]
 pub fn invoke(history: &str, process: u64, f: &str, key: Option<&str>, value: &impl Serialize) {
     record(OpKind::Invoke, history, process, f, key, value);
 }
 
-/// The operation happened; `value` is its result.
+/// Records that the operation took effect. `value` is its result.
 #[inline]
 pub fn ok(history: &str, process: u64, f: &str, key: Option<&str>, value: &impl Serialize) {
     record(OpKind::Ok, history, process, f, key, value);
 }
 
-/// The operation did not happen, and never will.
+/// Records that the operation did not take effect and never will.
 #[inline]
 pub fn fail(history: &str, process: u64, f: &str, key: Option<&str>, value: &impl Serialize) {
     record(OpKind::Fail, history, process, f, key, value);
 }
 
-/// The operation may have happened, or may happen later.
+/// Records that the outcome is unknown: the operation may have taken effect, or may do so later.
 #[inline]
 pub fn info(history: &str, process: u64, f: &str, key: Option<&str>, value: &impl Serialize) {
     record(OpKind::Info, history, process, f, key, value);
 }
 
-/// An operation begins, and ends with the guard.
+/// Records the start of an operation, and returns a guard that records its completion.
 #[must_use = "the operation ends when this is dropped"]
 pub fn begin(
     history: &str,
@@ -67,7 +69,7 @@ pub fn begin(
     }
 }
 
-/// An operation that has begun. Dropping it records that nobody knows how it ended.
+/// A guard for an operation in progress. Dropping it records an unknown outcome, like [`info`].
 #[derive(Debug)]
 pub struct Open {
     history: String,
@@ -78,17 +80,18 @@ pub struct Open {
 }
 
 impl Open {
-    /// It happened; `value` is its result.
+    /// Records that the operation took effect. `value` is its result.
     pub fn ok(mut self, value: &impl Serialize) {
         self.end(OpKind::Ok, value);
     }
 
-    /// It did not happen, and never will.
+    /// Records that the operation did not take effect and never will.
     pub fn fail(mut self, value: &impl Serialize) {
         self.end(OpKind::Fail, value);
     }
 
-    /// It may have happened, or may happen later.
+    /// Records that the outcome is unknown: the operation may have taken effect, or may do so
+    /// later.
     pub fn info(mut self, value: &impl Serialize) {
         self.end(OpKind::Info, value);
     }

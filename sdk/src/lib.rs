@@ -1,4 +1,5 @@
-//! What a program under test tells chaosrun, and asks of it.
+//! The SDK for programs that run under chaosrun: assertions, events, controlled randomness and
+//! operation histories.
 //!
 //! ```
 //! use chaosrun_sdk::{assert_always, assert_sometimes, lifecycle, random};
@@ -10,30 +11,38 @@
 //! assert_sometimes!(balance == 100, "an account is full");
 //! ```
 //!
-//! In a machine of chaosrun this reaches the host by one I/O instruction. Elsewhere, with the environment
-//! variable `CHAOSRUN_SDK_LOCAL_OUTPUT`, it becomes lines of JSON in the file of that name; without, it
-//! does nothing, and random numbers come from the operating system. With the feature `disabled`,
-//! assertions, events, values, histories and fault points are not even compiled; what is given to a
-//! macro is then not evaluated, but what is given to a function is.
+//! # Entry points
 //!
-//! - **Assertions** ([`assert_always!`] and its relatives) are catalogued when the program is linked, so
-//!   that chaosrun knows of those that no run reaches. A site sends the first time that its condition
-//!   holds, the first 8 times that it does not, and then each failure whose number is a power of two;
-//!   so an assertion in a hot loop costs one relaxed load. The details are evaluated only when they are
-//!   sent.
-//! - [`lifecycle`]: the program is ready; something happened.
-//! - [`random`]: numbers that chaosrun chooses, and can choose differently in another run.
-//! - [`publish`] and [`history`]: what the host's checkers follow.
-//! - [`guide`]: states and goals for a search.
-//! - [`buggify!`]: rare behaviour that is legal, made frequent.
+//! - [`assert_always!`], [`assert_sometimes!`] and related macros declare properties.
+//! - [`lifecycle`] signals readiness and sends events.
+//! - [`random`] provides random numbers that chaosrun controls and varies between runs.
+//! - [`publish`] and [`history`] feed the host's checkers.
+//! - [`guide`] reports states and goals to a search.
+//! - [`buggify!`] makes rare but legal behavior frequent.
 //!
-//! Everything may be called from any thread, from any number of processes, and after `fork`.
+//! All of them can be used from any thread, from any number of processes, and after `fork`.
+//!
+//! # Cost of assertions
+//!
+//! The linker collects all assertions into a catalog, so chaosrun also knows those that no run
+//! reaches. Each site sends its first success, its first 8 failures, and then each failure whose
+//! count is a power of two. A passing assertion in a hot loop therefore costs one relaxed load.
+//! Details are evaluated only when they are sent.
+//!
+//! # Outside chaosrun
+//!
+//! In a chaosrun VM, a message reaches the host through one I/O instruction. Elsewhere, messages
+//! are appended as JSON lines to the file that `CHAOSRUN_SDK_LOCAL_OUTPUT` names, or discarded if
+//! it is not set, and random numbers are seeded by the operating system.
+//!
+//! The `disabled` feature compiles out assertions, events, published values, histories and fault
+//! points. The arguments of macros are then not evaluated, but those of functions are.
 #![cfg_attr(not(feature = "std"), no_std)]
 
 extern crate alloc;
 
 mod buggify;
-mod catalogue;
+mod catalog;
 pub mod guide;
 pub mod history;
 pub mod lifecycle;
@@ -53,11 +62,11 @@ pub use transport::Connection;
 #[cfg(not(feature = "std"))]
 pub use transport::attach;
 
-/// The parts that the macros expand to, and that init and the library for C use; not for use by hand.
+/// Internals for the macros, init and the C library. Do not use them directly.
 #[doc(hidden)]
 pub mod __private {
     pub use crate::buggify::Point;
-    pub use crate::catalogue::SITES;
+    pub use crate::catalog::SITES;
     #[cfg(feature = "std")]
     pub use crate::lines::messages;
     pub use crate::numeric::{all, any, compared, details, named};
@@ -74,8 +83,8 @@ pub mod __private {
 #[doc(hidden)]
 pub const ENABLED: bool = cfg!(not(feature = "disabled"));
 
-/// Finds out where the program runs and reports the catalogue of its assertions. The first call of
-/// anything else does the same; call this early in programs that may not come that far.
+/// Detects the environment and sends the assertion catalog. The first use of any other SDK call
+/// does this too, so call it explicitly only if the program might exit before that.
 pub fn init() -> Connection {
     if ENABLED {
         transport::started().connection()
@@ -84,7 +93,7 @@ pub fn init() -> Connection {
     }
 }
 
-/// Publishes a value that the host's checkers follow, as in `monotonic "term"`.
+/// Publishes a value that the host's checkers track, as in `monotonic "term"`.
 ///
 /// ```
 /// chaosrun_sdk::publish("term", 4u64);
@@ -100,8 +109,8 @@ pub fn publish(key: &str, value: impl Into<Value>) {
     }
 }
 
-/// The JSON text of a value; what has none (a map with keys that are no texts) becomes a text that
-/// says so.
+/// Serializes a value as JSON. If that fails, as for a map with non-string keys, returns the error
+/// as a JSON string.
 fn json(value: &impl serde::Serialize) -> String {
     serde_json::to_string(value).unwrap_or_else(|error| {
         alloc::format!("{}", serde_json::json!(alloc::format!("not JSON: {error}")))

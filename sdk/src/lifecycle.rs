@@ -1,11 +1,12 @@
-//! What happens to the program as a whole.
+//! Lifecycle notifications: readiness and named events.
 
 use chaosrun_protocol::Message;
 use serde::Serialize;
 
 use crate::{ENABLED, json, transport};
 
-/// The program is ready to be tested: a scenario's time starts when all nodes have said so.
+/// Signals that the program is ready to be tested. A scenario's clock starts when all nodes are
+/// ready.
 #[inline]
 pub fn setup_complete(details: &impl Serialize) {
     if ENABLED {
@@ -15,7 +16,8 @@ pub fn setup_complete(details: &impl Serialize) {
     }
 }
 
-/// Something happened that scenarios (`after "snapshot-started" { ... }`) and reports can refer to.
+/// Sends a named event that scenarios (`after "snapshot-started" { ... }`) and reports can refer
+/// to.
 #[inline]
 pub fn send_event(name: &str, details: &impl Serialize) {
     if ENABLED {

@@ -1,5 +1,5 @@
-//! JSON lines, for programs that run outside a machine, and for those that know nothing but files. Their form
-//! is in `schemas/sdk-protocol.md`.
+//! The JSON lines format of messages, specified in `schemas/sdk-protocol.md`. The SDK writes it
+//! outside chaosrun, and init reads it from programs that do not use the SDK port.
 
 use std::fs::File;
 use std::io::Write;
@@ -11,10 +11,10 @@ mod read;
 
 pub use read::messages;
 
-/// The version of the format of Antithesis's lines that these follow.
+/// The version of Antithesis's output format that these lines follow.
 const FORMAT_VERSION: &str = "1.1.0";
 
-/// Writes who writes.
+/// Writes the line that identifies the SDK and its version.
 pub(crate) fn write_header(file: &File) {
     append(
         file,
@@ -26,7 +26,7 @@ pub(crate) fn write_header(file: &File) {
     );
 }
 
-/// Writes a message; a catalogue is one line per site.
+/// Writes a message as one line, or a catalog as one line per site.
 pub(crate) fn write(file: &File, message: &Message) {
     match message {
         Message::Catalog { sites } => sites
@@ -54,7 +54,7 @@ fn line(message: &Message) -> Json {
         Message::FaultPoint { name, taken } => {
             json!({"chaosrun_fault_point": {"name": name, "taken": taken}})
         }
-        // The former has lines of its own, and the latter is not a program's to send.
+        // `write` handles catalogs itself, and programs never send init reports.
         Message::Catalog { .. } | Message::Init(_) => Json::Null,
     }
 }
@@ -121,13 +121,13 @@ fn number_or_text(value: &Value) -> Json {
     }
 }
 
-/// The SDK made the text, so that it is JSON.
+/// Parses JSON text that the SDK itself produced, and that is therefore valid.
 fn parsed(text: &str) -> Json {
     serde_json::from_str(text).unwrap_or(Json::Null)
 }
 
-/// One write to a file that is open for appending, so that lines of several threads and processes do
-/// not mix. A full disk loses the line.
+/// Appends a line with a single write, so that lines from different threads and processes do not
+/// interleave. The line is lost if the disk is full.
 fn append(mut file: &File, line: &Json) {
     let _ = file.write_all(format!("{line}\n").as_bytes());
 }

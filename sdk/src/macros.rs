@@ -1,7 +1,7 @@
-//! The macros. Names and meaning are those of Antithesis's SDKs, so that a program can change over by
-//! changing its imports.
+//! The assertion and `buggify!` macros. The assertions have the same names and semantics as in
+//! Antithesis's SDKs, so a program can migrate by changing its imports.
 
-/// The static of a site; with the SDK disabled, it is nowhere listed.
+/// Defines the static of an assertion site and adds it to the catalog.
 #[doc(hidden)]
 #[macro_export]
 #[cfg(not(feature = "disabled"))]
@@ -21,7 +21,8 @@ macro_rules! __site {
     }};
 }
 
-/// The static of a site; with the SDK disabled, it is nowhere listed.
+/// Defines the static of an assertion site without adding it to the catalog, because the SDK is
+/// disabled.
 #[doc(hidden)]
 #[macro_export]
 #[cfg(feature = "disabled")]
@@ -39,7 +40,7 @@ macro_rules! __site {
     }};
 }
 
-/// An assertion with details or without.
+/// Implements an assertion on one condition, with optional details.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __check {
@@ -55,7 +56,7 @@ macro_rules! __check {
     };
 }
 
-/// A comparison with details or without.
+/// Implements a comparison assertion, with optional details.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __compare {
@@ -73,7 +74,7 @@ macro_rules! __compare {
     };
 }
 
-/// Named conditions with details or without.
+/// Implements an assertion on several named conditions, with optional details.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __combine {
@@ -93,108 +94,110 @@ macro_rules! __combine {
     };
 }
 
-/// The condition holds each time that this is reached, and it is reached at least once.
+/// Asserts that this site is reached at least once, and that the condition holds every time.
 ///
-/// `assert_always!(condition, "message")` or `assert_always!(condition, "message", &details)`, where the
-/// details are anything that serde can serialise. The message is a constant and names the property.
+/// Write `assert_always!(condition, "message")` or `assert_always!(condition, "message",
+/// &details)`. The details can be any value that implements `Serialize`. The message must be a
+/// constant, and names the property.
 #[macro_export]
 macro_rules! assert_always {
     ($($arguments:tt)+) => { $crate::__check!(Always, $($arguments)+) };
 }
 
-/// The condition holds each time that this is reached; it need not be reached.
+/// Asserts that the condition holds every time this site is reached, which may be never.
 #[macro_export]
 macro_rules! assert_always_or_unreachable {
     ($($arguments:tt)+) => { $crate::__check!(AlwaysOrUnreachable, $($arguments)+) };
 }
 
-/// The condition holds at least once.
+/// Asserts that the condition holds at least once.
 #[macro_export]
 macro_rules! assert_sometimes {
     ($($arguments:tt)+) => { $crate::__check!(Sometimes, $($arguments)+) };
 }
 
-/// This is reached at least once: `assert_reachable!("message"[, &details])`.
+/// Asserts that this site is reached at least once: `assert_reachable!("message"[, &details])`.
 #[macro_export]
 macro_rules! assert_reachable {
     ($($arguments:tt)+) => { $crate::__check!(Reachable, true, $($arguments)+) };
 }
 
-/// This is never reached: `assert_unreachable!("message"[, &details])`.
+/// Asserts that this site is never reached: `assert_unreachable!("message"[, &details])`.
 #[macro_export]
 macro_rules! assert_unreachable {
     ($($arguments:tt)+) => { $crate::__check!(Unreachable, false, $($arguments)+) };
 }
 
-/// `left > right`, always: `assert_always_greater_than!(left, right, "message"[, &details])`. The
-/// details show both sides.
+/// Asserts that `left > right` always holds: `assert_always_greater_than!(left, right, "message"[,
+/// &details])`. The details include both operands.
 #[macro_export]
 macro_rules! assert_always_greater_than {
     ($($arguments:tt)+) => { $crate::__compare!(Always, >, $($arguments)+) };
 }
 
-/// `left >= right`, always. The details show both sides.
+/// Asserts that `left >= right` always holds. The details include both operands.
 #[macro_export]
 macro_rules! assert_always_greater_than_or_equal_to {
     ($($arguments:tt)+) => { $crate::__compare!(Always, >=, $($arguments)+) };
 }
 
-/// `left < right`, always. The details show both sides.
+/// Asserts that `left < right` always holds. The details include both operands.
 #[macro_export]
 macro_rules! assert_always_less_than {
     ($($arguments:tt)+) => { $crate::__compare!(Always, <, $($arguments)+) };
 }
 
-/// `left <= right`, always. The details show both sides.
+/// Asserts that `left <= right` always holds. The details include both operands.
 #[macro_export]
 macro_rules! assert_always_less_than_or_equal_to {
     ($($arguments:tt)+) => { $crate::__compare!(Always, <=, $($arguments)+) };
 }
 
-/// `left > right`, at least once. The details show both sides.
+/// Asserts that `left > right` holds at least once. The details include both operands.
 #[macro_export]
 macro_rules! assert_sometimes_greater_than {
     ($($arguments:tt)+) => { $crate::__compare!(Sometimes, >, $($arguments)+) };
 }
 
-/// `left >= right`, at least once. The details show both sides.
+/// Asserts that `left >= right` holds at least once. The details include both operands.
 #[macro_export]
 macro_rules! assert_sometimes_greater_than_or_equal_to {
     ($($arguments:tt)+) => { $crate::__compare!(Sometimes, >=, $($arguments)+) };
 }
 
-/// `left < right`, at least once. The details show both sides.
+/// Asserts that `left < right` holds at least once. The details include both operands.
 #[macro_export]
 macro_rules! assert_sometimes_less_than {
     ($($arguments:tt)+) => { $crate::__compare!(Sometimes, <, $($arguments)+) };
 }
 
-/// `left <= right`, at least once. The details show both sides.
+/// Asserts that `left <= right` holds at least once. The details include both operands.
 #[macro_export]
 macro_rules! assert_sometimes_less_than_or_equal_to {
     ($($arguments:tt)+) => { $crate::__compare!(Sometimes, <=, $($arguments)+) };
 }
 
-/// At least one of the named conditions holds, always:
-/// `assert_always_some!({ leader: a, follower: b }, "message"[, &details])`. The details show each.
+/// Asserts that at least one of the named conditions holds every time: `assert_always_some!({
+/// leader: a, follower: b }, "message"[, &details])`. The details include each condition.
 #[macro_export]
 macro_rules! assert_always_some {
     ($($arguments:tt)+) => { $crate::__combine!(Always, any, $($arguments)+) };
 }
 
-/// All of the named conditions hold at the same time, at least once:
-/// `assert_sometimes_all!({ left_full: a, right_full: b }, "message"[, &details])`. The details show each.
+/// Asserts that all named conditions hold together at least once: `assert_sometimes_all!({
+/// left_full: a, right_full: b }, "message"[, &details])`. The details include each condition.
 #[macro_export]
 macro_rules! assert_sometimes_all {
     ($($arguments:tt)+) => { $crate::__combine!(Sometimes, all, $($arguments)+) };
 }
 
-/// Whether the program should now do something that is rare but legal: an early timeout, a short read, a
-/// small buffer.
+/// Returns whether the program should now do something rare but legal, such as an early timeout, a
+/// short read or a small buffer.
 ///
-/// `buggify!("name")` or `buggify!("name", 1, 100)`. In a machine of chaosrun, a point is switched on for
-/// one process in four, drawn when it is first reached, and is then taken with the given chance (else 1
-/// in 4) each time. Elsewhere, and with the SDK disabled, it is never taken.
+/// Write `buggify!("name")` or `buggify!("name", 1, 100)`. Under chaosrun, each point is enabled in
+/// one process out of four, which is decided when the point is first reached. An enabled point
+/// returns true with the given probability, by default 1/4. Outside chaosrun, or with the SDK
+/// disabled, it always returns false.
 ///
 /// ```
 /// let limit = if chaosrun_sdk::buggify!("tiny batches", 1, 10) { 1 } else { 64 };

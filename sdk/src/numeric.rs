@@ -1,4 +1,4 @@
-//! Details of assertions that compare or combine.
+//! Helpers that build the JSON details of comparison and multi-condition assertions.
 
 use alloc::string::String;
 
@@ -7,18 +7,18 @@ use serde_json::{Map, Value, json};
 
 use crate::json as to_json;
 
-/// Details as the user gave them.
+/// Serializes the caller's details unchanged.
 pub fn details(details: &impl Serialize) -> String {
     to_json(details)
 }
 
-/// The two sides of a comparison in front of the user's details.
+/// Serializes the caller's details with the operands added as `left` and `right`.
 pub fn compared(left: &impl Serialize, right: &impl Serialize, details: &impl Serialize) -> String {
     let sides = [("left", value(left)), ("right", value(right))];
     merge(sides.into_iter(), value(details))
 }
 
-/// Whether one of the named conditions holds.
+/// Whether any of the named conditions holds.
 #[must_use]
 pub fn any(conditions: &[(&str, bool)]) -> bool {
     conditions.iter().any(|(_, holds)| *holds)
@@ -30,7 +30,7 @@ pub fn all(conditions: &[(&str, bool)]) -> bool {
     conditions.iter().all(|(_, holds)| *holds)
 }
 
-/// The named conditions in front of the user's details.
+/// Serializes the caller's details with each named condition added.
 pub fn named(conditions: &[(&str, bool)], details: &impl Serialize) -> String {
     let conditions = conditions.iter().map(|(name, holds)| (*name, json!(holds)));
     merge(conditions, value(details))
@@ -40,8 +40,8 @@ fn value(value: &impl Serialize) -> Value {
     serde_json::to_value(value).unwrap_or_else(|error| json!(alloc::format!("not JSON: {error}")))
 }
 
-/// One object of both. Details that are no object become the member `details`; a member of the user's
-/// object that has the name of ours gives way.
+/// Merges `ours` into the caller's details. Details that are not an object become the member
+/// `details`. If a key occurs in both, `ours` wins.
 fn merge<'a>(ours: impl Iterator<Item = (&'a str, Value)>, details: Value) -> String {
     let mut object = match details {
         Value::Null => Map::new(),

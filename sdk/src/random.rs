@@ -1,8 +1,8 @@
-//! Random numbers that chaosrun chooses: the same in a replay, others in another run, and single ones
-//! changed when chaosrun explores.
+//! Random numbers that chaosrun controls. They are identical in a replay and differ between seeds,
+//! and a search can change individual draws.
 //!
-//! Outside a machine they come from a generator that the operating system seeds, or, with the
-//! environment variable `CHAOSRUN_SDK_LOCAL_SEED`, from that number.
+//! Outside chaosrun they come from a generator that is seeded by the operating system, or by the
+//! environment variable `CHAOSRUN_SDK_LOCAL_SEED`.
 
 use alloc::string::String;
 use core::convert::Infallible;
@@ -12,30 +12,30 @@ use rand_core::TryRng;
 
 use crate::transport::{self, Transport};
 
-/// The next number of 64 bits.
+/// Returns a random 64-bit number.
 #[must_use]
 pub fn u64() -> u64 {
     transport::started().random("")
 }
 
-/// A number below `end`, and 0 if `end` is 0. One decision of the tape.
+/// Returns a random number below `end`, or 0 if `end` is 0. This is one draw on the tape.
 #[must_use]
 pub fn below(end: u64) -> u64 {
     scale(self::u64(), end)
 }
 
-/// One of the items; none if there are none.
+/// Returns a random item, or `None` if the slice is empty.
 ///
 /// ```
-/// let colour = chaosrun_sdk::random::choice(&["red", "green", "blue"]);
-/// assert!(colour.is_some());
+/// let color = chaosrun_sdk::random::choice(&["red", "green", "blue"]);
+/// assert!(color.is_some());
 /// ```
 #[must_use]
 pub fn choice<T>(items: &[T]) -> Option<&T> {
     items.get(below(items.len() as u64) as usize)
 }
 
-/// One of the items that an iterator with a known length gives; none if it gives none.
+/// Returns a random item of an iterator with a known length, or `None` if it is empty.
 #[must_use]
 pub fn choice_from<I>(items: I) -> Option<I::Item>
 where
@@ -46,7 +46,7 @@ where
     items.nth(index)
 }
 
-/// Fills the buffer; eight bytes are one decision of the tape.
+/// Fills the buffer with random bytes. Every eight bytes are one draw on the tape.
 pub fn fill(buffer: &mut [u8]) {
     fill_from(buffer, self::u64);
 }
@@ -58,16 +58,16 @@ fn fill_from(buffer: &mut [u8], mut next: impl FnMut() -> u64) {
     }
 }
 
-/// Maps a number of 64 bits evenly onto those below `end`.
+/// Maps a 64-bit number evenly onto `0..end`.
 fn scale(number: u64, end: u64) -> u64 {
     ((u128::from(number) * u128::from(end)) >> 64) as u64
 }
 
-/// The same numbers as a generator of the `rand` family (`rand_core::Rng`), from the common stream or
-/// from a named one.
+/// A `rand`-compatible generator (`rand_core::Rng`) that draws from the default stream or from a
+/// named one.
 ///
-/// Named streams are independent of each other: how many numbers one part of the program takes does not
-/// change what another part gets.
+/// Named streams are independent: the number of draws in one part of the program does not affect
+/// the values in another.
 ///
 /// ```
 /// use rand_core::Rng;
@@ -81,14 +81,15 @@ pub struct ChaosRng {
 }
 
 impl ChaosRng {
-    /// The common stream, which [`u64`] and the other functions use.
+    /// Creates a generator for the default stream, which [`u64()`] and the other free functions
+    /// also use.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// A stream of its own. All generators of one node with this name share it. Names longer than 64
-    /// bytes are cut.
+    /// Creates a generator for a named stream, which all generators with this name on the node
+    /// share. Names are truncated to 64 bytes.
     #[must_use]
     pub fn named(name: &str) -> Self {
         Self {
@@ -96,20 +97,20 @@ impl ChaosRng {
         }
     }
 
-    /// A number below `end`, and 0 if `end` is 0.
+    /// Returns a random number below `end`, or 0 if `end` is 0.
     pub fn below(&mut self, end: u64) -> u64 {
         scale(self.next(), end)
     }
 
-    /// One of the items; none if there are none.
+    /// Returns a random item, or `None` if the slice is empty.
     pub fn choice<'a, T>(&mut self, items: &'a [T]) -> Option<&'a T> {
         items.get(self.below(items.len() as u64) as usize)
     }
 
-    /// Any number.
+    /// Returns a random 64-bit number.
     #[expect(
         clippy::should_implement_trait,
-        reason = "it never ends, so that it is no iterator"
+        reason = "the stream is infinite, so this returns no `Option`"
     )]
     pub fn next(&mut self) -> u64 {
         transport::started().random(&self.name)
@@ -133,14 +134,14 @@ impl TryRng for ChaosRng {
     }
 }
 
-/// The stream whose name is these parts, if the program is in a machine.
+/// Returns the stream named by the concatenation of `parts`, or `None` outside chaosrun.
 pub(crate) fn machine_stream(parts: &[&str]) -> Option<ChaosRng> {
     matches!(transport::started(), Transport::Port).then(|| ChaosRng {
         name: stream_name(parts),
     })
 }
 
-/// The parts as one name, cut where it would be too long for a call.
+/// Concatenates `parts` and truncates the result to the maximum length of a stream name.
 fn stream_name(parts: &[&str]) -> String {
     let mut name = parts.concat();
     name.truncate(name.floor_char_boundary(MAX_STREAM_NAME));

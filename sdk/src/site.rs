@@ -1,4 +1,4 @@
-//! One assertion in the source, and how often it was evaluated.
+//! Assertion sites, and the counters that limit how often each is reported.
 
 use core::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
@@ -7,10 +7,10 @@ use chaosrun_protocol::{Assertion, Kind, Message, Site};
 
 use crate::transport;
 
-/// How many failures are sent, before only those are whose number is a power of two.
+/// A site reports this many failures, and then only those whose count is a power of two.
 const FAILURES_SENT: u32 = 8;
 
-/// An assertion of the program. The macros make one for each place where they are used.
+/// An assertion site. Each use of an assertion macro defines one as a static.
 #[derive(Debug)]
 pub struct AssertSite {
     kind: Kind,
@@ -22,7 +22,8 @@ pub struct AssertSite {
     counts: Counts,
 }
 
-/// How often an assertion held (once is enough to know) and did not. C programs have it in their sites.
+/// Whether an assertion has ever held, and how often it has failed. The layout is part of
+/// `struct chaosrun_site` in C.
 #[derive(Debug, Default)]
 #[repr(C)]
 pub struct Counts {
@@ -31,7 +32,7 @@ pub struct Counts {
 }
 
 impl Counts {
-    /// An assertion that was not evaluated.
+    /// Creates the counters of an assertion that has not been evaluated.
     #[must_use]
     pub const fn new() -> Self {
         Self {
@@ -40,22 +41,23 @@ impl Counts {
         }
     }
 
-    /// Counts an evaluation, and says whether the host is to hear of it.
+    /// Counts an evaluation, and returns whether to send it to the host.
     #[inline]
     pub fn is_news(&self, kind: Kind, condition: bool) -> bool {
         if condition {
             is_first(&self.held)
         } else {
-            self.is_news_of_failure(kind)
+            self.should_send_failure(kind)
         }
     }
 
-    /// Counts a failure. That a `Sometimes` does not hold is no failure, and news only once.
-    fn is_news_of_failure(&self, kind: Kind) -> bool {
+    /// Counts a false condition, and returns whether to send it. For `Sometimes`, that is not a
+    /// failure and is sent only once.
+    fn should_send_failure(&self, kind: Kind) -> bool {
         if kind == Kind::Sometimes {
             return is_first(&self.failures);
         }
-        // The count stays at its end instead of starting again.
+        // The counter saturates instead of wrapping.
         let add = |count: u32| count.checked_add(1);
         match self.failures.fetch_update(Relaxed, Relaxed, add) {
             Ok(before) => before < FAILURES_SENT || (before + 1).is_power_of_two(),
@@ -64,14 +66,14 @@ impl Counts {
     }
 }
 
-/// Whether nobody asked before.
+/// Sets the flag, and returns whether it was clear.
 #[inline]
-fn is_first(asked: &AtomicU32) -> bool {
-    asked.load(Relaxed) == 0 && asked.swap(1, Relaxed) == 0
+fn is_first(flag: &AtomicU32) -> bool {
+    flag.load(Relaxed) == 0 && flag.swap(1, Relaxed) == 0
 }
 
 impl AssertSite {
-    /// A site that was not reached yet.
+    /// Creates a site that has not been reached yet.
     #[must_use]
     pub const fn new(
         kind: Kind,
@@ -92,7 +94,7 @@ impl AssertSite {
         }
     }
 
-    /// The assertion is evaluated; `details` is called if it is news.
+    /// Records an evaluation. `details` is called only if the evaluation is sent to the host.
     #[inline]
     pub fn check(&'static self, condition: bool, details: impl FnOnce() -> String) {
         if self.counts.is_news(self.kind, condition) {
@@ -109,7 +111,7 @@ impl AssertSite {
         }));
     }
 
-    /// The site as it is told to the host.
+    /// Converts the site to its protocol form.
     pub(crate) fn describe(&self) -> Site {
         Site {
             kind: self.kind,
@@ -126,7 +128,7 @@ impl AssertSite {
 mod tests {
     use super::*;
 
-    fn news(kind: Kind, count: u32) -> alloc::vec::Vec<u32> {
+    fn sent_failures(kind: Kind, count: u32) -> alloc::vec::Vec<u32> {
         let counts = Counts::new();
         (1..=count)
             .filter(|_| counts.is_news(kind, false))
@@ -135,16 +137,19 @@ mod tests {
 
     #[test]
     fn failures_are_sent_less_and_less_often() {
-        assert_eq!(news(Kind::Always, 70), [1, 2, 3, 4, 5, 6, 7, 8, 16, 32, 64]);
+        assert_eq!(
+            sent_failures(Kind::Always, 70),
+            [1, 2, 3, 4, 5, 6, 7, 8, 16, 32, 64]
+        );
     }
 
     #[test]
-    fn what_does_not_hold_yet_is_sent_once() {
-        assert_eq!(news(Kind::Sometimes, 70), [1]);
+    fn a_false_sometimes_is_sent_once() {
+        assert_eq!(sent_failures(Kind::Sometimes, 70), [1]);
     }
 
     #[test]
-    fn first_success_is_news_before_and_after_failures() {
+    fn first_success_is_sent_even_after_failures() {
         let counts = Counts::new();
         assert!(counts.is_news(Kind::Always, false));
         assert!(counts.is_news(Kind::Always, true));
@@ -152,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn count_of_failures_does_not_start_again() {
+    fn failure_count_saturates() {
         let counts = Counts::new();
         counts.failures.store(u32::MAX - 1, Relaxed);
         assert!(!counts.is_news(Kind::Always, false));

@@ -1,9 +1,10 @@
-//! With the feature `disabled` nothing is left of the SDK in an executable.
+//! Tests that the `disabled` feature leaves no trace of the SDK in an executable.
 
 use std::path::Path;
 use std::process::Command;
 
-/// What is in the executable as text. (The compiler turns short texts elsewhere into numbers.)
+/// The assertion messages that appear as strings in the executable. The compiler inlines the
+/// example's other short strings as immediates.
 const SITES: [&str; 5] = [
     "marker-always",
     "marker-compare",
@@ -12,7 +13,7 @@ const SITES: [&str; 5] = [
     "marker-reachable",
 ];
 
-/// Builds the example, and gives the executable's bytes and what it prints.
+/// Builds and runs the example, and returns the executable's bytes and its output.
 fn example(features: &[&str]) -> (Vec<u8>, String) {
     let target = Path::new(env!("CARGO_TARGET_TMPDIR")).join("disabled");
     let built = Command::new(env!("CARGO"))
@@ -48,19 +49,19 @@ fn contains(bytes: &[u8], text: &str) -> bool {
 
 #[test]
 fn disabled_sdk_leaves_nothing_behind_and_evaluates_nothing() {
-    let (with, said_with) = example(&[]);
-    let (without, said_without) = example(&["--features", "disabled"]);
+    let (with, output_with) = example(&[]);
+    let (without, output_without) = example(&["--features", "disabled"]);
     for site in SITES {
         assert!(contains(&with, site), "{site}");
     }
-    // Nor is there the beginning of any other text of the example.
+    // Not even the common prefix of the example's strings remains.
     assert!(!contains(&without, "marker-"));
     // The section in which the linker collects the sites.
     assert!(contains(&with, "linkme_SITES"));
     assert!(!contains(&without, "antithesis_assert"));
     assert_eq!(
-        said_with,
+        output_with,
         "condition\nleft side\none of them\nall of them\n"
     );
-    assert_eq!(said_without, "");
+    assert_eq!(output_without, "");
 }

@@ -1,5 +1,5 @@
-//! Programs outside a machine write lines of JSON. Each test runs this test program again as the
-//! program under test, with an environment of its own.
+//! Tests of the JSON lines that the SDK writes outside chaosrun. Each test re-executes this binary,
+//! with its own environment, as the program under test.
 
 use std::path::Path;
 use std::process::Command;
@@ -7,7 +7,8 @@ use std::process::Command;
 use chaosrun_sdk::*;
 use serde_json::{Value, json};
 
-/// Runs the test `program` of this file with the output in `file`, and gives the lines of the file.
+/// Runs `times` concurrent copies of the ignored test `program` with their output in `file`, and
+/// returns the parsed lines.
 fn lines_of(program: &str, file: &Path, times: usize) -> Vec<Value> {
     let children: Vec<_> = (0..times)
         .map(|_| {
@@ -29,7 +30,7 @@ fn lines_of(program: &str, file: &Path, times: usize) -> Vec<Value> {
         .collect()
 }
 
-/// The assertions with this message, without those of the catalogue.
+/// Returns the evaluations of the assertion with this message, excluding catalog entries.
 fn hits<'a>(lines: &'a [Value], message: &str) -> Vec<&'a Value> {
     lines
         .iter()
@@ -39,7 +40,7 @@ fn hits<'a>(lines: &'a [Value], message: &str) -> Vec<&'a Value> {
 }
 
 #[test]
-#[ignore = "the program of other tests"]
+#[ignore = "run as a subprocess by other tests"]
 fn tour() {
     assert_eq!(init(), Connection::File);
     lifecycle::setup_complete(&json!({"role": "tour"}));
@@ -96,16 +97,16 @@ fn messages_become_lines_in_order() {
 }
 
 #[test]
-fn catalogue_names_sites_that_are_never_reached() {
+fn catalog_names_sites_that_are_never_reached() {
     let directory = tempfile::tempdir().unwrap();
     let lines = lines_of("tour", &directory.path().join("out.jsonl"), 1);
-    let catalogue: Vec<&Value> = lines
+    let catalog: Vec<&Value> = lines
         .iter()
         .map(|line| &line["antithesis_assert"])
         .filter(|assert| assert["hit"] == false)
         .collect();
     let site = |message: &str| {
-        let mut sites = catalogue.iter().filter(|site| site["id"] == message);
+        let mut sites = catalog.iter().filter(|site| site["id"] == message);
         let site = sites.next().expect(message);
         assert!(sites.next().is_none(), "{message} is there twice");
         (
@@ -123,7 +124,7 @@ fn catalogue_names_sites_that_are_never_reached() {
     assert_eq!(site("unreachable"), ("Unreachable", false));
     assert_eq!(site("greater"), ("Sometimes", true));
     assert!(hits(&lines, "unreachable").is_empty());
-    let location = &catalogue[0]["location"];
+    let location = &catalog[0]["location"];
     assert_eq!(location["class"], "lines");
     assert!(
         location["file"]
@@ -170,7 +171,7 @@ fn first_success_and_first_failures_are_sent() {
 }
 
 #[test]
-#[ignore = "the program of other tests"]
+#[ignore = "run as a subprocess by other tests"]
 fn crowd() {
     std::thread::scope(|scope| {
         for thread in 0..8u64 {
@@ -196,7 +197,7 @@ fn lines_of_threads_and_processes_do_not_mix() {
 }
 
 #[test]
-#[ignore = "the program of other tests"]
+#[ignore = "run as a subprocess by other tests"]
 fn numbers() {
     publish("number", random::u64());
     publish("number", random::below(1 << 40));

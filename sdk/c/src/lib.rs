@@ -1,5 +1,8 @@
-//! The SDK as a static library; `sdk/include/chaosrun.h` is its interface and says what each function
-//! does. Texts that are no UTF-8 are repaired, and details that are no JSON become a JSON text.
+//! The C API of the SDK, built as a static library. `sdk/include/chaosrun.h` declares and documents
+//! it.
+//!
+//! Invalid UTF-8 in strings is replaced with U+FFFD, and details that are not valid JSON become a
+//! JSON string.
 
 mod sites;
 
@@ -13,48 +16,48 @@ use serde_json::value::RawValue;
 
 pub use sites::{CSite, chaosrun_assert, chaosrun_register_sites};
 
-/// The text at a pointer; the empty one if it is null.
+/// Copies a C string. A null pointer yields the empty string.
 ///
 /// # Safety
-/// The pointer is null, or to a text that ends with a zero.
+/// The pointer must be null or point to a NUL-terminated string.
 unsafe fn text(pointer: *const c_char) -> String {
     if pointer.is_null() {
         return String::new();
     }
-    // SAFETY: the caller vouches for it.
+    // SAFETY: guaranteed by the caller.
     unsafe { CStr::from_ptr(pointer) }
         .to_string_lossy()
         .into_owned()
 }
 
-/// The JSON value at a pointer; null if the pointer is.
+/// Parses a C string as JSON. A null pointer yields `null`, and invalid JSON yields a JSON string.
 ///
 /// # Safety
-/// As of [`text`].
+/// See [`text`].
 unsafe fn json(pointer: *const c_char) -> Value {
     if pointer.is_null() {
         return Value::Null;
     }
-    // SAFETY: the caller vouches for it.
+    // SAFETY: guaranteed by the caller.
     let text = unsafe { text(pointer) };
     serde_json::from_str(&text).unwrap_or(Value::String(text))
 }
 
-/// Like [`json`], but as text in which numbers keep all their digits.
+/// Like [`json`], but returns JSON text, so that large numbers keep all their digits.
 ///
 /// # Safety
-/// As of [`text`].
+/// See [`text`].
 unsafe fn exact_json(pointer: *const c_char) -> String {
-    // SAFETY: the caller vouches for it.
+    // SAFETY: guaranteed by the caller.
     let text = unsafe { text(pointer) };
     match serde_json::from_str::<&RawValue>(&text) {
         Ok(_) => text,
-        // SAFETY: the caller vouches for it.
+        // SAFETY: guaranteed by the caller.
         Err(_) => unsafe { json(pointer) }.to_string(),
     }
 }
 
-/// Finds out where the program runs.
+/// Initializes the SDK. Returns 2 in a chaosrun VM, 1 if messages go to a file, and 0 otherwise.
 #[unsafe(no_mangle)]
 pub extern "C" fn chaosrun_init() -> c_int {
     match chaosrun_sdk::init() {
@@ -64,96 +67,97 @@ pub extern "C" fn chaosrun_init() -> c_int {
     }
 }
 
-/// The program is ready.
+/// Signals that the program is ready to be tested.
 ///
 /// # Safety
-/// `details` is null or a text that ends with a zero.
+/// `details` must be null or a NUL-terminated string.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn chaosrun_setup_complete(details: *const c_char) {
-    // SAFETY: the caller vouches for it.
+    // SAFETY: guaranteed by the caller.
     lifecycle::setup_complete(&unsafe { json(details) });
 }
 
-/// Something happened.
+/// Sends a named event.
 ///
 /// # Safety
-/// Both are null or texts that end with a zero.
+/// Each pointer must be null or a NUL-terminated string.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn chaosrun_send_event(name: *const c_char, details: *const c_char) {
-    // SAFETY: the caller vouches for it.
+    // SAFETY: guaranteed by the caller.
     let (name, details) = unsafe { (text(name), json(details)) };
     lifecycle::send_event(&name, &details);
 }
 
-/// Any number.
+/// Returns a random 64-bit number.
 #[unsafe(no_mangle)]
 pub extern "C" fn chaosrun_random_u64() -> u64 {
     random::u64()
 }
 
-/// A number below `end`.
+/// Returns a random number below `end`, or 0 if `end` is 0.
 #[unsafe(no_mangle)]
 pub extern "C" fn chaosrun_random_below(end: u64) -> u64 {
     random::below(end)
 }
 
-/// The next number of a stream.
+/// Returns the next random number of a named stream.
 ///
 /// # Safety
-/// The name is null or a text that ends with a zero.
+/// `stream` must be null or a NUL-terminated string.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn chaosrun_random_named(stream: *const c_char) -> u64 {
-    // SAFETY: the caller vouches for it.
+    // SAFETY: guaranteed by the caller.
     random::ChaosRng::named(&unsafe { text(stream) }).next()
 }
 
-/// Random bytes.
+/// Fills a buffer with random bytes.
 ///
 /// # Safety
-/// The buffer has `length` bytes that may be written.
+/// `buffer` must be null or valid for writes of `length` bytes.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn chaosrun_random_fill(buffer: *mut c_void, length: usize) {
     if !buffer.is_null() {
-        // SAFETY: the caller vouches for it.
+        // SAFETY: guaranteed by the caller.
         random::fill(unsafe { std::slice::from_raw_parts_mut(buffer.cast(), length) });
     }
 }
 
-/// A value.
+/// Publishes a signed integer.
 ///
 /// # Safety
-/// The key is null or a text that ends with a zero.
+/// `key` must be null or a NUL-terminated string.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn chaosrun_publish_int(key: *const c_char, value: i64) {
-    // SAFETY: the caller vouches for it.
+    // SAFETY: guaranteed by the caller.
     publish(&unsafe { text(key) }, value);
 }
 
-/// A value.
+/// Publishes an unsigned integer.
 ///
 /// # Safety
-/// The key is null or a text that ends with a zero.
+/// `key` must be null or a NUL-terminated string.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn chaosrun_publish_uint(key: *const c_char, value: u64) {
-    // SAFETY: the caller vouches for it.
+    // SAFETY: guaranteed by the caller.
     publish(&unsafe { text(key) }, value);
 }
 
-/// A value.
+/// Publishes a string.
 ///
 /// # Safety
-/// Both are null or texts that end with a zero.
+/// Each pointer must be null or a NUL-terminated string.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn chaosrun_publish_text(key: *const c_char, value: *const c_char) {
-    // SAFETY: the caller vouches for it.
+    // SAFETY: guaranteed by the caller.
     let (key, value) = unsafe { (text(key), text(value)) };
     publish(&key, value);
 }
 
-/// Beginning or end of an operation. A number that is none of the four is taken for "nobody knows".
+/// Records the invocation or completion of an operation. An unknown `op` is treated as
+/// `CHAOSRUN_INFO`.
 ///
 /// # Safety
-/// All pointers are null or texts that end with a zero.
+/// Each pointer must be null or a NUL-terminated string.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn chaosrun_history(
     history: *const c_char,
@@ -163,9 +167,9 @@ pub unsafe extern "C" fn chaosrun_history(
     key: *const c_char,
     value: *const c_char,
 ) {
-    // SAFETY: the caller vouches for it.
+    // SAFETY: guaranteed by the caller.
     let (history, f, value) = unsafe { (text(history), text(f), exact_json(value)) };
-    // SAFETY: the caller vouches for it.
+    // SAFETY: guaranteed by the caller.
     let key = (!key.is_null()).then(|| unsafe { text(key) });
     send(Message::History(Operation {
         history,
@@ -191,17 +195,17 @@ pub struct CPoint {
     taken: std::sync::atomic::AtomicU32,
 }
 
-/// Whether a fault point is taken this time.
+/// Returns whether a fault point is taken this time.
 ///
 /// # Safety
-/// The point is a static whose name ends with a zero.
+/// `point` must point to a static whose name is NUL-terminated.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn chaosrun_point_taken(
     point: *const CPoint,
     numerator: u64,
     denominator: u64,
 ) -> bool {
-    // SAFETY: the caller vouches for it.
+    // SAFETY: guaranteed by the caller.
     let (point, name) = unsafe { (&*point, text((*point).name)) };
     Point::decide(&name, &point.state, &point.taken, numerator, denominator)
 }

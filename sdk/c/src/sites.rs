@@ -1,4 +1,5 @@
-//! Assertions of C programs. Each is a static struct that the macros of the header make.
+//! Assertions of C programs. The macros in `chaosrun.h` define a static struct for each assertion
+//! site.
 
 use std::ffi::c_char;
 use std::sync::Mutex;
@@ -9,7 +10,7 @@ use chaosrun_sdk::Connection;
 
 use crate::{json, text};
 
-/// An assertion, `struct chaosrun_site`.
+/// An assertion site, `struct chaosrun_site`.
 #[derive(Debug)]
 #[repr(C)]
 pub struct CSite {
@@ -32,10 +33,12 @@ impl CSite {
         }
     }
 
+    /// Converts the site to its protocol form.
+    ///
     /// # Safety
-    /// The texts end with zeros.
+    /// The site's strings must be NUL-terminated.
     unsafe fn describe(&self) -> Site {
-        // SAFETY: the caller vouches for it.
+        // SAFETY: guaranteed by the caller.
         let (message, file, module) =
             unsafe { (text(self.message), text(self.file), text(self.function)) };
         Site {
@@ -49,14 +52,15 @@ impl CSite {
     }
 }
 
-/// How many sites are told at once; with texts of ordinary length they fit into a call.
+/// The number of sites per catalog message. With strings of ordinary length, they fit into one
+/// call.
 const SITES_PER_MESSAGE: usize = 32;
 
-/// Tells the host of the sites of one program or shared library. Each source file that includes the
-/// header calls this, with the same sites.
+/// Sends the assertion catalog of one executable or shared library. Every source file that includes
+/// the header calls this with the same range, which is sent only once.
 ///
 /// # Safety
-/// `begin` and `end` bracket addresses of sites that live as long as the program.
+/// `begin` and `end` must delimit an array of pointers to sites that live as long as the program.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn chaosrun_register_sites(
     begin: *const *const CSite,
@@ -66,17 +70,17 @@ pub unsafe extern "C" fn chaosrun_register_sites(
     if begin.is_null() || end <= begin || chaosrun_sdk::init() == Connection::None {
         return;
     }
-    // A panic while the list is locked leaves it whole.
+    // Ignore poisoning: a panic cannot leave the list inconsistent.
     let mut registered = REGISTERED.lock().unwrap_or_else(|error| error.into_inner());
     if registered.contains(&begin.addr()) {
         return;
     }
     registered.push(begin.addr());
     let count = (end.addr() - begin.addr()) / size_of::<*const CSite>();
-    // SAFETY: the caller vouches for it.
+    // SAFETY: guaranteed by the caller.
     let sites = unsafe { std::slice::from_raw_parts(begin, count) };
     for sites in sites.chunks(SITES_PER_MESSAGE) {
-        // SAFETY: the caller vouches for it.
+        // SAFETY: guaranteed by the caller.
         let sites = sites.iter().map(|site| unsafe { (**site).describe() });
         send(Message::Catalog {
             sites: sites.collect(),
@@ -84,20 +88,21 @@ pub unsafe extern "C" fn chaosrun_register_sites(
     }
 }
 
-/// An assertion is evaluated.
+/// Records one evaluation of an assertion.
 ///
 /// # Safety
-/// The site is a static whose texts end with zeros, and so do the details, if there are any.
+/// `site` must point to a static whose strings are NUL-terminated. `details` must be null or
+/// NUL-terminated.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn chaosrun_assert(
     site: *const CSite,
     condition: bool,
     details: *const c_char,
 ) {
-    // SAFETY: the caller vouches for it.
+    // SAFETY: guaranteed by the caller.
     let site = unsafe { &*site };
     if site.counts.is_news(site.kind(), condition) {
-        // SAFETY: the caller vouches for it.
+        // SAFETY: guaranteed by the caller.
         let (site, details) = unsafe { (site.describe(), json(details)) };
         send(Message::Assert(Assertion {
             site,

@@ -1,5 +1,5 @@
-//! Programs in C use the header and the static library. chaosrun's own tests have one in C++, since they
-//! can fetch a compiler.
+//! Tests that compile C programs against the header and the static library. C++ is covered by the
+//! runner's tests, which can fetch a compiler.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -9,7 +9,8 @@ use serde_json::{Value, json};
 const SOURCES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests");
 const INCLUDE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../include");
 
-/// The static library that cargo has built for this test: the newest, since older ones stay there.
+/// Finds the static library that cargo built for this test. Stale builds remain in the directory,
+/// so this picks the newest.
 fn library() -> PathBuf {
     let program = std::env::current_exe().unwrap();
     let directory = program.parent().unwrap();
@@ -33,7 +34,7 @@ fn run(command: &mut Command) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// Compiles the program and gives its path.
+/// Compiles the test program and returns its path.
 fn compile(directory: &Path, options: &[&str]) -> PathBuf {
     let program = directory.join("program");
     run(Command::new("cc")
@@ -48,15 +49,15 @@ fn compile(directory: &Path, options: &[&str]) -> PathBuf {
 }
 
 fn lines_of(program: &Path, file: &Path) -> Vec<Value> {
-    let said = run(Command::new(program).env("CHAOSRUN_SDK_LOCAL_OUTPUT", file));
-    assert_eq!(said, "1\n");
+    let stdout = run(Command::new(program).env("CHAOSRUN_SDK_LOCAL_OUTPUT", file));
+    assert_eq!(stdout, "1\n");
     let text = std::fs::read_to_string(file).unwrap();
     text.lines()
         .map(|line| serde_json::from_str(line).unwrap())
         .collect()
 }
 
-/// Assertions by their message and whether they were hit, with condition and details.
+/// Returns the condition and details of the assertion lines with this `message` and `hit` flag.
 fn asserts(lines: &[Value], message: &str, hit: bool) -> Vec<(bool, Value)> {
     lines
         .iter()
@@ -67,12 +68,12 @@ fn asserts(lines: &[Value], message: &str, hit: bool) -> Vec<(bool, Value)> {
 }
 
 #[test]
-fn everything_is_told_from_c() {
+fn every_call_is_reported_from_c() {
     let directory = tempfile::tempdir().unwrap();
     let program = compile(directory.path(), &["-std=c11", "-pedantic"]);
     let lines = lines_of(&program, &directory.path().join("out.jsonl"));
 
-    // The catalogue comes first, before main, and has each site once.
+    // The catalog is sent before `main` and lists each site once.
     for message in [
         "c: in a crowd",
         "c: holds ten times",
@@ -139,6 +140,9 @@ fn disabled_macros_leave_nothing_behind() {
     let program = compile(directory.path(), &["-DCHAOSRUN_DISABLED"]);
     let bytes = std::fs::read(&program).unwrap();
     let contains = |text: &[u8]| bytes.windows(text.len()).any(|window| window == text);
-    assert!(contains(b"c-event"), "what is called by name stays");
+    assert!(
+        contains(b"c-event"),
+        "direct function calls are not removed"
+    );
     assert!(!contains(b"holds ten times"));
 }

@@ -1,4 +1,4 @@
-/* A second source file, whose sites join those of the first; valid as C++ too. */
+/* A second source file, whose assertion sites join those of program.c. It is also valid C++. */
 #include <chaosrun.h>
 
 #ifdef __cplusplus

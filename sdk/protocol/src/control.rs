@@ -1,5 +1,6 @@
-//! What the host asks of a guest's init, over the console device `/dev/hvc0`: one JSON object per line.
-//! Init answers with [`InitReport`](crate::InitReport)s that carry the command's number.
+//! Commands from the host to a guest's init, sent over the console device `/dev/hvc0` as one JSON
+//! object per line. Init replies with an [`InitReport`](crate::InitReport) that carries the
+//! command's ID.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -7,117 +8,121 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-/// The longest line, in bytes, with its newline.
+/// The maximum length of a line in bytes, including the newline.
 pub const MAX_LINE: usize = 4096;
 
 /// A command: `{"id":7,"action":{"process_kill":{"process":"raft","restart_after_ns":100000000}}}`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Command {
-    /// The number that the answer carries, from 1.
+    /// The ID that the reply carries, starting at 1.
     pub id: u64,
-    /// What is to be done.
+    /// The action to perform.
     pub action: Action,
 }
 
-/// What is to be done. `process` is the name of a workload; none means each of them.
+/// An action for init to perform. `process` names a workload, and `None` selects all workloads.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum Action {
-    /// SIGKILL to the program and to all that it started.
+    /// Sends SIGKILL to the program and all its descendants.
     ProcessKill {
-        /// Which workload.
+        /// The workload to kill.
         #[serde(default)]
         process: Option<String>,
-        /// The time from the death to the restart; none leaves it to the workload's policy.
+        /// The delay from the exit to the restart. With `None`, the workload's restart policy
+        /// applies.
         #[serde(default)]
         restart_after_ns: Option<u64>,
     },
-    /// SIGSTOP to the program and to all that it started, until [`Action::ProcessResume`].
+    /// Sends SIGSTOP to the program and all its descendants. [`Action::ProcessResume`] undoes it.
     ProcessPause {
-        /// Which workload.
+        /// The workload to pause.
         #[serde(default)]
         process: Option<String>,
     },
-    /// SIGCONT to what a pause stopped, unless another pause holds it.
+    /// Sends SIGCONT to the processes that a pause stopped, unless another pause still applies to
+    /// them.
     ProcessResume {
-        /// The number of the command that paused it.
+        /// The ID of the pause command.
         of: u64,
     },
-    /// What was killed by a command and waits for its restart starts at once.
+    /// Immediately starts a workload that a command killed and that is waiting for its restart.
     ProcessStart {
-        /// The number of the command that killed it.
+        /// The ID of the command that killed the workload.
         of: u64,
     },
-    /// SIGKILL to the program, if it runs, and to all that it started, and a new start.
+    /// Kills the program, if it is running, and all its descendants, and starts it again.
     ProcessRestart {
-        /// Which workload.
+        /// The workload to restart.
         #[serde(default)]
         process: Option<String>,
-        /// The time from the death to the start.
+        /// The delay from the exit to the restart.
         #[serde(default)]
         restart_after_ns: u64,
-        /// How long the program may take to end by itself, after the signal, before it is killed.
+        /// How long the program has to exit after `signal`, before it gets SIGKILL.
         #[serde(default)]
         grace_ns: u64,
-        /// The number of the signal that asks it to end; without a grace there is none.
+        /// The signal that asks the program to exit. It is not sent if `grace_ns` is 0.
         #[serde(default)]
         signal: i32,
     },
-    /// Faults have moved the date: CLOCK_REALTIME takes the step that it has not taken yet. How far the date
-    /// is moved is asked for at the SDK's port, see [`Op::DateMoved`](crate::port::Op::DateMoved).
+    /// Steps CLOCK_REALTIME by the part of the clock faults that it has not applied yet. Init reads
+    /// their total offset through the SDK port, see [`Op::DateMoved`](crate::port::Op::DateMoved).
     ClockFollow {},
-    /// Takes memory away from the workloads, until [`Action::MemoryRelease`].
+    /// Allocates and locks memory, so that workloads cannot use it until [`Action::MemoryRelease`].
     MemoryTake {
-        /// How much.
+        /// The amount of memory.
         bytes: u64,
     },
-    /// Gives memory back.
+    /// Releases the memory of an [`Action::MemoryTake`].
     MemoryRelease {
-        /// The number of the command that took it.
+        /// The ID of the command that allocated the memory.
         of: u64,
     },
-    /// Starts one more program, beside the workloads. What it says is on the console, each line behind its
-    /// name.
+    /// Starts a program alongside the workloads. Its output goes to the console, with its name
+    /// before each line.
     Run {
-        /// The name by which reports refer to it.
+        /// The name that reports use for the program.
         process: String,
-        /// The program: a path, or a name that is looked for where programs are.
+        /// A path, or a name to look up in `PATH`.
         program: String,
-        /// Its arguments, without the program's name.
+        /// The arguments, excluding the program's name.
         #[serde(default)]
         args: Vec<String>,
-        /// The workload whose user, environment and directory it has, instead of root's.
+        /// The workload whose user, environment and working directory to use. By default the
+        /// program runs as root.
         #[serde(default)]
         like: Option<String>,
     },
-    /// From now on the file systems of these disks are full, and no others.
+    /// Makes the file systems on exactly these disks appear full, and restores all others.
     DisksFull {
         /// The serial numbers of disks that init has mounted.
         disks: Vec<String>,
     },
 }
 
-/// A line that is not a [`Command`] and gets no answer: init reseeds the kernel's random number generator.
-/// It fits into one read of the console driver, so it arrives without delay.
+/// A line that makes init reseed the kernel's random number generator. It is not a [`Command`] and
+/// gets no reply. It fits into one read of the console driver, so it arrives without delay.
 pub const RESEED_LINE: &str = "{\"reseed\":{}}\n";
 
-/// What a test command is for, as the beginning of its name says.
+/// The role of a test command, given by the prefix of its file name, as in Antithesis's test
+/// composer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Role {
-    /// One of them runs before all others.
+    /// Setup: one such command runs before all other commands.
     First,
-    /// Makes load, beside others.
+    /// A driver that generates load concurrently with other drivers.
     Parallel,
-    /// Makes load, alone.
+    /// A driver that generates load while no other driver runs.
     Serial,
-    /// The only one that makes load in a run.
+    /// A driver that is the only one in its run.
     Singleton,
-    /// Looks whether something holds, at any time.
+    /// A check that can run at any time.
     Anytime,
-    /// Runs when nothing goes wrong any more. All others are killed before.
+    /// A check that runs after faults have stopped and all other commands have been killed.
     Eventually,
-    /// Runs when nothing goes wrong any more, and all others have ended.
+    /// A check that runs after faults have stopped and all other commands have finished.
     Finally,
 }
 
@@ -137,7 +142,7 @@ impl Role {
         Self::NAMES.into_iter().map(|(prefix, _)| prefix)
     }
 
-    /// The role of a file of this name; none if it is no test command.
+    /// Returns the role of a file name, or `None` if it is not a test command.
     #[must_use]
     pub fn of(name: &str) -> Option<Self> {
         let mut names = Self::NAMES.into_iter();
@@ -147,12 +152,12 @@ impl Role {
     }
 }
 
-/// The test commands of a node, which it tells by an event called [`TestCommands::EVENT`].
+/// A node's test commands, which it reports in the event [`TestCommands::EVENT`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TestCommands {
-    /// The workload whose user, environment and directory they have.
+    /// The workload whose user, environment and working directory the commands use.
     pub like: String,
-    /// The paths of the commands of each test. Those of a test without a name belong to all.
+    /// The paths of the commands of each test. Commands under the empty name belong to every test.
     pub tests: BTreeMap<String, Vec<String>>,
 }
 
@@ -161,20 +166,21 @@ impl TestCommands {
     pub const EVENT: &str = "test commands";
 }
 
-/// The details of the event [`TestCommands::EVENT`]: the commands, and what else is in their directory.
+/// The details of the event [`TestCommands::EVENT`]: the commands, and problems found in their
+/// directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct TestListing {
     /// The commands.
     #[serde(flatten)]
     pub commands: TestCommands,
-    /// The paths of the commands that lack the permission to be executed.
+    /// The paths of commands that lack execute permission.
     #[serde(default)]
     pub not_executable: Vec<String>,
     /// The paths of programs whose names start with neither a role nor `helper_`.
     #[serde(default)]
     pub unrecognized: Vec<String>,
-    /// Why there are no commands.
+    /// The reason why no commands were found.
     #[serde(default)]
     pub error: Option<String>,
 }
@@ -192,7 +198,7 @@ impl From<TestCommands> for TestListing {
 
 #[cfg(feature = "std")]
 impl Command {
-    /// The line, with its newline.
+    /// Serializes the command as a line, including the newline.
     #[must_use]
     pub fn to_line(&self) -> String {
         let mut line = serde_json::to_string(self).unwrap_or_default();
@@ -200,10 +206,10 @@ impl Command {
         line
     }
 
-    /// The command of a line, with or without its newline.
+    /// Parses a line, with or without its newline.
     ///
     /// # Errors
-    /// If the line is no command.
+    /// If the line is not a valid command.
     pub fn from_line(line: &str) -> Result<Self, serde_json::Error> {
         serde_json::from_str(line)
     }

@@ -1,31 +1,32 @@
-//! Reports about a program's input that did not become a message. The host does not pass such a run.
+//! Reports about JSON lines from a program that init could not turn into messages. A run with such
+//! lost input cannot pass.
 
 use alloc::string::String;
 
 use serde::{Deserialize, Serialize};
 
-/// The details of the event [`InputStatus::EVENT`]. `source` names the program.
+/// The details of the event [`InputStatus::EVENT`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum InputStatus {
     /// Lines were dropped.
     Unreadable {
-        /// The program.
+        /// The name of the program.
         source: String,
-        /// How many.
+        /// The number of dropped lines.
         count: u64,
-        /// What is wrong with the first.
+        /// The reason why the first of them was dropped.
         reason: String,
     },
     /// The program has written part of a new JSON object, and init waits for the rest.
     Partial {
-        /// The program.
+        /// The name of the program.
         source: String,
     },
-    /// init no longer waits for the rest of an object.
+    /// Init is no longer waiting for the rest of an object.
     Complete {
-        /// The program.
+        /// The name of the program.
         source: String,
     },
 }

@@ -1,13 +1,26 @@
-//! The messages between guests and chaosrun.
+//! The wire protocol between guests and the chaosrun host. Programs under test normally use
+//! `chaosrun-sdk` instead of this crate.
 //!
-//! - [`port`]: how a program in a guest calls the machine: one I/O instruction and a block of memory.
-//! - [`Message`]: what programs tell: assertions, events, values, histories. In postcard.
-//! - [`control`]: what the host asks of a guest's init. JSON, one line each.
-//! - [`input`]: how init reports input of a program that it could not pass on.
-//! - [`node`]: what the packer of an initial RAM disk tells init. JSON.
+//! | entry point | direction | content | encoding |
+//! |---|---|---|---|
+//! | [`port`] | guest to VMM | the hypercall: one I/O instruction and a block of memory | binary |
+//! | [`Envelope`], [`Message`] | program to host | assertions, events, published values, histories | postcard |
+//! | [`InitReport`] | init to host | boot stages, process exits, command results | postcard |
+//! | [`input`] | init to host | program output that init could not read | JSON |
+//! | [`control`] | host to init | commands, such as killing a process | JSON lines |
+//! | [`node`] | host to init | the node's configuration | JSON |
 //!
-//! `schemas/sdk-protocol.md` describes the bytes for writers of other clients. Nothing here needs the
-//! standard library, except the JSON, which the feature `std` adds.
+//! ```
+//! use chaosrun_protocol::{Envelope, Message, Value};
+//!
+//! let message = Message::Publish { key: "term".into(), value: Value::Uint(4) };
+//! let envelope = Envelope { pid: 42, message };
+//! let bytes = envelope.clone().encode();
+//! assert_eq!(Envelope::decode(&bytes), Ok(envelope));
+//! ```
+//!
+//! `schemas/sdk-protocol.md` specifies the bytes for authors of other clients. The crate is
+//! `no_std`; the `std` feature adds the JSON encodings.
 #![no_std]
 
 extern crate alloc;

@@ -1,8 +1,8 @@
-//! What a program in a guest tells chaosrun.
+//! Messages from a guest program to the host.
 //!
-//! A message travels as an [`Envelope`] in postcard, in the payload of one call of
-//! [`Op::Send`](crate::port::Op::Send). Values that the host does not interpret (details of assertions
-//! and events, arguments of operations) are JSON texts.
+//! Each message is wrapped in an [`Envelope`], encoded with postcard, and sent as the payload of
+//! one [`Op::Send`](crate::port::Op::Send) call. Free-form values (details of assertions and
+//! events, arguments of operations) are JSON text.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -13,87 +13,87 @@ use serde::{Deserialize, Serialize};
 use crate::port::MAX_PAYLOAD;
 use crate::report::InitReport;
 
-/// The longest name, key, path or sentence of a message, in bytes of UTF-8.
+/// The maximum length of a name, key, path or assertion message, in bytes of UTF-8.
 pub const MAX_NAME: usize = 512;
-/// The longest JSON text of a message, in bytes of UTF-8.
+/// The maximum length of a JSON value in a message, in bytes of UTF-8.
 pub const MAX_JSON: usize = 32 * 1024;
 
-/// How the names of published numbers begin that a search is to drive up.
+/// The key prefix of published numbers that a search should maximize.
 pub const HIGHEST: &str = "highest:";
-/// How the names of those begin that it is to drive down.
+/// The key prefix of published numbers that a search should minimize.
 pub const LOWEST: &str = "lowest:";
-/// How many bytes few envelopes have more of.
-const USUAL_SIZE: usize = 256;
+/// The initial capacity of the encoding buffer, in bytes. Few envelopes are larger.
+const TYPICAL_ENVELOPE_SIZE: usize = 256;
 
-/// A message and who sent it.
+/// A message with its sender.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Envelope {
-    /// The process that sent it, as the guest's kernel numbers it.
+    /// The sender's process ID in the guest.
     pub pid: u32,
-    /// What it says.
+    /// The message.
     pub message: Message,
 }
 
-/// What a program tells.
+/// A message from a guest program to the host.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Message {
-    /// Sites that the program has, whether it reaches them or not. A program with many sites sends
-    /// several catalogues.
+    /// The program's assertion sites, whether or not it reaches them. A program with many sites
+    /// sends several catalogs.
     Catalog {
-        /// The places in the source.
+        /// The assertion sites.
         sites: Vec<Site>,
     },
     /// An assertion was evaluated.
     Assert(Assertion),
     /// The program is ready to be tested.
     SetupComplete {
-        /// A JSON value.
+        /// Details, as JSON text.
         details: String,
     },
-    /// Something happened that scenarios and reports can refer to.
+    /// A named event that scenarios and reports can refer to.
     Event {
-        /// Its name.
+        /// The name of the event.
         name: String,
-        /// A JSON value.
+        /// Details, as JSON text.
         details: String,
     },
-    /// A value that the host's checkers follow, as in `monotonic "term"`.
+    /// A value that the host's checkers track, as in `monotonic "term"`.
     Publish {
         /// The value's name.
         key: String,
-        /// What it is from now on.
+        /// The new value.
         value: Value,
     },
-    /// An operation begins or ends.
+    /// The invocation or completion of an operation in a history.
     History(Operation),
-    /// A named fault point decided.
+    /// A decision of a fault point (`buggify!`).
     FaultPoint {
         /// The point's name.
         name: String,
-        /// Whether it misbehaves this time.
+        /// Whether the fault was taken.
         taken: bool,
     },
-    /// What init tells; only the first process of a guest sends it.
+    /// A report from init. Only the guest's PID 1 sends these.
     Init(InitReport),
 }
 
-/// What a site of a program's source asserts.
+/// The type of an assertion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Kind {
-    /// Holds each time, and is reached at least once in a run.
+    /// The site must be reached at least once, and the condition must hold every time.
     Always,
-    /// Holds each time, if it is reached at all.
+    /// The condition must hold every time, but the site need not be reached.
     AlwaysOrUnreachable,
-    /// Holds at least once.
+    /// The condition must hold at least once.
     Sometimes,
-    /// Is reached at least once.
+    /// The site must be reached at least once.
     Reachable,
-    /// Is never reached.
+    /// The site must never be reached.
     Unreachable,
 }
 
 impl Kind {
-    /// The name that reports use, which is that of the macro.
+    /// The name that reports use, which follows the name of the macro.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -105,50 +105,50 @@ impl Kind {
         }
     }
 
-    /// Whether a run in which no program reaches the site is a failure.
+    /// Whether the assertion fails if no program reaches the site.
     #[must_use]
     pub const fn must_hit(self) -> bool {
         matches!(self, Self::Always | Self::Sometimes | Self::Reachable)
     }
 }
 
-/// A place in a program's source that asserts something. Sites with equal `message` are one property.
+/// The source location of an assertion. Sites with the same `message` form one property.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Site {
-    /// What is asserted, and how.
+    /// The type of the assertion.
     pub kind: Kind,
-    /// The sentence that names the property.
+    /// The message, which names the property.
     pub message: String,
-    /// The path of the source file, as the compiler was given it.
+    /// The path of the source file, as passed to the compiler.
     pub file: String,
-    /// The module.
+    /// The module path.
     pub module: String,
-    /// The line, from 1.
+    /// The line number, starting at 1.
     pub line: u32,
-    /// The column, from 1.
+    /// The column number, starting at 1.
     pub column: u32,
 }
 
-/// An assertion that was evaluated. A program sends the first time that it holds, and the first few
-/// times that it does not.
+/// One evaluation of an assertion. The SDK sends only the first success and a sample of the
+/// failures.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Assertion {
-    /// Where.
+    /// The assertion site.
     pub site: Site,
     /// Whether the condition held. `Reachable` sends true, `Unreachable` false.
     pub condition: bool,
-    /// A JSON value that explains it.
+    /// Details, as JSON text.
     pub details: String,
 }
 
 /// A value that a program publishes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Value {
-    /// A signed number.
+    /// A signed integer.
     Int(i64),
-    /// An unsigned number.
+    /// An unsigned integer.
     Uint(u64),
-    /// Any text.
+    /// A string.
     Text(String),
 }
 
@@ -162,51 +162,52 @@ impl fmt::Display for Value {
     }
 }
 
-/// How far an operation is.
+/// The type of a history entry, as in Jepsen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum OpKind {
-    /// It begins.
+    /// The operation starts.
     Invoke,
-    /// It happened.
+    /// The operation took effect.
     Ok,
-    /// It did not happen.
+    /// The operation did not take effect.
     Fail,
-    /// It may have happened, or may still happen.
+    /// The outcome is unknown: the operation may have taken effect, or may do so later.
     Info,
 }
 
-/// The beginning or end of an operation on the system under test, as its client sees it.
+/// The invocation or completion of an operation on the system under test, as its client sees it.
 ///
-/// A process does one operation at a time: an invocation, then one of the three ends. After
-/// [`OpKind::Info`] the operation stays open for ever, and the process takes a new number.
+/// A process runs one operation at a time: an invocation, followed by one of the three completions.
+/// After [`OpKind::Info`] the operation stays open forever, and the client must continue with a new
+/// process ID.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Operation {
-    /// The history that it belongs to, as in `linearizable "kv"`.
+    /// The name of the history, as in `linearizable "kv"`.
     pub history: String,
-    /// The logical process within the node and history.
+    /// The logical process ID, unique within the node and history.
     pub process: u64,
-    /// Beginning or end.
+    /// Whether this is the invocation, or which completion it is.
     pub op: OpKind,
-    /// What it does: `read`, `write`, `cas`, `append`, `enqueue`, ...
+    /// The function, such as `read`, `write`, `cas`, `append` or `enqueue`.
     pub f: String,
-    /// What it is done to; none if the history has a single object.
+    /// The key that the operation applies to, or `None` if the history has a single object.
     pub key: Option<String>,
-    /// A JSON value: the argument when it begins, the result when it ends.
+    /// JSON text: the argument of an invocation, or the result of a completion.
     pub value: String,
 }
 
-/// Why bytes are no message.
+/// The reason why bytes cannot be decoded as a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DecodeError {
-    /// The bytes are more than a call can carry.
+    /// The input is longer than the maximum payload of a call.
     TooLong,
-    /// They are not postcard of an [`Envelope`].
+    /// The input is not a postcard-encoded [`Envelope`].
     Malformed,
-    /// Bytes follow the message.
+    /// Extra bytes follow the message.
     TrailingBytes,
     /// A name is longer than [`MAX_NAME`].
     NameTooLong,
-    /// A JSON text is longer than [`MAX_JSON`].
+    /// A JSON value is longer than [`MAX_JSON`].
     JsonTooLong,
 }
 
@@ -214,8 +215,8 @@ impl fmt::Display for DecodeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::TooLong => "the message is longer than 64 KiB",
-            Self::Malformed => "the bytes are no message of this protocol",
-            Self::TrailingBytes => "there are bytes behind the message",
+            Self::Malformed => "the bytes are not a valid SDK message",
+            Self::TrailingBytes => "extra bytes follow the message",
             Self::NameTooLong => "a name is longer than 512 bytes",
             Self::JsonTooLong => "a JSON value is longer than 32 KiB",
         })
@@ -225,8 +226,8 @@ impl fmt::Display for DecodeError {
 impl core::error::Error for DecodeError {}
 
 impl Envelope {
-    /// The bytes that travel. Texts that are too long are cut (names) or replaced (JSON), so that
-    /// [`Envelope::decode`] takes whatever comes out, unless a catalogue has too many sites.
+    /// Encodes the envelope. Overlong names are shortened and overlong JSON is replaced by a
+    /// placeholder, so [`Envelope::decode`] accepts the result unless a catalog has too many sites.
     #[must_use]
     pub fn encode(mut self) -> Vec<u8> {
         self.message.shorten_compared_texts();
@@ -240,14 +241,14 @@ impl Envelope {
                 Ok(())
             })
             .unwrap_or_default();
-        // Postcard fails only for lengths that are not known beforehand, and there are none.
-        postcard::to_extend(&self, Vec::with_capacity(USUAL_SIZE)).unwrap_or_default()
+        // Postcard fails only on sequences of unknown length, which an envelope does not contain.
+        postcard::to_extend(&self, Vec::with_capacity(TYPICAL_ENVELOPE_SIZE)).unwrap_or_default()
     }
 
-    /// The message that the bytes are. Never allocates more than a small multiple of their length.
+    /// Decodes an envelope. It allocates at most a small multiple of the input's length.
     ///
     /// # Errors
-    /// If they are not exactly one message within the limits.
+    /// If the input is not exactly one message within the size limits.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         if bytes.len() > MAX_PAYLOAD {
             return Err(DecodeError::TooLong);
@@ -269,7 +270,8 @@ impl Envelope {
 type Visitor<'a> = dyn FnMut(&mut String, bool) -> Result<(), DecodeError> + 'a;
 
 impl Message {
-    /// Shortens the texts that the host compares with each other, so that different ones stay different.
+    /// Shortens the strings that the host compares with each other, in a way that keeps different
+    /// strings distinct.
     fn shorten_compared_texts(&mut self) {
         match self {
             Self::Catalog { sites } => sites
@@ -287,7 +289,7 @@ impl Message {
         }
     }
 
-    /// Calls `visitor` for each text, with whether it is JSON.
+    /// Calls `visitor` on each string, with a flag that says whether the string is JSON.
     fn visit(&mut self, visitor: &mut Visitor<'_>) -> Result<(), DecodeError> {
         match self {
             Self::Catalog { sites } => sites.iter_mut().try_for_each(|site| site.visit(visitor)),
@@ -333,12 +335,12 @@ impl Site {
     }
 }
 
-/// Cuts a text to at most `limit` bytes, at the boundary of a character.
+/// Truncates a string to at most `limit` bytes, at a character boundary.
 fn cut(text: &mut String, limit: usize) {
     text.truncate(text.floor_char_boundary(limit));
 }
 
-/// Replaces the end of a text longer than [`MAX_NAME`] by the FNV-1a hash of the whole text.
+/// Replaces the end of a string longer than [`MAX_NAME`] with the FNV-1a hash of the whole string.
 fn abbreviate(text: &mut String) {
     if text.len() > MAX_NAME {
         let step = |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
@@ -348,14 +350,14 @@ fn abbreviate(text: &mut String) {
     }
 }
 
-/// A JSON text cannot be cut anywhere, so that a long one becomes one that says how long it was.
+/// Replaces overlong JSON with a [`placeholder`], because truncating it would make it invalid.
 fn replace_long_json(text: &mut String) {
     if text.len() > MAX_JSON {
         *text = placeholder(text.len());
     }
 }
 
-/// The JSON text that stands for a value of this many bytes, which is too long to be sent.
+/// Returns the JSON text that replaces a value of `bytes` bytes that is too long to send.
 #[must_use]
 pub fn placeholder(bytes: usize) -> String {
     alloc::format!("{{\"chaosrun\":\"{bytes} bytes were too long\"}}")

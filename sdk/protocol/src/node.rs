@@ -1,6 +1,7 @@
-//! What a guest's init is told of its node: by the machine at the SDK's port
-//! ([`Op::Node`](crate::port::Op::Node)), so that like nodes boot the same bytes; or, where the machine knows
-//! nothing, by a file.
+//! The node configuration that a guest's init reads at boot.
+//!
+//! Init gets it through the SDK port ([`Op::Node`](crate::port::Op::Node)), so that similar nodes
+//! can boot identical images. If the VMM has none, init reads it from a file.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -9,33 +10,34 @@ use core::net::Ipv4Addr;
 
 use serde::{Deserialize, Serialize};
 
-/// Where the configuration is in the guest if the machine does not tell it.
+/// The guest path of the configuration file, used if the VMM provides no configuration.
 pub const PATH: &str = "/.chaosrun/node.json";
-/// Paths of kernel modules (uncompressed), one in each line, in the order in which they are to be loaded.
-/// They are loaded before anything else is known of the node.
+/// The guest path of the list of uncompressed kernel modules, one path per line in load order. Init
+/// loads them before it reads the node's configuration.
 pub const MODULES: &str = "/.chaosrun/modules/order";
-/// What is new on a node whose root file system is on a disk, over which init puts it.
+/// The guest directory with the files that init overlays on a root file system that is on a disk.
 pub const ADDED: &str = "/.chaosrun/added";
-/// The directory of the programs of guests that are crates or binaries; each is named as its guest.
+/// The guest directory with the executables of crate and binary guests, each named after its guest.
 pub const BIN: &str = "/.chaosrun/bin";
 
-/// One node, as its init needs to know it.
+/// Everything that init needs to set up one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct NodeConfig {
-    /// The name of the host.
+    /// The host name.
     pub hostname: String,
     /// All nodes and their addresses, for `/etc/hosts`, in order.
     pub hosts: Vec<Host>,
     /// The network interfaces to bring up.
     pub nics: Vec<Nic>,
-    /// The serial number of the disk with the root file system; none if that is the initial RAM disk.
+    /// The serial number of the disk with the root file system, or `None` if the initramfs is the
+    /// root.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub root: Option<String>,
     /// The disks to mount, in order, before programs start.
     pub mounts: Vec<Mount>,
-    /// The files to write once disks are mounted: those that are not the same on all nodes that boot the
-    /// same.
+    /// The files to write after mounting the disks. These are the files that differ between nodes
+    /// that boot the same image.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub files: Vec<File>,
     /// The programs to run.
@@ -46,9 +48,9 @@ pub struct NodeConfig {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Host {
-    /// The name.
+    /// The host name.
     pub name: String,
-    /// The address.
+    /// The host's IP address.
     pub address: Ipv4Addr,
 }
 
@@ -56,31 +58,31 @@ pub struct Host {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Nic {
-    /// The hardware address that it is found by, as in `52:54:00:00:00:01`.
+    /// The MAC address that identifies the interface, such as `52:54:00:00:00:01`.
     pub mac: String,
-    /// Its address.
+    /// The IP address.
     pub address: Ipv4Addr,
-    /// The length of its network's prefix, 0 to 32.
+    /// The length of the network prefix, 0 to 32.
     pub prefix_len: u8,
-    /// The longest packet in bytes; none keeps the driver's.
+    /// The MTU in bytes, or `None` for the driver's default.
     #[serde(default)]
     pub mtu: Option<u32>,
 }
 
-/// A disk with a file system.
+/// A disk to mount.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Mount {
-    /// The disk's serial number, by which it is found below `/dev/disk/by-id`.
+    /// The disk's serial number, which identifies it in `/dev/disk/by-id`.
     pub disk: String,
-    /// The directory, which is made if need be.
+    /// The mount point, which is created if necessary.
     pub path: String,
-    /// The file system, as in `ext4`.
+    /// The file system type, such as `ext4`.
     pub filesystem: String,
-    /// Whether it is made first if the disk is blank.
+    /// Whether to create the file system if the disk is blank.
     #[serde(default)]
     pub make: bool,
-    /// Whether it cannot be written to.
+    /// Whether to mount the disk read-only.
     #[serde(default)]
     pub read_only: bool,
 }
@@ -89,87 +91,91 @@ pub struct Mount {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct File {
-    /// Where; directories are made if need be.
+    /// The path. Parent directories are created if necessary.
     pub path: String,
-    /// Its permission bits.
+    /// The permission bits.
     pub mode: u32,
-    /// What is in it.
+    /// The file's content.
     pub content: String,
 }
 
-/// A program to run.
+/// A program that init runs and supervises.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Workload {
-    /// The name by which faults and reports refer to it.
+    /// The name that faults and reports use for the program.
     pub name: String,
     /// The path of the program.
     pub program: String,
-    /// Its arguments, without the program's name.
+    /// The arguments, excluding the program's name.
     #[serde(default)]
     pub args: Vec<String>,
-    /// Its environment; a PATH, HOME and TERM are added where missing.
+    /// The environment. Init adds `PATH`, `HOME` and `TERM` if they are missing.
     #[serde(default)]
     pub env: BTreeMap<String, String>,
-    /// The directory that it starts in, which is made for its user if it is not there; none means `/`.
+    /// The working directory, or `None` for `/`. If it does not exist, it is created and given to
+    /// `user`.
     #[serde(default)]
     pub directory: Option<String>,
-    /// Who runs it, as user and group number; none means root.
+    /// The user and group IDs to run as, or `None` for root.
     #[serde(default)]
     pub user: Option<(u32, u32)>,
-    /// When it is started again.
+    /// The restart policy.
     #[serde(default)]
     pub restart: Restart,
-    /// How init finds out that it is ready to be tested; none if the program says so itself.
+    /// The readiness probe, or `None` if the program signals readiness through the SDK.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ready: Option<Ready>,
-    /// The workloads of the node that have to be ready before it starts. Each of them has a `ready`.
+    /// The workloads on this node that must be ready before this one starts. Each of them has a
+    /// `ready` probe.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub needs: Vec<String>,
-    /// Whether it is given the port for coverage, by which the processor tells it from other programs.
+    /// Whether the program gets I/O permission for the coverage port, which is how the emulated CPU
+    /// distinguishes it from other programs.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub covered: bool,
 }
 
-/// How to find out that a program is ready.
+/// A readiness probe.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Ready {
-    /// Something listens at this TCP port.
+    /// The program is ready when this TCP port has a listener.
     Port(u16),
-    /// This command, with its arguments, ends with code 0.
+    /// The program is ready when this command (a program and its arguments) exits with 0.
     Command(Vec<String>),
-    /// Something listens at this TCP port, and then this command ends with code 0.
+    /// The program is ready when this TCP port has a listener and this command then exits with 0.
     PortThenCommand(u16, Vec<String>),
-    /// It tells so as to systemd: `READY=1` to the socket that `NOTIFY_SOCKET` names, as in `sd_notify(3)`.
+    /// The program is ready when it sends `READY=1` to `NOTIFY_SOCKET`, as described in
+    /// `sd_notify(3)`.
     Notify,
 }
 
-/// When a workload that ended is started again.
+/// The policy for restarting a workload that has exited.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Restart {
-    /// Not at all.
+    /// Never restart.
     #[default]
     Never,
-    /// After a signal or an exit code other than 0.
+    /// Restart after death from a signal or a nonzero exit code.
     OnFailure,
-    /// Each time.
+    /// Always restart.
     Always,
 }
 
 #[cfg(feature = "std")]
 impl NodeConfig {
-    /// The configuration as text, the same for the same configuration.
+    /// Serializes the configuration. Equal configurations produce identical text.
     #[must_use]
     pub fn to_json(&self) -> String {
         serde_json::to_string_pretty(self).unwrap_or_default()
     }
 
-    /// The configuration that a text describes.
+    /// Parses a configuration.
     ///
     /// # Errors
-    /// If it is not JSON, or says something else.
+    /// If the text is not JSON or does not match this type.
     pub fn from_json(text: &[u8]) -> Result<Self, serde_json::Error> {
         serde_json::from_slice(text)
     }

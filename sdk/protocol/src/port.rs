@@ -1,95 +1,98 @@
-//! The call block: how a program calls the machine that it runs in.
+//! The hypercall interface through which a guest program calls the VMM.
 //!
-//! A call is one instruction, `out dx, eax` with DX = [`PORT`], EAX = 0 and RDI = the virtual address of
-//! a call block, which the program has just written. The machine reads the block, acts, and writes
-//! [`Header::status`] and [`Header::reply`] before the next instruction. If a page of the block is not
-//! mapped, the machine leaves the block alone, and the program touches its pages and tries again.
+//! A call is one instruction, `out dx, eax`, with DX = [`PORT`], EAX = 0 and RDI = the virtual
+//! address of a call block that the program has just written. The VMM reads the block, handles the
+//! call, and writes [`Header::status`] and [`Header::reply`] before the next instruction. If a page
+//! of the block is not mapped, the VMM leaves the block unchanged, and the program touches its
+//! pages and retries.
 //!
-//! The block is little-endian, aligned to [`ALIGNMENT`] bytes:
+//! The block is little-endian and aligned to [`ALIGNMENT`] bytes:
 //!
 //! | offset | size | field |
 //! |---|---|---|
 //! | 0 | 4 | magic, [`MAGIC`] |
 //! | 4 | 2 | op, see [`Op`] |
 //! | 6 | 2 | version, [`VERSION`] |
-//! | 8 | 4 | status, written as [`STATUS_NONE`] |
+//! | 8 | 4 | status, initially [`STATUS_NONE`] |
 //! | 12 | 4 | length of the payload, at most [`MAX_PAYLOAD`] |
 //! | 16 | 8 | reply |
 //! | 24 | length | payload |
 
-/// The port of calls.
+/// The I/O port for calls.
 pub const PORT: u16 = 0x150;
-/// How many ports from [`PORT`] on belong to the SDK, and are opened to programs by init.
+/// The number of I/O ports, starting at [`PORT`], that belong to the SDK. Init grants programs
+/// access to them.
 pub const PORT_COUNT: u16 = 8;
-/// Where instrumented code tells that a place was reached, by a write of 32 bits: a number of the place in
-/// the lowest 16, [`COVERAGE_KERNEL`], and how often in the highest 8. It has no effect on the machine.
+/// The I/O port to which instrumented code reports coverage. A 32-bit write holds a location ID in
+/// bits 0 to 15, [`COVERAGE_KERNEL`], and the hit count in bits 24 to 31. It does not affect the
+/// machine's state.
 pub const COVERAGE_PORT: u16 = PORT + 4;
-/// Is set in what is written to [`COVERAGE_PORT`] if the place is in the kernel.
+/// The flag in a write to [`COVERAGE_PORT`] that marks a location in the kernel.
 pub const COVERAGE_KERNEL: u32 = 1 << 16;
 /// The first four bytes of a call block: "CRK1".
 pub const MAGIC: u32 = 0x314b_5243;
 /// The version of the block's layout.
 pub const VERSION: u16 = 1;
-/// The bytes in front of the payload.
+/// The size of the header that precedes the payload, in bytes.
 pub const HEADER_SIZE: usize = 24;
-/// The longest payload, in bytes.
+/// The maximum length of a payload, in bytes.
 pub const MAX_PAYLOAD: usize = 65_536;
-/// What the block's address is a multiple of, so that no field crosses a page.
+/// The required alignment of a block, which ensures that no header field crosses a page boundary.
 pub const ALIGNMENT: usize = 8;
-/// Where the status is in the block.
+/// The offset of the status field.
 pub const STATUS_OFFSET: usize = 8;
-/// Where the reply is in the block.
+/// The offset of the reply field.
 pub const REPLY_OFFSET: usize = 16;
-/// The longest name of a stream of random numbers, in bytes.
+/// The maximum length of the name of a random stream, in bytes.
 pub const MAX_STREAM_NAME: usize = 64;
-/// How many names of streams one machine keeps apart; further names share one stream.
+/// The maximum number of distinct random streams per machine. Further names share one stream.
 pub const MAX_STREAMS: usize = 256;
-/// How often a program tries before it concludes that no machine listens.
+/// The number of attempts after which a program concludes that no VMM is listening.
 pub const MAX_TRIES: u32 = 8;
 
-/// The status before the call; also what is left when a page of the block was not mapped.
+/// The status before a call. It remains if a page of the block was not mapped.
 pub const STATUS_NONE: u32 = 0;
-/// The machine did what it was asked.
+/// The status of a successful call.
 pub const STATUS_DONE: u32 = 1;
-/// The machine refused: magic, op, version, length or payload are wrong.
+/// The status of a call with an invalid magic number, operation, version, length or payload.
 pub const STATUS_REFUSED: u32 = 2;
 
-/// What CPUID leaf 4000_0000 has in EBX, ECX and EDX where every program may use the port, whatever the
-/// kernel says.
+/// The signature in EBX, ECX and EDX of CPUID leaf 0x4000_0000 when every program may use the port,
+/// regardless of the kernel's I/O permissions.
 pub const SIGNATURE: &str = "chaosrun SDK";
-/// The file that init makes once programs may use the port. Where it is missing, and the [`SIGNATURE`], too,
-/// an OUT faults.
+/// The file that init creates once programs may use the port. If both this file and the
+/// [`SIGNATURE`] are missing, the OUT instruction faults.
 pub const MARKER: &str = "/run/chaosrun/sdk";
 
-/// What a program asks of the machine.
+/// The operation of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u16)]
 pub enum Op {
-    /// Is anyone there? The reply is the protocol's version, [`VERSION`].
+    /// Probes for the VMM. The reply is the protocol version, [`VERSION`].
     Hello = 1,
-    /// The payload is an [`Envelope`](crate::Envelope) in postcard.
+    /// Sends a message. The payload is a postcard-encoded [`Envelope`](crate::Envelope).
     Send = 2,
-    /// The payload is the UTF-8 name of a stream; the reply is its next random number.
+    /// Draws a random number. The payload is the UTF-8 name of a stream, and the reply is its next
+    /// number.
     Random = 3,
-    /// What CLOCK_REALTIME ought to show: the reply is a signed number of nanoseconds since 1970, UTC. It is
-    /// about the moment of the call, or, with the payload [`AT_TSC`], about the moment at which the machine's
-    /// time stamp counter was last read.
+    /// Reads the correct value of CLOCK_REALTIME, as signed nanoseconds since 1970 UTC. The value
+    /// refers to the time of the call or, with the payload [`AT_TSC`], to the last read of the TSC.
     Date = 4,
-    /// How far faults have moved the date from what it would be without them: the reply is a signed number
-    /// of nanoseconds.
+    /// Reads the total offset that faults have applied to the real-time clock, as signed
+    /// nanoseconds.
     DateMoved = 5,
-    /// Who is this node? The payload begins with an offset of [`OFFSET_SIZE`] bytes, little-endian. The
-    /// machine writes the node's description ([`NodeConfig`](crate::node::NodeConfig) as JSON) from there on
-    /// over the payload, as far as it goes; the reply is the length of all of it, 0 if there is none.
+    /// Reads the node's configuration ([`NodeConfig`](crate::node::NodeConfig) as JSON). The
+    /// payload starts with a little-endian offset of [`OFFSET_SIZE`] bytes. The VMM overwrites the
+    /// payload with as much of the JSON from that offset as fits. The reply is the total length, or
+    /// 0 if there is no configuration.
     Node = 6,
 }
 
-/// The bytes of the offset at the beginning of the payload of [`Op::Node`].
+/// The size of the offset at the start of an [`Op::Node`] payload, in bytes.
 pub const OFFSET_SIZE: usize = 8;
 
-/// The payload of [`Op::Date`] that asks for the date when the time stamp counter was last read. A program
-/// that reads a clock that is made of the counter, and then calls, learns what that clock ought to have
-/// shown, to the nanosecond.
+/// The [`Op::Date`] payload that asks for the real time at the last read of the TSC. A program that
+/// reads a TSC-based clock and then makes this call learns that clock's error to the nanosecond.
 pub const AT_TSC: &[u8] = b"tsc";
 
 impl Op {
@@ -107,8 +110,8 @@ impl Op {
         }
     }
 
-    /// Whether the answer depends on which node the machine is, or on when and how often it was switched on.
-    /// Until a guest asks for anything of that kind, it can't know.
+    /// Whether the reply depends on which node this is, or on when and how often it booted. Until a
+    /// guest makes such a call, its execution cannot depend on its identity.
     #[must_use]
     pub const fn needs_identity(self) -> bool {
         match self {
@@ -118,7 +121,7 @@ impl Op {
     }
 }
 
-/// The fields in front of the payload.
+/// The header of a call block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Header {
     /// [`MAGIC`].
@@ -131,12 +134,12 @@ pub struct Header {
     pub status: u32,
     /// The length of the payload in bytes.
     pub len: u32,
-    /// The answer, if the status is [`STATUS_DONE`].
+    /// The result, valid if the status is [`STATUS_DONE`].
     pub reply: u64,
 }
 
 impl Header {
-    /// The header of a call with `len` bytes of payload.
+    /// Creates the header of a call with `len` bytes of payload.
     #[must_use]
     pub const fn new(op: Op, len: u32) -> Self {
         Self {
@@ -149,7 +152,7 @@ impl Header {
         }
     }
 
-    /// The header as it is in memory.
+    /// Encodes the header in its memory layout.
     #[must_use]
     pub fn to_bytes(&self) -> [u8; HEADER_SIZE] {
         let mut bytes = [0; HEADER_SIZE];
@@ -162,7 +165,7 @@ impl Header {
         bytes
     }
 
-    /// The header that these bytes are; any bytes are one.
+    /// Decodes a header without validating it; see [`Header::check`].
     #[must_use]
     pub fn from_bytes(bytes: &[u8; HEADER_SIZE]) -> Self {
         let [
@@ -194,10 +197,10 @@ impl Header {
         }
     }
 
-    /// What is asked and how long the payload is.
+    /// Validates the header, and returns the operation and the length of the payload.
     ///
     /// # Errors
-    /// What is wrong with the header, in a few words.
+    /// A short description of the invalid field.
     pub fn check(&self) -> Result<(Op, usize), &'static str> {
         if self.magic != MAGIC {
             return Err("wrong magic number");

@@ -1,28 +1,28 @@
-//! What a guest's init tells.
+//! Status reports from a guest's init to the host.
 
 use alloc::string::String;
 
 use serde::{Deserialize, Serialize};
 
-/// A report of init: how the start goes, what becomes of the workloads, and how commands end.
+/// A report from init about boot progress, a workload's process, or the result of a command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum InitReport {
-    /// A stage of the start is done: `mounts`, `modules`, `disks`, `network`,
-    /// `mounted`, `workloads`. With `mounted` it waits a little for commands about disks.
+    /// A boot stage has finished: `mounts`, `modules`, `disks`, `network`, `mounted` or
+    /// `workloads`. After `mounted`, init briefly waits for disk commands.
     Stage {
         /// The stage's name.
         name: String,
     },
-    /// Something is wrong, and the guest goes on without it.
+    /// A setup step failed, and the guest continues without it.
     Trouble {
-        /// What, and what it means.
+        /// A description of the failure and its consequences.
         text: String,
     },
     /// A workload's process was started.
     ProcessStarted {
         /// The workload's name.
         process: String,
-        /// The process, which is also its process group.
+        /// The process ID, which is also the ID of its process group.
         pid: u32,
         /// 1 for the first start, and one more for each restart.
         attempt: u32,
@@ -31,46 +31,46 @@ pub enum InitReport {
     ProcessNotStarted {
         /// The workload's name.
         process: String,
-        /// What the kernel says.
+        /// The cause of the failure.
         reason: String,
     },
-    /// A workload's process ended. Either `code` or `signal` is there.
+    /// A workload's process exited. Exactly one of `code` and `signal` is set.
     ProcessExited {
         /// The workload's name.
         process: String,
-        /// The process.
+        /// The process ID.
         pid: u32,
-        /// Its exit code.
+        /// The exit code.
         code: Option<i32>,
-        /// The signal that killed it.
+        /// The signal that killed the process.
         signal: Option<i32>,
-        /// Whether a command ended it.
+        /// Whether a command from the host ended the process.
         asked: bool,
-        /// Whether it is started again, by its policy or by a command.
+        /// Whether the workload will be restarted, by its policy or by a command.
         restarts: bool,
     },
-    /// No workload runs, and none will be started again.
+    /// No workload is running, and none will be restarted.
     AllEnded,
-    /// A command was carried out.
+    /// A command succeeded.
     CommandDone {
-        /// The command's number.
+        /// The command's ID.
         id: u64,
     },
-    /// A command was not carried out.
+    /// A command failed.
     CommandFailed {
-        /// The command's number, or 0 if it could not even be read.
+        /// The command's ID, or 0 if the command could not be parsed.
         id: u64,
-        /// Why.
+        /// The cause of the failure.
         reason: String,
     },
-    /// No workload runs or will be started again, and no other process is left, neither their children nor
-    /// others. What they said has been shown on the console before. Told once for each time that it comes to
-    /// this, and only of a node that has workloads.
+    /// No workload is running or will be restarted, no other process is left, and all output has
+    /// reached the console. It is sent once each time this state is reached, and only by nodes that
+    /// have workloads.
     NothingLeft,
 }
 
 impl InitReport {
-    /// Its texts.
+    /// Returns the report's strings, so that their length can be limited.
     pub(crate) fn texts(&mut self) -> [Option<&mut String>; 2] {
         match self {
             Self::Stage { name: text } | Self::Trouble { text } => [Some(text), None],

@@ -1,4 +1,4 @@
-//! Messages survive the wire, and nothing else is taken for one.
+//! Tests that messages round-trip through the wire format, and that invalid input is rejected.
 
 use chaosrun_protocol::message::{MAX_JSON, MAX_NAME};
 use chaosrun_protocol::{
@@ -83,7 +83,7 @@ fn messages_survive_the_wire() {
     }
 }
 
-/// A change of these bytes is a change of the protocol's version.
+/// Changing these bytes requires a new protocol version.
 #[test]
 fn bytes_are_those_that_the_document_gives() {
     let envelope = Envelope {
@@ -129,7 +129,7 @@ fn long_texts_are_cut_by_the_sender_and_refused_by_the_receiver() {
     assert_eq!(name.len(), MAX_NAME - 1);
     assert_eq!(details, r#"{"chaosrun":"65536 bytes were too long"}"#);
 
-    // What a careless sender would send.
+    // Encode without `Envelope::encode`, like a sender that ignores the limits.
     let raw = |name: usize, details: usize| {
         postcard::to_stdvec(&event("n".repeat(name), "1".repeat(details))).unwrap()
     };

@@ -1,4 +1,4 @@
-//! Messages from JSON lines: what [`write`](super::write) makes, and what Antithesis's SDKs write.
+//! The parser for JSON lines, as written by [`write`](super::write) and by Antithesis's SDKs.
 
 use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString};
@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value as Json;
 use serde_json::value::RawValue;
 
-/// The keys that have a meaning of their own. Any other key is the name of an event.
+/// The top-level keys with a special meaning. Any other key is the name of an event.
 const RESERVED: [&str; 7] = [
     "antithesis_assert",
     "antithesis_guidance",
@@ -22,11 +22,12 @@ const RESERVED: [&str; 7] = [
     "chaosrun_publish",
 ];
 
-/// A JSON object whose members stay text, so that numbers keep all digits and nesting has no limit.
+/// A JSON object with unparsed members, so that numbers keep all their digits and nesting is
+/// unlimited.
 #[derive(Default)]
-struct Object<'a>(BTreeMap<String, &'a RawValue>);
+struct RawObject<'a>(BTreeMap<String, &'a RawValue>);
 
-impl<'a> Object<'a> {
+impl<'a> RawObject<'a> {
     fn parse(text: &'a str) -> Result<Self, serde_json::Error> {
         serde_json::from_str(text).map(Self)
     }
@@ -45,14 +46,14 @@ fn invalid(key: &str) -> String {
     format!("`{key}` is missing or invalid")
 }
 
-/// The messages of a line.
+/// Parses a line into messages.
 ///
 /// # Errors
-/// Why the line cannot be read.
+/// A description of why the line is invalid.
 pub fn messages(line: &str) -> Result<Vec<Message>, String> {
-    let Object(mut members) =
-        Object::parse(line).map_err(|error| format!("invalid JSON ({error})"))?;
-    // Beside a reserved key, others are annotations such as a logger's time stamp.
+    let RawObject(mut members) =
+        RawObject::parse(line).map_err(|error| format!("invalid JSON ({error})"))?;
+    // If there is a reserved key, other keys are annotations, such as a logger's timestamp.
     if members.keys().any(|key| RESERVED.contains(&key.as_str())) {
         members.retain(|key, _| RESERVED.contains(&key.as_str()));
     }
@@ -60,9 +61,9 @@ pub fn messages(line: &str) -> Result<Vec<Message>, String> {
     members.into_iter().filter_map(read).collect()
 }
 
-/// The message of one member of a line; none if the host has no use for it.
+/// Converts one top-level member into a message. Returns `None` for members that the host ignores.
 fn message(key: String, value: &str) -> Result<Option<Message>, String> {
-    let object = || Object::parse(value).map_err(|_| invalid(&key));
+    let object = || RawObject::parse(value).map_err(|_| invalid(&key));
     Ok(Some(match key.as_str() {
         "antithesis_assert" => assertion(&object()?)?,
         "antithesis_setup" => Message::SetupComplete {
@@ -82,12 +83,12 @@ fn message(key: String, value: &str) -> Result<Option<Message>, String> {
     }))
 }
 
-/// An assertion that was reached, or the catalogue's entry of one.
-fn assertion(what: &Object<'_>) -> Result<Message, String> {
-    let place = Object::parse(what.raw("location")).unwrap_or_default();
+/// Converts an `antithesis_assert` object into an assertion or, if it was not hit, a catalog entry.
+fn assertion(object: &RawObject<'_>) -> Result<Message, String> {
+    let location = RawObject::parse(object.raw("location")).unwrap_or_default();
     let kind = match (
-        what.get::<String>("assert_type")?.as_str(),
-        what.get("must_hit")?,
+        object.get::<String>("assert_type")?.as_str(),
+        object.get("must_hit")?,
     ) {
         ("always", true) => Kind::Always,
         ("always", false) => Kind::AlwaysOrUnreachable,
@@ -98,60 +99,61 @@ fn assertion(what: &Object<'_>) -> Result<Message, String> {
     };
     let site = Site {
         kind,
-        message: what.get("message")?,
-        file: place.get("file").unwrap_or_default(),
-        module: place.get("class").unwrap_or_default(),
-        line: place.get("begin_line").unwrap_or(0),
-        column: place.get("begin_column").unwrap_or(0),
+        message: object.get("message")?,
+        file: location.get("file").unwrap_or_default(),
+        module: location.get("class").unwrap_or_default(),
+        line: location.get("begin_line").unwrap_or(0),
+        column: location.get("begin_column").unwrap_or(0),
     };
-    if !what.get::<bool>("hit")? {
+    if !object.get::<bool>("hit")? {
         return Ok(Message::Catalog { sites: vec![site] });
     }
     let condition = match kind {
         Kind::Reachable => true,
         Kind::Unreachable => false,
-        _ => what.get("condition")?,
+        _ => object.get("condition")?,
     };
     Ok(Message::Assert(Assertion {
         site,
         condition,
-        details: what.raw("details").into(),
+        details: object.raw("details").into(),
     }))
 }
 
-fn history(what: &Object<'_>) -> Result<Message, String> {
+fn history(object: &RawObject<'_>) -> Result<Message, String> {
     Ok(Message::History(Operation {
-        history: what.get("history")?,
-        process: what.get("process")?,
-        op: match what.get::<String>("op")?.as_str() {
+        history: object.get("history")?,
+        process: object.get("process")?,
+        op: match object.get::<String>("op")?.as_str() {
             "invoke" => OpKind::Invoke,
             "ok" => OpKind::Ok,
             "fail" => OpKind::Fail,
             "info" => OpKind::Info,
             _ => return Err(invalid("op")),
         },
-        f: what.get("f")?,
-        key: match what.raw("key") {
+        f: object.get("f")?,
+        key: match object.raw("key") {
             "null" => None,
-            _ => Some(compared_text(what, "key")?),
+            _ => Some(compared_text(object, "key")?),
         },
-        value: what.raw("value").into(),
+        value: object.raw("value").into(),
     }))
 }
 
-fn publication(what: &Object<'_>) -> Result<Message, String> {
-    let value = match (what.get("value"), what.get("value")) {
+fn publication(object: &RawObject<'_>) -> Result<Message, String> {
+    let value = match (object.get("value"), object.get("value")) {
         (Ok(number), _) => Value::Uint(number),
         (_, Ok(number)) => Value::Int(number),
-        _ => Value::Text(compared_text(what, "value")?),
+        _ => Value::Text(compared_text(object, "value")?),
     };
-    let key = what.get("key")?;
+    let key = object.get("key")?;
     Ok(Message::Publish { key, value })
 }
 
-/// A member that the host compares with others: a string's content, or else canonical JSON.
-fn compared_text(what: &Object<'_>, key: &str) -> Result<String, String> {
-    let raw = what.raw(key);
+/// Returns a member in the form that the host compares: the content of a string, or else canonical
+/// JSON.
+fn compared_text(object: &RawObject<'_>, key: &str) -> Result<String, String> {
+    let raw = object.raw(key);
     if is_placeholder(raw) {
         return Err(format!("`{key}` is too long"));
     }
@@ -162,7 +164,7 @@ fn compared_text(what: &Object<'_>, key: &str) -> Result<String, String> {
     {
         return Ok(raw.into());
     }
-    Ok(match what.get(key)? {
+    Ok(match object.get(key)? {
         Json::String(text) => text,
         other => other.to_string(),
     })
@@ -184,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read_again() {
+    fn messages_round_trip() {
         let kinds = [
             (Kind::Always, false),
             (Kind::AlwaysOrUnreachable, true),
@@ -238,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_not_reached_is_an_entry_of_the_catalogue() {
+    fn an_assertion_that_was_not_hit_is_a_catalog_entry() {
         let site = site(Kind::Sometimes);
         let line = super::super::assertion(&site, false, false, Json::Null).to_string();
         let entry = Message::Catalog { sites: vec![site] };

@@ -1,4 +1,4 @@
-//! Finds out where the program runs.
+//! Automatic selection of the transport: the SDK port under chaosrun, otherwise a file or nothing.
 
 use std::ffi::OsString;
 use std::fs::OpenOptions;
@@ -9,14 +9,15 @@ use chaosrun_protocol::port::MARKER;
 
 use super::{Transport, port};
 
-/// Names the file that takes JSON lines outside a machine.
+/// The environment variable that names the file for JSON lines outside chaosrun.
 const LOCAL_OUTPUT: &str = "CHAOSRUN_SDK_LOCAL_OUTPUT";
 
-/// The way to the host.
+/// Returns the transport, which is detected on the first call.
 pub(super) fn get() -> &'static Transport {
     static TRANSPORT: OnceLock<Transport> = OnceLock::new();
     TRANSPORT.get_or_init(|| {
-        // The instruction would end the program where neither the processor nor init has opened the port.
+        // The OUT instruction would kill the program unless the emulated CPU or init has granted
+        // access to the port.
         if (port::is_open() || Path::new(MARKER).exists()) && port::is_there() {
             return Transport::Port;
         }
@@ -24,7 +25,8 @@ pub(super) fn get() -> &'static Transport {
     })
 }
 
-/// The file, or nothing if it cannot be opened: a program must not fail for want of a test's output.
+/// Opens the output file. On failure it warns and discards messages, because test output must not
+/// break the program.
 fn open(path: OsString) -> Transport {
     let file = OpenOptions::new().create(true).append(true).open(&path);
     match file {
@@ -39,7 +41,7 @@ fn open(path: OsString) -> Transport {
     }
 }
 
-/// This process.
+/// Returns the ID of this process.
 pub(super) fn pid() -> u32 {
     std::process::id()
 }

@@ -1,11 +1,11 @@
-//! Random numbers outside a machine: SplitMix64 over a counter that all threads share.
+//! Random numbers outside chaosrun: SplitMix64 over a counter that all threads share.
 
 use core::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-/// The step of the counter; odd, so that it visits all numbers.
+/// The counter's increment. It is odd, so the counter visits every value.
 const STEP: u64 = 0x9e37_79b9_7f4a_7c15;
 
-/// The next number.
+/// Returns the next random number.
 pub(super) fn random() -> u64 {
     static COUNTER: AtomicU64 = AtomicU64::new(0);
     mix(seed().wrapping_add(COUNTER.fetch_add(STEP, Relaxed)))
@@ -17,8 +17,8 @@ fn mix(mut number: u64) -> u64 {
     number ^ number >> 31
 }
 
-/// The seed of this process: from the environment, or else from what the operating system gives each
-/// process for its hash tables.
+/// Returns this process's seed: `CHAOSRUN_SDK_LOCAL_SEED`, or else the operating system's
+/// randomness, obtained through `RandomState`.
 #[cfg(feature = "std")]
 fn seed() -> u64 {
     use std::hash::{BuildHasher, RandomState};
@@ -33,7 +33,7 @@ fn seed() -> u64 {
     })
 }
 
-/// Without an operating system there is nothing to be random by.
+/// Returns a fixed seed, because `no_std` has no source of entropy.
 #[cfg(not(feature = "std"))]
 fn seed() -> u64 {
     STEP

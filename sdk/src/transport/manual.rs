@@ -1,4 +1,5 @@
-//! Without the standard library nobody can look for the machine; the program says that it is there.
+//! Transport selection for `no_std` programs, which cannot detect chaosrun safely and must call
+//! `attach`.
 
 use core::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
@@ -6,11 +7,12 @@ use super::{Connection, Transport, port};
 
 static ATTACHED: AtomicBool = AtomicBool::new(false);
 
-/// Says that the program may execute I/O instructions, and looks for chaosrun. Until then, messages go
-/// nowhere.
+/// Probes the SDK port, and uses it from now on if chaosrun responds. Messages are discarded until
+/// this is called.
 ///
 /// # Safety
-/// The program must be privileged to write to port 0x150, and nothing but chaosrun may listen there.
+/// The program must be privileged to write to port 0x150, and no device other than chaosrun's may
+/// use that port.
 pub unsafe fn attach() -> Connection {
     let there = port::is_there();
     ATTACHED.store(there, Relaxed);
@@ -25,7 +27,7 @@ pub(super) fn get() -> &'static Transport {
     }
 }
 
-/// There are no processes.
+/// Returns 0, because there are no processes without an operating system.
 pub(super) fn pid() -> u32 {
     0
 }

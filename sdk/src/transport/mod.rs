@@ -1,4 +1,4 @@
-//! Where the SDK's messages go and its random numbers come from.
+//! The transport that carries the SDK's messages and supplies its random numbers.
 
 #[cfg(feature = "std")]
 mod detect;
@@ -21,19 +21,19 @@ use manual::{get, pid};
 #[cfg(feature = "std")]
 pub use port::is_open;
 
-/// Where the program runs.
+/// The environment that the SDK has detected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Connection {
-    /// In a machine of chaosrun.
+    /// The program runs in a chaosrun VM, and messages go to the host.
     Machine,
-    /// Elsewhere, and messages go to a file.
+    /// The program runs outside chaosrun, and messages go to a file.
     File,
-    /// Elsewhere, and messages go nowhere.
+    /// The program runs outside chaosrun, and messages are discarded.
     None,
 }
 
-/// The way to the host, found once per process.
+/// The destination of messages, selected once per process.
 #[derive(Debug)]
 pub(crate) enum Transport {
     Port,
@@ -52,12 +52,12 @@ impl Transport {
         }
     }
 
-    /// Sends a message. What cannot be sent is lost; the program must not notice.
+    /// Sends a message. Errors are ignored, so that they cannot affect the program.
     pub(crate) fn send(&self, message: Message) {
         self.send_for(pid(), message);
     }
 
-    /// Sends a message of the process with this number.
+    /// Sends a message with `pid` as its sender.
     fn send_for(&self, pid: u32, message: Message) {
         match self {
             Self::Port => {
@@ -69,17 +69,19 @@ impl Transport {
         }
     }
 
-    /// What CLOCK_REALTIME ought to show, if a machine knows: see [`chaosrun_protocol::port::Op::Date`].
+    /// Returns the correct value of CLOCK_REALTIME under chaosrun; see
+    /// [`chaosrun_protocol::port::Op::Date`].
     pub(crate) fn date(&self, at_tsc: bool) -> Option<i64> {
         matches!(self, Self::Port).then(|| port::date(at_tsc))?
     }
 
-    /// How far faults have moved that.
+    /// Returns the offset that faults have applied to the real-time clock under chaosrun.
     pub(crate) fn date_moved(&self) -> Option<i64> {
         matches!(self, Self::Port).then(port::date_moved)?
     }
 
-    /// The node's description, if a machine knows: see [`chaosrun_protocol::port::Op::Node`].
+    /// Returns the node's configuration, if the VMM has one; see
+    /// [`chaosrun_protocol::port::Op::Node`].
     #[cfg(feature = "std")]
     fn node(&self) -> Option<alloc::vec::Vec<u8>> {
         matches!(self, Self::Port).then(port::node)?
@@ -94,33 +96,34 @@ impl Transport {
     }
 }
 
-/// The way to the host, after the catalogue was reported. Another thread may send something before the
-/// catalogue, which does no harm: each message stands for itself.
+/// Returns the transport, and sends the assertion catalog on the first call. Another thread may
+/// send a message before the catalog, which is harmless because each message is self-contained.
 pub(crate) fn started() -> &'static Transport {
     static REPORTED: AtomicBool = AtomicBool::new(false);
     let transport = get();
     let reports = crate::ENABLED && !matches!(transport, Transport::None);
     if reports && !REPORTED.load(Relaxed) && !REPORTED.swap(true, Relaxed) {
-        crate::catalogue::report(transport);
+        crate::catalog::report(transport);
     }
     transport
 }
 
-/// What CLOCK_REALTIME ought to show, in nanoseconds since 1970: now, or when the time stamp counter was
-/// last read. None outside of a machine.
+/// Returns the correct value of CLOCK_REALTIME in nanoseconds since 1970, either now or, with
+/// `at_tsc`, at the last read of the TSC. Returns `None` outside chaosrun.
 #[must_use]
 pub fn date(at_tsc: bool) -> Option<i64> {
     started().date(at_tsc)
 }
 
-/// What the machine says of this node. None if it says nothing, and outside of a machine.
+/// Returns the node's configuration as JSON, or `None` outside chaosrun or if the VMM has none.
 #[cfg(feature = "std")]
 #[must_use]
 pub fn node() -> Option<alloc::vec::Vec<u8>> {
     started().node()
 }
 
-/// How many nanoseconds of that are the doing of faults.
+/// Returns the offset that faults have applied to the real-time clock in nanoseconds, or `None`
+/// outside chaosrun.
 #[must_use]
 pub fn date_moved() -> Option<i64> {
     started().date_moved()
@@ -132,7 +135,7 @@ pub fn send(message: Message) {
     started().send(message);
 }
 
-/// Sends a message in the name of another process, which does not know this SDK.
+/// Sends a message on behalf of another process that does not use this SDK.
 #[cfg(feature = "std")]
 pub fn send_for(pid: u32, message: Message) {
     started().send_for(pid, message);

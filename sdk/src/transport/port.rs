@@ -1,4 +1,4 @@
-//! Calls of the machine: one I/O instruction and a block of memory, see `chaosrun_protocol::port`.
+//! The guest side of the hypercall interface that `chaosrun_protocol::port` defines.
 
 use alloc::vec;
 use core::arch::asm;
@@ -11,90 +11,92 @@ use chaosrun_protocol::port::{
 #[cfg(feature = "std")]
 use chaosrun_protocol::port::{OFFSET_SIZE, SIGNATURE};
 
-/// The size of a page, at which memory is mapped or not.
+/// The page size, which is the granularity at which memory can be unmapped.
 const PAGE: usize = 4096;
-/// How much of a node's description is asked for at once.
+/// The number of bytes of the node's configuration that one call reads.
 #[cfg(feature = "std")]
-const NODE_PART: usize = 4096;
+const NODE_CHUNK: usize = 4096;
 
-/// Whether the processor lets every program use the port: in a container, below any init, as any user.
+/// Whether CPUID says that every program may use the port, regardless of its user, container or
+/// init.
 #[cfg(feature = "std")]
 #[must_use]
 pub fn is_open() -> bool {
-    // Other processors have something else in this leaf, or zeros.
+    // Other CPUs and hypervisors return zeros or other values in this leaf.
     let leaf = core::arch::x86_64::__cpuid(0x4000_0000);
     let name = [leaf.ebx, leaf.ecx, leaf.edx].map(u32::to_le_bytes);
     name.as_flattened() == SIGNATURE.as_bytes()
 }
 
-/// Whether a machine answers. May be called only where the port is open to this process.
+/// Whether chaosrun responds on the port. The process must have access to the port.
 pub(super) fn is_there() -> bool {
     call_small(Op::Hello, &[]) == Some(u64::from(chaosrun_protocol::port::VERSION))
 }
 
-/// Sends an envelope; none if the machine refuses it.
+/// Sends an encoded envelope. Returns `None` if it is too long or the VMM refuses it.
 pub(super) fn send(envelope: &[u8]) -> Option<()> {
     if envelope.len() > MAX_PAYLOAD {
         return None;
     }
-    let mut block = Block::with_room(envelope.len());
+    let mut block = CallBlock::with_capacity(envelope.len());
     call(Op::Send, envelope, block.bytes()).map(drop)
 }
 
-/// The node's description, as the machine has it; none if it has none.
+/// Reads the node's configuration. Returns `None` if the VMM has none.
 #[cfg(feature = "std")]
 pub(super) fn node() -> Option<alloc::vec::Vec<u8>> {
-    let mut block = Block::with_room(NODE_PART);
+    let mut block = CallBlock::with_capacity(NODE_CHUNK);
     let mut text = alloc::vec::Vec::new();
     loop {
-        let mut payload = [0; NODE_PART];
+        let mut payload = [0; NODE_CHUNK];
         payload[..OFFSET_SIZE].copy_from_slice(&(text.len() as u64).to_le_bytes());
         let all = usize::try_from(call(Op::Node, &payload, block.bytes())?).ok()?;
         let left = all.checked_sub(text.len())?;
         let part = block
             .bytes()
-            .get(HEADER_SIZE..HEADER_SIZE + left.min(NODE_PART))?;
+            .get(HEADER_SIZE..HEADER_SIZE + left.min(NODE_CHUNK))?;
         text.extend_from_slice(part);
-        if left <= NODE_PART {
+        if left <= NODE_CHUNK {
             return (!text.is_empty()).then_some(text);
         }
     }
 }
 
-/// The next number of a stream; none if the machine refuses.
+/// Draws the next number of a stream. Returns `None` if the VMM refuses the call.
 pub(super) fn random(stream: &str) -> Option<u64> {
     call_small(Op::Random, stream.as_bytes())
 }
 
-/// What CLOCK_REALTIME ought to show, in nanoseconds since 1970: now, or when the time stamp counter was
-/// last read; none if the machine refuses.
+/// Returns the correct value of CLOCK_REALTIME in nanoseconds since 1970, either now or at the last
+/// read of the TSC. Returns `None` if the VMM refuses the call.
 pub(super) fn date(at_tsc: bool) -> Option<i64> {
     let payload = if at_tsc { AT_TSC } else { &[] };
     call_small(Op::Date, payload).map(|reply| reply as i64)
 }
 
-/// How far faults have moved that, in nanoseconds; none if the machine refuses.
+/// Returns the offset that faults have applied to the real-time clock in nanoseconds, or `None` if
+/// the VMM refuses the call.
 pub(super) fn date_moved() -> Option<i64> {
     call_small(Op::DateMoved, &[]).map(|reply| reply as i64)
 }
 
-/// A block on the heap.
-struct Block(alloc::vec::Vec<u64>);
+/// A heap-allocated, aligned call block.
+struct CallBlock(alloc::vec::Vec<u64>);
 
-impl Block {
-    /// A block with room for a payload of so many bytes.
-    fn with_room(payload: usize) -> Self {
+impl CallBlock {
+    /// Allocates a block for `payload` bytes of payload.
+    fn with_capacity(payload: usize) -> Self {
         Self(vec![0; (HEADER_SIZE + payload).div_ceil(ALIGNMENT)])
     }
 
     fn bytes(&mut self) -> &mut [u8] {
         let len = self.0.len() * ALIGNMENT;
-        // SAFETY: the slice covers the vector's words, any of whose bytes may have any value.
+        // SAFETY: the slice covers the vector's words, for which any byte values are valid.
         unsafe { core::slice::from_raw_parts_mut(self.0.as_mut_ptr().cast::<u8>(), len) }
     }
 }
 
-/// A call whose block fits on the stack, and into one page.
+/// Makes a call with a small block on the stack that does not cross a page boundary.
 fn call_small(op: Op, payload: &[u8]) -> Option<u64> {
     #[repr(C, align(128))]
     struct Small([u8; HEADER_SIZE + MAX_STREAM_NAME]);
@@ -102,7 +104,7 @@ fn call_small(op: Op, payload: &[u8]) -> Option<u64> {
     call(op, payload, &mut block.0)
 }
 
-/// Makes a call with this block, which is aligned and large enough, and returns the reply.
+/// Makes a call and returns the reply. `block` must be aligned and large enough for the payload.
 fn call(op: Op, payload: &[u8], block: &mut [u8]) -> Option<u64> {
     let header = Header::new(op, payload.len() as u32).to_bytes();
     block.get_mut(..HEADER_SIZE)?.copy_from_slice(&header);
@@ -121,10 +123,11 @@ fn call(op: Op, payload: &[u8], block: &mut [u8]) -> Option<u64> {
     None
 }
 
-/// The instruction. The machine reads the block, and writes its status and reply.
+/// Executes the OUT instruction. The VMM reads the block and writes its status and reply.
 fn out(block: &mut [u8]) {
-    // SAFETY: the transport is in use only where init has opened the port to this process; else the
-    // instruction would end the program, not damage it. The machine writes within the block only.
+    // SAFETY: this transport is used only if the process has access to the port. Without access,
+    // the instruction would kill the program but not corrupt it. The VMM writes only within the
+    // block.
     unsafe {
         asm!(
             "out dx, eax",
@@ -136,7 +139,7 @@ fn out(block: &mut [u8]) {
     }
 }
 
-/// Writes to each page of the block, so that the kernel maps it again.
+/// Writes to each page of the block, so that the kernel faults it in.
 fn touch(block: &mut [u8]) {
     let last = block.len() - 1;
     for at in (0..block.len()).step_by(PAGE).chain([last]) {

@@ -1,4 +1,4 @@
-//! All assertions of the program, collected by the linker.
+//! The assertion catalog: all assertion sites of the program, collected by the linker.
 
 use alloc::vec::Vec;
 
@@ -8,20 +8,22 @@ use linkme::distributed_slice;
 use crate::site::AssertSite;
 use crate::transport::Transport;
 
-/// The sites of this program. Macros add to it from any crate that is linked in.
+/// The program's assertion sites. The macros add to this slice from every linked crate.
 #[distributed_slice]
 pub static SITES: [AssertSite];
 
-/// The most bytes of texts in one message; with the numbers, it fits into a call.
+/// The approximate size at which a catalog message is sent. It leaves enough margin to fit into one
+/// call.
 const BYTES_PER_MESSAGE: usize = 32 * 1024;
 
-/// Sends all sites, in the order in which the linker put them.
+/// Sends all sites, in link order.
 pub(crate) fn report(transport: &Transport) {
     let mut sites = Vec::new();
     let mut bytes = 0;
     for site in SITES {
         let site = site.describe();
-        // Each text is cut at 512 bytes when it is sent, and the numbers take at most 17.
+        // Each string is truncated to 512 bytes when it is sent, and the numbers take at most 17
+        // bytes.
         bytes += 64 + site.message.len() + site.file.len() + site.module.len();
         sites.push(site);
         if bytes > BYTES_PER_MESSAGE {
