@@ -1,4 +1,4 @@
-/* Two tellers take money from one account. With the argument "locked", one at a time. */
+/* A data race: two tellers withdraw from one account. With the argument "locked", they take a mutex. */
 #include <pthread.h>
 #include <stdio.h>
 

@@ -1,4 +1,4 @@
-// Two tellers take money from one account. With an argument, one at a time.
+// A data race: two tellers withdraw from one account. With an argument, they take a lock.
 package main
 
 import (

@@ -1,5 +1,5 @@
-// Goroutines, channels, maps, garbage collection, timers and big numbers of Go's runtime and
-// libraries. What it prints does not depend on how the goroutines are interleaved.
+// A test program for Go's goroutines, channels, maps, garbage collector, timers and big numbers.
+// Its output does not depend on the interleaving of goroutines.
 package main
 
 import (
@@ -102,7 +102,7 @@ func workers() {
 	fmt.Println(string(text), err, total)
 }
 
-// maps have an iteration order that Go makes random; sorting takes it away.
+// maps sorts its keys, because Go randomizes the iteration order of maps.
 func maps() {
 	table := map[string][]int{}
 	for i := 0; i < 20000; i++ {
@@ -145,7 +145,7 @@ func (n *node) count() int {
 	return 1 + n.left.count() + n.right.count()
 }
 
-// garbage makes enough of it, from several goroutines, for the collector to run many times.
+// garbage allocates enough, from several goroutines, to make the collector run many times.
 func garbage() {
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
@@ -189,7 +189,7 @@ func timers() {
 	fmt.Println("timers", ticks, time.Since(start) >= 300*time.Millisecond, ctx.Err())
 }
 
-// preemption needs the runtime's signal to interrupt a loop that never calls anything.
+// preemption relies on the runtime's signal to interrupt a loop that makes no calls.
 func preemption() {
 	var stop uint32
 	var group sync.WaitGroup
@@ -208,7 +208,7 @@ func preemption() {
 	fmt.Println("all spinners stopped")
 }
 
-// panics are caught, among them one that starts as a processor's exception.
+// panics recovers from several panics, including one that starts as a CPU exception.
 func panics() {
 	attempt := func(name string, action func()) {
 		defer func() {

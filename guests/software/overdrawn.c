@@ -1,4 +1,4 @@
-/* One of four accounts is spoiled by a thread, and the program only notices later. */
+/* A debugging target: a thread corrupts one of four accounts, and the program notices only later. */
 #include <pthread.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -20,7 +20,7 @@ static void *teller(void *unused) {
     return unused;
 }
 
-/* For debuggers: nobody calls it. */
+/* Never called by the program; debugger tests call it. */
 __attribute__((used)) static long pay(int which, long amount) {
     printf("%ld for account %d\n", amount, which);
     return accounts[which].balance += amount;

@@ -1,4 +1,4 @@
-// One of four accounts is spoiled by a goroutine, and the program only notices later.
+// A debugging target: a goroutine corrupts one of four accounts, and the program notices only later.
 package main
 
 import (

@@ -1,4 +1,4 @@
-/* Calls the machine in all the wrong ways; what it prints shows that it comes to no harm. */
+/* Makes invalid calls to the SDK port, and prints the results to show that they do no harm. */
 #include <stdint.h>
 #include <stdio.h>
 #include <string.h>
@@ -37,7 +37,7 @@ static void refused(const char *what, struct block *block) {
     printf("%s: status %u\n", what, block->status);
 }
 
-/* Messages that are none: empty, short, and as long as can be. */
+/* Sends undecodable messages: an empty one, a short one and one of the maximum length. */
 static int garbage(void) {
     call(fresh(2, 0));
     struct block *block = fresh(2, 7);
@@ -64,7 +64,7 @@ int main(int count, char **words) {
     refused("too long", fresh(2, 65537));
     refused("long name", fresh(3, 65));
 
-    /* Four bytes on, the block's own status is the reply of nobody. */
+    /* A misaligned address must leave the status of the block unchanged. */
     block = fresh(1, 0);
     call((char *)block + 4);
     printf("misaligned: status %u\n", block->status);

@@ -1,5 +1,5 @@
-//! Threads, locks, channels and floating point of Rust's standard library. What it prints does not
-//! depend on how the threads are interleaved.
+//! A test program for the threads, locks, channels and floating point of Rust's standard library.
+//! Its output does not depend on the interleaving of threads.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,7 +20,7 @@ fn main() {
     floats();
 }
 
-/// All threads add to one map under one lock, and to one counter without.
+/// All threads update a map under one mutex, and an atomic counter.
 fn contended_mutex() {
     let map = Mutex::new(BTreeMap::new());
     let counter = AtomicU64::new(0);
@@ -39,7 +39,7 @@ fn contended_mutex() {
     println!("counter {}", counter.into_inner());
 }
 
-/// Two threads hand a token to and fro; each hand-over sleeps on a futex.
+/// Two threads pass a token back and forth. Each handover sleeps on a futex.
 fn ping_pong() {
     let shared = Arc::new((Mutex::new(0u32), Condvar::new()));
     let other = Arc::clone(&shared);
@@ -59,7 +59,7 @@ fn ping_pong() {
     println!("hand-overs {}", shared.0.lock().unwrap());
 }
 
-/// A bounded channel into workers, and an unbounded one out of them.
+/// Feeds workers through a bounded channel and collects their results through an unbounded one.
 fn pipeline() {
     let (work, source) = sync_channel::<u64>(4);
     let source = Arc::new(Mutex::new(source));
@@ -122,7 +122,7 @@ fn barrier_and_readers() {
     println!("readers saw {}", sum.into_inner());
 }
 
-/// Timers and the clock agree with each other.
+/// Checks that timers agree with the clock.
 fn sleeping() {
     let start = Instant::now();
     let sleeper = thread::spawn(|| thread::park_timeout(Duration::from_millis(300)));
@@ -137,7 +137,7 @@ fn sleeping() {
     );
 }
 
-/// A panic unwinds through frames with destructors and is caught at the join.
+/// Unwinds a panic through frames with destructors and catches it.
 fn unwinding() {
     struct Noted<'a>(&'a AtomicU64);
     impl Drop for Noted<'_> {
@@ -162,7 +162,7 @@ fn unwinding() {
     );
 }
 
-/// The bits of functions that the compiler and the C library implement.
+/// Prints the exact bits of math functions that the compiler and the C library implement.
 fn floats() {
     let mut x = 0.1f64;
     for _ in 0..200 {

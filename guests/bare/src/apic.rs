@@ -1,4 +1,4 @@
-//! The local APIC through memory: its registers, its timer, and interrupts to oneself.
+//! Tests of the local APIC in xAPIC (MMIO) mode: registers, timer and self-IPIs.
 
 use crate::console::{check, value};
 use crate::{cpu, trap, x2apic};
@@ -27,7 +27,7 @@ const HIGH_VECTOR: u8 = 0x91;
 const ERROR_VECTOR: u8 = 0x42;
 const MASKED: u32 = 1 << 16;
 const PERIODIC: u32 = 1 << 17;
-/// To oneself, fixed.
+/// ICR bits for a fixed-delivery IPI with the "self" shorthand.
 const TO_SELF: u32 = 1 << 18;
 const NMI: u32 = 4 << 8;
 
@@ -39,13 +39,13 @@ pub fn write(register: u64, value: u32) {
     cpu::write32(BASE + register, value);
 }
 
-/// Sends an interrupt message.
+/// Sends an IPI by writing the interrupt command register.
 pub fn command(destination: u32, low: u32) {
     write(COMMAND_HIGH, destination << 24);
     write(COMMAND_LOW, low);
 }
 
-/// Ends the interrupt in service, by whatever way the local APIC is accessed.
+/// Signals EOI through MMIO or the x2APIC MSR, depending on the current mode.
 pub fn end_of_interrupt() {
     if x2apic::is_on() {
         x2apic::write(END_OF_INTERRUPT, 0);
@@ -54,7 +54,7 @@ pub fn end_of_interrupt() {
     }
 }
 
-/// Switches the local APIC of this processor on.
+/// Enables this CPU's local APIC.
 pub fn enable() {
     value("apic id", read(ID).into());
     value("apic version", read(VERSION).into());
@@ -65,14 +65,14 @@ pub fn enable() {
     write(TASK_PRIORITY, 0);
 }
 
-/// Waits until `vector` came `times` more often than `before`.
+/// Waits until the count of `vector` exceeds `before` by `times`.
 pub fn wait_for(vector: u8, before: u32, times: u32) {
     while trap::count(vector) - before < times {
         cpu::wait();
     }
 }
 
-/// The timer: one shot, periodic, masked, divided, and read while it counts.
+/// Tests the APIC timer: one-shot, periodic and masked modes, the divider, and the current count.
 pub fn timer() {
     write(TIMER_DIVIDE, 0xb);
     value("timer divide", read(TIMER_DIVIDE).into());
@@ -82,14 +82,14 @@ pub fn timer() {
     wait_for(TIMER_VECTOR, before, 1);
     check("one shot", trap::count(TIMER_VECTOR) == before + 1);
     value("one shot is over", read(TIMER_CURRENT).into());
-    // With one shot there is no second interrupt: halting now would never end.
+    // A one-shot timer does not fire again, so halting here would hang.
     write(TIMER, u32::from(TIMER_VECTOR) | PERIODIC);
     write(TIMER_DIVIDE, 3);
     write(TIMER_INITIAL, 1_000);
     wait_for(TIMER_VECTOR, before + 1, 10);
     write(TIMER_INITIAL, 0);
     check("periodic", trap::count(TIMER_VECTOR) >= before + 11);
-    // Masked: it counts down and stays silent.
+    // A masked timer counts down but raises no interrupt.
     let before = trap::count(TIMER_VECTOR);
     write(TIMER, u32::from(TIMER_VECTOR) | MASKED);
     write(TIMER_DIVIDE, 0xb);
@@ -107,13 +107,13 @@ pub fn timer() {
     write(TIMER_INITIAL, 0);
 }
 
-/// Interrupts to oneself: fixed, by priority, held off, NMI, and an illegal one.
+/// Tests self-IPIs: fixed delivery, priority order, TPR masking, NMI and an illegal vector.
 pub fn interrupts() {
     let before = trap::count(SELF_VECTOR);
     write(COMMAND_LOW, TO_SELF | u32::from(SELF_VECTOR));
     cpu::take_pending();
     value("self interrupt", (trap::count(SELF_VECTOR) - before).into());
-    // The higher class first, whichever was sent first.
+    // The higher priority class is delivered first, regardless of the order of sending.
     write(COMMAND_LOW, TO_SELF | u32::from(SELF_VECTOR));
     write(COMMAND_LOW, TO_SELF | u32::from(HIGH_VECTOR));
     value("requested low", read(0x200 + 0x20).into());
@@ -123,7 +123,7 @@ pub fn interrupts() {
     cpu::take_pending();
     check("higher class came", both);
     value("both came", (trap::count(SELF_VECTOR) - before).into());
-    // The task priority, in memory and in CR8, holds off what is not above it.
+    // The TPR, accessed through MMIO or CR8, blocks interrupts whose priority is not above it.
     write(TASK_PRIORITY, 0x50);
     let priority: u64;
     // SAFETY: reading CR8 has no effect.
@@ -132,7 +132,7 @@ pub fn interrupts() {
     write(COMMAND_LOW, TO_SELF | u32::from(SELF_VECTOR));
     cpu::take_pending();
     value("held off", (trap::count(SELF_VECTOR) - before).into());
-    // SAFETY: lowers the priority.
+    // SAFETY: this only lowers the task priority.
     unsafe { core::arch::asm!("mov cr8, {}", in(reg) 0u64) };
     cpu::take_pending();
     value("let through", (trap::count(SELF_VECTOR) - before).into());
@@ -141,7 +141,7 @@ pub fn interrupts() {
     command(read(ID) >> 24, NMI);
     cpu::relax();
     value("nmi", (trap::count(2) - nmis).into());
-    // A vector below 16 is illegal: an error interrupt.
+    // Vectors below 16 are illegal and raise an APIC error interrupt.
     write(ERROR, ERROR_VECTOR.into());
     write(ERROR_STATUS, 0);
     write(COMMAND_LOW, TO_SELF | 3);

@@ -1,4 +1,4 @@
-//! The serial line, and the marks on it.
+//! Output on the serial port, and the marks at which the program waits for the host.
 
 use crate::{cpu, ioapic, trap};
 
@@ -10,14 +10,14 @@ const LINE_STATUS: u16 = PORT + 5;
 const SCRATCH: u16 = PORT + 7;
 const RECEIVED: u8 = 1;
 
-/// Prints a text.
+/// Prints a string.
 pub fn text(text: &str) {
     for byte in text.bytes() {
         cpu::out8(PORT, byte);
     }
 }
 
-/// Prints a text and ends the line.
+/// Prints a string and a newline.
 pub fn line(words: &str) {
     text(words);
     text("\n");
@@ -53,7 +53,7 @@ pub fn check(name: &str, holds: bool) {
     line(if holds { ": ok" } else { ": FAILED" });
 }
 
-/// The registers of the serial port by themselves.
+/// Tests the UART's registers.
 pub fn try_port() {
     cpu::out8(SCRATCH, 0xa5);
     value("serial scratch", cpu::in8(SCRATCH).into());
@@ -65,8 +65,8 @@ pub fn try_port() {
     value("serial identification", cpu::in8(IDENTIFICATION).into());
 }
 
-/// Ends a part: prints its name behind a `#` and waits for a byte. The devices' states are the same on
-/// every engine while it waits.
+/// Ends a test section: prints `# name` and waits for a byte from the host. While the program
+/// waits, device state is identical on every engine.
 pub fn mark(name: &str) {
     text("# ");
     line(name);

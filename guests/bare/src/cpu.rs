@@ -1,14 +1,14 @@
-//! Single instructions.
+//! Wrappers around single privileged instructions.
 
 use core::arch::asm;
 
-/// Writes a byte to a port.
+/// Writes a byte to an I/O port.
 pub fn out8(port: u16, value: u8) {
-    // SAFETY: the machine has no port that changes this program's memory.
+    // SAFETY: no I/O port of the machine modifies this program's memory.
     unsafe { asm!("out dx, al", in("dx") port, in("al") value, options(nostack, preserves_flags)) };
 }
 
-/// Reads a byte from a port.
+/// Reads a byte from an I/O port.
 pub fn in8(port: u16) -> u8 {
     let value;
     // SAFETY: as for `out8`.
@@ -18,31 +18,31 @@ pub fn in8(port: u16) -> u8 {
     value
 }
 
-/// Lets the other processors run: an access that leaves the guest and changes nothing.
+/// Yields to the other vCPUs with a port read that causes a VM exit and has no side effects.
 pub fn relax() {
     in8(0x21);
 }
 
-/// Waits for one interrupt with interrupts on, and switches them off again.
+/// Enables interrupts, halts until one arrives, and disables them again.
 pub fn wait() {
-    // SAFETY: the handlers keep all registers. This program counts in memory what they do.
+    // SAFETY: the handlers preserve all registers and only update counters in memory.
     unsafe { asm!("sti", "hlt", "cli") };
 }
 
-/// Takes interrupts that wait already, without waiting for another one. Both accesses leave the guest,
-/// since an engine may deliver interrupts only there.
+/// Lets pending interrupts be delivered, without blocking. The two port reads force VM exits,
+/// because an engine may inject interrupts only at an exit.
 pub fn take_pending() {
-    // SAFETY: as for `wait`; the port has the interrupt mask, which is only read.
+    // SAFETY: as for `wait`. Reading the PIC's interrupt mask has no side effects.
     unsafe { asm!("sti", "nop", "in al, 0x21", "in al, 0x21", "cli", out("al") _) };
 }
 
-/// Halts with interrupts off, which only an NMI ends.
+/// Halts with interrupts disabled. Only an NMI wakes the CPU.
 pub fn halt_forever() {
-    // SAFETY: nothing happens.
+    // SAFETY: halting touches no memory.
     unsafe { asm!("cli", "hlt", options(nomem, nostack)) };
 }
 
-/// Reads a model-specific register that is known to exist.
+/// Reads an MSR that is known to exist.
 pub fn rdmsr(index: u32) -> u64 {
     let (low, high): (u32, u32);
     // SAFETY: reading has no effect on this program.
@@ -52,12 +52,12 @@ pub fn rdmsr(index: u32) -> u64 {
     u64::from(high) << 32 | u64::from(low)
 }
 
-/// Writes a model-specific register.
+/// Writes an MSR.
 ///
 /// # Safety
-/// The value must be one that this program can go on with.
+/// The value must leave the CPU in a state in which this program can continue.
 pub unsafe fn wrmsr(index: u32, value: u64) {
-    // SAFETY: the caller's.
+    // SAFETY: guaranteed by the caller.
     unsafe {
         asm!("wrmsr", in("ecx") index, in("eax") value as u32, in("edx") (value >> 32) as u32,
              options(nostack));
@@ -70,13 +70,13 @@ pub fn cpuid(leaf: u32, subleaf: u32) -> [u32; 4] {
     [result.eax, result.ebx, result.ecx, result.edx]
 }
 
-/// Reads a 32-bit register of a device in memory.
+/// Reads a 32-bit MMIO register.
 pub fn read32(address: u64) -> u32 {
     // SAFETY: only called with the addresses of the interrupt controllers.
     unsafe { (address as *const u32).read_volatile() }
 }
 
-/// Writes a 32-bit register of a device in memory.
+/// Writes a 32-bit MMIO register.
 pub fn write32(address: u64, value: u32) {
     // SAFETY: as for `read32`.
     unsafe { (address as *mut u32).write_volatile(value) };

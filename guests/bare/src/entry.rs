@@ -1,4 +1,4 @@
-//! The first instructions, and the functions that the compiler takes for granted.
+//! The entry point, and the `mem*` functions that rustc expects to exist.
 
 use core::arch::global_asm;
 
@@ -24,7 +24,7 @@ struct Stack([u8; STACK_SIZE]);
 
 static mut STACK: Stack = Stack([0; STACK_SIZE]);
 
-// Written in assembly, so that the compiler does not make a call of the function out of its own body.
+// Written in assembly, because the compiler would turn a Rust implementation into a call to itself.
 global_asm!(
     ".globl memcpy",
     "memcpy: mov rax, rdi",

@@ -1,4 +1,4 @@
-//! The I/O APIC: identity, routing, masking, levels; and the old controllers behind it.
+//! Tests of the I/O APIC (ID, routing, masking, trigger mode) and of the legacy 8259 PICs.
 
 use crate::console::{check, value};
 use crate::{cpu, pit, trap};
@@ -8,13 +8,13 @@ const WINDOW: u64 = 0xfec0_0010;
 const MASKED: u32 = 1 << 16;
 const LEVEL: u32 = 1 << 15;
 
-/// The serial port's interrupt.
+/// The serial port's interrupt vector.
 pub const SERIAL_VECTOR: u8 = 0x30;
 const SERIAL_PIN: u32 = 4;
 const PIT_VECTOR: u8 = 0x31;
 pub const PIT_PIN: u32 = 2;
 
-/// The vectors of the old controllers.
+/// The base vector of the 8259 PICs.
 const PIC_BASE: u8 = 0x50;
 
 pub fn read(register: u32) -> u32 {
@@ -27,27 +27,27 @@ pub fn write(register: u32, value: u32) {
     cpu::write32(WINDOW, value);
 }
 
-/// Routes a pin to a vector of the first processor.
+/// Routes a pin to the bootstrap CPU. `low` is the low half of the redirection entry.
 pub fn route(pin: u32, low: u32) {
     write(0x11 + 2 * pin, 0);
     write(0x10 + 2 * pin, low);
 }
 
-/// The serial port's pin, masked.
+/// Routes the serial port's pin and leaves it masked.
 pub fn route_serial() {
-    // The old controllers are silent.
+    // Mask all inputs of both PICs.
     cpu::out8(0x21, 0xff);
     cpu::out8(0xa1, 0xff);
     route(SERIAL_PIN, u32::from(SERIAL_VECTOR) | MASKED);
 }
 
-/// Lets the serial port's interrupt through, or not.
+/// Unmasks the serial port's interrupt if `through` is true, and masks it otherwise.
 pub fn unmask_serial(through: bool) {
     let masked = if through { 0 } else { MASKED };
     route(SERIAL_PIN, u32::from(SERIAL_VECTOR) | masked);
 }
 
-/// Tries the I/O APIC with the timer's interrupt, then the old controllers.
+/// Tests the I/O APIC with the PIT's interrupt, and then the PICs.
 pub fn run() {
     value("ioapic version", read(1).into());
     value("ioapic id", read(0).into());
@@ -71,7 +71,7 @@ pub fn run() {
     old_controllers();
 }
 
-/// The 8259 pair, by the local APIC's first pin as external interrupts.
+/// Tests the two 8259 PICs, delivered as ExtINT through the local APIC's LINT0.
 fn old_controllers() {
     const LINT0: u64 = 0x350;
     crate::apic::write(LINT0, 7 << 8);

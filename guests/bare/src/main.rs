@@ -1,8 +1,9 @@
-//! Tries every device and interrupt path of a machine and prints what it finds on the serial line.
+//! A bare-metal conformance test that exercises every device and interrupt path of the VM and
+//! prints the results on the serial port.
 //!
-//! What it prints must not depend on how fast instructions are, so that two engines whose virtual time
-//! differs print the same. Between its parts it stops at a *mark*: every timer is off, and it waits for
-//! a byte on the serial line, so that whoever runs it can look at the devices' states.
+//! The output must not depend on instruction timing, so that engines with different virtual time
+//! print the same text. Between sections the program stops at a *mark*: all timers are off and it
+//! waits for a byte on the serial port, so that the host can inspect device state.
 
 #![no_std]
 #![no_main]
@@ -23,7 +24,8 @@ mod x2apic;
 
 use console::{line, mark};
 
-/// Switches the machine off, as ACPI with hardware-reduced registers does: sleep type 5.
+/// Powers the machine off by writing sleep type 5 to the hardware-reduced ACPI sleep control
+/// register.
 fn power_off() -> ! {
     cpu::out8(0x600, 5 << 2 | 1 << 5);
     loop {
@@ -31,7 +33,7 @@ fn power_off() -> ! {
     }
 }
 
-/// Entered in 64-bit mode with a stack and interrupts off.
+/// Entered in 64-bit mode with a stack and with interrupts disabled.
 #[unsafe(no_mangle)]
 extern "C" fn main() -> ! {
     line("chaosrun bare conformance");

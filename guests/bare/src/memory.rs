@@ -1,4 +1,4 @@
-//! Page tables: permissions, and the bits that the processor sets.
+//! Tests of paging: permissions, and the accessed and dirty bits.
 
 use core::ptr::{addr_of, addr_of_mut};
 
@@ -10,9 +10,9 @@ const WRITABLE: u64 = 2;
 pub const USER: u64 = 4;
 const ACCESSED_DIRTY: u64 = 0x60;
 const NO_EXECUTE: u64 = 1 << 63;
-/// A slot of the page map that nothing else uses.
+/// An otherwise unused PML4 entry.
 const SLOT: usize = 2;
-/// The address that it begins at.
+/// The first virtual address that `SLOT` maps.
 pub const BASE: u64 = (SLOT as u64) << 39;
 
 #[repr(C, align(4096))]
@@ -27,8 +27,8 @@ static mut PAGE: Table = Table([0; 512]);
 pub fn map(index: usize, frame: u64, flags: u64) {
     let mut root: u64;
     let all = PRESENT | WRITABLE | USER;
-    // SAFETY: the tables are static and this program is their only user; physical and virtual addresses
-    // are the same below 4 GiB.
+    // SAFETY: the tables are static and only this program uses them. Memory below 4 GiB is
+    // identity-mapped.
     unsafe {
         core::arch::asm!("mov {}, cr3", out(reg) root);
         let root = (root & !0xfff) as *mut u64;
@@ -48,9 +48,9 @@ fn entry(index: usize) -> u64 {
     unsafe { addr_of!(ENTRIES).cast::<u64>().add(index).read_volatile() }
 }
 
-/// Permissions and flags.
+/// Tests page permissions and the accessed and dirty bits.
 pub fn paging() {
-    // SAFETY: NX and write protection for the kernel as well; this program's own pages are writable.
+    // SAFETY: this enables EFER.NXE and CR0.WP, and this program's own pages are writable.
     unsafe {
         cpu::wrmsr(0xc000_0080, cpu::rdmsr(0xc000_0080) | 1 << 11 | 1);
         core::arch::asm!("mov rax, cr0", "bts rax, 16", "mov cr0, rax", out("rax") _);
@@ -66,7 +66,7 @@ pub fn paging() {
     // SAFETY: as above.
     unsafe { page.write_volatile(0x55aa) };
     value("bits after writing", entry(0) & ACCESSED_DIRTY);
-    // SAFETY: the same page by its physical address.
+    // SAFETY: this is the same page, read through the identity mapping.
     value("written", unsafe {
         addr_of!(PAGE).cast::<u64>().read_volatile()
     });

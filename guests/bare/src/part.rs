@@ -1,9 +1,9 @@
-//! Exceptions, the processor's identity, and its model-specific registers.
+//! Tests of exceptions, CPUID and MSRs.
 
 use crate::console::{check, hex, line, text, value};
 use crate::{cpu, faults};
 
-/// Exceptions of single instructions.
+/// Tests the exceptions that single instructions raise.
 pub fn exceptions() {
     faults!("undefined instruction", "ud2");
     faults!(
@@ -69,8 +69,8 @@ fn leaf(number: u32, subleaf: u32, masks: [u32; 4]) {
     line("");
 }
 
-/// What CPUID says, but for the timer and the clock that an engine may have to leave out. Of the leaves
-/// of features only that they have what is promised: some nested hosts show their own.
+/// Prints CPUID, except for timer and clock features that an engine may have to omit. Feature
+/// leaves are only checked for the guaranteed bits, because some nested hosts expose their own.
 pub fn identity() {
     const ALL: [u32; 4] = [u32::MAX; 4];
     leaf(0, 0, ALL);
@@ -88,12 +88,13 @@ pub fn identity() {
     leaf(0xb, 1, ALL);
     leaf(0x15, 0, ALL);
     leaf(0x16, 0, ALL);
-    // There is none to be seen. Only the exact engine has here by what name programs know the SDK's ports.
+    // No hypervisor is advertised. Only the exact engine fills this leaf, with the signature of the
+    // SDK ports.
     let ports = [0x4000_0000, 0x6f61_6863, 0x6e75_7273, 0x4b44_5320];
     let hypervisor = cpu::cpuid(0x4000_0000, 0);
     check("hypervisor", hypervisor == [0; 4] || hypervisor == ports);
     leaf(0x8000_0000, 0, ALL);
-    // Without LZCNT, of which some hosts show their own, and RDTSCP.
+    // Mask out RDTSCP, and LZCNT, which some hosts pass through.
     leaf(0x8000_0001, 0, [u32::MAX, u32::MAX, !(1 << 5), !(1 << 27)]);
     for number in 0x8000_0002..=0x8000_0004 {
         leaf(number, 0, ALL);
@@ -101,7 +102,7 @@ pub fn identity() {
     leaf(0x8000_0008, 0, ALL);
 }
 
-/// Model-specific registers.
+/// Tests MSR reads and writes.
 pub fn registers() {
     for (name, index) in [
         ("platform info", 0xce),
@@ -125,13 +126,13 @@ pub fn registers() {
         ("variable memory type", 0x200, 0x8000_0006),
         ("clock adjustment", 0x3b, 0x1000),
     ] {
-        // SAFETY: nothing of this is in use yet.
+        // SAFETY: the program does not use any of these MSRs yet.
         unsafe { cpu::wrmsr(index, wanted) };
         value(name, cpu::rdmsr(index));
     }
-    // SAFETY: back to what it was.
+    // SAFETY: this restores the original value.
     unsafe { cpu::wrmsr(0x3b, 0) };
-    // The counter itself, by its register, which is ours on every engine.
+    // Read the TSC through its MSR, which chaosrun emulates on every engine.
     let (first, second) = (cpu::rdmsr(0x10), cpu::rdmsr(0x10));
     check("clock goes on", second > first);
 }

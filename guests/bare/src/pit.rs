@@ -1,4 +1,4 @@
-//! The interval timer.
+//! Tests of the 8254 programmable interval timer (PIT).
 
 use crate::console::{check, value};
 use crate::cpu;
@@ -14,18 +14,18 @@ fn load(channel: u16, count: u16) {
     cpu::out8(channel, high);
 }
 
-/// Has channel 0 raise its line once, after `count` of its ticks.
+/// Programs channel 0 to raise its interrupt once, after `count` ticks.
 pub fn one_shot(count: u16) {
     cpu::out8(CONTROL, 0x30);
     load(CHANNEL_0, count);
 }
 
-/// Channel 0 without a count: nothing is under way.
+/// Stops channel 0 by selecting a mode without loading a count.
 pub fn stop() {
     cpu::out8(CONTROL, 0x30);
 }
 
-/// The status of channel 0.
+/// Reads back the status byte of channel 0.
 fn status() -> u8 {
     cpu::out8(CONTROL, 0xe2);
     cpu::in8(CHANNEL_0)
@@ -36,12 +36,12 @@ fn latched(channel: u16, command: u8) -> u16 {
     u16::from_le_bytes([cpu::in8(channel), cpu::in8(channel)])
 }
 
-/// Waits for the end of channel 0's count by looking at its output. Returns whether it came.
+/// Polls the output of channel 0 until its count expires. Returns false on timeout.
 pub fn wait_for_output() -> bool {
     (0..1_000_000).any(|_| status() & 0x80 != 0)
 }
 
-/// Modes, latches and the gate of channel 2.
+/// Tests the PIT's modes, its latches and the gate of channel 2.
 pub fn run() {
     stop();
     value("status without a count", status().into());

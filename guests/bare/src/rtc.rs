@@ -1,4 +1,4 @@
-//! The CMOS clock.
+//! Tests of the CMOS real-time clock (RTC).
 
 use crate::console::{check, value};
 use crate::{cpu, ioapic, trap};
@@ -20,7 +20,7 @@ fn write(register: u8, value: u8) {
     cpu::out8(0x71, value);
 }
 
-/// Waits for one more interrupt, without telling the clock that it was taken.
+/// Waits for the next RTC interrupt without acknowledging it in register C.
 fn wait() {
     let before = trap::count(VECTOR);
     while trap::count(VECTOR) == before {
@@ -28,8 +28,8 @@ fn wait() {
     }
 }
 
-/// Date, memory, and interrupts. It ends with an interrupt that the clock is not asked about, so that
-/// nothing of its state depends on when it was last read.
+/// Tests the date, CMOS memory and interrupts. The last interrupt stays unacknowledged, so that the
+/// RTC's state does not depend on when it was last read.
 pub fn run() {
     for (name, register) in [
         ("year", 9),
@@ -45,7 +45,8 @@ pub fn run() {
     write(0x40, 0x5a);
     value("cmos memory", read(0x40).into());
     ioapic::route(PIN, VECTOR.into());
-    // 1024 interrupts in a second; each has to be asked about before the next one.
+    // 1024 interrupts per second. Each must be acknowledged by reading register C before the next
+    // can fire.
     write(0xb, FULL_DAY | PERIODIC);
     for _ in 0..3 {
         wait();

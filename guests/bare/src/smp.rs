@@ -1,4 +1,4 @@
-//! The other processors: start-up, interrupts between processors, and a counter that all of them share.
+//! SMP tests: startup of the application CPUs, IPIs and a shared atomic counter.
 
 use core::arch::global_asm;
 use core::sync::atomic::{AtomicU32, Ordering};
@@ -6,7 +6,7 @@ use core::sync::atomic::{AtomicU32, Ordering};
 use crate::console::{check, value};
 use crate::{apic, cpu, trap};
 
-/// Where the other processors start: page 8.
+/// The physical address at which application CPUs start (page 8).
 const TRAMPOLINE: u64 = 0x8000;
 const PROCESSORS: u32 = 4;
 const ALL_OTHERS: u32 = 3 << 18;
@@ -21,9 +21,9 @@ static COUNTER: AtomicU32 = AtomicU32::new(0);
 static FINISHED: AtomicU32 = AtomicU32::new(0);
 static mut STACKS: [[u64; 1024]; PROCESSORS as usize] = [[0; 1024]; PROCESSORS as usize];
 
-// From real mode straight to 64-bit mode with the tables of the first processor (Intel SDM vol. 3,
-// 10.8.5 by way of 9.8.5). The data comes first, at fixed offsets: 8 the descriptors, 20h their
-// pointer, 28h the root of the page tables, 30h the stacks, 38h where to go on.
+// Switches from real mode directly to 64-bit mode, using the bootstrap CPU's page tables (Intel SDM
+// vol. 3, 10.8.5 and 9.8.5). The data comes first, at fixed offsets: 8 the GDT, 20h the GDT
+// pointer, 28h the page table root, 30h the stacks, 38h the address to continue at.
 global_asm!(
     ".globl trampoline, trampoline_root, trampoline_stacks, trampoline_target, trampoline_end",
     ".balign 16",
@@ -62,7 +62,7 @@ global_asm!(
     "mov ds, eax",
     "mov es, eax",
     "mov ss, eax",
-    // The index of this processor, by its local APIC.
+    // Use the local APIC ID as this CPU's index.
     "mov eax, 0xfee00020",
     "mov edi, [rax]",
     "shr edi, 24",
@@ -87,9 +87,9 @@ unsafe extern "C" {
     static trampoline_end: u8;
 }
 
-/// Copies the trampoline to its page and fills in what it needs.
+/// Copies the trampoline to its page and fills in its data fields.
 fn install() {
-    // SAFETY: the page belongs to nobody, and the symbols are those of the assembly above.
+    // SAFETY: the page is unused, and the symbols come from the assembly above.
     unsafe {
         let start = &raw const trampoline;
         let length = &raw const trampoline_end as usize - start as usize;
@@ -109,12 +109,12 @@ fn install() {
     }
 }
 
-/// What the other processors do.
+/// The entry point of the application CPUs.
 extern "C" fn other_processor(index: u32) -> ! {
     trap::load();
     apic::write(apic::SPURIOUS, 0x100 | u32::from(apic::SPURIOUS_VECTOR));
     STARTED.fetch_or(1 << index, Ordering::SeqCst);
-    // The interrupt that starts the work.
+    // Wait for the IPI that starts the work.
     while GO.load(Ordering::SeqCst) == 0 {
         cpu::wait();
     }
@@ -135,18 +135,18 @@ fn wait_until(word: &AtomicU32, wanted: u32) -> bool {
     })
 }
 
-/// Starts the other processors and has them work.
+/// Starts the application CPUs and has each of them increment the counter.
 pub fn run() {
     install();
     let others = (1 << PROCESSORS) - 2;
     cpu::relax();
     apic::command(0, ALL_OTHERS | INIT | 1 << 14);
     apic::command(0, ALL_OTHERS | START | (TRAMPOLINE >> 12) as u32);
-    // A second one is ignored by a processor that runs.
+    // A CPU that is already running ignores a second startup IPI.
     apic::command(0, ALL_OTHERS | START | (TRAMPOLINE >> 12) as u32);
     check("all started", wait_until(&STARTED, others));
     GO.store(1, Ordering::SeqCst);
-    // One by one by number, the last one by its logical destination of none.
+    // Wake each CPU by its APIC ID.
     for index in 1..PROCESSORS {
         apic::command(index, VECTOR.into());
     }

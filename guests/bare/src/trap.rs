@@ -1,19 +1,19 @@
-//! Descriptor tables, and what happens at interrupts and exceptions.
+//! The GDT, the IDT, and the handlers for interrupts and exceptions.
 
 use core::arch::{asm, global_asm};
 use core::ptr::{addr_of, addr_of_mut};
 
 use crate::{apic, console};
 
-/// The selectors of the descriptor table below.
+/// The kernel code selector. The selectors here refer to `GDT` below.
 pub const CODE: u16 = 0x08;
 pub const DATA: u16 = 0x10;
-/// With privilege level 3; SYSRET wants the data segment before the code segment.
+/// The user data selector (RPL 3). SYSRET requires the data segment to precede the code segment.
 pub const USER_DATA: u16 = 0x1b;
 pub const USER_CODE: u16 = 0x23;
 const TASK: u16 = 0x28;
 
-/// What the processor and the stubs leave on the stack.
+/// The stack frame that the CPU and the entry stubs push.
 #[repr(C)]
 pub struct Frame {
     registers: [u64; 15],
@@ -26,7 +26,7 @@ pub struct Frame {
     ss: u64,
 }
 
-/// The task state segment: only stack 0 is used, and no port is allowed to user mode.
+/// The task state segment. Only RSP0 is used, and user mode has access to no I/O port.
 #[repr(C, packed)]
 struct Task {
     _reserved: u32,
@@ -60,9 +60,9 @@ static mut TASK_STATE: Task = Task {
 static mut IDT: [[u64; 2]; 256] = [[0; 2]; 256];
 static mut INTERRUPT_STACK: [u64; 2048] = [0; 2048];
 
-/// How often each vector came.
+/// The number of times that each vector was delivered.
 static mut COUNTS: [u32; 256] = [0; 256];
-/// Where an expected exception goes on, or zero.
+/// The address at which execution resumes after an expected exception, or zero if none is expected.
 #[unsafe(no_mangle)]
 static mut RECOVER: u64 = 0;
 /// The last expected exception.
@@ -81,7 +81,8 @@ pub struct Caught {
     pub address: u64,
 }
 
-// 256 stubs of 16 bytes, which bring the stack into the same form whether there is an error code or not.
+// 256 stubs of 16 bytes each. They push a dummy error code where the CPU pushes none, so that all
+// frames have the same layout.
 global_asm!(
     ".globl stubs",
     ".balign 16",
@@ -142,9 +143,9 @@ unsafe extern "C" {
     static stubs: [u8; 256 * 16];
 }
 
-/// Loads the tables.
+/// Builds and loads the GDT, the IDT and the TSS.
 pub fn install() {
-    // SAFETY: the tables are static, one processor runs, and interrupts are off.
+    // SAFETY: the tables are static, only one CPU is running, and interrupts are disabled.
     unsafe {
         let task = addr_of!(TASK_STATE) as u64;
         let limit = size_of::<Task>() as u64 - 1;
@@ -166,7 +167,7 @@ pub fn install() {
     }
 }
 
-/// Loads the tables that [`install`] made, also on the other processors; those have no task state.
+/// Loads the GDT and IDT that [`install`] built. Application CPUs call this too; they have no TSS.
 pub fn load() {
     let pointer = |base: u64, limit: usize| Pointer {
         _padding: [0; 3],
@@ -196,7 +197,7 @@ pub fn load() {
     }
 }
 
-/// How often `vector` came.
+/// Returns how many times `vector` was delivered.
 pub fn count(vector: u8) -> u32 {
     // SAFETY: the array has 256 entries; a handler may change them at any time.
     unsafe {
@@ -207,13 +208,14 @@ pub fn count(vector: u8) -> u32 {
     }
 }
 
-/// Has the next exception go on at `rip`, or none if it is zero.
+/// Makes the next exception resume at `rip`. Zero means that no exception is expected.
 pub fn expect(rip: u64) {
-    // SAFETY: only exceptions read it, and they come only where they are expected.
+    // SAFETY: only the exception handler reads it, and exceptions occur only where they are
+    // expected.
     unsafe { addr_of_mut!(RECOVER).write_volatile(rip) };
 }
 
-/// The exception that was expected, if it came.
+/// Returns the expected exception, if it occurred.
 pub fn caught() -> Option<Caught> {
     // SAFETY: as for `expect`.
     unsafe {
@@ -223,7 +225,7 @@ pub fn caught() -> Option<Caught> {
     }
 }
 
-/// Prints what came of an instruction that should fault.
+/// Prints the exception, if any, of an instruction that was expected to fault.
 pub fn report(name: &str) {
     console::text(name);
     match caught() {
@@ -242,12 +244,13 @@ pub fn report(name: &str) {
     }
 }
 
-/// Executes instructions of which one is expected to fault, and prints what came of it.
+/// Executes instructions of which one is expected to fault, and prints the exception.
 #[macro_export]
 macro_rules! faults {
     ($name:literal, $($code:literal),+ $(, $operand:ident = $value:expr)* $(,)?) => {{
         $(let $operand = $value;)*
-        // SAFETY: an exception goes on behind the instructions, whose effects are this program's.
+        // SAFETY: after an exception, execution resumes after the instructions, which only affect
+        // this program.
         unsafe {
             core::arch::asm!(
                 "lea {recover}, [rip + 99f]",
@@ -265,7 +268,7 @@ macro_rules! faults {
 
 extern "C" fn on_trap(frame: &mut Frame) {
     let vector = frame.vector as u8;
-    // SAFETY: handlers do not nest, and processors run them one at a time between exits.
+    // SAFETY: handlers do not nest, and between VM exits only one CPU runs at a time.
     unsafe {
         let count = addr_of_mut!(COUNTS).cast::<u32>().add(vector.into());
         count.write_volatile(count.read_volatile() + 1);

@@ -1,5 +1,6 @@
-//! User mode, with SSE and all. It is left by exceptions only: some nested hosts do not switch the
-//! privilege level at SYSCALL, which `chaosrun doctor` tells.
+//! Tests of user mode, including SSE. The tests return to the kernel only through exceptions,
+//! because some nested hosts do not switch the privilege level on SYSCALL (`chaosrun doctor`
+//! reports this).
 
 use core::arch::{asm, global_asm};
 use core::ptr::addr_of_mut;
@@ -9,7 +10,7 @@ use crate::{memory, trap};
 
 const PRESENT_WRITABLE_USER: u64 = 7;
 
-/// Where the kernel's stack was before it entered user mode.
+/// The kernel's stack pointer, saved on entry to user mode.
 #[unsafe(no_mangle)]
 static mut KERNEL_STACK: u64 = 0;
 
@@ -21,7 +22,7 @@ static mut STACK: Page = Page([0; 4096]);
 global_asm!(
     ".globl user_sum, user_sum_end, user_port, user_port_end, user_halt, \
         user_halt_end, user_kernel, user_kernel_end, user_enter, user_back",
-    // Works with numbers, floating-point ones too, and leaves the results in registers.
+    // Does integer and floating-point arithmetic and leaves the results in registers.
     "user_sum:",
     "mov ecx, 1000",
     "xor eax, eax",
@@ -45,7 +46,7 @@ global_asm!(
     "user_kernel: mov rax, [0x100000]",
     "ud2",
     "user_kernel_end:",
-    // Enters user mode at RDI with the stack RSI; comes back at `user_back`.
+    // Enters user mode at RDI with the stack pointer RSI. Returns through `user_back`.
     "user_enter:",
     "push rbx",
     "push rbp",
@@ -85,7 +86,7 @@ unsafe extern "C" {
     static user_kernel_end: u8;
 }
 
-/// An exception in user mode ends it: the frame that goes back to the kernel.
+/// Rewrites the frame of a user-mode exception so that IRET returns to the kernel.
 pub fn back_to_kernel(cs: &mut u64, ss: &mut u64, rsp: &mut u64) {
     *cs = trap::CODE.into();
     *ss = trap::DATA.into();
@@ -93,7 +94,8 @@ pub fn back_to_kernel(cs: &mut u64, ss: &mut u64, rsp: &mut u64) {
     *rsp = unsafe { addr_of_mut!(KERNEL_STACK).read_volatile() };
 }
 
-/// Copies code to the user's page and runs it; returns RAX, RDI and RBX at the exception that ends it.
+/// Copies code to the user page and runs it. Returns RAX, RDI and RBX as of the exception that ends
+/// it.
 fn run(start: &u8, end: &u8) -> [u64; 3] {
     let (start, end) = (&raw const *start, &raw const *end);
     let (rax, rdi, rbx): (u64, u64, u64);
@@ -114,11 +116,11 @@ fn run(start: &u8, end: &u8) -> [u64; 3] {
     [rax, rdi, rbx]
 }
 
-/// Enters user mode and leaves it by exceptions.
+/// Runs several code snippets in user mode, each of which ends with an exception.
 pub fn user_mode() {
-    // SAFETY: the selectors are those of the table, and the target is the code above.
+    // SAFETY: this only enables SSE in CR4 and CR0.
     unsafe {
-        // SSE: OSFXSR and OSXMMEXCPT; no emulation, and wait with the task switch.
+        // Enable SSE: set CR4.OSFXSR, CR4.OSXMMEXCPT and CR0.MP; clear CR0.EM and CR0.TS.
         asm!("mov rax, cr4", "or rax, 0x600", "mov cr4, rax", out("rax") _);
         asm!("mov rax, cr0", "and rax, -13", "or rax, 2", "mov cr0, rax", out("rax") _);
     }

@@ -1,4 +1,4 @@
-//! The local APIC through model-specific registers.
+//! Tests of the local APIC in x2APIC (MSR) mode.
 
 use core::sync::atomic::{AtomicBool, Ordering};
 
@@ -14,7 +14,7 @@ const ENABLED: u64 = 1 << 10;
 
 static ON: AtomicBool = AtomicBool::new(false);
 
-/// Whether the first processor's local APIC is in this mode.
+/// Whether the bootstrap CPU's local APIC is in x2APIC mode.
 pub fn is_on() -> bool {
     ON.load(Ordering::Relaxed)
 }
@@ -23,16 +23,16 @@ fn register(offset: u64) -> u32 {
     0x800 + (offset >> 4) as u32
 }
 
-/// Writes the register that memory has at `offset`.
+/// Writes the x2APIC MSR that corresponds to the MMIO register at `offset`.
 pub fn write(offset: u64, value: u64) {
-    // SAFETY: only called with registers of the local APIC, as which this program knows them.
+    // SAFETY: only called with valid registers of the local APIC.
     unsafe { cpu::wrmsr(register(offset), value) };
 }
 
-/// Switches over and tries the registers.
+/// Switches to x2APIC mode and tests its registers.
 pub fn run() {
     faults!("x2apic register too early", "mov ecx, 0x802", "rdmsr");
-    // SAFETY: from here on only this module's way is used.
+    // SAFETY: from here on, the APIC is accessed only through MSRs.
     unsafe { cpu::wrmsr(APIC_BASE, cpu::rdmsr(APIC_BASE) | ENABLED) };
     ON.store(true, Ordering::Relaxed);
     value("x2apic base", cpu::rdmsr(APIC_BASE));

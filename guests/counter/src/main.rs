@@ -1,6 +1,6 @@
-//! A counter that keeps what it has acknowledged, and a client that checks that. There is a mistake in it.
-//!
-//! The first argument says what this is: `serve`, or `client` with the server's name behind it.
+//! A counter server that should never lose an acknowledged count, and a client that checks this.
+//! The server has a bug. The first argument selects the role: `serve`, or `client` followed by the
+//! server's name.
 
 use std::fs::OpenOptions;
 use std::io::{self, Read, Write};
@@ -12,7 +12,7 @@ use chaosrun_sdk::serde_json::json;
 use chaosrun_sdk::{assert_always, assert_sometimes, lifecycle, publish};
 
 const PORT: u16 = 7000;
-/// The disk of the scenario's node is there.
+/// The scenario mounts the node's disk at `/data`.
 const LOG: &str = "/data/log";
 
 fn main() -> io::Result<()> {
@@ -21,33 +21,33 @@ fn main() -> io::Result<()> {
         ["serve"] => serve(),
         ["client", server] => client(server),
         _ => Err(io::Error::other(
-            "say `serve`, or `client` and the server's name",
+            "usage: serve | client SERVER (the host name of the server)",
         )),
     }
 }
 
-/// Answers each connection with how many there were.
+/// Replies to each connection with the number of connections so far.
 fn serve() -> io::Result<()> {
     let mut log = OpenOptions::new().create(true).append(true).open(LOG)?;
     let listener = TcpListener::bind(("0.0.0.0", PORT))?;
     lifecycle::setup_complete(&json!({ "counted": log.metadata()?.len() }));
     loop {
         let (mut connection, _) = listener.accept()?;
-        // One byte in the log for each connection, so that its length is the count.
+        // Append one byte per connection, so that the length of the log is the count.
         log.write_all(b"+")?;
         let count = log.metadata()?.len();
-        // A client that went away does not get its answer.
+        // Ignore the error: the client may have disconnected.
         let _ = write!(connection, "{count}");
     }
 }
 
-/// Counts again and again, and remembers the last answer.
+/// Increments the counter in a loop, and checks each reply against the previous one.
 fn client(server: &str) -> io::Result<()> {
     lifecycle::setup_complete(&json!({}));
     let mut acknowledged = 0;
     loop {
         sleep(Duration::from_millis(20));
-        // There is no answer while the server is down, and that is right.
+        // Requests are expected to fail while the server is down.
         let Ok(count) = ask(server) else { continue };
         assert_always!(
             count > acknowledged,
@@ -61,11 +61,11 @@ fn client(server: &str) -> io::Result<()> {
 }
 
 fn ask(server: &str) -> io::Result<u64> {
-    let patience = Duration::from_millis(500);
+    let timeout = Duration::from_millis(500);
     let address = (server, PORT).to_socket_addrs()?.next();
     let address = address.ok_or(io::ErrorKind::NotFound)?;
-    let mut connection = TcpStream::connect_timeout(&address, patience)?;
-    connection.set_read_timeout(Some(patience))?;
+    let mut connection = TcpStream::connect_timeout(&address, timeout)?;
+    connection.set_read_timeout(Some(timeout))?;
     let mut answer = String::new();
     connection.read_to_string(&mut answer)?;
     answer.parse().map_err(io::Error::other)

@@ -1,5 +1,5 @@
-//! A bank moves money at random. Shows assertions with details, random numbers, events, published
-//! values, histories and fault points.
+//! A bank that makes random transfers. It demonstrates assertions with details, random numbers,
+//! events, published values, histories and fault points.
 
 use chaosrun_sdk::random::{self, ChaosRng};
 use chaosrun_sdk::{
@@ -16,23 +16,24 @@ const ACCOUNTS: usize = 4;
 const START: i64 = 100;
 const TOTAL: i64 = ACCOUNTS as i64 * START;
 
-/// Accounts, and how much is on each.
+/// The account balances and the number of completed transfers.
 struct Bank {
     accounts: [i64; ACCOUNTS],
     transfers: u64,
 }
 
-/// Moves money this often.
+/// Attempts `iterations` random transfers.
 pub fn run(iterations: u64) {
     let mut bank = Bank {
         accounts: [START; ACCOUNTS],
         transfers: 0,
     };
-    // A stream of random numbers of its own: what other parts of the program draw does not change
-    // what this part gets, in this run or in a replay.
+    // A named stream is independent: random numbers that other parts of the program draw do not
+    // affect it, in this run or in a replay.
     let mut amounts = ChaosRng::named("amounts");
     for number in 0..iterations {
-        // `choice` and its relatives are decisions that chaosrun makes, and may make otherwise.
+        // chaosrun decides the result of `choice` and related functions, and varies it between
+        // runs.
         let accounts = [0, 1, 2, 3];
         let from = random::choice(&accounts).copied().unwrap_or_default();
         let to = random::choice_from(
@@ -41,7 +42,7 @@ pub fn run(iterations: u64) {
                 .filter(|a| *a != from)
                 .collect::<Vec<_>>(),
         );
-        // ChaosRng is a generator for whatever takes one of the rand family.
+        // `ChaosRng` works with any code that takes a `rand` generator.
         let amount = (amounts.next_u32() % 60) as i64;
         bank.transfer(from, to.unwrap_or_default(), amount);
         bank.check();
@@ -53,9 +54,9 @@ pub fn run(iterations: u64) {
 }
 
 impl Bank {
-    /// Moves an amount, or refuses.
+    /// Transfers `amount`, unless the source account has too little money.
     fn transfer(&mut self, from: usize, to: usize, amount: i64) {
-        // A history is what a client asked and was told. A scenario can have it checked:
+        // A history records a client's requests and their results, which a scenario can check with
         // `linearizable "bank"`. Here, each transfer writes the number of transfers to a register.
         history::invoke("bank", 0, "write", None, &(self.transfers + 1));
         if self.accounts[from] < amount {
@@ -63,30 +64,30 @@ impl Bank {
             return;
         }
         self.accounts[from] -= amount;
-        // A fault point: legal, but rare. Under chaosrun it happens often enough to be tested. Only a
-        // machine of chaosrun ever takes it.
+        // A fault point makes rare but legal behavior frequent enough to be tested. It is never
+        // taken outside chaosrun.
         if buggify!("the teller drops a coin and picks it up", 1, 10) {
             std::thread::yield_now();
         }
         self.accounts[to] += amount;
         self.transfers += 1;
         history::ok("bank", 0, "write", None, &self.transfers);
-        // A value with a name. Checkers follow it: `monotonic "transfers"`, `progress "transfers"`.
+        // Checkers track published values: `monotonic "transfers"`, `progress "transfers"`.
         publish("transfers", self.transfers);
     }
 
-    /// What must hold between two transfers.
+    /// Asserts the invariants that hold between transfers.
     fn check(&self) {
         let total: i64 = self.accounts.iter().sum();
-        // Must hold each time, and must be reached. The details are shown if it fails, and are
-        // evaluated only then and the first time.
+        // This must be reached, and must hold every time. The report shows the details on failure.
+        // They are evaluated only on the first success and on reported failures.
         assert_always!(
             total == TOTAL,
             "the bank neither makes nor loses money",
             &json!({ "accounts": self.accounts })
         );
         for balance in self.accounts {
-            // Comparisons show both sides; exploration can steer by how near they are.
+            // Comparison assertions report both operands.
             assert_always_greater_than_or_equal_to!(balance, 0, "no account is overdrawn");
             assert_always_less_than_or_equal_to!(
                 balance,
@@ -100,13 +101,14 @@ impl Bank {
                 "a balance is below what there cannot be"
             );
         }
-        // Must hold at least once: it shows that the test comes to interesting states.
+        // This must hold at least once, which shows that the test reaches interesting states.
         assert_sometimes!(
             self.accounts[0] != START,
             "the first account changes",
             &json!({ "balance": self.accounts[0] })
         );
-        // One of several conditions, each time; and all of several, at once, at least one time.
+        // At least one of several conditions must hold every time; all of several must hold
+        // together at least once.
         assert_always_some!(
             { first: self.accounts[0] >= START, others: self.accounts[0] < START },
             "the first account has at least its start or less"
@@ -117,18 +119,18 @@ impl Bank {
         );
     }
 
-    /// An audit: a read of the register, which the history shows as well.
+    /// Audits the bank, which the history records as a read of the register.
     fn balance_sheet(&self, number: u64) {
-        // The guard ends the operation as "unknown" if the function leaves early.
+        // If the function returns early, the guard records the outcome as unknown (`info`).
         let read = history::begin("bank", 0, "read", None, &());
         read.ok(&self.transfers);
-        // An event: a scenario's faults can wait for it, `after "audit" { ... }`.
+        // A scenario can trigger faults on an event: `after "audit" { ... }`.
         lifecycle::send_event(
             "audit",
             &json!({ "number": number, "accounts": self.accounts }),
         );
         if self.accounts.contains(&TOTAL) {
-            // Must hold if it is reached, which it need not be.
+            // This must hold if it is reached, but need not be reached.
             assert_always_or_unreachable!(
                 self.accounts.iter().filter(|a| **a == 0).count() == ACCOUNTS - 1,
                 "who has everything leaves nothing to the others"
@@ -136,7 +138,7 @@ impl Bank {
         }
     }
 
-    /// What the run has shown as a whole.
+    /// Makes assertions about the final state of the run.
     fn extremes(&self) {
         let highest = self.accounts.iter().max().copied().unwrap_or_default();
         let lowest = self.accounts.iter().min().copied().unwrap_or_default();
@@ -146,7 +148,7 @@ impl Bank {
             "an account gains, or none does"
         );
         assert_sometimes_less_than_or_equal_to!(lowest, START, "an account loses, or none does");
-        // Sixteen random bytes: `fill` takes a number for each eight of them.
+        // `fill` draws one random number for every eight bytes.
         let mut bytes = [0; 16];
         random::fill(&mut bytes);
         let ones: u32 = bytes.iter().map(|byte| byte.count_ones()).sum();

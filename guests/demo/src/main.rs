@@ -1,14 +1,14 @@
-//! A tour of the SDK: a program under test that uses every call of it once, and says why.
+//! A tour of the SDK: an example program that uses its calls and explains each one.
 //!
-//! It has two parts. A bank moves money between accounts (`bank.rs`), and threads hand numbers through a
-//! lock-free queue (`queue.rs`). Both are correct, so that all assertions hold; change a line, and
-//! chaosrun tells which one no longer does.
+//! It has two parts: a bank that transfers money between accounts (`bank.rs`), and threads that
+//! pass numbers through a lock-free queue (`queue.rs`). Both are correct, so all assertions hold.
+//! Introduce a bug, and chaosrun reports the assertion that fails.
 //!
 //! ```text
 //! demo [--iterations N] [--threads N] [--position-bits N]
 //! ```
 //!
-//! `--position-bits 4` plants a race in the queue, for a search to find.
+//! `--position-bits 4` plants a race in the queue for a search to find.
 
 mod bank;
 mod queue;
@@ -18,7 +18,7 @@ use std::process::ExitCode;
 use chaosrun_sdk::{assert_reachable, assert_unreachable, init, lifecycle, publish};
 use serde_json::json;
 
-/// What the command line says.
+/// The command-line options.
 #[derive(Debug, PartialEq, Eq)]
 struct Options {
     iterations: u64,
@@ -35,12 +35,12 @@ fn main() -> ExitCode {
         }
     };
 
-    // Any call of the SDK finds out by itself where the program runs. To call this first makes sure
-    // that chaosrun knows all assertions, even if the program goes no further.
+    // Any SDK call initializes the SDK. Calling `init` first ensures that chaosrun learns of all
+    // assertions even if the program exits early.
     println!("demo: messages go to {:?}", init());
 
-    // Everything up to here is the program's start. A scenario's time begins, and its faults may come,
-    // once every node has said this.
+    // Setup ends here. The scenario's clock starts, and faults begin, once every node has made this
+    // call.
     lifecycle::setup_complete(&json!({
         "iterations": options.iterations,
         "threads": options.threads,
@@ -49,12 +49,12 @@ fn main() -> ExitCode {
     bank::run(options.iterations);
     queue::run(options.threads, options.iterations, options.position_bits);
 
-    // A value that the host follows; a scenario can say `final "iterations" ...` or `progress ...`.
+    // Checkers track published values, for example with `progress "iterations"`.
     publish("iterations", options.iterations);
-    // A place that each run must come to. That one did is a test case of its own.
+    // Every run must reach this line. The report has a test case for it.
     assert_reachable!("the demo comes to its end");
     println!("demo: done");
-    // The first process of a machine must not end, and it is that in an initial RAM disk of its own.
+    // PID 1 must not exit, and this program is PID 1 when it boots from a custom initramfs.
     while std::process::id() == 1 {
         std::thread::park();
     }
@@ -79,7 +79,7 @@ fn parse(mut arguments: impl Iterator<Item = String>) -> Result<Options, String>
             "--threads" => options.threads = number()?.clamp(1, 64),
             "--position-bits" => options.position_bits = number()?.clamp(4, 64),
             other => {
-                // A place that no run may come to: the scenario would be wrong, not the program.
+                // No run may reach this line. If one does, the scenario is wrong, not the program.
                 assert_unreachable!(
                     "the demo is given unknown options",
                     &json!({ "option": other })
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_options_are_told() {
+    fn invalid_options_are_reported() {
         assert!(
             parse_words(&["--iterations"])
                 .unwrap_err()

@@ -1,6 +1,6 @@
-//! Threads hand numbers through a bounded queue without locks. Shows assertions that several threads
-//! reach, and gives exploration races to look into: with several processors, chaosrun decides which
-//! thread goes on after each instruction.
+//! A bounded lock-free queue shared by several threads. It demonstrates assertions in multithreaded
+//! code and gives a search races to look for: with several vCPUs, chaosrun controls the
+//! interleaving of instructions.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
@@ -10,17 +10,19 @@ use chaosrun_sdk::{
 };
 use serde_json::json;
 
-/// Few slots, so that the queue is often full.
+/// The capacity. It is small so that the queue is often full.
 const SLOTS: usize = 4;
 
-/// A queue of numbers for any number of threads. Each slot has a ticket: it may be written when its
-/// ticket is the position of a push, and read when its ticket is one more than that of a pop.
+/// A multi-producer, multi-consumer queue of numbers. Each slot has a ticket (a sequence number). A
+/// push at position `p` may write the slot when its ticket is `p`, and a pop may read it when its
+/// ticket is `p + 1`.
 struct Queue {
     slots: [Slot; SLOTS],
     pushes: AtomicU64,
     pops: AtomicU64,
-    /// The bits that positions and tickets have. With few, a counter can come round to where a thread has
-    /// seen it, which then takes it for unchanged: the ABA problem.
+    /// The mask applied to positions and tickets. With few bits, a counter can wrap around to a
+    /// value that a thread has already read, so that the thread takes it for unchanged (the ABA
+    /// problem).
     mask: u64,
 }
 
@@ -42,12 +44,12 @@ impl Queue {
         }
     }
 
-    /// Adds a value; false if the queue is full.
+    /// Adds a value. Returns false if the queue is full.
     fn push(&self, value: u64) -> bool {
         let Some((position, slot)) = self.claim(&self.pushes, 0) else {
             return false;
         };
-        // Between claim and ticket the slot is ours; to be slow here is what finds bugs.
+        // This thread owns the slot until it updates the ticket. A delay here exposes races.
         if buggify!("a push is interrupted", 1, 8) {
             thread::yield_now();
         }
@@ -57,7 +59,7 @@ impl Queue {
         true
     }
 
-    /// Takes the oldest value; none if the queue is empty.
+    /// Removes the oldest value. Returns `None` if the queue is empty.
     fn pop(&self) -> Option<u64> {
         let (position, slot) = self.claim(&self.pops, 1)?;
         let value = slot.value.load(Ordering::Relaxed);
@@ -66,7 +68,7 @@ impl Queue {
         Some(value)
     }
 
-    /// Takes the next position of a counter, if its slot has the ticket `position + ahead`.
+    /// Claims the next position of `counter` if its slot has the ticket `position + ahead`.
     fn claim(&self, counter: &AtomicU64, ahead: u64) -> Option<(u64, &Slot)> {
         let mut position = counter.load(Ordering::Relaxed);
         loop {
@@ -76,7 +78,8 @@ impl Queue {
             if lead > self.mask / 2 {
                 return None;
             }
-            // A higher ticket says that another thread was here since the counter was read.
+            // A higher ticket means that another thread claimed this position after the counter was
+            // read.
             let next = (position + u64::from(lead == 0)) & self.mask;
             match counter.compare_exchange_weak(
                 position,
@@ -95,7 +98,8 @@ impl Queue {
     }
 }
 
-/// Each of the threads pushes `count` numbers and pops as many. Positions have so many `bits`, 4 to 64.
+/// Runs `threads` threads that each push and pop `count` numbers. Positions are `bits` wide (4 to
+/// 64).
 pub fn run(threads: u64, count: u64, bits: u64) {
     let queue = Queue::new(bits);
     fill_and_drain(&queue);
@@ -109,11 +113,11 @@ pub fn run(threads: u64, count: u64, bits: u64) {
             .map(|thread| thread.join().unwrap_or_default())
             .collect()
     });
-    judge(&popped, threads, count);
+    check_popped(&popped, threads, count);
     publish("numbers through the queue", threads * count);
 }
 
-/// One thread after the other, so that both ends of the queue are seen in each run.
+/// Fills and drains the queue on one thread, so that every run sees it both full and empty.
 fn fill_and_drain(queue: &Queue) {
     let mut value = 0;
     while queue.push(value) {
@@ -135,12 +139,12 @@ fn fill_and_drain(queue: &Queue) {
     assert_sometimes!(queue.pop().is_none(), "the queue becomes empty");
 }
 
-/// Pushes the thread's own numbers, in order, and pops whatever comes.
+/// Pushes this thread's numbers in order, and pops `count` numbers from any producer.
 fn work(queue: &Queue, thread: u64, count: u64) -> Vec<u64> {
     let mut popped = Vec::new();
     let mut pushed = 0;
     while pushed < count || (popped.len() as u64) < count {
-        // Which comes first is a decision of chaosrun's.
+        // chaosrun decides whether to push or pop first.
         let push_first = random::below(2) == 0;
         let mut moved = false;
         for push in [push_first, !push_first] {
@@ -160,8 +164,9 @@ fn work(queue: &Queue, thread: u64, count: u64) -> Vec<u64> {
     popped
 }
 
-/// Each number came out once, and those of one thread in their order.
-fn judge(popped: &[Vec<u64>], threads: u64, count: u64) {
+/// Asserts that each number was popped exactly once, and that each producer's numbers stayed in
+/// order.
+fn check_popped(popped: &[Vec<u64>], threads: u64, count: u64) {
     let mut all: Vec<u64> = popped.iter().flatten().copied().collect();
     all.sort_unstable();
     let expected: Vec<u64> = (0..threads)

@@ -1,4 +1,4 @@
-//! Too much of something.
+//! Floods of the console, the network, a disk and memory.
 
 use std::fs::OpenOptions;
 use std::io::{self, Write};
@@ -7,11 +7,11 @@ use std::net::UdpSocket;
 use chaosrun_sdk::lifecycle::send_event;
 use serde_json::json;
 
-use crate::begin;
+use crate::signal_ready;
 
-/// Prints lines for ever.
+/// Prints lines forever.
 pub fn console() -> io::Result<()> {
-    begin();
+    signal_ready();
     let mut console = OpenOptions::new().write(true).open("/dev/console")?;
     let text = "too much\n".repeat(400);
     loop {
@@ -19,20 +19,20 @@ pub fn console() -> io::Result<()> {
     }
 }
 
-/// Sends datagrams for ever, as fast as the kernel takes them.
+/// Sends datagrams forever, as fast as the kernel accepts them.
 pub fn network(host: &str) -> io::Result<()> {
-    begin();
+    signal_ready();
     let socket = UdpSocket::bind("0.0.0.0:0")?;
     socket.connect((host, 9))?;
     loop {
-        // The peer refuses, which the next call would complain about.
+        // The peer's port is closed, so later sends fail with ECONNREFUSED.
         let _ = socket.send(&[0x55; 1400]);
     }
 }
 
-/// Writes until the disk or file system is full, says so, and goes on as a program does that minds.
+/// Writes until the disk or file system is full, reports that in an event, and keeps running.
 pub fn disk(path: &str) -> io::Result<()> {
-    begin();
+    signal_ready();
     let mut file = OpenOptions::new()
         .write(true)
         .create(true)
@@ -54,12 +54,12 @@ pub fn disk(path: &str) -> io::Result<()> {
     crate::silent()
 }
 
-/// Takes memory until the kernel ends it.
+/// Allocates memory until the OOM killer ends the process.
 pub fn memory() -> io::Result<()> {
-    begin();
+    signal_ready();
     let mut taken: Vec<Vec<u8>> = Vec::new();
     loop {
-        // Not zero, or no page would be touched.
+        // Fill with a nonzero value, or no page would be touched.
         taken.push(vec![1; 1 << 20]);
     }
 }

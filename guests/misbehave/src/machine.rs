@@ -1,31 +1,31 @@
-//! What ends or stops a machine.
+//! Ways to hang, crash or power off the machine.
 
 use std::fs;
 use std::io;
 
-use crate::begin;
 use crate::flood;
+use crate::signal_ready;
 
-/// A loop that yields to nobody.
+/// Busy-loops forever without yielding.
 pub fn spin() -> io::Result<()> {
-    begin();
+    signal_ready();
     loop {
         std::hint::spin_loop();
     }
 }
 
-/// Panics the kernel: by the key for it, or, if the kernel has none, by the lack of memory.
+/// Panics the kernel through SysRq or, if the kernel lacks SysRq, through `panic_on_oom`.
 pub fn panic() -> io::Result<()> {
-    begin();
-    // A kernel without the key has no such file, and then the next way is tried.
+    signal_ready();
+    // Without SysRq this file does not exist, and the fallback below applies.
     let _ = fs::write("/proc/sysrq-trigger", "c");
     fs::write("/proc/sys/vm/panic_on_oom", "2")?;
     flood::memory()
 }
 
-/// Switches the machine off without a word to init.
+/// Powers the machine off without involving init.
 pub fn power_off() -> io::Result<()> {
-    begin();
+    signal_ready();
     // SAFETY: the call takes no pointers.
     let failed = unsafe { libc::reboot(libc::LINUX_REBOOT_CMD_POWER_OFF) };
     match failed {

@@ -1,30 +1,30 @@
-//! A guest that does to its machine, and to whoever listens, what no program should.
-//! `runner/tests/runs` looks at what becomes of the run.
+//! A deliberately misbehaving guest. The tests in `runner/tests/runs` use it to check how a run
+//! handles crashes, hangs, floods and malformed SDK calls.
 //!
 //! ```text
-//! misbehave calm             behaves: says that it is ready, and then something every 50 ms
-//! misbehave silent           never says that it is ready
-//! misbehave quit CODE        exits at once
-//! misbehave exit CODE        says that it is ready and exits
-//! misbehave abort            ends by a signal
-//! misbehave say TEXT         prints much, and TEXT on the last line, and exits
-//! misbehave leave-behind     exits, and leaves a process behind that says later that it is ready
-//! misbehave spin             says that it is ready and computes for ever
+//! misbehave calm             behaves well: signals readiness, then sends an event every 50 ms
+//! misbehave silent           never signals readiness
+//! misbehave quit CODE        exits immediately
+//! misbehave exit CODE        signals readiness and exits
+//! misbehave abort            dies from a signal
+//! misbehave say TEXT         prints many lines, the last of which is TEXT, and exits
+//! misbehave leave-behind     exits, leaving a child that signals readiness later
+//! misbehave spin             signals readiness and busy-loops forever
 //! misbehave panic            panics the kernel
-//! misbehave power-off        switches its machine off
-//! misbehave console          prints for ever
-//! misbehave network HOST     sends datagrams for ever, to a port where nobody listens
-//! misbehave disk PATH        writes to a disk or a file until there is no room
-//! misbehave memory           takes memory until there is none
-//! misbehave garbage          calls the SDK port with nonsense
-//! misbehave messages KIND    sends large SDK messages of a kind for ever, each with names of its own
-//! misbehave stammer          says that it is ready, and prints a line letter by letter
-//! misbehave maybe ARGS...    says that it is ready, and does that in half of all timelines
+//! misbehave power-off        powers the machine off
+//! misbehave console          prints forever
+//! misbehave network HOST     sends datagrams to a closed port forever
+//! misbehave disk PATH        writes to a disk or file until it is full
+//! misbehave memory           allocates memory until none is left
+//! misbehave garbage          makes malformed SDK calls
+//! misbehave messages KIND    sends large SDK messages of one kind forever, each with new names
+//! misbehave stammer          signals readiness and prints a line one character at a time
+//! misbehave maybe ARGS...    signals readiness and runs ARGS with probability 1/2
 //! ```
 
-mod channel;
 mod flood;
 mod machine;
+mod sdk_port;
 
 use std::io::{self, Write};
 use std::process::{Command, ExitCode};
@@ -43,7 +43,7 @@ fn main() -> ExitCode {
         }
         return ExitCode::from(code.parse().unwrap_or(2));
     }
-    match act(&args) {
+    match run_mode(&args) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("misbehave: {error}");
@@ -52,7 +52,7 @@ fn main() -> ExitCode {
     }
 }
 
-fn act(args: &[&str]) -> io::Result<()> {
+fn run_mode(args: &[&str]) -> io::Result<()> {
     match args {
         ["calm"] => calm(),
         ["silent"] => silent(),
@@ -68,28 +68,28 @@ fn act(args: &[&str]) -> io::Result<()> {
         ["network", host] => flood::network(host),
         ["disk", path] => flood::disk(path),
         ["memory"] => flood::memory(),
-        ["garbage"] => channel::garbage(),
-        ["messages", kind] => channel::messages(kind),
+        ["garbage"] => sdk_port::garbage(),
+        ["messages", kind] => sdk_port::messages(kind),
         ["maybe", rest @ ..] => maybe(rest),
         _ => Err(io::Error::other(
-            "what it says on top of main.rs is what it can do",
+            "unknown mode; see the list at the top of main.rs",
         )),
     }
 }
 
-/// Does something in half of all timelines, which is drawn when all nodes have been ready for a while.
+/// Runs the mode `args` with probability 1/2. The choice is made 100 ms after this node is ready.
 fn maybe(args: &[&str]) -> io::Result<()> {
     setup_complete(&json!(null));
     sleep(Duration::from_millis(100));
     if chaosrun_sdk::random::below(2) == 0 {
-        return act(args);
+        return run_mode(args);
     }
     loop {
         sleep(Duration::from_secs(1));
     }
 }
 
-/// Takes a second for a line, which never rests.
+/// Prints one line over a second, never pausing long enough for the host to match the partial line.
 fn stammer() -> io::Result<()> {
     setup_complete(&json!(null));
     for _ in 0..100 {
@@ -100,7 +100,7 @@ fn stammer() -> io::Result<()> {
     calm()
 }
 
-/// The node next door, which must not suffer.
+/// A well-behaved node, which a misbehaving neighbor must not affect.
 fn calm() -> io::Result<()> {
     setup_complete(&json!(null));
     for number in 0u64.. {
@@ -118,7 +118,7 @@ fn silent() -> io::Result<()> {
     }
 }
 
-/// As much as waits in the kernel for a while, and then the text.
+/// Prints enough output to stay in the kernel's console buffer for a while, followed by `text`.
 fn say(text: &str) -> io::Result<()> {
     let much = "misbehave: this is not what is waited for\n".repeat(50);
     io::stdout().write_all(format!("{much}{text}\n").as_bytes())
@@ -131,12 +131,13 @@ fn leave_behind() -> io::Result<()> {
 
 fn left_behind() -> io::Result<()> {
     sleep(Duration::from_secs(1));
-    begin();
+    signal_ready();
     Ok(())
 }
 
-/// What each of the others begins with: ready, and some time for the other nodes to be, too.
-fn begin() {
+/// The common start of all misbehavior: signals readiness and gives the other nodes time to do the
+/// same.
+fn signal_ready() {
     setup_complete(&json!(null));
     sleep(Duration::from_millis(200));
 }

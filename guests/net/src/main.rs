@@ -1,20 +1,22 @@
-//! Nodes that talk to each other over TCP: each answer is what was asked, and they never stop trying.
+//! A TCP echo workload: clients check that each reply equals its request, and reconnect after any
+//! failure.
 //!
 //! ```text
-//! net                                    talk to all hosts of /etc/hosts, and answer them
-//! net serve PORT                         answer
-//! net ping HOST:PORT [COUNT]             ask, for ever or so often
-//! net raw-serve ADDRESS/PREFIX PORT      the same over smoltcp on a raw socket of eth0,
-//! net raw-ping ADDRESS/PREFIX HOST:PORT [COUNT]      with an IP address of its own
+//! net                                    run a server, and a client for every host in /etc/hosts
+//! net serve PORT                         run a server
+//! net ping HOST:PORT [COUNT]             run a client, forever or for COUNT replies
+//! net raw-serve ADDRESS/PREFIX PORT      the same two, using smoltcp on a raw socket of eth0
+//! net raw-ping ADDRESS/PREFIX HOST:PORT [COUNT]      with a separate IP address
 //! ```
 //!
-//! Publishes `messages`, the number of answers; sends the events `connected` and `disconnected`.
+//! It publishes `messages`, the number of replies, and sends the events `connected` and
+//! `disconnected`.
 
-mod ask;
+mod client;
 mod mesh;
 mod message;
 mod raw;
-mod serve;
+mod server;
 
 use std::process::ExitCode;
 
@@ -36,35 +38,35 @@ fn main() -> ExitCode {
 fn run(words: &[&str]) -> Result<(), String> {
     match words {
         [] => mesh::run(),
-        ["serve", port] => serve::serve(serve::listen(number(port)?)?, ready),
-        ["ping", target, rest @ ..] => ask::ping(target, count(rest)?),
+        ["serve", port] => server::serve(server::listen(number(port)?)?, ready),
+        ["ping", target, rest @ ..] => client::ping(target, count(rest)?),
         ["raw-serve", address, port] => raw::serve(address, number(port)?),
         ["raw-ping", address, target, rest @ ..] => raw::ping(address, target, count(rest)?),
         _ => Err(format!(
-            "{words:?} is not understood; see the head of guests/net/src/main.rs"
+            "invalid arguments {words:?}; see the top of guests/net/src/main.rs"
         )),
     }
 }
 
-/// This node can be talked to.
+/// Signals that this node is ready.
 fn ready() {
     lifecycle::setup_complete(&json!(null));
 }
 
 fn number(word: &str) -> Result<u16, String> {
-    word.parse().map_err(|_| format!("{word:?} is no port"))
+    word.parse().map_err(|_| format!("invalid port {word:?}"))
 }
 
-/// How many answers are wanted, if there is an end.
+/// Parses the optional `COUNT` argument.
 fn count(words: &[&str]) -> Result<Option<u64>, String> {
     match words {
         [] => Ok(None),
         [count] => {
             let count = count
                 .parse()
-                .map_err(|_| format!("{count:?} is no count"))?;
+                .map_err(|_| format!("invalid count {count:?}"))?;
             Ok(Some(count))
         }
-        [_, rest @ ..] => Err(format!("{rest:?} is too much")),
+        [_, rest @ ..] => Err(format!("unexpected arguments {rest:?}")),
     }
 }

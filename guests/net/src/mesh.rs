@@ -1,29 +1,29 @@
-//! Every node talks to every other one.
+//! Full-mesh mode, in which every node is an echo client of every other node.
 
 use std::net::{IpAddr, SocketAddr};
 use std::thread;
 use std::time::Duration;
 
-use crate::{ask, ready, serve};
+use crate::{client, ready, server};
 
-/// The port of all nodes.
+/// The port on which every node listens.
 const PORT: u16 = 7000;
-/// The pause between two questions to one node.
+/// The delay between two requests to the same node.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Answers all, and asks each.
+/// Starts a client for each other host, and then runs the server.
 pub fn run() -> Result<(), String> {
-    let listener = serve::listen(PORT)?;
+    let listener = server::listen(PORT)?;
     let hosts = std::fs::read_to_string("/etc/hosts").map_err(|e| format!("/etc/hosts: {e}"))?;
     let own = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     for (name, address) in others(&hosts, own.trim()) {
         println!("talking to {name}");
-        thread::spawn(move || ask::ask(SocketAddr::new(address, PORT), PAUSE, |_| true));
+        thread::spawn(move || client::run_client(SocketAddr::new(address, PORT), PAUSE, |_| true));
     }
-    serve::serve(listener, ready)
+    server::serve(listener, ready)
 }
 
-/// All hosts but this one; each address once, in the file's order.
+/// Lists the hosts of an `/etc/hosts` file except `own`, in file order and with each address once.
 fn others(hosts: &str, own: &str) -> Vec<(String, IpAddr)> {
     let mut others: Vec<(String, IpAddr)> = Vec::new();
     for line in hosts.lines() {

@@ -1,18 +1,18 @@
-//! What is asked and answered, and what is asserted about it; the same over both stacks.
+//! The echo message and the assertions about replies, shared by both TCP stacks.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use chaosrun_sdk::{assert_always, assert_sometimes, publish};
 use serde_json::json;
 
-/// The bytes of a message.
+/// The size of a message in bytes.
 pub const SIZE: usize = 64;
 
-/// The answers of this process.
+/// The number of replies that this process has received.
 static ANSWERS: AtomicU64 = AtomicU64::new(0);
 
-/// The message with this number: the number, and bytes that follow from it.
-pub fn question(number: u64) -> [u8; SIZE] {
+/// Builds the request with this number: the number itself, followed by bytes derived from it.
+pub fn request(number: u64) -> [u8; SIZE] {
     let mut bytes = [0; SIZE];
     let mut word = number;
     for chunk in bytes.chunks_mut(8) {
@@ -22,10 +22,10 @@ pub fn question(number: u64) -> [u8; SIZE] {
     bytes
 }
 
-/// Judges an answer, and gives how many there were.
-pub fn answered(number: u64, answer: &[u8; SIZE]) -> u64 {
+/// Asserts that a reply equals its request, and returns the total number of replies.
+pub fn check_reply(number: u64, answer: &[u8; SIZE]) -> u64 {
     assert_always!(
-        *answer == question(number),
+        *answer == request(number),
         "an answer is what was asked",
         &json!({ "number": number, "answer": answer.to_vec() })
     );
@@ -35,8 +35,8 @@ pub fn answered(number: u64, answer: &[u8; SIZE]) -> u64 {
     answers
 }
 
-/// Shows that things go on, without filling the console.
-pub fn show(answers: u64) {
+/// Prints the first three reply counts and every tenth, so as not to flood the console.
+pub fn print_progress(answers: u64) {
     if answers <= 3 || answers.is_multiple_of(10) {
         println!("pong {answers}");
     }
@@ -47,11 +47,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn questions_differ_in_more_than_their_number() {
-        let (first, second) = (question(1), question(2));
+    fn requests_differ_in_more_than_their_number() {
+        let (first, second) = (request(1), request(2));
         assert_eq!(first[..8], 1u64.to_le_bytes());
         let equal = first.iter().zip(&second).filter(|(a, b)| a == b).count();
         assert!(equal < SIZE / 2, "{equal} bytes are equal");
-        assert_eq!(question(1), first);
+        assert_eq!(request(1), first);
     }
 }

@@ -1,5 +1,5 @@
-//! The same conversation over smoltcp, a TCP stack in user space, on a raw socket of the first
-//! interface. It has an IP address of its own, which the kernel does not know and so does not answer for.
+//! The echo client and server on smoltcp, a user-space TCP stack, over a raw socket of `eth0`. The
+//! stack has its own IP address, which the kernel does not know and therefore does not answer for.
 
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr};
@@ -14,38 +14,38 @@ use smoltcp::time::{Duration, Instant};
 use smoltcp::wire::{EthernetAddress, HardwareAddress, IpCidr};
 
 use crate::message::{self, SIZE};
-use crate::{ask, ready};
+use crate::{client, ready};
 
 const INTERFACE: &str = "eth0";
 const BUFFER: usize = 4096;
-/// How many clients a server has at once.
+/// The maximum number of concurrent clients.
 const SOCKETS: usize = 4;
-/// An answer that takes longer will not come.
-const PATIENCE: Duration = Duration::from_secs(1);
-const PAUSE: Duration = Duration::from_millis(100);
-/// The longest sleep, so that no time-out is missed by much.
-const STEP: Duration = Duration::from_millis(50);
+/// How long the client waits for a connection or a reply.
+const TIMEOUT: Duration = Duration::from_secs(1);
+const RECONNECT_DELAY: Duration = Duration::from_millis(100);
+/// The longest sleep between polls, which bounds how late a timeout is noticed.
+const MAX_POLL_WAIT: Duration = Duration::from_millis(50);
 
-/// A stack with its interface.
-struct Stack {
+/// A smoltcp interface with its device and sockets.
+struct TcpStack {
     device: RawSocket,
     interface: Interface,
     sockets: SocketSet<'static>,
     start: std::time::Instant,
 }
 
-impl Stack {
+impl TcpStack {
     fn new(address: &str) -> Result<Self, String> {
-        let address: IpCidr = address
-            .parse()
-            .map_err(|()| format!("{address:?} is not like 10.1.0.200/16"))?;
+        let address: IpCidr = address.parse().map_err(|()| {
+            format!("invalid address {address:?}; expected the form 10.1.0.200/16")
+        })?;
         let mut device = RawSocket::new(INTERFACE, Medium::Ethernet)
             .map_err(|error| format!("can't open a raw socket of {INTERFACE}: {error}"))?;
         let mut config = Config::new(HardwareAddress::Ethernet(hardware_address()?));
         config.random_seed = random::u64();
         let mut interface = Interface::new(config, &mut device, Instant::ZERO);
         interface.update_ip_addrs(|addresses| {
-            // The list has room for the first one.
+            // The list is empty, so this cannot fail.
             let _ = addresses.push(address);
         });
         Ok(Self {
@@ -72,34 +72,35 @@ impl Stack {
         Instant::from_micros(i64::try_from(elapsed.as_micros()).unwrap_or(i64::MAX))
     }
 
-    /// Sends and receives what there is, then sleeps until there may be more, but at most `longest`.
-    fn turn(&mut self, longest: Duration) {
+    /// Processes pending packets, sleeps for at most `longest` until there may be more, and
+    /// processes those.
+    fn poll(&mut self, longest: Duration) {
         let now = self.now();
         self.interface
             .poll(now, &mut self.device, &mut self.sockets);
         let delay = self.interface.poll_delay(now, &self.sockets);
         let delay = delay.map_or(longest, |delay| delay.min(longest));
-        // If waiting fails, the next turn comes at once.
+        // If the wait fails, poll again immediately.
         let _ = phy::wait(self.device.as_raw_fd(), Some(delay));
         let now = self.now();
         self.interface
             .poll(now, &mut self.device, &mut self.sockets);
     }
 
-    /// Turns until `done` says so, or the time is over.
-    fn turn_until(&mut self, mut done: impl FnMut(&mut Self) -> bool) -> bool {
-        let end = self.now() + PATIENCE;
+    /// Polls until `done` returns true. Returns false on timeout.
+    fn poll_until(&mut self, mut done: impl FnMut(&mut Self) -> bool) -> bool {
+        let end = self.now() + TIMEOUT;
         while self.now() < end {
             if done(self) {
                 return true;
             }
-            self.turn(STEP);
+            self.poll(MAX_POLL_WAIT);
         }
         false
     }
 }
 
-/// A guest's clock is virtual.
+/// Reads the monotonic clock, which is virtual and therefore deterministic inside a guest.
 #[expect(clippy::disallowed_methods)]
 fn clock() -> std::time::Instant {
     std::time::Instant::now()
@@ -113,9 +114,9 @@ fn hardware_address() -> Result<EthernetAddress, String> {
         .map_err(|()| format!("{path}: {text:?}"))
 }
 
-/// Answers for ever.
+/// Runs the echo server forever.
 pub fn serve(address: &str, port: u16) -> Result<(), String> {
-    let mut stack = Stack::new(address)?;
+    let mut stack = TcpStack::new(address)?;
     let handles: Vec<_> = (0..SOCKETS).map(|_| stack.add_socket()).collect();
     ready();
     loop {
@@ -134,11 +135,11 @@ pub fn serve(address: &str, port: u16) -> Result<(), String> {
                 socket.close();
             }
         }
-        stack.turn(STEP);
+        stack.poll(MAX_POLL_WAIT);
     }
 }
 
-/// Sends back as much as there is and fits.
+/// Echoes as many received bytes as fit into the send buffer.
 fn echo(socket: &mut tcp::Socket<'_>) {
     let room = socket.send_capacity() - socket.send_queue();
     let mut bytes = vec![0; room];
@@ -152,64 +153,69 @@ fn echo(socket: &mut tcp::Socket<'_>) {
     );
 }
 
-/// Asks one server, until there are so many answers.
+/// Sends requests to `target` until `count` replies have arrived, or forever if it is `None`.
 pub fn ping(address: &str, target: &str, count: Option<u64>) -> Result<(), String> {
-    let target = ask::resolve(target)?;
+    let target = client::resolve(target)?;
     let IpAddr::V4(host) = target.ip() else {
-        return Err(format!("{target} is not an address of IPv4"));
+        return Err(format!("{target} is not an IPv4 address"));
     };
-    let mut stack = Stack::new(address)?;
+    let mut stack = TcpStack::new(address)?;
     let handle = stack.add_socket();
     ready();
     let mut number = 0;
     loop {
         if connect(&mut stack, handle, host, target.port())? {
             lifecycle::send_event("connected", &json!({ "to": target.to_string() }));
-            if converse(&mut stack, handle, &mut number, count) {
+            if exchange(&mut stack, handle, &mut number, count) {
                 return Ok(());
             }
             lifecycle::send_event("disconnected", &json!({ "from": target.to_string() }));
         }
         stack.socket(handle).abort();
-        let end = stack.now() + PAUSE;
+        let end = stack.now() + RECONNECT_DELAY;
         while stack.now() < end {
-            stack.turn(PAUSE);
+            stack.poll(RECONNECT_DELAY);
         }
     }
 }
 
-/// Whether the connection is made in time.
+/// Connects, and returns whether that succeeded before the timeout.
 fn connect(
-    stack: &mut Stack,
+    stack: &mut TcpStack,
     handle: SocketHandle,
     host: Ipv4Addr,
     port: u16,
 ) -> Result<bool, String> {
-    // Ports 49152 to 65535 are there for this; one that was just used would be refused.
+    // Pick a random ephemeral port (49152 to 65535), because a recently used one would be refused.
     let local = 49_152 + (random::below(16_384) as u16);
     let context = stack.interface.context();
     let socket = stack.sockets.get_mut::<tcp::Socket<'_>>(handle);
     socket
         .connect(context, (host, port), local)
         .map_err(|error| format!("can't connect: {error}"))?;
-    Ok(stack.turn_until(|stack| stack.socket(handle).may_send()))
+    Ok(stack.poll_until(|stack| stack.socket(handle).may_send()))
 }
 
-/// Asks through one connection; false if the connection fails first.
-fn converse(stack: &mut Stack, handle: SocketHandle, number: &mut u64, count: Option<u64>) -> bool {
+/// Exchanges messages over one connection. Returns false if the connection fails first.
+fn exchange(
+    stack: &mut TcpStack,
+    handle: SocketHandle,
+    number: &mut u64,
+    count: Option<u64>,
+) -> bool {
     loop {
         *number += 1;
-        let question = message::question(*number);
+        let question = message::request(*number);
         if stack.socket(handle).send_slice(&question) != Ok(SIZE) {
             return false;
         }
-        let arrived = |stack: &mut Stack| stack.socket(handle).recv_queue() >= SIZE;
+        let arrived = |stack: &mut TcpStack| stack.socket(handle).recv_queue() >= SIZE;
         let mut answer = [0; SIZE];
-        if !stack.turn_until(arrived) || stack.socket(handle).recv_slice(&mut answer) != Ok(SIZE) {
+        if !stack.poll_until(arrived) || stack.socket(handle).recv_slice(&mut answer) != Ok(SIZE) {
             return false;
         }
-        let answers = message::answered(*number, &answer);
-        message::show(answers);
+        let answers = message::check_reply(*number, &answer);
+        message::print_progress(answers);
         if count.is_some_and(|count| answers >= count) {
             return true;
         }

@@ -1,37 +1,37 @@
-//! The machine's clocks. Nothing else in this crate asks for the time.
+//! The guest's clocks. No other module of this crate reads the time.
 
 use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-/// The clocks of the machine; the steady one counts from when this was made.
+/// The monotonic and real-time clocks. Monotonic time is measured from the creation of this value.
 #[derive(Clone, Copy, Debug)]
-pub struct Clock {
+pub struct GuestClock {
     start: Instant,
 }
 
-impl Clock {
-    /// The clocks, the steady one at zero.
+impl GuestClock {
+    /// Creates a clock whose monotonic time starts at zero.
     pub fn new() -> Self {
         Self { start: now() }
     }
 
-    /// CLOCK_MONOTONIC in microseconds since this was made.
-    pub fn steady_us(&self) -> u64 {
+    /// CLOCK_MONOTONIC in microseconds since this clock was created.
+    pub fn monotonic_us(&self) -> u64 {
         now().duration_since(self.start).as_micros() as u64
     }
 
-    /// How far CLOCK_REALTIME is ahead of the steady clock, in microseconds.
+    /// The offset of CLOCK_REALTIME from the monotonic time, in microseconds.
     pub fn wall_ahead_us(&self) -> i64 {
-        date_ns() / 1_000 - self.steady_us() as i64
+        date_ns() / 1_000 - self.monotonic_us() as i64
     }
 
-    /// Sleeps to the next multiple of `period_us` of the steady clock, and tells how many microseconds
-    /// too late that was.
+    /// Sleeps until the monotonic time is the next multiple of `period_us`, and returns the
+    /// oversleep in microseconds.
     pub fn sleep_to_multiple(&self, period_us: u64) -> u64 {
-        let before = self.steady_us();
+        let before = self.monotonic_us();
         let wanted = (before / period_us + 1) * period_us;
         thread::sleep(Duration::from_micros(wanted - before));
-        self.steady_us().saturating_sub(wanted)
+        self.monotonic_us().saturating_sub(wanted)
     }
 }
 
@@ -39,7 +39,7 @@ impl Clock {
 pub fn date_ns() -> i64 {
     #[expect(
         clippy::disallowed_methods,
-        reason = "this runs inside of the machine, whose time it is"
+        reason = "this runs in the guest, where time is virtual"
     )]
     let wall = SystemTime::now().duration_since(UNIX_EPOCH);
     wall.unwrap_or_default().as_nanos() as i64
@@ -47,7 +47,7 @@ pub fn date_ns() -> i64 {
 
 #[expect(
     clippy::disallowed_methods,
-    reason = "this runs inside of the machine, whose time it is"
+    reason = "this runs in the guest, where time is virtual"
 )]
 fn now() -> Instant {
     Instant::now()

@@ -1,4 +1,4 @@
-//! The time of day, told in such a way that it can be compared with the machine's to the instruction.
+//! Reports of CLOCK_REALTIME that the host can compare with the VM's date at instruction precision.
 
 use std::io;
 use std::thread;
@@ -9,12 +9,12 @@ use serde_json::json;
 
 use crate::clock::date_ns;
 
-/// How long it sleeps between two looks.
+/// The interval between samples.
 const PAUSE: Duration = Duration::from_millis(5);
 
-/// Tells for ever what the time of day is. An event carries it as it was just before the event was sent,
-/// and the next one as it was just after: in between lies the moment that the world knows of.
-pub fn tell() -> io::Result<()> {
+/// Reports the real time forever. Each event carries the time just before it was sent, and the next
+/// event carries the time just after. The host's timestamp of the event must lie between the two.
+pub fn report() -> io::Result<()> {
     let mut after = None;
     loop {
         let before = date_ns();

@@ -1,4 +1,5 @@
-//! What a disk does with what is written to it. All accesses bypass the page cache.
+//! Probes of disk behavior: I/O errors, latency, corruption and crash durability. All I/O uses
+//! `O_DIRECT`.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -9,21 +10,21 @@ use std::time::Duration;
 use chaosrun_sdk::lifecycle::{send_event, setup_complete};
 use serde_json::{Value, json};
 
-use crate::clock::Clock;
+use crate::clock::GuestClock;
 
 const BLOCK: usize = 4096;
 const SECTOR: usize = 512;
 /// How many blocks the crash modes write.
 const CRASH_BLOCKS: u64 = 64;
 
-/// A block of memory that begins at a multiple of its length, as direct access wants it. It is a part of a
-/// larger one, because the compiler places types of such an alignment wrongly on the stack.
-struct Buffer {
+/// A block-aligned buffer, as `O_DIRECT` requires. It is a slice of a larger heap allocation,
+/// because rustc misplaces types with this alignment on the stack.
+struct AlignedBuffer {
     memory: Vec<u8>,
     start: usize,
 }
 
-impl Buffer {
+impl AlignedBuffer {
     fn new() -> Self {
         let memory = vec![0; 2 * BLOCK];
         let start = memory.as_ptr().align_offset(BLOCK);
@@ -39,9 +40,9 @@ impl Buffer {
     }
 }
 
-/// What block `number` holds when it was written for the `round`th time.
-fn content(number: u64, round: u64) -> Buffer {
-    let mut buffer = Buffer::new();
+/// Returns the content of block `number` for write round `round`.
+fn content(number: u64, round: u64) -> AlignedBuffer {
+    let mut buffer = AlignedBuffer::new();
     for (sector, bytes) in buffer.bytes_mut().chunks_mut(SECTOR).enumerate() {
         for (at, byte) in bytes.iter_mut().enumerate() {
             *byte = (number as u8)
@@ -64,33 +65,33 @@ fn write(disk: &File, number: u64, round: u64) -> io::Result<()> {
     disk.write_all_at(content(number, round).bytes(), number * BLOCK as u64)
 }
 
-fn read(disk: &File, number: u64) -> io::Result<Buffer> {
-    let mut buffer = Buffer::new();
+fn read(disk: &File, number: u64) -> io::Result<AlignedBuffer> {
+    let mut buffer = AlignedBuffer::new();
     disk.read_exact_at(buffer.bytes_mut(), number * BLOCK as u64)?;
     Ok(buffer)
 }
 
-/// Zero, or the number of the error.
-fn code<T>(result: &io::Result<T>) -> Value {
+/// Returns the errno of a result, or zero on success.
+fn errno<T>(result: &io::Result<T>) -> Value {
     result
         .as_ref()
         .err()
         .map_or(json!(0), |error| json!(error.raw_os_error()))
 }
 
-/// Writes a new block and an old one, flushes, and reads the new one again, over and over. The old block
-/// is there from the beginning.
+/// Repeatedly writes a new block, rewrites block 0, flushes, and reads the new block back. Block 0
+/// is first written before the node is ready.
 pub fn exercise(path: &str) -> io::Result<()> {
     let disk = open(path)?;
     write(&disk, 0, 0)?;
     disk.sync_data()?;
-    let clock = Clock::new();
+    let clock = GuestClock::new();
     setup_complete(&json!(null));
     for number in 1.. {
         clock.sleep_to_multiple(20_000);
-        let begin = clock.steady_us();
+        let begin = clock.monotonic_us();
         let new = write(&disk, number, 1);
-        let written = clock.steady_us();
+        let written = clock.monotonic_us();
         let old = write(&disk, 0, number);
         let flushed = disk.sync_data();
         let back = read(&disk, number);
@@ -102,19 +103,19 @@ pub fn exercise(path: &str) -> io::Result<()> {
         send_event(
             "block",
             &json!({
-                "write": code(&new), "rewrite": code(&old), "flush": code(&flushed),
-                "read": code(&back), "write_us": written - begin, "wrong_bits": wrong_bits,
+                "write": errno(&new), "rewrite": errno(&old), "flush": errno(&flushed),
+                "read": errno(&back), "write_us": written - begin, "wrong_bits": wrong_bits,
             }),
         );
     }
     Ok(())
 }
 
-/// Counts the starts of the machine on the disk, and tells what the last life left there. Then writes
-/// all blocks again and again, each time with a higher number in each sector.
+/// Counts boots on the disk and reports what survived the previous boot. Then rewrites all blocks
+/// forever, with an increasing round number in each sector.
 pub fn crash(path: &str, flush: bool) -> io::Result<()> {
     let disk = open(path)?;
-    let life = life(&disk)?;
+    let boot_count = increment_boot_count(&disk)?;
     let (mut torn, mut highest, mut lowest) = (0, 0, u64::MAX);
     for number in 1..=CRASH_BLOCKS {
         let block = read(&disk, number)?;
@@ -132,7 +133,7 @@ pub fn crash(path: &str, flush: bool) -> io::Result<()> {
     send_event(
         "life",
         &json!({
-            "number": life, "torn_blocks": torn, "highest_round": highest, "lowest_round": lowest,
+            "number": boot_count, "torn_blocks": torn, "highest_round": highest, "lowest_round": lowest,
             "uptime": uptime.split_whitespace().next(),
         }),
     );
@@ -150,11 +151,11 @@ pub fn crash(path: &str, flush: bool) -> io::Result<()> {
     Ok(())
 }
 
-/// Counts up the number of lives in block 0, durably.
-fn life(disk: &File) -> io::Result<u64> {
+/// Durably increments the boot counter in block 0 and returns it.
+fn increment_boot_count(disk: &File) -> io::Result<u64> {
     let before = read(disk, 0)?;
-    let life = 1 + u64::from_le_bytes(before.bytes()[..8].try_into().unwrap_or_default());
-    write(disk, 0, life)?;
+    let boot_count = 1 + u64::from_le_bytes(before.bytes()[..8].try_into().unwrap_or_default());
+    write(disk, 0, boot_count)?;
     disk.sync_data()?;
-    Ok(life)
+    Ok(boot_count)
 }

@@ -1,27 +1,27 @@
-//! A guest that measures from inside of its machine what faults do to it, and tells it in SDK events.
-//! `runner/tests/faults` compares what it tells with a fault and without.
+//! A guest that measures the effects of faults from inside the VM and reports them as SDK events.
+//! The tests in `runner/tests/faults` compare its reports with and without a fault.
 //!
 //! ```text
-//! observer echo              answers datagrams, with its own clock
-//! observer probe HOST        sends datagrams there at a steady pace, and tells of each answer
-//! observer shout HOST        sends datagrams there, and wants no answer
-//! observer listen            tells of each datagram
+//! observer echo              echoes datagrams, adding its own timestamp
+//! observer probe HOST        sends datagrams at a fixed rate and reports each reply
+//! observer shout HOST        sends datagrams and expects no reply
+//! observer listen            reports each datagram that it receives
 //! observer disk PATH         writes, reads and flushes a disk
-//! observer crash PATH        writes a disk without flushing, and looks after a crash what is left
-//! observer flush PATH        writes a disk with flushing, and looks after a crash what is left
-//! observer prompt TEXT       shows a text that no line end follows
-//! observer space PATH        wants more of a file system in every way
-//! observer watch NAME        samples clocks, timers, speed, memory and interrupts
-//! observer family NAME       the same in three processes, of which two have left their parent
-//! observer date              tells the time of day, as exactly as it can be compared
-//! observer random            tells a random number of the kernel
+//! observer crash PATH        writes a disk without flushing, and reports what survives a crash
+//! observer flush PATH        writes and flushes a disk, and reports what survives a crash
+//! observer prompt TEXT       prints TEXT without a newline
+//! observer space PATH        allocates file system space with several system calls
+//! observer watch NAME        samples clocks, timers, CPU speed, memory and interrupts
+//! observer family NAME       runs `watch` in three processes, two of them detached
+//! observer date              reports the real time precisely enough to compare with the VM's
+//! observer random            reports a random number from the kernel
 //! ```
 
 mod clock;
 mod date;
 mod disk;
-mod family;
 mod network;
+mod process_tree;
 mod random;
 mod space;
 mod watch;
@@ -43,11 +43,11 @@ fn main() -> ExitCode {
         ["crash", path] => disk::crash(path, false),
         ["flush", path] => disk::crash(path, true),
         ["prompt", text] => prompt(text),
-        ["space", path] => space::ask(path),
+        ["space", path] => space::exercise(path),
         ["watch", name] => watch::watch(name),
-        ["family", name] => family::family(name),
-        ["date"] => date::tell(),
-        ["random"] => random::tell(),
+        ["family", name] => process_tree::family(name),
+        ["date"] => date::report(),
+        ["random"] => random::report(),
         _ => {
             eprintln!(
                 "usage: observer echo | listen | probe|shout HOST | disk|crash|flush|space PATH | \
@@ -65,7 +65,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Shows a text, and waits for ever.
+/// Prints `text` without a newline and blocks forever.
 fn prompt(text: &str) -> io::Result<()> {
     io::stdout().write_all(text.as_bytes())?;
     io::stdout().flush()?;

@@ -1,4 +1,4 @@
-//! Random numbers of the kernel.
+//! A probe of the kernel's random number generator.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -6,8 +6,8 @@ use std::io::{self, Read};
 use chaosrun_sdk::lifecycle::{send_event, setup_complete};
 use serde_json::json;
 
-/// Tells what the kernel's generator gives first, and waits for ever.
-pub fn tell() -> io::Result<()> {
+/// Reports the first 16 bytes of `/dev/urandom` and blocks forever.
+pub fn report() -> io::Result<()> {
     let mut bytes = [0; 16];
     File::open("/dev/urandom")?.read_exact(&mut bytes)?;
     let number = format!("{:032x}", u128::from_be_bytes(bytes));

@@ -1,4 +1,4 @@
-//! Samples of what a process sees of its machine: clocks, timers, speed, memory, interrupts.
+//! Periodic samples of clocks, timer latency, CPU speed, free memory and interrupt counts.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -7,18 +7,18 @@ use std::io;
 use chaosrun_sdk::lifecycle::{send_event, setup_complete};
 use serde_json::json;
 
-use crate::clock::Clock;
+use crate::clock::GuestClock;
 
-/// How long the loop sleeps, in microseconds.
+/// The period of the sleep loop, in microseconds.
 const TICK_US: u64 = 5_000;
-/// How many sleeps are between two samples.
+/// The number of sleeps between two samples.
 const TICKS: u32 = 10;
-/// How long the speed is measured for each sample, in microseconds.
+/// How long CPU speed is measured for each sample, in microseconds.
 const SPIN_US: u64 = 1_000;
 
-/// Samples for ever; `name` is in each sample.
+/// Sends samples forever, each labeled with `name`.
 pub fn watch(name: &str) -> io::Result<()> {
-    let clock = Clock::new();
+    let clock = GuestClock::new();
     setup_complete(&json!(null));
     let uptime = fs::read_to_string("/proc/uptime")?;
     send_event(
@@ -39,11 +39,11 @@ pub fn watch(name: &str) -> io::Result<()> {
             &json!({
                 "name": name,
                 "pid": std::process::id(),
-                "steady_us": clock.steady_us(),
+                "steady_us": clock.monotonic_us(),
                 "wall_ahead_us": clock.wall_ahead_us(),
                 "latest_us": latest,
                 "late_us": sum / u64::from(TICKS),
-                "turns": turns(&clock),
+                "turns": spin_iterations(&clock),
                 "available_kib": available_kib()?,
                 "interrupts": interrupts(&fs::read_to_string("/proc/interrupts")?),
             }),
@@ -51,11 +51,11 @@ pub fn watch(name: &str) -> io::Result<()> {
     }
 }
 
-/// How often a loop that looks at the clock goes round in a millisecond.
-fn turns(clock: &Clock) -> u64 {
-    let end = clock.steady_us() + SPIN_US;
+/// Measures CPU speed as the number of clock reads that fit into a millisecond.
+fn spin_iterations(clock: &GuestClock) -> u64 {
+    let end = clock.monotonic_us() + SPIN_US;
     let mut turns = 0;
-    while clock.steady_us() < end {
+    while clock.monotonic_us() < end {
         turns += 1;
     }
     turns
@@ -68,7 +68,7 @@ fn available_kib() -> io::Result<u64> {
     number.ok_or(io::ErrorKind::InvalidData.into())
 }
 
-/// The sums of `/proc/interrupts` over all processors, by the first word of the line.
+/// Sums each row of `/proc/interrupts` over all CPUs, keyed by the row's label.
 fn interrupts(table: &str) -> BTreeMap<&str, u64> {
     let lines = table.lines().filter_map(|line| line.split_once(':'));
     lines
@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn interrupts_are_summed_over_processors() {
+    fn interrupts_are_summed_over_cpus() {
         let table = "      CPU0  CPU1\n  4:  1  2  IO-APIC 4-edge ttyS0\nNMI:  0  3  Non-maskable\nERR: 5\n";
         let sums = interrupts(table);
         assert_eq!((sums["4"], sums["NMI"], sums["ERR"]), (3, 3, 5));

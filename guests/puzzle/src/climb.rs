@@ -1,5 +1,5 @@
-//! A climb of 150 steps, of which each fourth ends at the bottom. Whoever climbs by chance comes to the top
-//! once in 10^18 times.
+//! A puzzle for goal-guided search: a climb of 150 steps, each of which falls back to the bottom
+//! with probability 1/4. A random attempt reaches the top about once in 10^18 tries.
 
 use std::thread::sleep;
 use std::time::Duration;
@@ -8,10 +8,10 @@ use chaosrun_sdk::{assert_unreachable, guide, publish, random};
 use serde_json::json;
 
 const TOP: i64 = 150;
-/// How long a step takes.
+/// The duration of one step.
 const STEP: Duration = Duration::from_millis(5);
 
-/// Climbs for ever.
+/// Climbs forever. The second argument selects how the height is reported.
 pub fn play() {
     let how = std::env::args().nth(2).unwrap_or_default();
     let mut height = 0;

@@ -1,4 +1,4 @@
-//! Small programs that go wrong on one way of very many, for explorations to find it.
+//! Benchmarks for the search: small programs that fail on only one of very many execution paths.
 //!
 //! ```text
 //! puzzle maze | climb [guided|logged] | safe | lost-update | half-made | lock-order | reuse | closed
@@ -30,7 +30,7 @@ fn main() -> ExitCode {
         "closed" => races::closed,
         "store" => store::play,
         other => {
-            eprintln!("puzzle: there is no {other:?}");
+            eprintln!("puzzle: unknown puzzle {other:?}");
             return ExitCode::from(2);
         }
     };

@@ -1,5 +1,6 @@
-//! A row of rooms with three doors each, of which one leads on and the others back to the first room. Whoever
-//! chooses by chance comes to the last room once in 3^24 times.
+//! A puzzle for state-guided search: a row of 24 rooms with three doors each. One door leads to the
+//! next room and the others back to the first, so a random attempt reaches the end once in 3^24
+//! tries.
 
 use std::thread::sleep;
 use std::time::Duration;
@@ -8,10 +9,10 @@ use chaosrun_sdk::{assert_unreachable, publish, random};
 use serde_json::json;
 
 const ROOMS: u64 = 24;
-/// How long it takes to go through a door.
+/// The time to pass through one door.
 const STEP: Duration = Duration::from_millis(20);
 
-/// Goes through rooms for ever.
+/// Walks through the rooms forever.
 pub fn play() {
     let mut room = 0;
     loop {
@@ -22,7 +23,7 @@ pub fn play() {
         } else {
             0
         };
-        // What an exploration tells moments apart by.
+        // The search distinguishes states by this value.
         publish("room", room);
         if room == ROOMS {
             assert_unreachable!("the last room is reached", &json!({ "rooms": ROOMS }));

@@ -1,4 +1,4 @@
-//! Programs with threads that are right, but for a few instructions.
+//! Puzzles for schedule search: multithreaded programs with race windows of a few instructions.
 
 use std::hint::black_box;
 use std::sync::Mutex;
@@ -9,27 +9,29 @@ use std::time::Duration;
 use chaosrun_sdk::{assert_always_or_unreachable, assert_unreachable, publish};
 use serde_json::json;
 
-/// How much each thread computes between two steps that matter, so that these seldom meet.
-const BETWEEN: u64 = 20_000;
+/// The amount of work between two racy steps, which makes it unlikely that such steps overlap.
+const COMPUTE_ITERATIONS: u64 = 20_000;
 const STEPS: u64 = 40;
-/// Threads that have done nothing for so long wait for each other.
-const PATIENCE: Duration = Duration::from_millis(50);
+/// How long the main thread sleeps. Threads that make no progress for this long count as
+/// deadlocked.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Something that takes time.
+/// Burns CPU time.
 fn compute() {
-    black_box((0..BETWEEN).fold(0u64, |sum, n| {
+    black_box((0..COMPUTE_ITERATIONS).fold(0u64, |sum, n| {
         sum.wrapping_mul(31).wrapping_add(black_box(n))
     }));
 }
 
-/// Two threads count in one place: each reads, adds and writes, as if nobody else did.
+/// A lost update: two threads increment a counter with a non-atomic read-modify-write.
 pub fn lost_update() {
     for round in 0u64.. {
         let count = AtomicU64::new(0);
         let work = || {
             for _ in 0..STEPS {
                 compute();
-                // Else the compiler makes one instruction of the three steps.
+                // Without `black_box`, the compiler would fuse the load, add and store into one
+                // instruction.
                 let before = black_box(count.load(Ordering::Relaxed));
                 count.store(before + 1, Ordering::Relaxed);
             }
@@ -48,7 +50,7 @@ pub fn lost_update() {
     }
 }
 
-/// Two threads take two locks, each in its own order. If both have one, both wait for ever.
+/// A deadlock: two threads acquire two locks in opposite orders.
 pub fn lock_order() {
     let (first, second, done) = (Mutex::new(0u64), Mutex::new(0u64), AtomicU64::new(0));
     let work = |one: &Mutex<u64>, other: &Mutex<u64>| loop {
@@ -65,7 +67,7 @@ pub fn lock_order() {
         scope.spawn(|| work(&second, &first));
         let mut before = u64::MAX;
         loop {
-            sleep(PATIENCE);
+            sleep(POLL_INTERVAL);
             let now = done.load(Ordering::Relaxed);
             if now == before {
                 assert_unreachable!("two threads wait for each other", &json!({ "done": now }));
@@ -77,23 +79,23 @@ pub fn lock_order() {
     });
 }
 
-/// Things that threads take from a stack without locks, and put back.
-struct Stack {
-    /// The number of the thing on top; `END` if there is none.
+/// A lock-free (Treiber) stack of item indices.
+struct LockFreeStack {
+    /// The index of the top item, or `END` if the stack is empty.
     top: AtomicUsize,
-    /// What lies below each.
-    below: [AtomicUsize; THINGS],
+    /// The index of the item below each item.
+    below: [AtomicUsize; ITEMS],
 }
 
-const THINGS: usize = 4;
+const ITEMS: usize = 4;
 const END: usize = usize::MAX;
 
-impl Stack {
-    fn take(&self) -> Option<usize> {
+impl LockFreeStack {
+    fn pop(&self) -> Option<usize> {
         loop {
             let top = self.top.load(Ordering::Acquire);
             let below = self.below.get(top)?.load(Ordering::Acquire);
-            // The wrong idea: that the same thing is on top does not say that the same one is below it.
+            // The bug: an unchanged top item does not imply that the item below it is unchanged.
             let exchange =
                 self.top
                     .compare_exchange(top, below, Ordering::AcqRel, Ordering::Acquire);
@@ -103,13 +105,13 @@ impl Stack {
         }
     }
 
-    fn put(&self, thing: usize) {
+    fn push(&self, item: usize) {
         let mut top = self.top.load(Ordering::Acquire);
         loop {
-            self.below[thing].store(top, Ordering::Release);
+            self.below[item].store(top, Ordering::Release);
             match self
                 .top
-                .compare_exchange(top, thing, Ordering::AcqRel, Ordering::Acquire)
+                .compare_exchange(top, item, Ordering::AcqRel, Ordering::Acquire)
             {
                 Ok(_) => return,
                 Err(now) => top = now,
@@ -118,36 +120,37 @@ impl Stack {
     }
 }
 
-/// Two threads share things, each of which belongs to one at a time. One is taken off the stack, and back on
-/// it, while the other looks below it (the ABA problem).
+/// The ABA problem: two threads share items that must have one owner at a time. One thread pops an
+/// item and pushes it back while the other is reading the item below it.
 pub fn reuse() {
-    let below = |thing| AtomicUsize::new(if thing + 1 < THINGS { thing + 1 } else { END });
-    // A thing can also be lost, and with too few of them nothing goes wrong any more.
+    let below = |item| AtomicUsize::new(if item + 1 < ITEMS { item + 1 } else { END });
+    // The race can also leak items, and with too few it cannot recur, so each round starts with a
+    // new stack.
     for round in 0u64.. {
-        let stack = Stack {
+        let stack = LockFreeStack {
             top: AtomicUsize::new(0),
             below: std::array::from_fn(below),
         };
-        let taken: [AtomicBool; THINGS] = Default::default();
+        let taken: [AtomicBool; ITEMS] = Default::default();
         let take = || {
-            let thing = stack.take()?;
-            let alone = !taken[thing].swap(true, Ordering::AcqRel);
+            let item = stack.pop()?;
+            let alone = !taken[item].swap(true, Ordering::AcqRel);
             assert_always_or_unreachable!(
                 alone,
                 "a thing belongs to one thread",
-                &json!({ "thing": thing })
+                &json!({ "thing": item })
             );
-            alone.then_some(thing)
+            alone.then_some(item)
         };
-        let put = |thing: usize| {
-            taken[thing].store(false, Ordering::Release);
-            stack.put(thing);
+        let put = |item: usize| {
+            taken[item].store(false, Ordering::Release);
+            stack.push(item);
         };
         let work = || {
             for _ in 0..STEPS {
                 compute();
                 let (first, second) = (take(), take());
-                // In the order in which they came, so that the one on top is there again first.
+                // Push in the order of the pops, so that the former top item is on top again first.
                 first.into_iter().for_each(put);
                 second.into_iter().for_each(put);
             }
@@ -160,14 +163,14 @@ pub fn reuse() {
     }
 }
 
-/// One thread makes something and says too early that it is there.
+/// Unsafe publication: a thread marks a value as initialized before it writes the value.
 pub fn half_made() {
     for round in 0u64.. {
         let (made, value) = (AtomicBool::new(false), AtomicU64::new(0));
         let seen = scope(|scope| {
             scope.spawn(|| {
                 compute();
-                // The wrong way round.
+                // The bug: these two stores are in the wrong order.
                 made.store(true, Ordering::Release);
                 value.store(42, Ordering::Release);
             });
@@ -188,13 +191,14 @@ pub fn half_made() {
     }
 }
 
-/// One thread looks whether something is open and then uses it, at once. Another one closes it when all of
-/// its work is done. That happens once, and goes wrong only if the first one stands still for all that time.
+/// A check-then-use race: one thread checks that a resource is open and immediately uses it, while
+/// another closes it after finishing all its work. This happens once, and fails only if the first
+/// thread stalls for that whole time.
 pub fn closed() {
-    // A search begins a moment after the program has said that it is ready.
-    sleep(PATIENCE);
+    // Wait, because a search starts shortly after the program signals readiness.
+    sleep(POLL_INTERVAL);
     let (is_open, work) = (Mutex::new(true), AtomicU64::new(0));
-    let look = || is_open.lock().is_ok_and(|is_open| *is_open);
+    let check_open = || is_open.lock().is_ok_and(|is_open| *is_open);
     scope(|scope| {
         scope.spawn(|| {
             for _ in 0..STEPS {
@@ -205,10 +209,10 @@ pub fn closed() {
                 *is_open = false;
             }
         });
-        let is_usable = !look() || look();
+        let is_usable = !check_open() || check_open();
         assert_always_or_unreachable!(is_usable, "what is used is open", &json!({}));
     });
     loop {
-        sleep(PATIENCE);
+        sleep(POLL_INTERVAL);
     }
 }

@@ -1,5 +1,6 @@
-//! A safe with twelve wheels of four digits, which jams at the first wrong one. It tells nobody how far it
-//! is: only the code that is executed does. Chance opens it once in 4^12 times.
+//! A puzzle for coverage-guided search: a safe with twelve wheels of four digits each, which jams
+//! at the first wrong digit. It publishes nothing, so only code coverage shows progress. A random
+//! attempt opens it once in 4^12 tries.
 
 use std::hint::black_box;
 use std::thread::sleep;
@@ -7,10 +8,10 @@ use std::time::Duration;
 
 use chaosrun_sdk::{assert_unreachable, random};
 
-/// How long it takes to turn a wheel.
+/// The time to turn one wheel.
 const TURN: Duration = Duration::from_millis(100);
 
-/// Has code of its own for each wheel.
+/// Expands to a separate branch for each wheel, so that each has its own coverage edge.
 macro_rules! wheels {
     ($($digit:literal)+) => {
         $(turn() == black_box($digit))&&+
@@ -23,7 +24,7 @@ fn turn() -> u64 {
     random::u64() % 4
 }
 
-/// Tries once.
+/// Makes one attempt and then blocks forever.
 pub fn play() {
     if wheels!(3 1 0 1 2 2 0 3 1 3 0 2) {
         assert_unreachable!("the safe is open");

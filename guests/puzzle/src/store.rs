@@ -1,5 +1,5 @@
-//! A number in a file that is one larger each time, and has to survive a loss of power once somebody was told
-//! of it.
+//! A puzzle for crash search: an increasing number in a file, which must survive a power loss once
+//! it has been published.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -9,44 +9,44 @@ use std::time::Duration;
 
 use chaosrun_sdk::publish;
 
-const FOLDER: &str = "/data";
-/// How long it takes until there is a new number.
+const DIRECTORY: &str = "/data";
+/// The delay before each increment.
 const WORK: Duration = Duration::from_millis(3);
 
-/// How the number is kept.
+/// How the number is made durable. All modes but `Right` are bugs.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Way {
-    /// The new file is durable before it replaces the old one, and so is that it did before anybody hears of
-    /// it.
+enum SyncMode {
+    /// Syncs the new file, renames it over the old one, syncs the directory, and only then
+    /// publishes.
     Right,
-    /// The new file replaces the old one before it is durable.
+    /// Renames the new file over the old one without syncing.
     Unsynced,
-    /// Somebody is told before it is durable.
+    /// Publishes the number before it is durable.
     Early,
-    /// The file is durable, and its name is not.
+    /// Syncs the file but not its directory, so the rename can be lost.
     Directory,
 }
 
-/// Keeps numbers for ever, in the way that the second argument says.
+/// Stores increasing numbers forever, in the mode that the second argument names.
 pub fn play() {
-    let way = match std::env::args().nth(2).as_deref() {
-        Some("unsynced") => Way::Unsynced,
-        Some("early") => Way::Early,
-        Some("directory") => Way::Directory,
-        _ => Way::Right,
+    let mode = match std::env::args().nth(2).as_deref() {
+        Some("unsynced") => SyncMode::Unsynced,
+        Some("early") => SyncMode::Early,
+        Some("directory") => SyncMode::Directory,
+        _ => SyncMode::Right,
     };
-    let path = Path::new(FOLDER).join("number");
-    let kept = fs::read_to_string(&path).ok();
-    let mut number = kept.and_then(|text| text.parse().ok()).unwrap_or(0u64);
-    // Whoever was told of a larger one has lost something.
+    let path = Path::new(DIRECTORY).join("number");
+    let stored = fs::read_to_string(&path).ok();
+    let mut number = stored.and_then(|text| text.parse().ok()).unwrap_or(0u64);
+    // If a larger number was published before the restart, data was lost and `monotonic` fails.
     publish("kept", number);
     loop {
         sleep(WORK);
         number += 1;
-        if way == Way::Early {
+        if mode == SyncMode::Early {
             publish("kept", number);
         }
-        if let Err(error) = keep(&path, number, way) {
+        if let Err(error) = persist(&path, number, mode) {
             eprintln!("store: {error}");
             return;
         }
@@ -54,16 +54,16 @@ pub fn play() {
     }
 }
 
-fn keep(path: &Path, number: u64, way: Way) -> io::Result<()> {
+fn persist(path: &Path, number: u64, mode: SyncMode) -> io::Result<()> {
     let new = path.with_extension("new");
     let mut file = File::create(&new)?;
     file.write_all(number.to_string().as_bytes())?;
-    if way != Way::Unsynced {
+    if mode != SyncMode::Unsynced {
         file.sync_all()?;
     }
     fs::rename(&new, path)?;
-    match way {
-        Way::Right | Way::Early => File::open(FOLDER)?.sync_all(),
-        Way::Unsynced | Way::Directory => Ok(()),
+    match mode {
+        SyncMode::Right | SyncMode::Early => File::open(DIRECTORY)?.sync_all(),
+        SyncMode::Unsynced | SyncMode::Directory => Ok(()),
     }
 }

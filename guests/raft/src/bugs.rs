@@ -1,39 +1,39 @@
-//! The planted bugs. All are off unless the environment variable `RAFT_BUG` names one.
+//! Planted bugs. All are disabled unless the environment variable `RAFT_BUG` names one.
 
 use std::str::FromStr;
 
-/// A planted bug. Each breaks a property that the tests name; each is a line or two of code.
+/// A planted bug. Each is a line or two of code and violates a property that the tests name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Bug {
-    /// A leader commits entries of former terms by counting copies, and starts its term without an
-    /// entry of its own (figure 8 of the Raft paper).
+    /// A leader commits entries of earlier terms by counting replicas, and appends no no-op at the
+    /// start of its term (figure 8 of the Raft paper).
     Fig8Commit,
-    /// A follower keeps its own entries where the leader's differ.
+    /// A follower keeps its own entries when they conflict with the leader's.
     SkipTruncate,
-    /// A follower takes entries from a leader whose term has passed.
+    /// A follower accepts entries from a leader with a stale term.
     AcceptStaleTerm,
-    /// A leader doesn't mind that there is a higher term.
+    /// A leader does not step down when it sees a higher term.
     LeaderNoStepdown,
-    /// A node votes for everyone who asks.
+    /// A node votes for several candidates in one term.
     DoubleVote,
-    /// A leader commits with one copy fewer than a majority.
+    /// A leader commits with one replica fewer than a majority.
     PrematureCommit,
-    /// Entries are acknowledged at once and flushed to the disk only now and then.
+    /// Entries are acknowledged immediately but flushed to disk only periodically.
     AckBeforeFsync,
-    /// A vote is forgotten by a restart.
+    /// Votes are not persisted, so a restart forgets them.
     VoteNotPersisted,
-    /// A term that was learnt from a message is forgotten by a restart.
+    /// A term learned from a message is not persisted, so a restart forgets it.
     TermNotPersisted,
-    /// A snapshot lacks the effect of the last entry that it claims to include.
+    /// A snapshot omits the effect of the last entry that it claims to include.
     SnapshotLosesLast,
-    /// Reads are served under a lease that is measured with the clock that people set.
+    /// Reads are served under a lease that is measured with the wall clock, which can jump.
     LeaseReadClockSkew,
-    /// Recovery takes the last block of the log for good without its checksum.
+    /// Recovery accepts a block of log records without verifying the checksum of its payload.
     TornTailAccepted,
 }
 
 impl Bug {
-    /// All of them, in the order of their names in the documentation.
+    /// All bugs, in the order in which the documentation lists them.
     pub const ALL: [Bug; 12] = [
         Bug::Fig8Commit,
         Bug::SkipTruncate,
@@ -49,7 +49,7 @@ impl Bug {
         Bug::TornTailAccepted,
     ];
 
-    /// The name by which `RAFT_BUG` chooses it.
+    /// The value of `RAFT_BUG` that selects this bug.
     pub fn name(self) -> &'static str {
         match self {
             Bug::Fig8Commit => "fig8_commit",
@@ -68,9 +68,9 @@ impl Bug {
     }
 }
 
-/// `RAFT_BUG` holds a name that no bug has.
+/// The error for a `RAFT_BUG` value that names no bug.
 #[derive(Debug, thiserror::Error)]
-#[error("there is no bug `{0}`; there are: {names}", names = Bug::ALL.map(Bug::name).join(", "))]
+#[error("unknown bug `{0}`; expected one of: {names}", names = Bug::ALL.map(Bug::name).join(", "))]
 pub struct UnknownBug(String);
 
 impl FromStr for Bug {
@@ -82,20 +82,20 @@ impl FromStr for Bug {
     }
 }
 
-/// The bug that is on, if any.
+/// The enabled bug, if any.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Bugs(Option<Bug>);
 
 impl Bugs {
-    /// No bug: the program as it should be.
+    /// No bug: the correct implementation.
     pub const NONE: Bugs = Bugs(None);
 
-    /// With one bug.
+    /// Enables one bug.
     pub fn with(bug: Bug) -> Bugs {
         Bugs(Some(bug))
     }
 
-    /// What the value of `RAFT_BUG` says: empty or absent is none.
+    /// Parses the value of `RAFT_BUG`. An empty or missing value enables no bug.
     ///
     /// # Errors
     /// If no bug has that name.
@@ -106,12 +106,12 @@ impl Bugs {
         }
     }
 
-    /// Whether this one is on.
+    /// Whether `bug` is enabled.
     pub fn has(self, bug: Bug) -> bool {
         self.0 == Some(bug)
     }
 
-    /// The name of the one that is on.
+    /// The name of the enabled bug, or `none`.
     pub fn name(self) -> &'static str {
         self.0.map_or("none", Bug::name)
     }

@@ -1,30 +1,31 @@
-//! A digest for comparing states, a relative of FNV-1a. What is on the disk and the wire has a CRC-32C
-//! (RFC 3720), which is the crate crc32c's.
+//! A 64-bit digest, derived from FNV-1a, for comparing logs and states. Data on disk and on the
+//! wire is protected by CRC-32C (RFC 3720) from the `crc32c` crate instead.
 
-/// A digest that tells different states apart; it is no defence against anyone who tries to collide.
+/// An incremental, non-cryptographic hash.
 #[derive(Clone, Copy, Debug)]
 pub struct Digest(u64);
 
 impl Digest {
-    /// The digest of nothing, continued from `from`, e.g. from the digest of what came before.
+    /// Starts a digest from the seed `from`, such as the digest of the preceding data.
     pub fn from(from: u64) -> Digest {
         Digest(0xcbf2_9ce4_8422_2325 ^ from)
     }
 
-    /// Takes in a number.
+    /// Adds a number.
     #[must_use]
     pub fn number(self, number: u64) -> Digest {
         Digest(mix(self.0, number))
     }
 
-    /// Takes in bytes together with their number, so that neighbours can't swap bytes unseen.
+    /// Adds a length-prefixed byte string, so that moving bytes between adjacent fields changes the
+    /// digest.
     #[must_use]
     pub fn bytes(self, bytes: &[u8]) -> Digest {
         self.number(bytes.len() as u64).raw(bytes)
     }
 
-    /// Takes in bytes, eight at a time; zeros that fill up the last eight can't be mistaken for bytes, as
-    /// the length is in the digest too.
+    /// Adds bytes eight at a time. Zero padding of the last word is unambiguous because the length
+    /// was added too.
     fn raw(self, bytes: &[u8]) -> Digest {
         let (groups, rest) = bytes.as_chunks::<8>();
         let hash = groups
@@ -38,7 +39,7 @@ impl Digest {
         Digest(mix(hash, u64::from_le_bytes(last)))
     }
 
-    /// The digest, mixed so that exclusive or of several keeps telling them apart.
+    /// Returns the digest, mixed once more so that several digests can be combined with XOR.
     pub fn finish(self) -> u64 {
         let mut z = self.0;
         z = (z ^ (z >> 32)).wrapping_mul(0xd6e8_feb8_6659_fd93);
@@ -46,8 +47,8 @@ impl Digest {
     }
 }
 
-/// A step of FNV-1a, with eight bytes for one. As a product carries differences upwards only, the upper
-/// half is folded into the lower one.
+/// One FNV-1a step on eight bytes instead of one. Multiplication propagates differences only to
+/// higher bits, so the upper half is folded into the lower half.
 fn mix(hash: u64, word: u64) -> u64 {
     let product = (hash ^ word).wrapping_mul(0x0000_0100_0000_01b3);
     product ^ (product >> 32)
@@ -74,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn digests_tell_where_one_field_ends() {
+    fn digests_depend_on_field_boundaries() {
         let a = Digest::from(0).bytes(b"ab").bytes(b"c").finish();
         let b = Digest::from(0).bytes(b"a").bytes(b"bc").finish();
         assert_ne!(a, b);

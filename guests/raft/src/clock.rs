@@ -1,36 +1,36 @@
-//! The machine's clocks. Nothing else in this crate asks for the time.
+//! The guest's clocks. No other module of this crate reads the time.
 
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
-use crate::protocol::Moment;
+use crate::protocol::Timestamp;
 
-/// Both clocks of the machine.
+/// The monotonic clock and the wall clock.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
     start: Instant,
 }
 
 impl Clock {
-    /// The clocks; the steady one counts from now.
+    /// Creates a clock whose monotonic time starts at zero.
     pub fn new() -> Clock {
         Clock { start: now() }
     }
 
-    /// What the steady one shows.
+    /// Returns the monotonic time in nanoseconds.
     pub fn steady(&self) -> u64 {
         now().duration_since(self.start).as_nanos() as u64
     }
 
-    /// What they show.
-    pub fn moment(&self) -> Moment {
+    /// Reads both clocks.
+    pub fn timestamp(&self) -> Timestamp {
         #[expect(
             clippy::disallowed_methods,
-            reason = "this runs inside of the machine, whose time it is"
+            reason = "this runs in the guest, where time is virtual"
         )]
         let wall = SystemTime::now()
             .duration_since(UNIX_EPOCH)
             .unwrap_or_default();
-        Moment {
+        Timestamp {
             steady: self.steady(),
             wall: wall.as_nanos() as u64,
         }
@@ -45,7 +45,7 @@ impl Default for Clock {
 
 #[expect(
     clippy::disallowed_methods,
-    reason = "this runs inside of the machine, whose time it is"
+    reason = "this runs in the guest, where time is virtual"
 )]
 fn now() -> Instant {
     Instant::now()
@@ -56,10 +56,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_steady_clock_starts_at_nothing_and_does_not_go_back() {
+    fn the_monotonic_clock_does_not_go_back() {
         let clock = Clock::new();
-        let moments = [clock.moment(), clock.moment(), clock.moment()];
-        assert!(moments.is_sorted_by_key(|moment| moment.steady));
-        assert!(moments[0].wall > 0);
+        let times = [clock.timestamp(), clock.timestamp(), clock.timestamp()];
+        assert!(times.is_sorted_by_key(|moment| moment.steady));
+        assert!(times[0].wall > 0);
     }
 }

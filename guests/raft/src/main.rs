@@ -1,4 +1,5 @@
-//! `chaosrun-raft` serves; `chaosrun-raft client` is a client that records what it sees.
+//! The Raft example's executable: `chaosrun-raft` runs a server, and `chaosrun-raft client` runs
+//! the load generator.
 
 use std::process::ExitCode;
 
@@ -29,7 +30,8 @@ fn refuse(reason: &dyn std::fmt::Display) -> ExitCode {
     ExitCode::from(2)
 }
 
-/// A server whose disk is damaged exits with 3, so that a supervisor can tell that from other reasons.
+/// Reports a fatal server error. A damaged disk has its own exit code, 3, so that a supervisor can
+/// recognize it.
 fn stop(error: &ServerError) -> ExitCode {
     eprintln!("raft: {error}");
     lifecycle::send_event("server-stopped", &error.to_string());

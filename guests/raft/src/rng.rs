@@ -1,16 +1,16 @@
-//! A small generator of random numbers whose whole state is one word.
+//! A small seeded random number generator with one word of state.
 
-/// SplitMix64: enough for timeouts and tests, and nothing that needs secrecy.
+/// SplitMix64. It is good enough for timeouts and tests, but not cryptographically secure.
 #[derive(Clone, Debug)]
 pub struct Rng(u64);
 
 impl Rng {
-    /// A generator that begins at `seed`; equal seeds give equal numbers.
+    /// Creates a generator. Equal seeds produce equal sequences.
     pub fn new(seed: u64) -> Rng {
         Rng(seed)
     }
 
-    /// The next number.
+    /// Returns the next number.
     pub fn next_u64(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
@@ -19,12 +19,13 @@ impl Rng {
         z ^ (z >> 31)
     }
 
-    /// A number below `bound`, or 0 if that is 0. The bias is below 2^-32 for small bounds.
+    /// Returns a number below `bound`, or 0 if `bound` is 0. The bias is below 2^-32 for small
+    /// bounds.
     pub fn below(&mut self, bound: u64) -> u64 {
         ((u128::from(self.next_u64()) * u128::from(bound)) >> 64) as u64
     }
 
-    /// True in `num` of `den` cases.
+    /// Returns true with probability `num / den`.
     pub fn chance(&mut self, num: u64, den: u64) -> bool {
         self.below(den) < num
     }

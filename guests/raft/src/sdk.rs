@@ -1,45 +1,45 @@
-//! The assertions' thin layer: each goes to chaosrun, and in this crate's own tests the broken ones
-//! are also collected, so that a test can tell whether any broke.
+//! Thin wrappers around the SDK's assertions. In this crate's own tests they also record which
+//! assertions were reached and violated.
 
 #[cfg(test)]
 use std::cell::RefCell;
 
 #[cfg(test)]
 thread_local! {
-    static BROKEN: RefCell<Vec<&'static str>> = const { RefCell::new(Vec::new()) };
+    static VIOLATED: RefCell<Vec<&'static str>> = const { RefCell::new(Vec::new()) };
     static REACHED: RefCell<std::collections::BTreeSet<&'static str>> =
         const { RefCell::new(std::collections::BTreeSet::new()) };
 }
 
-/// Remembers, in tests, that an assertion was reached and whether it held.
+/// Records that an assertion was reached, and whether it held.
 #[cfg(test)]
 pub(crate) fn observe(holds: bool, message: &'static str) {
     REACHED.with_borrow_mut(|reached| {
         reached.insert(message);
     });
     if !holds {
-        BROKEN.with_borrow_mut(|broken| broken.push(message));
+        VIOLATED.with_borrow_mut(|broken| broken.push(message));
     }
 }
 
-/// Remembers nothing outside of tests.
+/// Does nothing outside tests.
 #[cfg(not(test))]
 #[inline(always)]
 pub(crate) fn observe(_holds: bool, _message: &'static str) {}
 
-/// The messages of the assertions that broke on this thread since the last call.
+/// Returns the messages of the assertions violated on this thread since the last call.
 #[cfg(test)]
-pub(crate) fn take_broken() -> Vec<&'static str> {
-    BROKEN.with_borrow_mut(std::mem::take)
+pub(crate) fn take_violated() -> Vec<&'static str> {
+    VIOLATED.with_borrow_mut(std::mem::take)
 }
 
-/// The messages of the assertions that were reached on this thread since the last call.
+/// Returns the messages of the assertions reached on this thread since the last call.
 #[cfg(test)]
 pub(crate) fn take_reached() -> std::collections::BTreeSet<&'static str> {
     REACHED.with_borrow_mut(std::mem::take)
 }
 
-/// It must hold whenever it is reached, and be reached.
+/// Asserts that this is reached, and that the condition holds every time.
 macro_rules! always {
     ($holds:expr, $message:literal, $details:tt) => {{
         let holds: bool = $holds;
@@ -48,7 +48,7 @@ macro_rules! always {
     }};
 }
 
-/// It must hold whenever it is reached, which may be never.
+/// Asserts that the condition holds every time this is reached, which may be never.
 macro_rules! always_if_reached {
     ($holds:expr, $message:literal, $details:tt) => {{
         let holds: bool = $holds;
@@ -61,7 +61,7 @@ macro_rules! always_if_reached {
     }};
 }
 
-/// It must hold at least once.
+/// Asserts that the condition holds at least once.
 macro_rules! sometimes {
     ($holds:expr, $message:literal, $details:tt) => {{
         let holds: bool = $holds;
@@ -76,7 +76,7 @@ macro_rules! sometimes {
     }};
 }
 
-/// It must be reached at least once.
+/// Asserts that this is reached at least once.
 macro_rules! reached {
     ($message:literal, $details:tt) => {{
         $crate::sdk::observe(true, $message);
@@ -86,9 +86,12 @@ macro_rules! reached {
 
 pub(crate) use {always, always_if_reached, reached, sometimes};
 
-/// Tells once more that something holds. A place in the source tells it only the first time in the life
-/// of a process, so each call makes a place of its own; call it about once a second at most.
-pub(crate) fn holds_again(message: &'static str, details: &chaosrun_sdk::serde_json::Value) {
+/// Reports a `sometimes` assertion as satisfied again. The SDK sends only the first success of a
+/// site, so each call leaks a new site. Call this at most about once per second.
+pub(crate) fn report_sometimes_again(
+    message: &'static str,
+    details: &chaosrun_sdk::serde_json::Value,
+) {
     use chaosrun_sdk::__private::{AssertSite, Kind};
     let site = AssertSite::new(
         Kind::Sometimes,

@@ -1,15 +1,15 @@
-//! What the environment says: who this is, who the servers are and where.
+//! Configuration from environment variables.
 //!
 //! | variable | meaning | default |
 //! |---|---|---|
-//! | `RAFT_SERVERS` | the servers, as names or `name=address:port`, parted by commas | hosts called `n` and a number |
-//! | `RAFT_NAME` | the name of this one | the host's name |
+//! | `RAFT_SERVERS` | the servers: comma-separated names or `name=address:port` | hosts named `n1`, `n2`, ... |
+//! | `RAFT_NAME` | the name of this node | the host name |
 //! | `RAFT_PORT` | the port of servers that are given by name | 7000 |
-//! | `RAFT_DISK` | the disk | `/dev/disk/by-id/virtio-data`, or `/dev/vda` if that is not there |
+//! | `RAFT_DISK` | the disk | `/dev/disk/by-id/virtio-data` if it exists, else `/dev/vda` |
 //! | `RAFT_BUG` | a planted bug, see [`crate::bugs`] | none |
-//! | `RAFT_PREVOTE` | `1` asks before elections | `0` |
-//! | `RAFT_WORKERS` | how many operations the client has under way at once | 4 |
-//! | `RAFT_PAUSE` | the longest pause between a worker's operations, in milliseconds | 160 |
+//! | `RAFT_PREVOTE` | `1` enables pre-vote | `0` |
+//! | `RAFT_WORKERS` | the number of concurrent client operations | 4 |
+//! | `RAFT_PAUSE` | the maximum pause between a worker's operations, in milliseconds | 160 |
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -18,61 +18,61 @@ use std::{env, fs};
 use crate::bugs::{Bugs, UnknownBug};
 use crate::protocol::NodeId;
 
-/// What the environment says.
+/// The configuration of a server or client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// The name of this one.
+    /// The name of this node.
     pub name: String,
-    /// The servers in the order of their names' numbers.
-    pub servers: Vec<Server>,
-    /// The disk.
+    /// The servers, in the order of their IDs.
+    pub servers: Vec<ServerAddress>,
+    /// The path of the disk.
     pub disk: PathBuf,
-    /// The planted bug.
+    /// The planted bug, if any.
     pub bugs: Bugs,
-    /// Whether servers ask before elections.
+    /// Whether servers run a pre-vote before elections.
     pub pre_vote: bool,
-    /// How many operations the client has under way at once.
+    /// The number of concurrent client operations.
     pub workers: u64,
-    /// The longest pause between a worker's operations, in milliseconds.
+    /// The maximum pause between a worker's operations, in milliseconds.
     pub pause: u64,
 }
 
-/// A server.
+/// The identity and address of a server.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Server {
-    /// Its number, from 1.
+pub struct ServerAddress {
+    /// The node ID, starting at 1.
     pub id: NodeId,
-    /// Its name.
+    /// The server's name.
     pub name: String,
-    /// Where it listens.
+    /// The address on which the server listens.
     pub address: SocketAddr,
 }
 
-/// What the environment says makes no sense.
+/// An invalid configuration.
 #[derive(Debug, thiserror::Error)]
 pub enum SettingsError {
-    /// A variable's value is no number, or none that is possible.
-    #[error("{0} is `{1}`, which is not a number that makes sense")]
+    /// A variable is not a number, or is out of range.
+    #[error("{0} is `{1}`, which is not a number in the valid range")]
     Number(&'static str, String),
-    /// A server's address is not known.
+    /// A server's address cannot be resolved.
     #[error("`{0}` is neither a host in /etc/hosts nor `name=address:port`")]
     Unknown(String),
-    /// There are no servers.
+    /// No servers are configured.
     #[error("no servers: set RAFT_SERVERS, or have hosts n1, n2, ... in /etc/hosts")]
     NoServers,
-    /// There is no such bug.
+    /// `RAFT_BUG` names an unknown bug.
     #[error(transparent)]
     Bug(#[from] UnknownBug),
 }
 
-/// How a variable of the environment is looked up.
+/// A function that looks up an environment variable.
 type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 impl Settings {
-    /// Reads the environment, the host's name and `/etc/hosts`.
+    /// Reads the configuration from the environment, the host name and `/etc/hosts`.
     ///
     /// # Errors
-    /// If they make no sense.
+    /// If the configuration is invalid.
     pub fn read() -> Result<Settings, SettingsError> {
         let text = |path: &str| fs::read_to_string(path).unwrap_or_default();
         let host = text("/proc/sys/kernel/hostname");
@@ -120,8 +120,8 @@ impl Settings {
         })
     }
 
-    /// The server that this one is.
-    pub fn me(&self) -> Option<&Server> {
+    /// This node's entry in the list of servers, if it is one.
+    pub fn me(&self) -> Option<&ServerAddress> {
         self.servers.iter().find(|server| server.name == self.name)
     }
 }
@@ -158,7 +158,7 @@ fn parse_hosts(text: &str) -> Vec<(String, IpAddr)> {
     hosts
 }
 
-/// The hosts that are called `n` and a number, in the order of the numbers.
+/// Returns the hosts whose names are `n` followed by a number, sorted by that number.
 fn numbered(hosts: &[(String, IpAddr)]) -> Vec<String> {
     let number = |name: &str| {
         name.strip_prefix('n')?
@@ -180,11 +180,11 @@ fn server(
     text: &str,
     hosts: &[(String, IpAddr)],
     port: u16,
-) -> Result<Server, SettingsError> {
+) -> Result<ServerAddress, SettingsError> {
     let (name, address) = match text.split_once('=') {
         Some((name, address)) => (name, address.parse().ok()),
         None => {
-            // A host has its own name also on the loopback, where nobody else would find it.
+            // Skip loopback entries for a host's own name, which other nodes could not reach.
             let mut own = hosts
                 .iter()
                 .filter(|(name, address)| name == text && !address.is_loopback());
@@ -196,7 +196,7 @@ fn server(
         }
     };
     let address = address.ok_or_else(|| SettingsError::Unknown(text.to_owned()))?;
-    Ok(Server {
+    Ok(ServerAddress {
         id,
         name: name.to_owned(),
         address,
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_no_sense_is_refused_by_name() {
+    fn errors_name_the_invalid_value() {
         for (name, value) in [
             ("RAFT_SERVERS", "nobody"),
             ("RAFT_BUG", "none-such"),

@@ -1,43 +1,43 @@
-//! What travels over a connection: frames of a length, a CRC-32C, and the content in postcard.
+//! The wire format: frames that consist of a length, a CRC-32C and a postcard-encoded payload.
 
 use crc32c::crc32c;
 use serde::{Deserialize, Serialize};
 
 use crate::protocol::{Message, NodeId, Reply, Request};
 
-/// The longest content of a frame, in bytes; a snapshot of the fullest state is shorter.
+/// The maximum payload of a frame, in bytes. The largest possible snapshot fits.
 pub const MAX_FRAME: usize = 1024 * 1024;
 const HEADER: usize = 8;
 
-/// One thing that is said on a connection.
+/// The payload of a frame.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Wire {
-    /// The first word between servers: who is calling.
+pub enum WireMessage {
+    /// The first frame between two servers, which identifies the one that connected.
     Hello(NodeId),
-    /// A server says something to another.
+    /// A Raft message between servers.
     Message(Message),
-    /// A client asks; the number comes back with the reply.
+    /// A client request, with an ID that the reply echoes.
     Request(u64, Request),
-    /// The answer.
+    /// The reply to the client request with this ID.
     Reply(u64, Reply),
 }
 
-/// A connection carries something that no server or client sends.
+/// An invalid frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WireError {
-    /// A frame is too long.
-    #[error("a frame of {0} bytes")]
+    /// The frame is longer than [`MAX_FRAME`].
+    #[error("a frame of {0} bytes is too long")]
     TooLong(usize),
-    /// A frame was changed on its way.
-    #[error("a frame with a wrong checksum")]
+    /// The checksum does not match the payload.
+    #[error("a frame has a wrong checksum")]
     Checksum,
-    /// A frame holds something else.
-    #[error("a frame that is none of ours")]
+    /// The payload cannot be decoded.
+    #[error("a frame cannot be decoded")]
     Content,
 }
 
-/// Adds a frame to what is to be sent.
-pub fn encode(wire: &Wire, out: &mut Vec<u8>) {
+/// Appends an encoded frame to `out`.
+pub fn encode(wire: &WireMessage, out: &mut Vec<u8>) {
     let start = out.len();
     out.extend([0; HEADER]);
     *out = postcard::to_extend(wire, std::mem::take(out)).expect("writing to memory cannot fail");
@@ -46,27 +46,27 @@ pub fn encode(wire: &Wire, out: &mut Vec<u8>) {
     header[4..].copy_from_slice(&crc32c(content).to_le_bytes());
 }
 
-/// Cuts what arrives into frames.
+/// Splits a byte stream into frames.
 #[derive(Debug, Default)]
-pub struct Decoder {
+pub struct FrameDecoder {
     bytes: Vec<u8>,
-    /// How many bytes at the beginning have been used.
+    /// The number of bytes at the start of `bytes` that are already decoded.
     used: usize,
 }
 
-impl Decoder {
-    /// Takes in what arrived.
+impl FrameDecoder {
+    /// Adds received bytes.
     pub fn feed(&mut self, bytes: &[u8]) {
         self.bytes.drain(..self.used);
         self.used = 0;
         self.bytes.extend(bytes);
     }
 
-    /// The next frame's content, if it is there whole.
+    /// Returns the payload of the next frame, or `None` if the frame is incomplete.
     ///
     /// # Errors
-    /// If it is none. The connection is then of no more use.
-    pub fn next_frame(&mut self) -> Result<Option<Wire>, WireError> {
+    /// If the frame is invalid. The connection is unusable afterwards.
+    pub fn next_frame(&mut self) -> Result<Option<WireMessage>, WireError> {
         let rest = &self.bytes[self.used..];
         let Some(header) = rest.get(..HEADER) else {
             return Ok(None);
@@ -92,16 +92,16 @@ impl Decoder {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::{Body, Op};
+    use crate::protocol::{MessageBody, Op};
 
-    fn samples() -> Vec<Wire> {
+    fn samples() -> Vec<WireMessage> {
         let op = Op::Put {
             key: "k".into(),
             value: vec![1; 300],
         };
         vec![
-            Wire::Hello(3),
-            Wire::Request(
+            WireMessage::Hello(3),
+            WireMessage::Request(
                 7,
                 Request {
                     session: 1,
@@ -109,19 +109,19 @@ mod tests {
                     op,
                 },
             ),
-            Wire::Message(Message {
+            WireMessage::Message(Message {
                 term: 4,
-                body: Body::VoteReply {
+                body: MessageBody::VoteReply {
                     granted: true,
                     pre: false,
                 },
             }),
-            Wire::Reply(7, Reply::NotLeader(Some(2))),
+            WireMessage::Reply(7, Reply::NotLeader(Some(2))),
         ]
     }
 
     #[test]
-    fn a_frame_is_its_length_the_crc_32c_and_bytes_behind_their_length() {
+    fn a_frame_has_the_documented_layout() {
         let op = Op::Cas {
             key: "k".into(),
             expect: Some(vec![1, 2]),
@@ -133,7 +133,7 @@ mod tests {
             op,
         };
         let mut bytes = Vec::new();
-        encode(&Wire::Request(7, request), &mut bytes);
+        encode(&WireMessage::Request(7, request), &mut bytes);
         assert_eq!(bytes[..4], [12, 0, 0, 0]);
         assert_eq!(bytes[4..8], 0xa566_4635u32.to_le_bytes());
         assert_eq!(bytes[8..], [2, 7, 1, 2, 2, 1, b'k', 1, 2, 1, 2, 0]);
@@ -146,7 +146,7 @@ mod tests {
         let mut bytes = Vec::new();
         samples().iter().for_each(|wire| encode(wire, &mut bytes));
         for size in [1, 3, 7, 64, 1000] {
-            let mut decoder = Decoder::default();
+            let mut decoder = FrameDecoder::default();
             let mut seen = Vec::new();
             for piece in bytes.chunks(size) {
                 decoder.feed(piece);
@@ -165,7 +165,7 @@ mod tests {
         for bit in 0..bytes.len() * 8 {
             let mut changed = bytes.clone();
             changed[bit / 8] ^= 1 << (bit % 8);
-            let mut decoder = Decoder::default();
+            let mut decoder = FrameDecoder::default();
             decoder.feed(&changed);
             assert!(!matches!(decoder.next_frame(), Ok(Some(_))), "bit {bit}");
         }
@@ -173,7 +173,7 @@ mod tests {
 
     #[test]
     fn lengths_are_bounded() {
-        let mut decoder = Decoder::default();
+        let mut decoder = FrameDecoder::default();
         decoder.feed(&[0xff; 8]);
         assert_eq!(decoder.next_frame(), Err(WireError::TooLong(0xffff_ffff)));
     }

@@ -1,6 +1,6 @@
-//! Writes to and reads from a Redis server that knows nothing of chaosrun, through whatever happens to
-//! the server and the network between, and records what it asked and what it was told as the history
-//! `redis`. Each value is written once only, so that a read tells which write it saw.
+//! A client that tests an unmodified Redis server under faults. It reads and writes keys and
+//! records the operations as the history `redis`. Each value is written only once, so that a read
+//! identifies the write that it saw.
 //!
 //! ```text
 //! chaosrun-redis ADDRESS:PORT
@@ -19,42 +19,42 @@ use chaosrun_sdk::{
 };
 use serde_json::json;
 
-use resp::{Connection, Failure, Reply};
+use resp::{CallError, RespConnection, RespReply};
 
 /// The history's name.
 const HISTORY: &str = "redis";
 
-/// How many keys there are.
+/// The number of keys.
 const KEYS: u64 = 5;
 
-/// How long the client waits between operations.
+/// The delay between operations.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// How long the client waits before it tries to connect again.
+/// The delay before the next connection attempt.
 const RETRY: Duration = Duration::from_millis(200);
 
-/// How an operation ended.
+/// The outcome of a command.
 #[derive(Debug, PartialEq, Eq)]
-enum End {
-    /// The server carried it out and said so.
-    Done(Reply),
-    /// The server has not carried it out and will not.
+enum Completion {
+    /// The server executed the command and replied.
+    Done(RespReply),
+    /// The server did not execute the command and never will.
     NotDone,
-    /// Nobody knows.
+    /// The command may or may not have been executed.
     Unknown,
 }
 
-struct Client {
+struct RedisClient {
     server: SocketAddr,
-    connection: Option<Connection>,
-    /// The number under which operations are recorded.
+    connection: Option<RespConnection>,
+    /// The process ID under which operations are recorded in the history.
     process: u64,
     /// The last value that was written.
     value: u64,
-    /// What the server acknowledged last for each key.
+    /// The last acknowledged value of each key.
     acknowledged: [Option<u64>; KEYS as usize],
-    /// What was written without an answer for each key. It may still arrive, even after later writes:
-    /// the kernel goes on sending on a connection that the client has given up.
+    /// The unacknowledged writes of each key. They can still take effect, even after later writes,
+    /// because the kernel keeps sending on a connection that the client has abandoned.
     uncertain: [BTreeSet<u64>; KEYS as usize],
     lost_connections: u64,
     answers: u64,
@@ -66,8 +66,8 @@ fn main() -> ExitCode {
         eprintln!("usage: chaosrun-redis ADDRESS:PORT, not {argument:?}");
         return ExitCode::from(2);
     };
-    let mut client = Client::new(server);
-    while !client.is_served() {
+    let mut client = RedisClient::new(server);
+    while !client.responds_to_ping() {
         sleep(RETRY);
     }
     println!("client ready");
@@ -78,7 +78,7 @@ fn main() -> ExitCode {
     }
 }
 
-impl Client {
+impl RedisClient {
     fn new(server: SocketAddr) -> Self {
         Self {
             server,
@@ -92,12 +92,12 @@ impl Client {
         }
     }
 
-    /// Whether the server answers.
-    fn is_served(&mut self) -> bool {
-        matches!(self.ask(&["PING"]), End::Done(Reply::Status(text)) if text == "PONG")
+    /// Whether the server replies to `PING`.
+    fn responds_to_ping(&mut self) -> bool {
+        matches!(self.call(&["PING"]), Completion::Done(RespReply::Status(text)) if text == "PONG")
     }
 
-    /// Does one operation on one key.
+    /// Reads or writes a random key.
     fn step(&mut self) {
         let key = random::below(KEYS);
         if random::below(2) == 0 {
@@ -111,19 +111,19 @@ impl Client {
         self.value += 1;
         let (key, value) = (format!("k{number}"), self.value);
         history::invoke(HISTORY, self.process, "write", Some(&key), &value);
-        match self.ask(&["SET", &key, &value.to_string()]) {
-            End::Done(Reply::Status(_)) => {
+        match self.call(&["SET", &key, &value.to_string()]) {
+            Completion::Done(RespReply::Status(_)) => {
                 history::ok(HISTORY, self.process, "write", Some(&key), &value);
                 self.acknowledged[number as usize] = Some(value);
                 self.answered();
             }
-            End::Done(_) | End::NotDone => {
+            Completion::Done(_) | Completion::NotDone => {
                 history::fail(HISTORY, self.process, "write", Some(&key), &value);
             }
-            End::Unknown => {
+            Completion::Unknown => {
                 history::info(HISTORY, self.process, "write", Some(&key), &value);
                 self.uncertain[number as usize].insert(value);
-                // The write may still happen, at any time; another process goes on.
+                // The write can still take effect at any time, so continue as a new process.
                 self.process += 1;
             }
         }
@@ -132,10 +132,10 @@ impl Client {
     fn read(&mut self, number: u64) {
         let key = format!("k{number}");
         history::invoke(HISTORY, self.process, "read", Some(&key), &());
-        let value = match self.ask(&["GET", &key]) {
-            End::Done(Reply::Text(text)) => text.parse().ok(),
-            End::Done(Reply::Nothing) => None,
-            // A read that nobody answered has changed nothing.
+        let value = match self.call(&["GET", &key]) {
+            Completion::Done(RespReply::Text(text)) => text.parse().ok(),
+            Completion::Done(RespReply::Nil) => None,
+            // A read without a reply has no effect, so it can be recorded as failed.
             _ => return history::fail(HISTORY, self.process, "read", Some(&key), &()),
         };
         history::ok(HISTORY, self.process, "read", Some(&key), &value);
@@ -158,30 +158,30 @@ impl Client {
         publish("answers", self.answers);
     }
 
-    /// Sends a command and waits for the reply, over the old connection or a new one.
-    fn ask(&mut self, command: &[&str]) -> End {
+    /// Sends a command and waits for the reply, connecting first if necessary.
+    fn call(&mut self, command: &[&str]) -> Completion {
         let connection = match &mut self.connection {
             Some(connection) => connection,
-            None => match Connection::open(self.server) {
+            None => match RespConnection::open(self.server) {
                 Ok(connection) => self.connection.insert(connection),
                 Err(_) => {
                     assert_reachable!("the server cannot be reached");
                     sleep(RETRY);
-                    return End::NotDone;
+                    return Completion::NotDone;
                 }
             },
         };
-        match connection.ask(command) {
-            // As long as it reads its file, Redis refuses everything with LOADING.
-            Ok(Reply::Error(_)) => End::NotDone,
-            Ok(reply) => End::Done(reply),
+        match connection.call(command) {
+            // While Redis loads its data file, it rejects every command with LOADING.
+            Ok(RespReply::Error(_)) => Completion::NotDone,
+            Ok(reply) => Completion::Done(reply),
             Err(failure) => {
                 assert_reachable!("a connection is lost");
                 self.connection = None;
                 self.lost_connections += 1;
                 match failure {
-                    Failure::NotSent => End::NotDone,
-                    Failure::NoReply => End::Unknown,
+                    CallError::NotSent => Completion::NotDone,
+                    CallError::NoReply => Completion::Unknown,
                 }
             }
         }

@@ -1,72 +1,72 @@
-//! Redis's protocol, as far as the client needs it: commands as arrays of texts, and simple replies
-//! (RESP 2, "Redis serialization protocol specification").
+//! The subset of the Redis protocol that the client needs: commands as arrays of bulk strings, and
+//! scalar replies (RESP 2, "Redis serialization protocol specification").
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-/// How long the server may take for anything. Reading its file after a restart is answered at once
-/// with an error, so that this is only about the network and the disk.
-const PATIENCE: Duration = Duration::from_secs(1);
+/// The connect, read and write timeout. It only has to cover network and disk delays, because Redis
+/// replies immediately with an error while it loads its data file.
+const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The longest reply that is understood, in bytes.
+/// The maximum length of a reply, in bytes.
 const REPLY_MAX: u64 = 4096;
 
-/// What the server replies.
+/// A reply from the server.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Reply {
-    /// A status, such as `OK`.
+pub enum RespReply {
+    /// A simple string such as `OK`, or an integer.
     Status(String),
-    /// An error, with its kind in front.
+    /// An error message, which starts with the error's kind.
     Error(String),
-    /// A text.
+    /// A bulk string.
     Text(String),
-    /// There is no such thing.
-    Nothing,
+    /// The null bulk string: the key does not exist.
+    Nil,
 }
 
-/// Why there is no reply.
+/// The reason why a command got no reply.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Failure {
-    /// Nothing of the command has left.
+pub enum CallError {
+    /// The command was not sent completely, so the server cannot execute it.
     NotSent,
-    /// The server may have seen the command.
+    /// The server may have received the command.
     NoReply,
 }
 
 /// A connection to the server.
 #[derive(Debug)]
-pub struct Connection {
+pub struct RespConnection {
     stream: BufReader<TcpStream>,
 }
 
-impl Connection {
-    /// Connects.
+impl RespConnection {
+    /// Connects to the server.
     ///
     /// # Errors
-    /// The server does not answer in time, or refuses.
+    /// If the connection is refused or times out.
     pub fn open(server: SocketAddr) -> io::Result<Self> {
-        let stream = TcpStream::connect_timeout(&server, PATIENCE)?;
+        let stream = TcpStream::connect_timeout(&server, TIMEOUT)?;
         stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(PATIENCE))?;
-        stream.set_write_timeout(Some(PATIENCE))?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
+        stream.set_write_timeout(Some(TIMEOUT))?;
         Ok(Self {
             stream: BufReader::new(stream),
         })
     }
 
-    /// Sends a command and reads the reply. After a failure the connection is of no use any more.
+    /// Sends a command and reads the reply. The connection is unusable after an error.
     ///
     /// # Errors
-    /// The connection broke, or the reply did not come in time or is not one.
-    pub fn ask(&mut self, command: &[&str]) -> Result<Reply, Failure> {
+    /// If the connection breaks, or the reply is late or malformed.
+    pub fn call(&mut self, command: &[&str]) -> Result<RespReply, CallError> {
         let command = encoded(command);
         match self.stream.get_mut().write(&command) {
             Ok(length) if length == command.len() => {}
-            // A part of a command is none; Redis drops it when the connection ends.
-            _ => return Err(Failure::NotSent),
+            // Redis discards a partial command when the connection closes.
+            _ => return Err(CallError::NotSent),
         }
-        read_reply(&mut self.stream).map_err(|_| Failure::NoReply)
+        read_reply(&mut self.stream).map_err(|_| CallError::NoReply)
     }
 }
 
@@ -78,14 +78,14 @@ fn encoded(command: &[&str]) -> Vec<u8> {
     text.into_bytes()
 }
 
-fn read_reply(stream: &mut impl BufRead) -> io::Result<Reply> {
+fn read_reply(stream: &mut impl BufRead) -> io::Result<RespReply> {
     let line = line(stream)?;
     let bad = || io::Error::from(io::ErrorKind::InvalidData);
     let rest = line.get(1..).ok_or_else(bad)?.to_owned();
     match line.as_bytes()[0] {
-        b'+' | b':' => Ok(Reply::Status(rest)),
-        b'-' => Ok(Reply::Error(rest)),
-        b'$' if rest == "-1" => Ok(Reply::Nothing),
+        b'+' | b':' => Ok(RespReply::Status(rest)),
+        b'-' => Ok(RespReply::Error(rest)),
+        b'$' if rest == "-1" => Ok(RespReply::Nil),
         b'$' => {
             let length: u64 = rest.parse().map_err(|_| bad())?;
             if length > REPLY_MAX {
@@ -97,13 +97,13 @@ fn read_reply(stream: &mut impl BufRead) -> io::Result<Reply> {
             if text.len() as u64 != length {
                 return Err(bad());
             }
-            Ok(Reply::Text(String::from_utf8(text).map_err(|_| bad())?))
+            Ok(RespReply::Text(String::from_utf8(text).map_err(|_| bad())?))
         }
         _ => Err(bad()),
     }
 }
 
-/// A line without its end.
+/// Reads a line and strips its CRLF.
 fn line(stream: &mut impl BufRead) -> io::Result<String> {
     let mut line = String::new();
     stream.take(REPLY_MAX).read_line(&mut line)?;
@@ -116,7 +116,7 @@ fn line(stream: &mut impl BufRead) -> io::Result<String> {
 mod tests {
     use super::*;
 
-    fn reply(text: &str) -> Option<Reply> {
+    fn reply(text: &str) -> Option<RespReply> {
         read_reply(&mut text.as_bytes()).ok()
     }
 
@@ -127,18 +127,18 @@ mod tests {
 
     #[test]
     fn replies_are_understood() {
-        assert_eq!(reply("+OK\r\n"), Some(Reply::Status("OK".into())));
+        assert_eq!(reply("+OK\r\n"), Some(RespReply::Status("OK".into())));
         assert_eq!(
             reply("-LOADING x\r\n"),
-            Some(Reply::Error("LOADING x".into()))
+            Some(RespReply::Error("LOADING x".into()))
         );
-        assert_eq!(reply("$2\r\n12\r\n"), Some(Reply::Text("12".into())));
-        assert_eq!(reply("$0\r\n\r\n"), Some(Reply::Text(String::new())));
-        assert_eq!(reply("$-1\r\n"), Some(Reply::Nothing));
+        assert_eq!(reply("$2\r\n12\r\n"), Some(RespReply::Text("12".into())));
+        assert_eq!(reply("$0\r\n\r\n"), Some(RespReply::Text(String::new())));
+        assert_eq!(reply("$-1\r\n"), Some(RespReply::Nil));
     }
 
     #[test]
-    fn what_is_cut_off_or_garbage_is_no_reply() {
+    fn truncated_or_malformed_replies_are_rejected() {
         let good = "$2\r\n12\r\n";
         for length in 0..good.len() {
             assert_eq!(reply(&good[..length]), None, "{length}");

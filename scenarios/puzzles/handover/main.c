@@ -1,4 +1,4 @@
-/* Double-checked initialisation that says too early that it is done. It knows nothing of chaosrun. */
+/* Double-checked locking that sets its flag before its value. The program does not use the SDK. */
 #include <pthread.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -9,12 +9,12 @@ static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 static volatile int made, value;
 
 static void *use(void *unused) {
-    /* Something that takes time, so that threads seldom meet where it matters. */
+    /* Burn CPU time, so that threads rarely overlap at the racy step. */
     for (volatile int i = 0; i < 200; i++) {}
     if (!made) {
         pthread_mutex_lock(&lock);
         if (!made) {
-            /* The wrong way round. */
+            /* The bug: these two stores are in the wrong order. */
             made = 1;
             value = ANSWER;
         }

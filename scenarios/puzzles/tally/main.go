@@ -1,4 +1,4 @@
-// Goroutines that count in one place: each step is atomic, but the two together are not. It knows nothing of chaosrun.
+// A lost update: each load and store is atomic, but the increment is not. The program does not use the SDK.
 package main
 
 import (
@@ -8,7 +8,7 @@ import (
 
 const workers, steps = 3, 40
 
-// compute takes time, so that goroutines seldom meet where it matters.
+// compute burns CPU time, so that goroutines rarely overlap at the racy step.
 //
 //go:noinline
 func compute() (sum int) {

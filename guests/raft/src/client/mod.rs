@@ -1,10 +1,10 @@
-//! The client: a few workers that read, write and compare-and-set a few keys, and record what they asked
-//! and what they were told as the history `kv`.
+//! The load generator: workers that read, write and compare-and-set a few keys, and record their
+//! operations as the history `kv`.
 //!
-//! A worker has one operation under way at a time. If nobody knows whether it happened, its number is
-//! given up and the worker goes on with a new one, as histories want it.
+//! Each worker has one operation outstanding. If its outcome is unknown, the worker continues under
+//! a new process ID, as Jepsen-style histories require.
 
-mod link;
+mod connection;
 mod values;
 mod worker;
 
@@ -17,23 +17,23 @@ use std::time::Duration;
 use chaosrun_sdk::{lifecycle, random};
 use serde_json::json;
 
-use self::worker::Worker;
+use self::worker::ClientWorker;
 use crate::settings::Settings;
 
-/// How long the client waits for the first answer before it counts as ready all the same.
+/// The client signals readiness after this long even if no server has replied.
 const READY_AFTER: Duration = Duration::from_secs(10);
 
-/// What the workers share.
+/// State that all workers share.
 #[derive(Debug, Default)]
-struct Shared {
-    /// How many operations were answered.
+struct ClientState {
+    /// The number of completed operations.
     answered: AtomicU64,
-    /// Whether the client has said that it is ready.
+    /// Whether the client has signaled readiness.
     ready: AtomicBool,
 }
 
-impl Shared {
-    /// Says, the first time, that the client is ready.
+impl ClientState {
+    /// Signals readiness on the first call, and does nothing afterwards.
     fn ready(&self, why: &str) {
         if !self.ready.swap(true, std::sync::atomic::Ordering::Relaxed) {
             lifecycle::setup_complete(&json!({ "client": why }));
@@ -41,19 +41,20 @@ impl Shared {
     }
 }
 
-/// Works until the machine stops.
+/// Runs the workers forever. Returns only if one cannot be started.
 pub fn run(settings: &Settings) -> ExitCode {
-    let shared = Arc::new(Shared::default());
+    let shared = Arc::new(ClientState::default());
     println!("raft: client of {} servers", settings.servers.len());
-    // Values are different from those of the client's life before, if it is started again.
-    let life = random::u64() & 0xffff;
+    // A random prefix keeps written values distinct from those written before a restart of the
+    // client.
+    let incarnation = random::u64() & 0xffff;
     for number in 0..settings.workers {
-        let worker = Worker::new(settings, number, life, Arc::clone(&shared));
+        let worker = ClientWorker::new(settings, number, incarnation, Arc::clone(&shared));
         let spawned = thread::Builder::new()
             .stack_size(256 * 1024)
             .spawn(move || worker.work());
         if let Err(error) = spawned {
-            eprintln!("raft: no thread for worker {number}: {error}");
+            eprintln!("raft: cannot start worker {number}: {error}");
             return ExitCode::FAILURE;
         }
     }

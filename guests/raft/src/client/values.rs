@@ -1,6 +1,7 @@
-//! Values: a number, and bytes that follow from it, so that a value that was mixed up is noticed.
+//! Self-validating values: a number followed by bytes derived from it, so that corruption is
+//! detectable.
 
-/// The bytes that stand for `number`. Some are longer than a sector of a disk.
+/// Encodes `number` as a value. Some values are longer than a disk sector.
 pub fn bytes_of(number: u64) -> Vec<u8> {
     let length = if number % 4 == 3 {
         700 + number % 600
@@ -12,14 +13,15 @@ pub fn bytes_of(number: u64) -> Vec<u8> {
     let mut word = number;
     while bytes.len() < end {
         bytes.extend(word.to_le_bytes());
-        // The multiplier of Knuth's MMIX; it is odd, so that what follows a number is its own.
+        // The multiplier of Knuth's MMIX generator. It is odd, so different numbers yield different
+        // sequences.
         word = word.wrapping_add(1).wrapping_mul(6_364_136_223_846_793_005);
     }
     bytes.truncate(end);
     bytes
 }
 
-/// The number for which `bytes` stand, if they are all as they should be.
+/// Decodes a value. Returns `None` if it is corrupt.
 pub fn number_of(bytes: &[u8]) -> Option<u64> {
     let number = u64::from_le_bytes(bytes.get(..8)?.try_into().ok()?);
     (bytes == bytes_of(number)).then_some(number)

@@ -1,4 +1,5 @@
-//! One worker: an operation after the other, each until it is known how it ended or time is up.
+//! A client worker, which runs operations sequentially and retries each until it completes or times
+//! out.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -8,72 +9,78 @@ use std::time::Duration;
 use chaosrun_sdk::{history, publish, random};
 use serde_json::{Value, json};
 
-use super::Shared;
-use super::link::Link;
+use super::ClientState;
+use super::connection::ClientConnection;
 use super::values::{bytes_of, number_of};
 use crate::clock::Clock;
 use crate::protocol::{Op, Outcome, Reply, Request};
 use crate::sdk::{always, sometimes};
-use crate::settings::{Server, Settings};
+use crate::settings::{ServerAddress, Settings};
 
 /// The name of the history.
 const HISTORY: &str = "kv";
-/// How long an operation is tried, in nanoseconds.
+/// How long an operation is retried, in nanoseconds.
 const GIVE_UP_AFTER: u64 = 1_500_000_000;
-/// How many keys there are.
+/// The number of keys.
 const KEYS: u64 = 3;
-/// Between numbers of processes and of values of different workers.
-const APART: u64 = 1_000_000;
+/// The distance between the ranges of process IDs, and of values, that different workers use.
+const WORKER_STRIDE: u64 = 1_000_000;
 
-/// A worker.
+/// The state of one worker thread.
 #[derive(Debug)]
-pub struct Worker {
-    servers: Vec<Server>,
+pub struct ClientWorker {
+    servers: Vec<ServerAddress>,
     pause: u64,
-    /// The server that is asked next.
+    /// The index of the server that gets the next request.
     target: usize,
-    link: Option<Link>,
+    link: Option<ClientConnection>,
     clock: Clock,
-    shared: Arc<Shared>,
-    /// The number under which operations are recorded.
+    shared: Arc<ClientState>,
+    /// The process ID under which operations are recorded in the history.
     process: u64,
     session: u64,
     sequence: u64,
     /// The next value to write.
     next: u64,
-    /// The value that was last seen of each key.
+    /// The last value seen for each key, which a compare-and-set uses as its expected value.
     seen: [Option<u64>; KEYS as usize],
 }
 
-/// How an operation ended.
-enum End {
-    /// It happened, with this outcome.
+/// How an operation completed.
+enum Completion {
+    /// The operation took effect with this outcome.
     Done(Outcome),
-    /// It did not happen and never will.
+    /// The operation did not take effect and never will.
     NotDone,
-    /// Nobody knows.
+    /// The operation may or may not take effect.
     Unknown,
 }
 
-impl Worker {
-    /// The worker `number` in the client's life `life`.
-    pub fn new(settings: &Settings, number: u64, life: u64, shared: Arc<Shared>) -> Worker {
-        Worker {
+impl ClientWorker {
+    /// Creates worker `number`. `incarnation` distinguishes this start of the client from earlier
+    /// ones.
+    pub fn new(
+        settings: &Settings,
+        number: u64,
+        incarnation: u64,
+        shared: Arc<ClientState>,
+    ) -> ClientWorker {
+        ClientWorker {
             servers: settings.servers.clone(),
             pause: settings.pause,
             target: number as usize % settings.servers.len(),
             link: None,
             clock: Clock::new(),
             shared,
-            process: number * APART,
+            process: number * WORKER_STRIDE,
             session: random::u64(),
             sequence: 0,
-            next: (life << 32) + number * APART + 1,
+            next: (incarnation << 32) + number * WORKER_STRIDE + 1,
             seen: [None; KEYS as usize],
         }
     }
 
-    /// Works for ever.
+    /// Runs operations forever.
     pub fn work(mut self) {
         loop {
             self.operate();
@@ -81,8 +88,8 @@ impl Worker {
         }
     }
 
-    /// Does one operation. Now and then it begins with any server, as behind a load balancer: who only ever
-    /// asks the newest leader never hears from one that has been replaced.
+    /// Runs one operation. One in four starts at a random server, as behind a load balancer,
+    /// because a client that only talks to the newest leader never exposes a deposed one.
     fn operate(&mut self) {
         if random::below(4) == 0 {
             self.target = random::below(self.servers.len() as u64) as usize;
@@ -109,7 +116,7 @@ impl Worker {
         match self.perform(Op::Get {
             key: key.to_owned(),
         }) {
-            End::Done(Outcome::Value(bytes)) => {
+            Completion::Done(Outcome::Value(bytes)) => {
                 let value = bytes.as_deref().map(number_of);
                 always!(value != Some(None), "a value is read as it was written", {
                     "key": key, "bytes": bytes.as_ref().map_or(0, Vec::len)
@@ -119,7 +126,7 @@ impl Worker {
                 history::ok(HISTORY, self.process, "read", Some(key), &value);
                 self.answered();
             }
-            // A read that nobody answered has changed nothing.
+            // A read without a reply has no effect, so it can be recorded as failed.
             _ => history::fail(HISTORY, self.process, "read", Some(key), &Value::Null),
         }
     }
@@ -131,7 +138,7 @@ impl Worker {
             value: bytes_of(value),
         };
         let end = self.perform(op);
-        if matches!(end, End::Done(Outcome::Written)) {
+        if matches!(end, Completion::Done(Outcome::Written)) {
             self.seen[number] = Some(value);
         }
         self.record(end, "write", key, &json!(value));
@@ -147,7 +154,7 @@ impl Worker {
             value: bytes_of(value),
         };
         let end = self.perform(op);
-        if let End::Done(outcome) = &end {
+        if let Completion::Done(outcome) = &end {
             let swapped = *outcome == Outcome::Written;
             sometimes!(swapped, "a compare-and-set finds what it expects", { "key": key });
             sometimes!(!swapped, "a compare-and-set finds something else", { "key": key });
@@ -156,20 +163,20 @@ impl Worker {
         self.record(end, "cas", key, &both);
     }
 
-    fn record(&mut self, end: End, f: &str, key: &str, value: &Value) {
+    fn record(&mut self, end: Completion, f: &str, key: &str, value: &Value) {
         match end {
-            End::Done(Outcome::Written) => {
+            Completion::Done(Outcome::Written) => {
                 history::ok(HISTORY, self.process, f, Some(key), value);
                 self.answered();
             }
-            End::Done(_) => {
+            Completion::Done(_) => {
                 history::fail(HISTORY, self.process, f, Some(key), value);
                 self.answered();
             }
-            End::NotDone => history::fail(HISTORY, self.process, f, Some(key), value),
-            End::Unknown => {
+            Completion::NotDone => history::fail(HISTORY, self.process, f, Some(key), value),
+            Completion::Unknown => {
                 history::info(HISTORY, self.process, f, Some(key), value);
-                // This process has an operation under way for ever; the worker goes on as another.
+                // The operation stays open forever, so the worker continues as a new process.
                 self.process += 1;
                 self.session = random::u64();
                 self.sequence = 0;
@@ -182,8 +189,8 @@ impl Worker {
         publish("operations", self.shared.answered.fetch_add(1, Relaxed) + 1);
     }
 
-    /// Asks one server after the other until one answers or time is up.
-    fn perform(&mut self, op: Op) -> End {
+    /// Tries the servers in turn until one completes the operation or the time limit expires.
+    fn perform(&mut self, op: Op) -> Completion {
         self.sequence += 1;
         let request = Request {
             session: self.session,
@@ -195,70 +202,72 @@ impl Worker {
         let mut tries = 0;
         while self.clock.steady() < give_up_at {
             tries += 1;
-            match self.ask(&request) {
-                Ask::Answer(Reply::Done(outcome)) => {
+            match self.call(&request) {
+                CallResult::Replied(Reply::Done(outcome)) => {
                     sometimes!(tries > 1, "an operation succeeds when it is tried again", {
                         "tries": tries
                     });
-                    return End::Done(outcome);
+                    return Completion::Done(outcome);
                 }
-                Ask::Answer(Reply::NotLeader(Some(leader))) => self.go_to(leader),
-                Ask::Answer(Reply::Refused) if !may_have_happened => return End::NotDone,
-                Ask::Answer(Reply::Unknown) | Ask::Silence => {
+                CallResult::Replied(Reply::NotLeader(Some(leader))) => self.redirect_to(leader),
+                CallResult::Replied(Reply::Refused) if !may_have_happened => {
+                    return Completion::NotDone;
+                }
+                CallResult::Replied(Reply::Unknown) | CallResult::NoReply => {
                     may_have_happened = true;
-                    self.go_on();
+                    self.try_next_server();
                 }
-                Ask::Answer(_) | Ask::Nobody => self.go_on(),
+                CallResult::Replied(_) | CallResult::NotConnected => self.try_next_server(),
             }
         }
         if may_have_happened {
-            End::Unknown
+            Completion::Unknown
         } else {
-            End::NotDone
+            Completion::NotDone
         }
     }
 
-    fn go_to(&mut self, leader: u64) {
+    fn redirect_to(&mut self, leader: u64) {
         let found = self.servers.iter().position(|server| server.id == leader);
         match found {
             Some(target) if target != self.target => {
                 self.target = target;
                 self.link = None;
             }
-            _ => self.go_on(),
+            _ => self.try_next_server(),
         }
     }
 
-    /// Turns to the next server, after a moment in which a leader may be found.
-    fn go_on(&mut self) {
+    /// Switches to the next server, after a short delay in which a leader may be elected.
+    fn try_next_server(&mut self) {
         thread::sleep(Duration::from_millis(20));
         self.target = (self.target + 1) % self.servers.len();
         self.link = None;
     }
 
-    fn ask(&mut self, request: &Request) -> Ask {
+    fn call(&mut self, request: &Request) -> CallResult {
         if self.link.is_none() {
-            self.link = Link::connect(self.servers[self.target].address).ok();
+            self.link = ClientConnection::connect(self.servers[self.target].address).ok();
         }
         let Some(link) = &mut self.link else {
-            return Ask::Nobody;
+            return CallResult::NotConnected;
         };
-        match link.ask(request) {
-            Ok(reply) => Ask::Answer(reply),
+        match link.call(request) {
+            Ok(reply) => CallResult::Replied(reply),
             Err(_) => {
                 self.link = None;
-                Ask::Silence
+                CallResult::NoReply
             }
         }
     }
 }
 
-/// What came of a question.
-enum Ask {
-    /// An answer.
-    Answer(Reply),
-    /// It was asked, and there was no answer.
-    Silence,
-    /// Nobody was there to be asked.
-    Nobody,
+/// The result of sending a request to one server.
+enum CallResult {
+    /// The server replied.
+    Replied(Reply),
+    /// The request was sent, but no reply arrived.
+    NoReply,
+    /// The connection failed, so the request was not sent.
+    NotConnected,
 }

@@ -1,15 +1,16 @@
-//! Terms, votes and elections (Raft, section 5.2; pre-votes: section 9.6 of the dissertation).
+//! Terms, votes and leader election (section 5.2 of the Raft paper; pre-vote: section 9.6 of the
+//! dissertation).
 
 use std::collections::BTreeSet;
 
-use super::node::{Node, Note, Reads, Role};
-use super::types::{Body, Index, Message, NodeId, Record, Reply, Term};
+use super::node::{Node, NodeEvent, RaftRole, ReadMode};
+use super::types::{Index, Message, MessageBody, NodeId, Record, Reply, Term};
 use crate::bugs::Bug;
 use crate::sdk::{always, sometimes};
 
 impl Node {
-    /// Waits a random while for a leader before standing for election.
-    pub(super) fn await_leader(&mut self) {
+    /// Restarts the election timer with a random timeout.
+    pub(super) fn reset_election_timer(&mut self) {
         let spread = self
             .config
             .election_max
@@ -18,27 +19,27 @@ impl Node {
         self.election_at = self.now.steady.saturating_add(wait);
     }
 
-    /// A vote request that is not heard at all, as the leader was there a moment ago: leases rest on
-    /// that, and pre-votes too.
-    pub(super) fn is_disturbance(&self, message: &Message) -> bool {
-        let Body::Vote { pre, .. } = message.body else {
+    /// Whether to ignore a vote request because a leader was heard from within the minimum election
+    /// timeout. Leases and pre-vote both depend on this.
+    pub(super) fn is_disruptive_vote(&self, message: &Message) -> bool {
+        let MessageBody::Vote { pre, .. } = message.body else {
             return false;
         };
-        let minds = pre || self.config.reads == Reads::Lease;
+        let applies = pre || self.config.reads == ReadMode::Lease;
         let heard = self
             .leader_heard
             .is_some_and(|at| self.now.steady.saturating_sub(at) < self.config.election_min);
-        minds && (heard || (pre && self.is_leader()))
+        applies && (heard || (pre && self.is_leader()))
     }
 
-    pub(super) fn stand_for_election(&mut self) {
+    pub(super) fn start_election(&mut self) {
         self.leader_heard = None;
-        self.await_leader();
+        self.reset_election_timer();
         if self.config.pre_vote {
-            self.role = Role::PreCandidate {
+            self.role = RaftRole::PreCandidate {
                 votes: BTreeSet::from([self.config.id]),
             };
-            self.ask_for_votes(true);
+            self.request_votes(true);
         } else {
             self.become_candidate();
         }
@@ -48,19 +49,19 @@ impl Node {
     fn become_candidate(&mut self) {
         self.set_term(self.term + 1, Some(self.config.id));
         self.vote_given = Some((self.term, self.config.id));
-        self.role = Role::Candidate {
+        self.role = RaftRole::Candidate {
             votes: BTreeSet::from([self.config.id]),
             again_at: 0,
         };
-        self.await_leader();
-        self.ask_again();
+        self.reset_election_timer();
+        self.resend_vote_requests();
     }
 
-    /// Asks all that have not given their vote.
-    fn ask_for_votes(&mut self, pre: bool) {
+    /// Sends a vote request to every peer that has not granted its vote yet.
+    fn request_votes(&mut self, pre: bool) {
         let last = self.log.last();
         let given = match &self.role {
-            Role::Candidate { votes, .. } | Role::PreCandidate { votes } => votes.clone(),
+            RaftRole::Candidate { votes, .. } | RaftRole::PreCandidate { votes } => votes.clone(),
             _ => BTreeSet::new(),
         };
         for peer in self
@@ -70,7 +71,7 @@ impl Node {
         {
             self.send(
                 peer,
-                Body::Vote {
+                MessageBody::Vote {
                     last_index: last.index,
                     last_term: last.term,
                     pre,
@@ -79,20 +80,20 @@ impl Node {
         }
     }
 
-    /// Asks again, as questions and answers get lost.
-    pub(super) fn ask_again(&mut self) {
+    /// Resends the vote requests, because requests and replies can be lost.
+    pub(super) fn resend_vote_requests(&mut self) {
         let next = self.now.steady.saturating_add(self.config.heartbeat);
-        if let Role::Candidate { again_at, .. } = &mut self.role {
+        if let RaftRole::Candidate { again_at, .. } = &mut self.role {
             *again_at = next;
         }
-        self.ask_for_votes(false);
+        self.request_votes(false);
     }
 
-    /// Changes the term and the vote, and has them put on the disk.
+    /// Sets the term and the vote, and queues a record to persist them.
     fn set_term(&mut self, term: Term, voted_for: Option<NodeId>) {
         always!(term >= self.term, "the term never goes down", { "old": self.term, "new": term });
         if term != self.term {
-            self.note(Note::Term(term));
+            self.emit(NodeEvent::Term(term));
         }
         self.term = term;
         self.voted_for = voted_for;
@@ -104,14 +105,14 @@ impl Node {
         }
     }
 
-    /// Becomes a follower in `term`, which is not below the present one.
-    pub(super) fn follow(&mut self, term: Term, leader: Option<NodeId>) {
+    /// Becomes a follower in `term`, which must not be lower than the current term.
+    pub(super) fn become_follower(&mut self, term: Term, leader: Option<NodeId>) {
         if term > self.term {
             self.set_term(term, None);
         }
-        let role = std::mem::replace(&mut self.role, Role::Follower { leader });
-        if let Role::Leader(old) = role {
-            self.note(Note::Deposed(self.term));
+        let role = std::mem::replace(&mut self.role, RaftRole::Follower { leader });
+        if let RaftRole::Leader(old) = role {
+            self.emit(NodeEvent::Deposed(self.term));
             for read in old.reads {
                 self.reply(read.token, Reply::NotLeader(leader));
             }
@@ -119,7 +120,7 @@ impl Node {
             for (_, token) in proposals.into_values() {
                 self.reply(token, Reply::Unknown);
             }
-            self.await_leader();
+            self.reset_election_timer();
         }
     }
 
@@ -128,23 +129,23 @@ impl Node {
         let up_to_date = last >= (own.term, own.index);
         if pre {
             let granted = up_to_date && term >= self.term;
-            // The answer to a pre-vote that is granted carries the term that was asked for, as that
-            // one is not a reason for the candidate to start it.
+            // A granted pre-vote echoes the term of the request, so that the reply does not change
+            // the candidate's term.
             let answer_term = if granted { term } else { self.term };
-            self.send_in_term(from, answer_term, Body::VoteReply { granted, pre });
+            self.send_in_term(from, answer_term, MessageBody::VoteReply { granted, pre });
             return;
         }
         let free = self.voted_for.is_none_or(|candidate| candidate == from)
             || self.config.bugs.has(Bug::DoubleVote);
         let granted = term == self.term && up_to_date && free && !self.is_leader();
         if granted {
-            self.give_vote(from);
+            self.grant_vote(from);
         }
         sometimes!(!granted, "a vote is refused", { "from": from, "term": term });
-        self.send(from, Body::VoteReply { granted, pre });
+        self.send(from, MessageBody::VoteReply { granted, pre });
     }
 
-    fn give_vote(&mut self, candidate: NodeId) {
+    fn grant_vote(&mut self, candidate: NodeId) {
         let second = self
             .vote_given
             .is_some_and(|(term, other)| term == self.term && other != candidate);
@@ -155,8 +156,8 @@ impl Node {
         if self.voted_for != Some(candidate) {
             self.set_term(self.term, Some(candidate));
         }
-        self.role = Role::Follower { leader: None };
-        self.await_leader();
+        self.role = RaftRole::Follower { leader: None };
+        self.reset_election_timer();
     }
 
     pub(super) fn on_vote_reply(&mut self, from: NodeId, term: Term, granted: bool, pre: bool) {
@@ -164,22 +165,23 @@ impl Node {
             return;
         }
         match &mut self.role {
-            Role::PreCandidate { votes } if pre => votes.insert(from),
-            Role::Candidate { votes, .. } if !pre => votes.insert(from),
+            RaftRole::PreCandidate { votes } if pre => votes.insert(from),
+            RaftRole::Candidate { votes, .. } if !pre => votes.insert(from),
             _ => return,
         };
         self.count_votes();
     }
 
-    /// Goes on to the next step if enough nodes agree.
+    /// Advances from pre-candidate to candidate, or from candidate to leader, once a majority has
+    /// voted.
     fn count_votes(&mut self) {
         let majority = self.config.majority();
         match &self.role {
-            Role::PreCandidate { votes } if votes.len() >= majority => {
+            RaftRole::PreCandidate { votes } if votes.len() >= majority => {
                 self.become_candidate();
                 self.count_votes();
             }
-            Role::Candidate { votes, .. } if votes.len() >= majority => {
+            RaftRole::Candidate { votes, .. } if votes.len() >= majority => {
                 let members = votes.iter().all(|voter| self.config.nodes.contains(voter));
                 always!(members, "a leader is elected by nodes of the cluster", {
                     "term": self.term, "votes": votes.len()
@@ -190,8 +192,8 @@ impl Node {
         }
     }
 
-    /// Notes who leads a term, and notices if there is a second leader.
-    pub(super) fn see_leader(&mut self, term: Term, leader: NodeId) {
+    /// Records the leader of a term, and asserts that the term has no other leader.
+    pub(super) fn record_leader(&mut self, term: Term, leader: NodeId) {
         let second = self
             .leader_seen
             .is_some_and(|(seen, other)| seen == term && other != leader);

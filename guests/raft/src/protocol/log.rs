@@ -1,61 +1,61 @@
-//! The log in memory: entries behind a snapshot, each with the digest of the log up to it.
+//! The in-memory log: the entries after the snapshot, each with a cumulative digest of the log.
 
 use super::types::{Entry, Index, Term};
 
-/// The log behind the place `base`, which a snapshot covers.
+/// The log entries after `base`, the last position that the snapshot covers.
 #[derive(Clone, Debug, Default)]
 pub struct Log {
-    base: Place,
-    slots: Vec<Slot>,
+    base: LogPosition,
+    slots: Vec<LogSlot>,
 }
 
-/// A place in the log, and what is known about it.
+/// A position in the log, with the term and the digest at that position.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Place {
-    /// Where.
+pub struct LogPosition {
+    /// The index of the entry.
     pub index: Index,
-    /// The term of the entry there.
+    /// The term of the entry.
     pub term: Term,
-    /// The digest of the log up to there.
+    /// The digest of the log up to and including the entry.
     pub digest: u64,
 }
 
 #[derive(Clone, Debug)]
-struct Slot {
+struct LogSlot {
     entry: Entry,
     digest: u64,
 }
 
 impl Log {
-    /// An empty log behind `base`.
-    pub fn new(base: Place) -> Log {
+    /// Creates an empty log that continues after `base`.
+    pub fn new(base: LogPosition) -> Log {
         Log {
             base,
             slots: Vec::new(),
         }
     }
 
-    /// The place that the snapshot covers.
-    pub fn base(&self) -> Place {
+    /// The last position that the snapshot covers.
+    pub fn base(&self) -> LogPosition {
         self.base
     }
 
-    /// The last entry's place, or the base's if there are no entries.
-    pub fn last(&self) -> Place {
-        self.slots.last().map_or(self.base, |slot| Place {
+    /// The position of the last entry, or the base if the log is empty.
+    pub fn last(&self) -> LogPosition {
+        self.slots.last().map_or(self.base, |slot| LogPosition {
             index: self.base.index + self.slots.len() as u64,
             term: slot.entry.term,
             digest: slot.digest,
         })
     }
 
-    /// The place at `index`, if the log reaches from there.
-    pub fn place(&self, index: Index) -> Option<Place> {
+    /// The position at `index`, or `None` if that is before the base or after the last entry.
+    pub fn position(&self, index: Index) -> Option<LogPosition> {
         if index == self.base.index {
             return Some(self.base);
         }
         let slot = self.slot(index)?;
-        Some(Place {
+        Some(LogPosition {
             index,
             term: slot.entry.term,
             digest: slot.digest,
@@ -67,15 +67,15 @@ impl Log {
         self.slot(index).map(|slot| &slot.entry)
     }
 
-    fn slot(&self, index: Index) -> Option<&Slot> {
+    fn slot(&self, index: Index) -> Option<&LogSlot> {
         let offset = index.checked_sub(self.base.index + 1)?;
         self.slots.get(usize::try_from(offset).ok()?)
     }
 
-    /// Adds an entry and returns its place.
-    pub fn push(&mut self, entry: Entry) -> Place {
+    /// Appends an entry and returns its position.
+    pub fn push(&mut self, entry: Entry) -> LogPosition {
         let digest = entry.digest(self.last().digest);
-        self.slots.push(Slot { entry, digest });
+        self.slots.push(LogSlot { entry, digest });
         self.last()
     }
 
@@ -86,11 +86,11 @@ impl Log {
             .truncate(usize::try_from(keep).unwrap_or(usize::MAX));
     }
 
-    /// Removes the entries up to and with `index`, which a snapshot now covers. If the log does not
-    /// hold that place as the snapshot has it, everything goes.
-    pub fn compact(&mut self, base: Place) {
+    /// Discards the entries up to and including `base`, which a snapshot now covers. If the log
+    /// lacks that position or has a different term there, all entries are discarded.
+    pub fn compact(&mut self, base: LogPosition) {
         let agrees = self
-            .place(base.index)
+            .position(base.index)
             .is_some_and(|place| place.term == base.term);
         if agrees {
             let covered = (base.index - self.base.index) as usize;
@@ -101,8 +101,8 @@ impl Log {
         self.base = base;
     }
 
-    /// Copies of the entries from `index` on: at most `count`, and no more bytes than `bytes` unless
-    /// the first alone has more.
+    /// Clones up to `count` entries from `index` on. Their total size is at most `bytes`, unless
+    /// the first entry alone is larger.
     pub fn copy_from(&self, index: Index, count: usize, bytes: usize) -> Vec<Entry> {
         let Some(offset) = index.checked_sub(self.base.index + 1) else {
             return Vec::new();
@@ -123,15 +123,15 @@ impl Log {
         entries
     }
 
-    /// The first index of the run of entries that have the same term as the one at `index`.
+    /// The first index of the run of entries that share the term of the entry at `index`.
     pub fn first_of_term(&self, index: Index) -> Index {
-        let Some(term) = self.place(index).map(|place| place.term) else {
+        let Some(term) = self.position(index).map(|place| place.term) else {
             return self.base.index + 1;
         };
         let mut first = index;
         while first > self.base.index + 1
             && self
-                .place(first - 1)
+                .position(first - 1)
                 .is_some_and(|place| place.term == term)
         {
             first -= 1;
@@ -139,12 +139,12 @@ impl Log {
         first
     }
 
-    /// How many entries there are behind the snapshot.
+    /// The number of entries after the snapshot.
     pub fn len(&self) -> usize {
         self.slots.len()
     }
 
-    /// Whether there are none.
+    /// Whether there are no entries after the snapshot.
     pub fn is_empty(&self) -> bool {
         self.slots.is_empty()
     }
@@ -173,28 +173,28 @@ mod tests {
     }
 
     #[test]
-    fn compaction_keeps_what_is_behind_it() {
+    fn compaction_keeps_later_entries() {
         let mut log = log(&[1, 1, 2, 2]);
         let last = log.last();
-        let base = log.place(2).unwrap();
+        let base = log.position(2).unwrap();
         log.compact(base);
         assert_eq!((log.len(), log.base(), log.last()), (2, base, last));
         assert_eq!(log.get(2), None);
-        assert_eq!(log.place(1), None);
+        assert_eq!(log.position(1), None);
         assert_eq!(log.get(3).unwrap().term, 2);
     }
 
     #[test]
-    fn compaction_to_a_place_that_the_log_has_otherwise_drops_everything() {
+    fn compaction_to_a_conflicting_position_drops_everything() {
         let mut short = log(&[1, 1]);
-        short.compact(Place {
+        short.compact(LogPosition {
             index: 7,
             term: 3,
             digest: 9,
         });
         assert_eq!((short.len(), short.last().index), (0, 7));
         let mut other = log(&[1, 1, 1]);
-        other.compact(Place {
+        other.compact(LogPosition {
             index: 2,
             term: 2,
             digest: 9,

@@ -1,23 +1,25 @@
-//! Raft as a pure state machine: inputs and the time go in, effects come out as data.
+//! Raft as a pure state machine: it takes inputs and the current time, and returns effects as data.
 //!
-//! Nothing here reads a clock, touches a disk or sends a byte. Whoever drives a [`Node`] must put the
-//! records of an [`Output`] on the disk before its messages and replies leave.
+//! This module does no I/O and reads no clock. The caller of [`Node::step`] must persist the
+//! records of a [`NodeOutput`] before it sends the messages and replies.
 
 mod election;
 mod log;
-mod machine;
 mod node;
 mod replication;
 mod service;
 mod snapshot;
+mod state_machine;
 mod types;
 
-pub use log::{Log, Place};
-pub use machine::Machine;
-pub use node::{Config, Input, Moment, Node, Note, Output, Reads, Rejected};
+pub use log::{Log, LogPosition};
+pub use node::{
+    Node, NodeEvent, NodeInput, NodeOutput, RaftConfig, ReadMode, RestoreError, Timestamp,
+};
+pub use state_machine::KvStateMachine;
 pub use types::{
-    Append, Body, Command, Durable, Entry, Index, MAX_KEY, MAX_KEYS, MAX_VALUE, Message, NodeId,
-    Op, Outcome, Record, Reply, Request, Snapshot, Term,
+    AppendEntries, Command, DurableState, Entry, Index, MAX_KEY, MAX_KEYS, MAX_VALUE, Message,
+    MessageBody, NodeId, Op, Outcome, Record, Reply, Request, Snapshot, Term,
 };
 
 #[cfg(test)]

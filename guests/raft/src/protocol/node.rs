@@ -1,56 +1,61 @@
-//! A node: its state, what goes into it and what comes out.
+//! A Raft node: its configuration, state, inputs and outputs.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use super::log::{Log, Place};
-use super::machine::Machine;
-use super::replication::Leader;
-use super::types::{Body, Durable, Index, Message, NodeId, Record, Reply, Request, Snapshot, Term};
+use super::log::{Log, LogPosition};
+use super::replication::LeaderState;
+use super::state_machine::KvStateMachine;
+use super::types::{
+    DurableState, Index, Message, MessageBody, NodeId, Record, Reply, Request, Snapshot, Term,
+};
 use crate::bugs::{Bug, Bugs};
 use crate::rng::Rng;
 use crate::sdk::always;
 
 const MILLISECOND: u64 = 1_000_000;
 
-/// How reads are made safe.
+/// How the leader keeps reads linearizable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reads {
-    /// The leader asks a majority, for each read or for several together, if it still is the leader.
+pub enum ReadMode {
+    /// The leader confirms its leadership with a majority for each read or batch of reads
+    /// (ReadIndex).
     Confirmed,
-    /// The leader trusts that nobody else is elected for a while after a majority heard from it.
+    /// The leader assumes that no other node is elected for some time after a majority has heard
+    /// from it.
     Lease,
 }
 
-/// What a node is told at its start and does not change.
+/// The fixed configuration of a node.
 #[derive(Clone, Debug)]
-pub struct Config {
-    /// This node.
+pub struct RaftConfig {
+    /// The ID of this node.
     pub id: NodeId,
-    /// All nodes of the cluster, this one among them.
+    /// All nodes of the cluster, including this one.
     pub nodes: Vec<NodeId>,
-    /// The shortest time without a leader before a node stands for election, in nanoseconds.
+    /// The minimum election timeout, in nanoseconds.
     pub election_min: u64,
-    /// The longest.
+    /// The maximum election timeout, in nanoseconds.
     pub election_max: u64,
-    /// How often a leader shows that it is there, in nanoseconds.
+    /// The leader's heartbeat interval, in nanoseconds.
     pub heartbeat: u64,
-    /// After how many applied entries a snapshot is taken.
+    /// The number of applied entries between snapshots.
     pub snapshot_every: u64,
-    /// Most entries in one message.
+    /// The maximum number of entries in one message.
     pub batch: usize,
-    /// Whether a node asks if it would be elected before it starts a new term.
+    /// Whether a node runs a pre-vote before it starts a new term.
     pub pre_vote: bool,
-    /// How reads are made safe.
-    pub reads: Reads,
-    /// The planted bugs.
+    /// How the leader keeps reads linearizable.
+    pub reads: ReadMode,
+    /// The planted bug, if any.
     pub bugs: Bugs,
 }
 
-impl Config {
-    /// The usual times: a heartbeat each 50 ms, elections after 150 to 300 ms of silence.
-    pub fn new(id: NodeId, nodes: Vec<NodeId>, bugs: Bugs) -> Config {
+impl RaftConfig {
+    /// Creates a configuration with the default timing: a heartbeat every 50 ms and an election
+    /// timeout of 150 to 300 ms.
+    pub fn new(id: NodeId, nodes: Vec<NodeId>, bugs: Bugs) -> RaftConfig {
         let skewed = bugs.has(Bug::LeaseReadClockSkew);
-        Config {
+        RaftConfig {
             id,
             nodes,
             election_min: 150 * MILLISECOND,
@@ -60,97 +65,96 @@ impl Config {
             batch: if bugs.has(Bug::Fig8Commit) { 1 } else { 64 },
             pre_vote: false,
             reads: if skewed {
-                Reads::Lease
+                ReadMode::Lease
             } else {
-                Reads::Confirmed
+                ReadMode::Confirmed
             },
             bugs,
         }
     }
 
-    /// How many nodes are more than half.
+    /// The number of nodes that form a majority.
     pub fn majority(&self) -> usize {
         self.nodes.len() / 2 + 1
     }
 }
 
-/// The time as the node's clocks show it.
+/// A reading of the node's two clocks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Moment {
-    /// Nanoseconds on a clock that never jumps.
+pub struct Timestamp {
+    /// The monotonic time, in nanoseconds.
     pub steady: u64,
-    /// Nanoseconds on the clock that people set.
+    /// The wall-clock time, which can jump, in nanoseconds.
     pub wall: u64,
 }
 
-/// What happens to a node.
+/// An input to [`Node::step`].
 #[derive(Clone, Debug)]
-pub enum Input {
-    /// Time has passed; due at [`Node::deadline`].
+pub enum NodeInput {
+    /// A timer tick, due at [`Node::deadline`].
     Tick,
-    /// A node says something.
+    /// A message from another node.
     Message {
-        /// Which node.
+        /// The sender.
         from: NodeId,
-        /// What.
+        /// The message.
         message: Message,
     },
-    /// A client asks for something.
+    /// A request from a client.
     Request {
-        /// Names the request in the reply.
+        /// An ID that the reply will carry.
         token: u64,
-        /// What.
+        /// The request.
         request: Request,
     },
 }
 
-/// Something that others may want to know.
+/// A state change that the node reports for monitoring.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Note {
+pub enum NodeEvent {
     /// The term changed.
     Term(Term),
-    /// This node was elected.
+    /// This node was elected leader.
     Elected(Term),
-    /// A majority still follows this node, the leader.
+    /// This node is the leader, and a majority has acknowledged its latest round.
     Leading(Term),
-    /// This node stopped being the leader.
+    /// This node stepped down as leader.
     Deposed(Term),
-    /// Entries are committed up to here.
+    /// The commit index advanced to this value.
     Committed(Index),
-    /// The entry was applied; the state has this digest.
+    /// An entry was applied to the state machine.
     Applied {
-        /// Which entry.
+        /// The index of the entry.
         index: Index,
-        /// The digest of the log up to it.
+        /// The digest of the log up to and including the entry.
         log: u64,
-        /// The digest of the state after it.
+        /// The digest of the state after the entry.
         state: u64,
     },
-    /// Entries from here on were removed, for the leader has others.
+    /// The entries from this index on were removed because they conflict with the leader's.
     Truncated(Index),
-    /// A snapshot up to here was taken.
+    /// A snapshot was taken at this index.
     SnapshotTaken(Index),
-    /// A leader's snapshot up to here was installed.
+    /// The leader's snapshot at this index was installed.
     SnapshotInstalled(Index),
 }
 
-/// What a step brings about. The records come first: nothing else may leave the node before they are
-/// on the disk.
+/// The effects of a step. The records must be durable before any message or reply is sent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Output {
-    /// What to put on the disk, in this order.
+pub struct NodeOutput {
+    /// The records to persist, in order.
     pub records: Vec<Record>,
-    /// What to tell whom.
+    /// The messages to send, with their recipients.
     pub messages: Vec<(NodeId, Message)>,
-    /// Answers to clients by the tokens of their requests.
+    /// The replies to clients, with the tokens of their requests.
     pub replies: Vec<(u64, Reply)>,
-    /// What else happened.
-    pub notes: Vec<Note>,
+    /// The state changes to report.
+    pub notes: Vec<NodeEvent>,
 }
 
-impl Output {
-    /// Puts what `later` holds behind what is here.
-    pub fn join(&mut self, later: Output) {
+impl NodeOutput {
+    /// Appends the effects of a later step.
+    pub fn join(&mut self, later: NodeOutput) {
         self.records.extend(later.records);
         self.messages.extend(later.messages);
         self.replies.extend(later.replies);
@@ -158,83 +162,85 @@ impl Output {
     }
 }
 
-/// Why a node can't start from what its disk holds.
+/// The reason why a node cannot start from its persisted state.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Rejected {
-    /// The state machine can't be read from the snapshot.
-    #[error("the snapshot at {0} holds no state that can be read")]
+pub enum RestoreError {
+    /// The snapshot at this index cannot be decoded.
+    #[error("cannot decode the snapshot at index {0}")]
     Snapshot(Index),
-    /// The log's terms go down, or pass the node's own.
-    #[error("the log's terms are not in order at {0}")]
+    /// The terms in the log decrease, or exceed the node's term, at this index.
+    #[error("the log's terms are out of order at index {0}")]
     Terms(Index),
-    /// This node is not one of the cluster.
-    #[error("node {0} is not among the nodes of the cluster")]
+    /// This node is not a member of the cluster.
+    #[error("node {0} is not a member of the cluster")]
     Stranger(NodeId),
 }
 
-/// What a node is at the moment.
+/// A node's current role.
 #[derive(Clone, Debug)]
-pub(super) enum Role {
-    /// It follows the leader, if it knows one.
+pub(super) enum RaftRole {
+    /// A follower, with the leader if it is known.
     Follower { leader: Option<NodeId> },
-    /// It asks if it would be elected.
+    /// A node that is running a pre-vote.
     PreCandidate { votes: BTreeSet<NodeId> },
-    /// It asks to be elected, and asks again at that moment.
+    /// A candidate, which resends its vote requests at `again_at`.
     Candidate {
         votes: BTreeSet<NodeId>,
         again_at: u64,
     },
-    /// It leads.
-    Leader(Leader),
+    /// The leader.
+    Leader(LeaderState),
 }
 
-/// One node of the cluster.
+/// One member of a Raft cluster, driven by [`Node::step`].
 #[derive(Clone, Debug)]
 pub struct Node {
-    pub(super) config: Config,
+    pub(super) config: RaftConfig,
     pub(super) rng: Rng,
-    pub(super) now: Moment,
+    pub(super) now: Timestamp,
     pub(super) term: Term,
     pub(super) voted_for: Option<NodeId>,
     pub(super) log: Log,
     pub(super) snapshot: Snapshot,
     /// The digest of the state in the snapshot.
     pub(super) snapshot_state: u64,
-    pub(super) machine: Machine,
+    pub(super) machine: KvStateMachine,
     pub(super) commit: Index,
     pub(super) applied: Index,
-    pub(super) role: Role,
+    pub(super) role: RaftRole,
     pub(super) election_at: u64,
-    /// When a leader was last heard of, for as long as it is remembered.
+    /// The monotonic time of the last message from a leader. Cleared when this node starts an
+    /// election.
     pub(super) leader_heard: Option<u64>,
-    /// The leader that was seen in a term, to notice if there is a second one.
+    /// The last term with a known leader, and that leader. Used to assert election safety.
     pub(super) leader_seen: Option<(Term, NodeId)>,
-    /// The vote that was given last, to notice if there is a second one.
+    /// The last vote that this node granted. Used to assert that it votes once per term.
     pub(super) vote_given: Option<(Term, NodeId)>,
-    /// Tokens of the requests that wait for their entries, and the terms of those entries.
+    /// The term and the request token of each proposal that waits to be applied, by log index.
     pub(super) proposals: BTreeMap<Index, (Term, u64)>,
-    /// The digests of the state after the entries that were applied last.
+    /// The state digests after the most recently applied entries.
     pub(super) states: VecDeque<(Index, u64)>,
-    pub(super) out: Output,
+    pub(super) out: NodeOutput,
 }
 
 impl Node {
-    /// A node that continues from what its disk holds. `seed` decides its random choices.
+    /// Creates a node from its persisted state. `seed` determines its election timeouts.
     ///
     /// # Errors
-    /// If the disk's content can't be that of a node of this cluster.
+    /// If the state is inconsistent, or the node is not a member of the cluster.
     pub fn new(
-        config: Config,
-        durable: &Durable,
+        config: RaftConfig,
+        durable: &DurableState,
         seed: u64,
-        now: Moment,
-    ) -> Result<Node, Rejected> {
+        now: Timestamp,
+    ) -> Result<Node, RestoreError> {
         if !config.nodes.contains(&config.id) {
-            return Err(Rejected::Stranger(config.id));
+            return Err(RestoreError::Stranger(config.id));
         }
         let snapshot = durable.snapshot.clone();
-        let machine = Machine::decode(&snapshot.data).ok_or(Rejected::Snapshot(snapshot.index))?;
-        let base = Place {
+        let machine =
+            KvStateMachine::decode(&snapshot.data).ok_or(RestoreError::Snapshot(snapshot.index))?;
+        let base = LogPosition {
             index: snapshot.index,
             term: snapshot.term,
             digest: snapshot.digest,
@@ -244,7 +250,7 @@ impl Node {
             let before = log.last();
             let early = entry.term > durable.term && !config.bugs.has(Bug::TermNotPersisted);
             if entry.term < before.term || early {
-                return Err(Rejected::Terms(before.index + 1));
+                return Err(RestoreError::Terms(before.index + 1));
             }
             log.push(entry.clone());
         }
@@ -260,27 +266,27 @@ impl Node {
             snapshot_state: machine.digest(),
             machine,
             snapshot,
-            role: Role::Follower { leader: None },
+            role: RaftRole::Follower { leader: None },
             election_at: 0,
             leader_heard: None,
             leader_seen: None,
             vote_given: None,
             proposals: BTreeMap::new(),
             states: VecDeque::new(),
-            out: Output::default(),
+            out: NodeOutput::default(),
         };
         node.vote_given = node.voted_for.map(|candidate| (node.term, candidate));
-        node.await_leader();
+        node.reset_election_timer();
         Ok(node)
     }
 
-    /// Does what `input` asks for, at the moment `now`.
-    pub fn step(&mut self, now: Moment, input: Input) -> Output {
+    /// Processes `input` at the time `now` and returns the effects.
+    pub fn step(&mut self, now: Timestamp, input: NodeInput) -> NodeOutput {
         self.now = now;
         match input {
-            Input::Tick => self.tick(),
-            Input::Message { from, message } => self.receive(from, message),
-            Input::Request { token, request } => self.request(token, request),
+            NodeInput::Tick => self.tick(),
+            NodeInput::Message { from, message } => self.receive(from, message),
+            NodeInput::Request { token, request } => self.request(token, request),
         }
         self.broadcast_if_wanted();
         let last = self.log.last().index;
@@ -293,55 +299,59 @@ impl Node {
         std::mem::take(&mut self.out)
     }
 
-    /// When the next tick is due, on the steady clock.
+    /// The monotonic time at which the next tick is due.
     pub fn deadline(&self) -> u64 {
         match &self.role {
-            Role::Leader(leader) => leader.heartbeat_at,
-            Role::Candidate { again_at, .. } => self.election_at.min(*again_at),
+            RaftRole::Leader(leader) => leader.heartbeat_at,
+            RaftRole::Candidate { again_at, .. } => self.election_at.min(*again_at),
             _ => self.election_at,
         }
     }
 
-    /// The node's term.
+    /// The node's current term.
     pub fn term(&self) -> Term {
         self.term
     }
 
-    /// Whether it leads.
+    /// Whether this node is the leader.
     pub fn is_leader(&self) -> bool {
-        matches!(self.role, Role::Leader(_))
+        matches!(self.role, RaftRole::Leader(_))
     }
 
-    /// The leader as far as this node knows.
+    /// The current leader, if this node knows it.
     pub fn leader(&self) -> Option<NodeId> {
         match &self.role {
-            Role::Leader(_) => Some(self.config.id),
-            Role::Follower { leader } => *leader,
+            RaftRole::Leader(_) => Some(self.config.id),
+            RaftRole::Follower { leader } => *leader,
             _ => None,
         }
     }
 
-    /// Up to where it knows entries to be committed.
+    /// The node's commit index.
     pub fn commit(&self) -> Index {
         self.commit
     }
 
-    /// Its log.
+    /// The node's log.
     pub fn log(&self) -> &Log {
         &self.log
     }
 
-    /// Its state machine.
-    pub fn machine(&self) -> &Machine {
+    /// The node's state machine.
+    pub fn machine(&self) -> &KvStateMachine {
         &self.machine
     }
 
     fn tick(&mut self) {
         match &self.role {
-            Role::Leader(leader) if self.now.steady >= leader.heartbeat_at => self.lead_on(),
-            Role::Leader(_) => {}
-            _ if self.now.steady >= self.election_at => self.stand_for_election(),
-            Role::Candidate { again_at, .. } if self.now.steady >= *again_at => self.ask_again(),
+            RaftRole::Leader(leader) if self.now.steady >= leader.heartbeat_at => {
+                self.on_heartbeat()
+            }
+            RaftRole::Leader(_) => {}
+            _ if self.now.steady >= self.election_at => self.start_election(),
+            RaftRole::Candidate { again_at, .. } if self.now.steady >= *again_at => {
+                self.resend_vote_requests()
+            }
             _ => {}
         }
     }
@@ -349,40 +359,40 @@ impl Node {
     fn receive(&mut self, from: NodeId, message: Message) {
         let member = from != self.config.id && self.config.nodes.contains(&from);
         always!(member, "messages come from the other nodes", { "from": from });
-        if !member || self.is_disturbance(&message) {
+        if !member || self.is_disruptive_vote(&message) {
             return;
         }
-        let asks_first = matches!(
+        let is_pre_vote = matches!(
             message.body,
-            Body::Vote { pre: true, .. }
-                | Body::VoteReply {
+            MessageBody::Vote { pre: true, .. }
+                | MessageBody::VoteReply {
                     granted: true,
                     pre: true
                 }
         );
-        if message.term > self.term && !asks_first && !self.ignores_terms() {
-            self.follow(message.term, None);
+        if message.term > self.term && !is_pre_vote && !self.ignores_terms() {
+            self.become_follower(message.term, None);
         }
         match message.body {
-            Body::Vote {
+            MessageBody::Vote {
                 last_index,
                 last_term,
                 pre,
             } => {
                 self.on_vote(from, message.term, (last_term, last_index), pre);
             }
-            Body::VoteReply { granted, pre } => {
+            MessageBody::VoteReply { granted, pre } => {
                 self.on_vote_reply(from, message.term, granted, pre);
             }
-            Body::Append(append) => self.on_append(from, message.term, append),
-            Body::AppendReply {
+            MessageBody::Append(append) => self.on_append(from, message.term, append),
+            MessageBody::AppendReply {
                 success,
                 index,
                 round,
             } => {
                 self.on_append_reply(from, message.term, success, index, round);
             }
-            Body::Install {
+            MessageBody::Install {
                 snapshot,
                 state,
                 round,
@@ -396,11 +406,11 @@ impl Node {
         self.config.bugs.has(Bug::LeaderNoStepdown) && self.is_leader()
     }
 
-    pub(super) fn send(&mut self, to: NodeId, body: Body) {
+    pub(super) fn send(&mut self, to: NodeId, body: MessageBody) {
         self.send_in_term(to, self.term, body);
     }
 
-    pub(super) fn send_in_term(&mut self, to: NodeId, term: Term, body: Body) {
+    pub(super) fn send_in_term(&mut self, to: NodeId, term: Term, body: MessageBody) {
         self.out.messages.push((to, Message { term, body }));
     }
 
@@ -408,11 +418,11 @@ impl Node {
         self.out.replies.push((token, reply));
     }
 
-    pub(super) fn note(&mut self, note: Note) {
+    pub(super) fn emit(&mut self, note: NodeEvent) {
         self.out.notes.push(note);
     }
 
-    /// The other nodes.
+    /// The IDs of the other nodes.
     pub(super) fn peers(&self) -> Vec<NodeId> {
         self.config
             .nodes

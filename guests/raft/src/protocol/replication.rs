@@ -1,55 +1,55 @@
-//! How the log gets from the leader to the followers, and when it is committed (Raft, sections 5.3
-//! and 5.4).
+//! Log replication and the commit rule (sections 5.3 and 5.4 of the Raft paper).
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::node::{Node, Note, Role};
-use super::service::Read;
-use super::types::{Append, Body, Command, Entry, Index, NodeId, Record, Term};
+use super::node::{Node, NodeEvent, RaftRole};
+use super::service::PendingRead;
+use super::types::{AppendEntries, Command, Entry, Index, MessageBody, NodeId, Record, Term};
 use crate::bugs::Bug;
 use crate::sdk::{always, always_if_reached, sometimes};
 
-/// Most bytes of entries in one message.
+/// The maximum size of the entries in one message, in bytes.
 const MAX_APPEND_BYTES: usize = 64 * 1024;
-/// How many rounds are remembered with the moments at which they began.
+/// The number of recent rounds whose start times are kept.
 const MAX_ROUNDS: usize = 256;
 
-/// What a leader keeps in mind.
+/// The volatile state of a leader.
 #[derive(Clone, Debug)]
-pub(super) struct Leader {
-    pub(super) followers: BTreeMap<NodeId, Follower>,
+pub(super) struct LeaderState {
+    pub(super) followers: BTreeMap<NodeId, FollowerProgress>,
     pub(super) heartbeat_at: u64,
-    /// Counts the broadcasts.
+    /// The current round, which is the number of broadcasts so far.
     pub(super) round: u64,
-    /// When the last rounds began, on the lease's clock.
+    /// The recent rounds with their start times on the lease clock.
     rounds: VecDeque<(u64, u64)>,
-    /// Whether something should be told now and not at the next heartbeat.
+    /// Whether to broadcast at the end of this step instead of at the next heartbeat.
     pub(super) wants_broadcast: bool,
-    /// The first entry of its term: once it is committed, so is all that was before.
+    /// The index of the first entry of this term. Once it is committed, so are all earlier entries.
     pub(super) first: Index,
-    /// Reads that wait until a majority has confirmed that this is the leader.
-    pub(super) reads: Vec<Read>,
+    /// Reads that wait for a majority to confirm this node's leadership.
+    pub(super) reads: Vec<PendingRead>,
 }
 
-/// What a leader knows about a follower.
+/// The leader's view of one follower.
 #[derive(Clone, Debug)]
-pub(super) struct Follower {
-    /// Which entry to send next.
+pub(super) struct FollowerProgress {
+    /// The index of the next entry to send (`nextIndex`).
     next: Index,
-    /// Up to where its log agrees.
+    /// The highest index known to be replicated (`matchIndex`).
     matched: Index,
-    /// The leader's round when it learnt that: whatever is answered to a later round was said after it.
+    /// The leader's round when `matched` last advanced. A reply to a later round was sent after
+    /// that acknowledgement.
     matched_round: u64,
-    /// The latest round that it answered.
+    /// The latest round that the follower has replied to.
     pub(super) answered: u64,
-    /// When that round began, on the lease's clock.
+    /// The start time of that round, on the lease clock.
     pub(super) contact: u64,
-    /// Until when it is left alone with the snapshot that it was sent.
+    /// Until this time, the follower is assumed to be installing a snapshot and is sent no entries.
     installing_until: u64,
 }
 
-impl Leader {
-    /// The moment since which a majority (`count` nodes, the leader among them) follows for sure.
+impl LeaderState {
+    /// The latest time at which `count` nodes, including the leader, are known to have followed it.
     pub(super) fn majority_contact(&self, count: usize) -> u64 {
         let mut contacts: Vec<u64> = self.followers.values().map(|f| f.contact).collect();
         contacts.sort_unstable_by(|a, b| b.cmp(a));
@@ -59,7 +59,7 @@ impl Leader {
             .unwrap_or(u64::MAX)
     }
 
-    /// How many nodes have answered `round` or a later one, the leader among them.
+    /// The number of nodes, including the leader, that have replied to `round` or a later round.
     pub(super) fn answered(&self, round: u64) -> usize {
         1 + self
             .followers
@@ -69,7 +69,7 @@ impl Leader {
     }
 
     fn round_began(&self, round: u64) -> Option<u64> {
-        // Each round is the one after the round before it.
+        // Round numbers are consecutive.
         let (oldest, _) = self.rounds.front()?;
         let place = usize::try_from(round.checked_sub(*oldest)?).ok()?;
         self.rounds.get(place).map(|(_, at)| *at)
@@ -78,13 +78,13 @@ impl Leader {
 
 impl Node {
     pub(super) fn become_leader(&mut self) {
-        self.see_leader(self.term, self.config.id);
+        self.record_leader(self.term, self.config.id);
         let last = self.log.last();
         always!(last.index >= self.commit, "a new leader has all that it knows is committed", {
             "term": self.term, "last": last.index, "commit": self.commit
         });
         let now = self.lease_clock();
-        let follower = Follower {
+        let follower = FollowerProgress {
             next: last.index + 1,
             matched: 0,
             matched_round: 0,
@@ -92,7 +92,7 @@ impl Node {
             contact: now,
             installing_until: 0,
         };
-        self.role = Role::Leader(Leader {
+        self.role = RaftRole::Leader(LeaderState {
             followers: self
                 .peers()
                 .into_iter()
@@ -105,10 +105,10 @@ impl Node {
             first: last.index + 1,
             reads: Vec::new(),
         });
-        self.note(Note::Elected(self.term));
+        self.emit(NodeEvent::Elected(self.term));
         sometimes!(self.term > 1, "a leader is elected after the first", { "term": self.term });
         if self.config.bugs.has(Bug::Fig8Commit) {
-            if let Role::Leader(leader) = &mut self.role {
+            if let RaftRole::Leader(leader) = &mut self.role {
                 leader.first = self.commit;
             }
         } else {
@@ -116,20 +116,20 @@ impl Node {
         }
     }
 
-    /// Puts an entry at the end of the leader's own log.
+    /// Appends a new entry to the leader's log and schedules its replication.
     pub(super) fn append_own(&mut self, command: Command) -> Index {
         let index = self.append(Entry {
             term: self.term,
             command,
         });
-        if let Role::Leader(leader) = &mut self.role {
+        if let RaftRole::Leader(leader) = &mut self.role {
             leader.wants_broadcast = true;
         }
         self.advance_commit();
         index
     }
 
-    /// Puts an entry at the end of the log and has it put on the disk.
+    /// Appends an entry to the log and queues a record to persist it.
     fn append(&mut self, entry: Entry) -> Index {
         let before = self.log.last();
         always!(entry.term >= before.term, "terms never go down along the log", {
@@ -140,34 +140,35 @@ impl Node {
         index
     }
 
-    /// What a leader does at each heartbeat: it goes on if a majority still follows.
-    pub(super) fn lead_on(&mut self) {
+    /// Sends a heartbeat, or steps down if no majority has replied within the maximum election
+    /// timeout.
+    pub(super) fn on_heartbeat(&mut self) {
         let now = self.lease_clock();
         let majority = self.config.majority();
-        let Role::Leader(leader) = &self.role else {
+        let RaftRole::Leader(leader) = &self.role else {
             return;
         };
         let silent_since = leader.majority_contact(majority);
         if now.saturating_sub(silent_since) > self.config.election_max {
-            self.follow(self.term, None);
+            self.become_follower(self.term, None);
             return;
         }
         if leader.round > 0 && leader.answered(leader.round) >= majority {
             sometimes!(true, "leader elected", { "term": self.term });
-            self.note(Note::Leading(self.term));
+            self.emit(NodeEvent::Leading(self.term));
         }
         self.broadcast();
     }
 
     pub(super) fn broadcast_if_wanted(&mut self) {
-        if matches!(&self.role, Role::Leader(leader) if leader.wants_broadcast) {
+        if matches!(&self.role, RaftRole::Leader(leader) if leader.wants_broadcast) {
             self.broadcast();
         }
     }
 
     fn broadcast(&mut self) {
         let now = self.lease_clock();
-        let Role::Leader(leader) = &mut self.role else {
+        let RaftRole::Leader(leader) = &mut self.role else {
             return;
         };
         leader.wants_broadcast = false;
@@ -185,7 +186,7 @@ impl Node {
 
     fn send_entries(&mut self, to: NodeId) {
         let base = self.log.base().index;
-        let Role::Leader(leader) = &mut self.role else {
+        let RaftRole::Leader(leader) = &mut self.role else {
             return;
         };
         let round = leader.round;
@@ -198,7 +199,7 @@ impl Node {
             let (snapshot, state) = (self.snapshot.clone(), self.snapshot_state);
             self.send(
                 to,
-                Body::Install {
+                MessageBody::Install {
                     snapshot,
                     state,
                     round,
@@ -217,8 +218,11 @@ impl Node {
         if installing {
             follower.next = follower.next.min(base);
         }
-        let prev = self.log.place(next - 1).unwrap_or_else(|| self.log.base());
-        let append = Append {
+        let prev = self
+            .log
+            .position(next - 1)
+            .unwrap_or_else(|| self.log.base());
+        let append = AppendEntries {
             prev_index: prev.index,
             prev_term: prev.term,
             prev_digest: prev.digest,
@@ -228,39 +232,40 @@ impl Node {
             applied: self.applied,
             state: self.machine.digest(),
         };
-        self.send(to, Body::Append(append));
+        self.send(to, MessageBody::Append(append));
     }
 
-    /// Takes a leader for what it says it is. Returns whether it is one, in the present term.
+    /// Handles a node's claim to be the leader of `term`. Returns whether the claim is accepted.
     pub(super) fn accept_leader(&mut self, from: NodeId, term: Term) -> bool {
         let stale = term < self.term;
         if self.ignores_leader(from, term, stale) {
             return false;
         }
         if !stale {
-            self.see_leader(term, from);
-            self.follow(self.term, Some(from));
+            self.record_leader(term, from);
+            self.become_follower(self.term, Some(from));
         }
         self.leader_heard = Some(self.now.steady);
-        self.await_leader();
+        self.reset_election_timer();
         true
     }
 
     fn ignores_leader(&self, from: NodeId, term: Term, stale: bool) -> bool {
         if self.is_leader() {
-            // A second leader of this very term is let through, so that it is noticed.
+            // Accept a second leader of the same term, so that the election safety assertion
+            // catches it.
             return stale || term != self.term || from == self.config.id;
         }
         stale && !self.config.bugs.has(Bug::AcceptStaleTerm)
     }
 
-    pub(super) fn on_append(&mut self, from: NodeId, term: Term, append: Append) {
+    pub(super) fn on_append(&mut self, from: NodeId, term: Term, append: AppendEntries) {
         let round = append.round;
         if !self.accept_leader(from, term) {
             let index = self.log.last().index + 1;
             self.send(
                 from,
-                Body::AppendReply {
+                MessageBody::AppendReply {
                     success: false,
                     index,
                     round,
@@ -268,11 +273,11 @@ impl Node {
             );
             return;
         }
-        // Only a follower with a planted bug is here with a term that has passed.
+        // `term` can be stale here only with a planted bug.
         let answer_term = term.min(self.term);
-        let (success, index) = match self.agree(&append) {
+        let (success, index) = match self.check_prev_entry(&append) {
             Err(try_from) => (false, try_from),
-            Ok(()) => (true, self.take_entries(append)),
+            Ok(()) => (true, self.append_entries(append)),
         };
         sometimes!(success && index > 0, "a follower's log agrees with the leader's", {
             "index": index, "leader": from
@@ -280,7 +285,7 @@ impl Node {
         self.send_in_term(
             from,
             answer_term,
-            Body::AppendReply {
+            MessageBody::AppendReply {
                 success,
                 index,
                 round,
@@ -288,13 +293,14 @@ impl Node {
         );
     }
 
-    /// Whether the log has the entry before the leader's; if not, where the leader should try.
-    fn agree(&mut self, append: &Append) -> Result<(), Index> {
+    /// The consistency check of AppendEntries. On a mismatch, returns the index from which the
+    /// leader should retry.
+    fn check_prev_entry(&mut self, append: &AppendEntries) -> Result<(), Index> {
         let base = self.log.base().index;
         if append.prev_index < base {
             return Ok(());
         }
-        let Some(place) = self.log.place(append.prev_index) else {
+        let Some(place) = self.log.position(append.prev_index) else {
             return Err(self.log.last().index + 1);
         };
         if place.term != append.prev_term {
@@ -307,8 +313,9 @@ impl Node {
         Ok(())
     }
 
-    /// Takes the leader's entries and returns up to where the log now agrees with the leader's.
-    fn take_entries(&mut self, append: Append) -> Index {
+    /// Appends the leader's entries and returns the last index at which the two logs are known to
+    /// match.
+    fn append_entries(&mut self, append: AppendEntries) -> Index {
         let agreed = append.prev_index + append.entries.len() as u64;
         let base = self.log.base().index;
         let mut index = append.prev_index;
@@ -320,7 +327,7 @@ impl Node {
             always!(entry.term <= self.term, "no entry is from a term that is still to come", {
                 "index": index, "entry": entry.term, "term": self.term
             });
-            match self.log.place(index).map(|place| place.term) {
+            match self.log.position(index).map(|place| place.term) {
                 Some(term) if term == entry.term => continue,
                 Some(_) if self.config.bugs.has(Bug::SkipTruncate) => continue,
                 Some(_) => self.truncate(index),
@@ -335,7 +342,7 @@ impl Node {
         agreed
     }
 
-    /// Removes entries that the leader has otherwise.
+    /// Removes the entries from `from` on, which conflict with the leader's.
     fn truncate(&mut self, from: Index) {
         always_if_reached!(from > self.commit, "leader completeness", {
             "index": from, "commit": self.commit, "term": self.term
@@ -344,15 +351,16 @@ impl Node {
             "index": from, "term": self.term
         });
         self.log.truncate_from(from);
-        // Only a planted bug removes what was committed; the node goes on with what it has.
+        // Only a planted bug truncates committed entries. The node continues with the remaining
+        // log.
         self.commit = self.commit.min(from - 1);
         self.applied = self.applied.min(from - 1);
-        self.note(Note::Truncated(from));
+        self.emit(NodeEvent::Truncated(from));
     }
 
-    /// Notices if this state machine had another state than the leader's after the same entry.
+    /// Asserts that this state machine had the same digest as the leader's after entry `applied`.
     fn compare_states(&mut self, applied: Index, state: u64) {
-        // The leader is rarely far from here.
+        // Search backwards, because the leader's index is usually recent.
         let mut latest_first = self.states.iter().rev();
         let same = latest_first.find(|(index, _)| *index == applied);
         if let Some(&(index, own)) = same {
@@ -371,10 +379,10 @@ impl Node {
         round: u64,
     ) {
         let last = self.log.last().index;
-        if term != self.term && !self.ignores_terms_of_answers() {
+        if term != self.term && !self.ignores_reply_terms() {
             return;
         }
-        let Role::Leader(leader) = &mut self.role else {
+        let RaftRole::Leader(leader) = &mut self.role else {
             return;
         };
         let (began, current) = (leader.round_began(round), leader.round);
@@ -402,7 +410,8 @@ impl Node {
                 self.send_entries(from);
             }
         } else {
-            // It had acknowledged them before it was asked for this answer: it lost them.
+            // The follower had acknowledged these entries before this round began, so it has lost
+            // them.
             let lost = round > follower.matched_round && index <= follower.matched;
             always_if_reached!(!lost, "a follower keeps what it acknowledged", {
                 "follower": from, "has": index.saturating_sub(1), "acknowledged": follower.matched
@@ -416,13 +425,13 @@ impl Node {
         self.finish_reads();
     }
 
-    fn ignores_terms_of_answers(&self) -> bool {
+    fn ignores_reply_terms(&self) -> bool {
         self.config.bugs.has(Bug::LeaderNoStepdown)
     }
 
-    /// Commits what a majority has.
+    /// Commits the entries that a majority has replicated.
     pub(super) fn advance_commit(&mut self) {
-        let Role::Leader(leader) = &self.role else {
+        let RaftRole::Leader(leader) = &self.role else {
             return;
         };
         let mut matched: Vec<Index> = leader.followers.values().map(|f| f.matched).collect();
@@ -434,14 +443,15 @@ impl Node {
             self.config.majority()
         };
         let index = matched[copies - 1];
-        let term = self.log.place(index).map(|place| place.term);
+        let term = self.log.position(index).map(|place| place.term);
         let own = term == Some(self.term) || self.config.bugs.has(Bug::Fig8Commit);
         if index > self.commit && own {
             self.set_commit(index);
         }
     }
 
-    /// Notes that entries are committed up to `index`, as far as the log reaches, and applies them.
+    /// Advances the commit index to `index`, capped at the end of the log, and applies the new
+    /// entries.
     pub(super) fn set_commit(&mut self, index: Index) {
         let last = self.log.last().index;
         let index = index.min(last);
@@ -449,7 +459,7 @@ impl Node {
             return;
         }
         self.commit = index;
-        self.note(Note::Committed(index));
+        self.emit(NodeEvent::Committed(index));
         self.apply();
     }
 }

@@ -1,26 +1,26 @@
-//! The service for clients: writes go through the log, reads are confirmed by a majority (section 6.4
+//! Client requests: writes go through the log, and reads are confirmed by a majority (section 6.4
 //! of the Raft dissertation).
 
-use super::node::{Node, Note, Reads, Role};
+use super::node::{Node, NodeEvent, RaftRole, ReadMode};
 use super::types::{Command, Index, Op, Outcome, Reply, Request};
 use crate::bugs::Bug;
 use crate::sdk::{always, sometimes};
 
-/// How many entries may wait for being committed before clients are sent away.
+/// The number of uncommitted entries at which writes are rejected as busy.
 const MAX_UNCOMMITTED: u64 = 128;
-/// How many reads may wait.
+/// The number of pending reads at which reads are rejected as busy.
 const MAX_READS: usize = 1024;
-/// How many digests of past states are kept for comparison.
+/// The number of past state digests that are kept for comparison with the leader's.
 const MAX_STATES: usize = 256;
 
-/// A read that waits.
+/// A read that waits for the leader's confirmation round.
 #[derive(Clone, Debug)]
-pub(super) struct Read {
+pub(super) struct PendingRead {
     pub(super) token: u64,
     key: String,
-    /// The state machine must have come here.
+    /// The index that must be applied before the read is served.
     index: Index,
-    /// A majority must have answered this round.
+    /// The round that a majority must have acknowledged.
     round: u64,
 }
 
@@ -46,13 +46,13 @@ impl Node {
             self.reply(token, Reply::Busy);
             return;
         }
-        // The place is known before the entry is there, and with one node it is applied at once.
+        // Register the proposal first, because a single-node cluster applies the entry immediately.
         let index = self.log.last().index + 1;
         self.proposals.insert(index, (self.term, token));
         self.append_own(Command::Client(request));
     }
 
-    /// The clock by which leases and silence are measured.
+    /// Reads the clock that measures leases and the followers' silence.
     pub(super) fn lease_clock(&self) -> u64 {
         if self.config.bugs.has(Bug::LeaseReadClockSkew) {
             self.now.wall
@@ -62,18 +62,18 @@ impl Node {
     }
 
     fn has_lease(&self) -> bool {
-        let Role::Leader(leader) = &self.role else {
+        let RaftRole::Leader(leader) = &self.role else {
             return false;
         };
         let since = leader.majority_contact(self.config.majority());
-        // A tenth less than the followers wait, as clocks may drift.
+        // The lease is 10% shorter than the minimum election timeout, to allow for clock drift.
         let lease = self.config.election_min / 10 * 9;
         self.lease_clock() < since.saturating_add(lease)
     }
 
     fn read(&mut self, token: u64, key: String) {
-        let leased = self.config.reads == Reads::Lease && self.has_lease();
-        let Role::Leader(leader) = &mut self.role else {
+        let leased = self.config.reads == ReadMode::Lease && self.has_lease();
+        let RaftRole::Leader(leader) = &mut self.role else {
             return;
         };
         if leased && self.applied >= leader.first {
@@ -86,7 +86,7 @@ impl Node {
             return;
         }
         let index = self.commit.max(leader.first);
-        leader.reads.push(Read {
+        leader.reads.push(PendingRead {
             token,
             key,
             index,
@@ -95,10 +95,10 @@ impl Node {
         leader.wants_broadcast = true;
     }
 
-    /// Answers the reads that are confirmed.
+    /// Serves the pending reads that have been confirmed.
     pub(super) fn finish_reads(&mut self) {
         let majority = self.config.majority();
-        let Role::Leader(leader) = &mut self.role else {
+        let RaftRole::Leader(leader) = &mut self.role else {
             return;
         };
         let mut waiting = std::mem::take(&mut leader.reads);
@@ -120,7 +120,7 @@ impl Node {
         }
     }
 
-    /// Applies what is committed.
+    /// Applies the committed entries, and takes a snapshot when one is due.
     pub(super) fn apply(&mut self) {
         while self.applied < self.commit {
             let index = self.applied + 1;
@@ -138,7 +138,7 @@ impl Node {
                     self.take_snapshot(&self.machine.clone());
                 }
             }
-            self.answer(index, entry.term);
+            self.finish_proposal(index, entry.term);
         }
         self.finish_reads();
     }
@@ -151,8 +151,8 @@ impl Node {
         if self.states.len() > MAX_STATES {
             self.states.pop_front();
         }
-        let log = self.log.place(index).map_or(0, |place| place.digest);
-        self.note(Note::Applied { index, log, state });
+        let log = self.log.position(index).map_or(0, |place| place.digest);
+        self.emit(NodeEvent::Applied { index, log, state });
         let written = outcome == Some(Outcome::Written);
         sometimes!(written, "a client's write is applied", { "index": index });
         if let Some(outcome) = outcome
@@ -162,8 +162,9 @@ impl Node {
         }
     }
 
-    /// Settles the request that waited for the entry at `index`, whose reply has been added.
-    fn answer(&mut self, index: Index, term: u64) {
+    /// Removes the proposal for the entry at `index`, whose reply is already queued, and checks its
+    /// invariants.
+    fn finish_proposal(&mut self, index: Index, term: u64) {
         let Some((proposed, token)) = self.proposals.remove(&index) else {
             return;
         };

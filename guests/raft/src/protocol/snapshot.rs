@@ -1,15 +1,15 @@
-//! Snapshots: the state in place of the log that led to it (Raft, section 7).
+//! Log compaction: taking and installing snapshots (section 7 of the Raft paper).
 
-use super::log::Place;
-use super::machine::Machine;
-use super::node::{Node, Note};
-use super::types::{Body, Index, NodeId, Record, Snapshot, Term};
+use super::log::LogPosition;
+use super::node::{Node, NodeEvent};
+use super::state_machine::KvStateMachine;
+use super::types::{Index, MessageBody, NodeId, Record, Snapshot, Term};
 use crate::sdk::{always, always_if_reached, reached};
 
 impl Node {
-    /// Puts `state`, the state after the last applied entry, in place of the log up to there.
-    pub(super) fn take_snapshot(&mut self, state: &Machine) {
-        let Some(place) = self.log.place(self.applied) else {
+    /// Replaces the log up to the last applied entry with a snapshot of `state`.
+    pub(super) fn take_snapshot(&mut self, state: &KvStateMachine) {
+        let Some(place) = self.log.position(self.applied) else {
             return;
         };
         always!(place.index <= self.commit, "a snapshot covers only what is committed", {
@@ -18,10 +18,10 @@ impl Node {
         let data = state.encode();
         self.adopt(place, data, self.machine.digest());
         reached!("a snapshot was taken", { "index": place.index });
-        self.note(Note::SnapshotTaken(place.index));
+        self.emit(NodeEvent::SnapshotTaken(place.index));
     }
 
-    fn adopt(&mut self, place: Place, data: Vec<u8>, state: u64) {
+    fn adopt(&mut self, place: LogPosition, data: Vec<u8>, state: u64) {
         let before = self.log.base().index;
         always!(place.index >= before, "snapshots never go back", {
             "old": before, "new": place.index
@@ -51,7 +51,7 @@ impl Node {
             let index = self.log.last().index + 1;
             self.send(
                 from,
-                Body::AppendReply {
+                MessageBody::AppendReply {
                     success: false,
                     index,
                     round,
@@ -64,7 +64,7 @@ impl Node {
         self.send_in_term(
             from,
             answer_term,
-            Body::AppendReply {
+            MessageBody::AppendReply {
                 success: true,
                 index,
                 round,
@@ -72,13 +72,14 @@ impl Node {
         );
     }
 
-    /// Installs the snapshot unless the state is past it already. Returns where the log now agrees.
+    /// Installs the snapshot unless its index is already committed. Returns the index up to which
+    /// the log matches the leader's.
     fn install(&mut self, snapshot: Snapshot, state: u64) -> Index {
         let index = snapshot.index;
         if index <= self.commit {
             return index;
         }
-        let machine = Machine::decode(&snapshot.data);
+        let machine = KvStateMachine::decode(&snapshot.data);
         always_if_reached!(machine.is_some(), "an installed snapshot can be read", {
             "index": index
         });
@@ -88,12 +89,12 @@ impl Node {
         always_if_reached!(machine.digest() == state, "a snapshot holds the state at its index", {
             "index": index, "state": machine.digest(), "leader": state
         });
-        let place = Place {
+        let place = LogPosition {
             index,
             term: snapshot.term,
             digest: snapshot.digest,
         };
-        if let Some(own) = self.log.place(index)
+        if let Some(own) = self.log.position(index)
             && own.term == place.term
         {
             always_if_reached!(own.digest == place.digest, "a snapshot agrees with the log", {
@@ -107,8 +108,8 @@ impl Node {
         self.states.push_back((index, self.machine.digest()));
         self.adopt(place, snapshot.data, self.machine.digest());
         reached!("a snapshot was installed", { "index": index });
-        self.note(Note::Committed(index));
-        self.note(Note::SnapshotInstalled(index));
+        self.emit(NodeEvent::Committed(index));
+        self.emit(NodeEvent::SnapshotInstalled(index));
         index
     }
 }

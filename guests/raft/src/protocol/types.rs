@@ -1,54 +1,55 @@
-//! What nodes remember, send and answer.
+//! The protocol's data types: client requests, log entries, persistent records and messages between
+//! nodes.
 
 use serde::{Deserialize, Serialize};
 
 use crate::checksum::Digest;
 
-/// A node's number; each node of a cluster has another.
+/// A node's ID, unique within its cluster.
 pub type NodeId = u64;
-/// The number of an election period; 0 is before the first.
+/// An election term. 0 precedes the first election.
 pub type Term = u64;
-/// A place in the log; the first entry is at 1.
+/// A log index. The first entry has index 1.
 pub type Index = u64;
 
-/// Most bytes that a key may have.
+/// The maximum length of a key, in bytes.
 pub const MAX_KEY: usize = 256;
-/// Most bytes that a value may have.
+/// The maximum length of a value, in bytes.
 pub const MAX_VALUE: usize = 2 * 1024;
-/// Most keys that may have a value, so that a snapshot stays small.
+/// The maximum number of keys, which keeps snapshots small.
 pub const MAX_KEYS: usize = 64;
 
-/// What a client asks for.
+/// An operation on the key-value store.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Op {
-    /// The value of a key.
+    /// Reads a key.
     Get {
-        /// Which key.
+        /// The key to read.
         key: String,
     },
-    /// Gives a key a value.
+    /// Writes a key.
     Put {
-        /// Which key.
+        /// The key to write.
         key: String,
-        /// Its new value.
+        /// The new value.
         #[serde(with = "serde_bytes")]
         value: Vec<u8>,
     },
-    /// Gives a key a value if it has the expected one.
+    /// Writes a key if it has the expected value (compare-and-set).
     Cas {
-        /// Which key.
+        /// The key to write.
         key: String,
-        /// What it must have; `None` is no value yet.
+        /// The expected value. `None` means that the key must not exist.
         #[serde(with = "serde_bytes")]
         expect: Option<Vec<u8>>,
-        /// Its new value.
+        /// The new value.
         #[serde(with = "serde_bytes")]
         value: Vec<u8>,
     },
 }
 
 impl Op {
-    /// Whether its key and values are small enough to be taken.
+    /// Whether the key and the values are within the size limits.
     pub fn is_acceptable(&self) -> bool {
         let (key, values) = match self {
             Op::Get { key } => (key, [None, None]),
@@ -63,68 +64,71 @@ impl Op {
     }
 }
 
-/// An operation of a client's session. A session has one operation at a time, numbered upwards;
-/// the same number again is the same operation, which takes effect once.
+/// A client request. A session has one request outstanding at a time, with increasing sequence
+/// numbers. A retry reuses its number and takes effect only once.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Request {
-    /// The session.
+    /// The session ID.
     pub session: u64,
-    /// The number of the operation in the session, from 1.
+    /// The sequence number within the session, starting at 1.
     pub sequence: u64,
-    /// What is asked for.
+    /// The operation.
     pub op: Op,
 }
 
-/// What an operation did.
+/// The result of applying an operation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
     /// The value that was read, if the key has one.
     Value(#[serde(with = "serde_bytes")] Option<Vec<u8>>),
     /// The value was written.
     Written,
-    /// The key had another value than was expected; nothing changed.
+    /// The key did not have the expected value, so nothing changed.
     Mismatch,
-    /// A later operation of the session has already been done; nothing changed.
+    /// A later request of the session was already applied, so nothing changed.
     Superseded,
-    /// There are as many keys as there may be; nothing changed.
+    /// The store already has [`MAX_KEYS`] keys, so nothing changed.
     Full,
 }
 
-/// A node's answer to a client.
+/// A node's reply to a client.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reply {
-    /// The operation took effect once.
+    /// The operation took effect exactly once.
     Done(Outcome),
-    /// The operation did not take effect by this request; this node may be the leader.
+    /// This attempt had no effect because the node is not the leader. Carries the presumed leader,
+    /// if known.
     NotLeader(Option<NodeId>),
-    /// The operation did not take effect by this request: too many wait already.
+    /// This attempt had no effect because too many requests are pending.
     Busy,
-    /// It may or may not take effect: the leader lost its office meanwhile.
+    /// The operation may or may not take effect, because the leader stepped down after proposing
+    /// it.
     Unknown,
-    /// The request is larger than this service takes; it did not take effect.
+    /// The request exceeds the size limits and had no effect.
     Refused,
 }
 
-/// What an entry of the log asks the state machine to do.
+/// The state machine command in a log entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// Nothing: the first entry of a leader's term.
+    /// The no-op that a leader appends at the start of its term.
     Noop,
-    /// An operation of a client.
+    /// A client request.
     Client(Request),
 }
 
-/// One entry of the log.
+/// A log entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
-    /// The term of the leader that made it.
+    /// The term of the leader that created the entry.
     pub term: Term,
-    /// What to do.
+    /// The command to apply.
     pub command: Command,
 }
 
 impl Entry {
-    /// The digest of the log up to and with this entry, where `before` is that of the log before it.
+    /// The digest of the log up to and including this entry, given the digest `before` of the
+    /// preceding log.
     pub fn digest(&self, before: u64) -> u64 {
         let digest = Digest::from(before).number(self.term);
         let Command::Client(request) = &self.command else {
@@ -144,7 +148,7 @@ impl Entry {
         digest.finish()
     }
 
-    /// About how many bytes it takes on the wire and the disk.
+    /// The approximate encoded size, in bytes.
     pub fn size(&self) -> usize {
         let Command::Client(request) = &self.command else {
             return 8;
@@ -159,61 +163,63 @@ impl Entry {
     }
 }
 
-/// The state machine's state after the entry at `index`, in place of the log up to there.
+/// The state after the entry at `index`, which replaces the log up to that entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Snapshot {
-    /// The last entry that is included; 0 is the empty beginning.
+    /// The index of the last included entry, or 0 for the initial empty state.
     pub index: Index,
     /// The term of that entry.
     pub term: Term,
-    /// The digest of the log up to there.
+    /// The digest of the log up to and including that entry.
     pub digest: u64,
-    /// The state machine, encoded.
+    /// The serialized state machine.
     #[serde(with = "serde_bytes")]
     pub data: Vec<u8>,
 }
 
-/// A change that must be on the disk before anything that follows from it leaves the node.
+/// A state change that must be durable before the node sends anything that depends on it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Record {
-    /// The term, and whom the node votes for in it.
+    /// The current term and the vote in that term.
     Vote {
         /// The term.
         term: Term,
-        /// The candidate that has this node's vote.
+        /// The candidate that this node voted for.
         voted_for: Option<NodeId>,
     },
-    /// An entry; those at its index and behind it, if any, are gone.
+    /// A log entry, which replaces any entries at or after its index.
     Entry {
-        /// Where.
+        /// The index of the entry.
         index: Index,
-        /// What.
+        /// The entry.
         entry: Entry,
     },
-    /// A snapshot; the log up to there is gone, and the rest too unless it agrees with it.
+    /// A snapshot, which replaces the log up to its index. Later entries are kept only if the log
+    /// matches the snapshot.
     Snapshot(Snapshot),
 }
 
-/// What a node remembers over a restart.
+/// The state of a node that survives a restart.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Durable {
-    /// The term.
+pub struct DurableState {
+    /// The current term.
     pub term: Term,
-    /// Whom the node voted for in that term.
+    /// The candidate that the node voted for in that term.
     pub voted_for: Option<NodeId>,
-    /// The state that the log continues.
+    /// The latest snapshot.
     pub snapshot: Snapshot,
-    /// The log behind the snapshot.
+    /// The log entries after the snapshot.
     pub entries: Vec<Entry>,
 }
 
-impl Durable {
+impl DurableState {
     /// The index of the last entry.
     pub fn last_index(&self) -> Index {
         self.snapshot.index + self.entries.len() as u64
     }
 
-    /// Takes in a record; returns whether it fits what is here (an entry must leave no gap).
+    /// Applies a record. Returns false for an entry that would leave a gap or that the snapshot
+    /// already covers.
     #[must_use]
     pub fn apply(&mut self, record: &Record) -> bool {
         match record {
@@ -248,80 +254,84 @@ impl Durable {
     }
 }
 
-/// What one node tells another.
+/// A message between nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Message {
     /// The sender's term.
     pub term: Term,
-    /// What it says.
-    pub body: Body,
+    /// The content.
+    pub body: MessageBody,
 }
 
-/// What a message says.
+/// The Raft RPCs and their replies.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Body {
-    /// A candidate asks for a vote.
+pub enum MessageBody {
+    /// RequestVote.
     Vote {
-        /// The candidate's last entry.
+        /// The index of the candidate's last entry.
         last_index: Index,
         /// That entry's term.
         last_term: Term,
-        /// Whether it only asks if it would get the vote, in the term after the message's.
+        /// Whether this is a pre-vote for the term after the message's term.
         pre: bool,
     },
-    /// The answer.
+    /// The reply to RequestVote.
     VoteReply {
-        /// Whether the candidate has the vote.
+        /// Whether the vote is granted.
         granted: bool,
-        /// Whether it was only asked if it would.
+        /// Whether this replies to a pre-vote.
         pre: bool,
     },
-    /// A leader tells its log, or with no entries that it is there.
-    Append(Append),
-    /// The answer.
+    /// AppendEntries. Without entries it is a heartbeat.
+    Append(AppendEntries),
+    /// The reply to AppendEntries or InstallSnapshot.
     AppendReply {
-        /// Whether the log agrees with the leader's up to `index`.
+        /// Whether the follower's log matches the leader's up to `index`.
         success: bool,
-        /// Agreed: up to where. Not agreed: where the leader should try from.
+        /// On success, the last matching index. Otherwise, the index from which the leader should
+        /// retry.
         index: Index,
-        /// The round that is answered.
+        /// The round of the request.
         round: u64,
     },
-    /// A leader sends a snapshot in place of entries that it no longer has.
+    /// InstallSnapshot, which a leader sends in place of entries that it has compacted.
     Install {
         /// The snapshot.
         snapshot: Snapshot,
-        /// The digest of the state that it holds.
+        /// The digest of the state in the snapshot.
         state: u64,
         /// The leader's round.
         round: u64,
     },
 }
 
-impl Body {
-    /// Whether it answers what another node said.
+impl MessageBody {
+    /// Whether this is a reply rather than a request.
     pub fn is_answer(&self) -> bool {
-        matches!(self, Body::VoteReply { .. } | Body::AppendReply { .. })
+        matches!(
+            self,
+            MessageBody::VoteReply { .. } | MessageBody::AppendReply { .. }
+        )
     }
 }
 
-/// A leader's entries, and where they belong.
+/// The arguments of AppendEntries.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Append {
-    /// The entry before the first.
+pub struct AppendEntries {
+    /// The index of the entry that precedes `entries`.
     pub prev_index: Index,
     /// That entry's term.
     pub prev_term: Term,
     /// The digest of the leader's log up to that entry.
     pub prev_digest: u64,
-    /// The entries.
+    /// The entries to append.
     pub entries: Vec<Entry>,
-    /// Up to where the leader knows entries to be committed.
+    /// The leader's commit index.
     pub commit: Index,
-    /// Counts the leader's broadcasts, so that answers tell how recent they are.
+    /// The number of the leader's broadcast. Replies echo it, which shows how recent they are.
     pub round: u64,
-    /// Up to where the leader's state machine has come.
+    /// The index of the last entry that the leader has applied.
     pub applied: Index,
-    /// The digest of its state there.
+    /// The digest of the leader's state at `applied`.
     pub state: u64,
 }

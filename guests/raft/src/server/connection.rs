@@ -1,4 +1,4 @@
-//! One connection: what has arrived on it and what is still to be sent.
+//! A non-blocking TCP connection with its receive and send buffers.
 
 use std::io::{self, Read, Write};
 use std::time::Duration;
@@ -6,61 +6,61 @@ use std::time::Duration;
 use mio::event::Event;
 use mio::net::TcpStream;
 
-use crate::wire::{Decoder, Wire, encode};
+use crate::wire::{FrameDecoder, WireMessage, encode};
 
-/// How much may wait to be sent before the other side is given up.
+/// The connection is dropped if more than this many bytes are waiting to be sent.
 const MAX_UNSENT: usize = 4 * 1024 * 1024;
-/// How long the other side may leave what it was sent unacknowledged.
-const PATIENCE: Duration = Duration::from_millis(800);
+/// How long sent data may stay unacknowledged before the connection fails (`TCP_USER_TIMEOUT`).
+const ACK_TIMEOUT: Duration = Duration::from_millis(800);
 
-/// What waiting told about a connection.
+/// The readiness that a poll reported for a connection.
 #[derive(Clone, Copy, Debug)]
-pub struct Ready {
+pub struct Readiness {
     readable: bool,
-    /// The other side says no more, or the connection is broken.
+    /// Whether the peer has closed its side or the connection has failed.
     ending: bool,
 }
 
-impl Ready {
-    /// What the event tells.
-    pub fn of(event: &Event) -> Ready {
-        Ready {
+impl Readiness {
+    /// Extracts the readiness from a mio event.
+    pub fn of(event: &Event) -> Readiness {
+        Readiness {
             readable: event.is_readable(),
             ending: event.is_read_closed() || event.is_error(),
         }
     }
 }
 
-/// A connection.
+/// A non-blocking connection that carries frames.
 #[derive(Debug)]
-pub struct Connection {
+pub struct ServerConnection {
     stream: TcpStream,
-    decoder: Decoder,
+    decoder: FrameDecoder,
     unsent: Vec<u8>,
 }
 
-impl Connection {
-    /// Takes over a connection that is being made or has been.
-    pub fn new(stream: TcpStream) -> Connection {
+impl ServerConnection {
+    /// Wraps a stream that is connected or still connecting.
+    pub fn new(stream: TcpStream) -> ServerConnection {
         let _ = stream.set_nodelay(true);
-        // Without this, a connection to a machine that died is kept for a quarter of an hour.
-        let _ = socket2::SockRef::from(&stream).set_tcp_user_timeout(Some(PATIENCE));
-        Connection {
+        // Without this, a connection to a dead machine lingers for about 15 minutes.
+        let _ = socket2::SockRef::from(&stream).set_tcp_user_timeout(Some(ACK_TIMEOUT));
+        ServerConnection {
             stream,
-            decoder: Decoder::default(),
+            decoder: FrameDecoder::default(),
             unsent: Vec::new(),
         }
     }
 
-    /// The stream, for being waited for.
+    /// The stream, for registration with a poller.
     pub fn stream(&mut self) -> &mut TcpStream {
         &mut self.stream
     }
 
-    /// Whether a connection that was being made is there.
+    /// Whether a non-blocking connect has completed.
     ///
     /// # Errors
-    /// If it failed.
+    /// If the connect failed.
     pub fn established(&self) -> io::Result<bool> {
         if let Some(error) = self.stream.take_error()? {
             return Err(error);
@@ -72,15 +72,15 @@ impl Connection {
         }
     }
 
-    /// Sends as soon as possible.
-    pub fn send(&mut self, wire: &Wire) {
+    /// Queues a frame for the next flush.
+    pub fn send(&mut self, wire: &WireMessage) {
         encode(wire, &mut self.unsent);
     }
 
-    /// Sends what the other side takes now.
+    /// Writes as much queued data as the socket accepts without blocking.
     ///
     /// # Errors
-    /// If the connection is broken, or the other side takes too little.
+    /// If the connection is broken or too much data remains queued.
     pub fn flush(&mut self) -> io::Result<()> {
         let mut sent = 0;
         while sent < self.unsent.len() {
@@ -94,16 +94,17 @@ impl Connection {
         }
         self.unsent.drain(..sent);
         if self.unsent.len() > MAX_UNSENT {
-            return Err(io::Error::other("the other side takes too little"));
+            return Err(io::Error::other("the peer is reading too slowly"));
         }
         Ok(())
     }
 
-    /// Adds what has arrived to `said`. What came before the end counts even if it ends.
+    /// Appends the received frames to `frames`. Frames that arrived before an error are still
+    /// appended.
     ///
     /// # Errors
-    /// If the connection is broken, at its end, or carries something that is none of ours.
-    pub fn receive(&mut self, ready: Ready, said: &mut Vec<Wire>) -> io::Result<()> {
+    /// If the connection is broken or closed, or carries an invalid frame.
+    pub fn receive(&mut self, ready: Readiness, frames: &mut Vec<WireMessage>) -> io::Result<()> {
         if !ready.readable && !ready.ending {
             return Ok(());
         }
@@ -114,9 +115,10 @@ impl Connection {
                 Ok(count) => {
                     self.decoder.feed(&buffer[..count]);
                     while let Some(wire) = self.decoder.next_frame().map_err(io::Error::other)? {
-                        said.push(wire);
+                        frames.push(wire);
                     }
-                    // That was all; what comes later is told anew, but an end that was told is not.
+                    // The socket is drained, and more data will raise a new event. A close is
+                    // reported only once, so keep reading in that case.
                     if count < buffer.len() && !ready.ending {
                         return Ok(());
                     }

@@ -1,11 +1,12 @@
-//! The server: one thread that waits for connections and timers, and does what the protocol says.
+//! The Raft server: a single-threaded event loop that connects the protocol to the network, the
+//! disk and timers.
 //!
-//! Each time it wakes up it takes in all that has arrived, puts on the disk what must be there, and
-//! only then sends messages and replies.
+//! Each iteration processes all received input, persists the resulting records, and only then sends
+//! messages and replies.
 
 mod connection;
 mod network;
-mod telling;
+mod reporter;
 
 use std::io;
 use std::time::Duration;
@@ -13,50 +14,50 @@ use std::time::Duration;
 use chaosrun_sdk::{lifecycle, random};
 use serde_json::json;
 
-use self::network::{Incoming, Network};
-use self::telling::Telling;
+use self::network::{Incoming, ServerNetwork};
+use self::reporter::SdkReporter;
 use crate::bugs::Bug;
 use crate::clock::Clock;
-use crate::protocol::{Config, Input, Node, Output, Rejected};
+use crate::protocol::{Node, NodeInput, NodeOutput, RaftConfig, RestoreError};
 use crate::sdk::{always, sometimes};
 use crate::settings::{Settings, SettingsError};
-use crate::storage::{Device, FileDevice, Recovered, Storage, StorageError};
+use crate::storage::{Device, FileDevice, RecoveryReport, Storage, StorageError};
 
-/// How long the planted bug leaves acknowledged entries unflushed, in nanoseconds.
+/// The flush interval under [`Bug::AckBeforeFsync`], in nanoseconds.
 const FLUSH_EVERY: u64 = 1_000_000_000;
 
-/// Why a server stopped.
+/// The reason why a server stopped.
 #[derive(Debug, thiserror::Error)]
 pub enum ServerError {
-    /// The environment makes no sense.
+    /// The configuration is invalid.
     #[error(transparent)]
     Settings(#[from] SettingsError),
     /// This host is not one of the servers.
     #[error("`{0}` is not one of the servers")]
     NotAServer(String),
-    /// The disk can't be opened.
-    #[error("the disk {path} can't be opened: {source}")]
+    /// The disk cannot be opened.
+    #[error("cannot open the disk {path}: {source}")]
     Disk {
-        /// Which.
+        /// The path of the disk.
         path: String,
-        /// Why.
+        /// The underlying error.
         source: io::Error,
     },
-    /// The disk is damaged, or fails.
+    /// The disk is damaged or keeps failing.
     #[error(transparent)]
     Storage(#[from] StorageError),
-    /// What the disk holds makes no sense.
+    /// The recovered state is inconsistent.
     #[error("storage damaged: {0}")]
-    Rejected(#[from] Rejected),
-    /// The network can't be used.
-    #[error("the network can't be used: {0}")]
+    Rejected(#[from] RestoreError),
+    /// Listening or polling failed.
+    #[error("network error: {0}")]
     Network(#[from] io::Error),
 }
 
-/// Serves until something makes it stop.
+/// Runs the server until a fatal error occurs.
 ///
 /// # Errors
-/// Always: it does not end otherwise.
+/// The fatal error. This function never returns `Ok`.
 pub fn run(settings: &Settings) -> Result<std::convert::Infallible, ServerError> {
     let me = settings
         .me()
@@ -67,14 +68,14 @@ pub fn run(settings: &Settings) -> Result<std::convert::Infallible, ServerError>
     };
     let device = FileDevice::open(&settings.disk).map_err(disk)?;
     let (storage, recovered) = Storage::open(device, settings.bugs)?;
-    tell_recovery(&storage, recovered);
+    report_recovery(&storage, recovered);
     let clock = Clock::new();
     let nodes = settings.servers.iter().map(|server| server.id).collect();
-    let mut config = Config::new(me.id, nodes, settings.bugs);
+    let mut config = RaftConfig::new(me.id, nodes, settings.bugs);
     config.pre_vote = settings.pre_vote;
-    let node = Node::new(config, storage.durable(), random::u64(), clock.moment())?;
-    let network = Network::new(me, &settings.servers)?;
-    let telling = Telling::new(&me.name, storage.durable().term);
+    let node = Node::new(config, storage.durable(), random::u64(), clock.timestamp())?;
+    let network = ServerNetwork::new(me, &settings.servers)?;
+    let reporter = SdkReporter::new(&me.name, storage.durable().term);
     println!(
         "raft {} on {}, bug: {}",
         me.name,
@@ -82,18 +83,18 @@ pub fn run(settings: &Settings) -> Result<std::convert::Infallible, ServerError>
         settings.bugs.name()
     );
     lifecycle::setup_complete(&json!({ "server": me.name, "bug": settings.bugs.name() }));
-    Server {
+    RaftServer {
         node,
         storage,
         network,
         clock,
-        telling,
+        reporter,
         flush_at: 0,
     }
     .serve(settings)
 }
 
-fn tell_recovery<D: Device>(storage: &Storage<D>, recovered: Recovered) {
+fn report_recovery<D: Device>(storage: &Storage<D>, recovered: RecoveryReport) {
     let durable = storage.durable();
     always!(durable.last_index() >= durable.snapshot.index, "what is recovered hangs together", {
         "last": durable.last_index(), "snapshot": durable.snapshot.index
@@ -109,17 +110,17 @@ fn tell_recovery<D: Device>(storage: &Storage<D>, recovered: Recovered) {
     lifecycle::send_event("recovered", &details);
 }
 
-struct Server {
+struct RaftServer {
     node: Node,
     storage: Storage<FileDevice>,
-    network: Network,
+    network: ServerNetwork,
     clock: Clock,
-    telling: Telling,
-    /// When the planted bug flushes next.
+    reporter: SdkReporter,
+    /// The time of the next flush under [`Bug::AckBeforeFsync`].
     flush_at: u64,
 }
 
-impl Server {
+impl RaftServer {
     fn serve(mut self, settings: &Settings) -> Result<std::convert::Infallible, ServerError> {
         let mut incoming = Vec::new();
         loop {
@@ -130,29 +131,29 @@ impl Server {
             }
             let wait = Duration::from_nanos(wake_at.saturating_sub(now));
             self.network.wait(wait, &mut incoming)?;
-            let mut output = Output::default();
+            let mut output = NodeOutput::default();
             for Incoming { from, message } in incoming.drain(..) {
                 let input = match from {
-                    network::From::Server(from) => Input::Message {
+                    network::Sender::Server(from) => NodeInput::Message {
                         from,
                         message: match message {
-                            network::Said::Message(message) => message,
-                            network::Said::Request(_) => continue,
+                            network::Payload::Message(message) => message,
+                            network::Payload::Request(_) => continue,
                         },
                     },
-                    network::From::Client(token) => match message {
-                        network::Said::Request(request) => Input::Request { token, request },
-                        network::Said::Message(_) => continue,
+                    network::Sender::Client(token) => match message {
+                        network::Payload::Request(request) => NodeInput::Request { token, request },
+                        network::Payload::Message(_) => continue,
                     },
                 };
-                output.join(self.node.step(self.clock.moment(), input));
+                output.join(self.node.step(self.clock.timestamp(), input));
             }
             if self.clock.steady() >= self.node.deadline() {
-                output.join(self.node.step(self.clock.moment(), Input::Tick));
+                output.join(self.node.step(self.clock.timestamp(), NodeInput::Tick));
             }
-            self.carry_out(output)?;
+            self.apply_output(output)?;
             let now = self.clock.steady();
-            self.network.keep_up(now);
+            self.network.maintain(now);
             if settings.bugs.has(Bug::AckBeforeFsync) && now >= self.flush_at {
                 self.storage.flush_leftovers()?;
                 self.flush_at = now + FLUSH_EVERY;
@@ -160,19 +161,20 @@ impl Server {
         }
     }
 
-    /// Puts the records on the disk, and then lets out what follows from them.
-    fn carry_out(&mut self, output: Output) -> Result<(), ServerError> {
+    /// Persists the records, and then sends the messages and replies that depend on them.
+    fn apply_output(&mut self, output: NodeOutput) -> Result<(), ServerError> {
         let troubles = self.storage.troubles();
         let generation = self.storage.generation();
         self.storage.persist(&output.records)?;
-        self.telling.disk(troubles, self.storage.troubles());
+        self.reporter
+            .report_disk_faults(troubles, self.storage.troubles());
         if self.storage.generation() != generation {
             lifecycle::send_event(
                 "generation",
                 &json!({ "number": self.storage.generation() }),
             );
         }
-        self.telling.tell(output.notes, self.clock.steady());
+        self.reporter.report(output.notes, self.clock.steady());
         for (to, message) in output.messages {
             self.network.send(to, message);
         }

@@ -1,5 +1,5 @@
-//! The server's connections: one that it makes to each other server, on which it asks and is answered, and
-//! those that others make to it, on which it answers servers and clients.
+//! The server's connections: an outbound one to each peer, for its own requests and their replies,
+//! and accepted ones, on which it replies to peers and clients.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -8,97 +8,102 @@ use std::time::Duration;
 use mio::net::{TcpListener, TcpStream};
 use mio::{Events, Interest, Poll, Token};
 
-use super::connection::{Connection, Ready};
+use super::connection::{Readiness, ServerConnection};
 use crate::protocol::{Message, NodeId, Reply, Request};
-use crate::settings::Server;
-use crate::wire::Wire;
+use crate::settings::ServerAddress;
+use crate::wire::WireMessage;
 
 const LISTENER: Token = Token(0);
-/// Tokens of accepted connections begin here; below are those to other servers.
+/// The first poll token of accepted connections. Outbound connections use the peer's ID as their
+/// token.
 const FIRST_ACCEPTED: usize = 1 << 20;
-/// How many accepted connections there may be; the oldest is dropped for a new one.
+/// The maximum number of accepted connections. The oldest is closed to admit a new one.
 const MAX_ACCEPTED: usize = 128;
-/// How many requests may wait for their replies; the oldest is forgotten for a new one.
+/// The maximum number of client requests awaiting a reply. The oldest is dropped to admit a new
+/// one.
 const MAX_WAITING: usize = 8192;
-/// How long to wait after a connection failed before it is made again, in nanoseconds.
-const REDIAL: u64 = 100_000_000;
-/// How long a connection may take to be made, in nanoseconds.
-const DIAL_PATIENCE: u64 = 300_000_000;
+/// The delay before reconnecting after a failure, in nanoseconds.
+const RECONNECT_DELAY: u64 = 100_000_000;
+/// The connect timeout, in nanoseconds.
+const CONNECT_TIMEOUT: u64 = 300_000_000;
 
-/// Something that arrived.
+/// A received message or request.
 #[derive(Debug)]
 pub struct Incoming {
-    /// Who said it.
-    pub from: From,
-    /// What.
-    pub message: Said,
+    /// The sender.
+    pub from: Sender,
+    /// The content.
+    pub message: Payload,
 }
 
-/// Who said something.
+/// The sender of a received message or request.
 #[derive(Clone, Copy, Debug)]
-pub enum From {
-    /// A server.
+pub enum Sender {
+    /// Another server.
     Server(NodeId),
-    /// A client; the token names the request for the reply.
+    /// A client, with the token that routes the reply.
     Client(u64),
 }
 
-/// What was said.
+/// The content of a received frame.
 #[derive(Debug)]
-pub enum Said {
-    /// By a server.
+pub enum Payload {
+    /// A Raft message from another server.
     Message(Message),
-    /// By a client.
+    /// A request from a client.
     Request(Request),
 }
 
-/// A connection that this server makes to another.
+/// This server's outbound connection to a peer.
 #[derive(Debug)]
-struct Dialled {
-    server: Server,
-    state: Dial,
+struct Outbound {
+    server: ServerAddress,
+    state: OutboundState,
 }
 
 #[derive(Debug)]
-enum Dial {
-    /// None until then.
+enum OutboundState {
+    /// Disconnected, with the next attempt at `until`.
     Wait { until: u64 },
-    /// It is being made, and given up then.
-    Making { connection: Connection, until: u64 },
-    /// It is there.
-    Made(Connection),
+    /// Connecting, with a timeout at `until`.
+    Connecting {
+        connection: ServerConnection,
+        until: u64,
+    },
+    /// Connected.
+    Connected(ServerConnection),
 }
 
 #[derive(Debug)]
 struct Accepted {
-    connection: Connection,
-    /// The server on the other side, if it said that it is one.
+    connection: ServerConnection,
+    /// The peer's ID, if it has identified itself as a server.
     server: Option<NodeId>,
 }
 
-/// All connections.
+/// The listener and all connections of a server.
 #[derive(Debug)]
-pub struct Network {
+pub struct ServerNetwork {
     me: NodeId,
     poll: Poll,
     events: Events,
     listener: TcpListener,
-    dialled: BTreeMap<NodeId, Dialled>,
+    outbound: BTreeMap<NodeId, Outbound>,
     accepted: BTreeMap<usize, Accepted>,
     next_accepted: usize,
-    /// The requests that wait: on which connection they came, and by which number they were asked.
+    /// The connection and the client's request ID of each unanswered request, by token.
     waiting: BTreeMap<u64, (usize, u64)>,
     next_request: u64,
 }
 
-impl Network {
-    /// Listens at the address of `me` and prepares for calling the other servers.
+impl ServerNetwork {
+    /// Listens on the port of `me`. Connections to the other servers are opened later.
     ///
     /// # Errors
-    /// If the address can't be listened at.
-    pub fn new(me: &Server, servers: &[Server]) -> io::Result<Network> {
+    /// If the port cannot be bound.
+    pub fn new(me: &ServerAddress, servers: &[ServerAddress]) -> io::Result<ServerNetwork> {
         let poll = Poll::new()?;
-        // All addresses of this machine, for that of the network may still be coming up.
+        // Bind to all addresses, because the network interface may not be up yet.
         let mut address = me.address;
         if !address.ip().is_loopback() {
             address.set_ip(std::net::Ipv4Addr::UNSPECIFIED.into());
@@ -107,21 +112,21 @@ impl Network {
         poll.registry()
             .register(&mut listener, LISTENER, Interest::READABLE)?;
         let others = servers.iter().filter(|server| server.id != me.id);
-        let dialled = others.map(|server| {
+        let outbound = others.map(|server| {
             (
                 server.id,
-                Dialled {
+                Outbound {
                     server: server.clone(),
-                    state: Dial::Wait { until: 0 },
+                    state: OutboundState::Wait { until: 0 },
                 },
             )
         });
-        Ok(Network {
+        Ok(ServerNetwork {
             me: me.id,
             poll,
             events: Events::with_capacity(256),
             listener,
-            dialled: dialled.collect(),
+            outbound: outbound.collect(),
             accepted: BTreeMap::new(),
             next_accepted: FIRST_ACCEPTED,
             waiting: BTreeMap::new(),
@@ -129,28 +134,28 @@ impl Network {
         })
     }
 
-    /// When something is due without anything arriving, on the steady clock.
+    /// The monotonic time of the next reconnect or connect timeout.
     pub fn deadline(&self) -> u64 {
-        let due = |dialled: &Dialled| match dialled.state {
-            Dial::Wait { until } | Dial::Making { until, .. } => until,
-            Dial::Made(_) => u64::MAX,
+        let due = |outbound: &Outbound| match outbound.state {
+            OutboundState::Wait { until } | OutboundState::Connecting { until, .. } => until,
+            OutboundState::Connected(_) => u64::MAX,
         };
-        self.dialled.values().map(due).min().unwrap_or(u64::MAX)
+        self.outbound.values().map(due).min().unwrap_or(u64::MAX)
     }
 
-    /// Waits at most so long, and adds what has arrived.
+    /// Polls for at most `wait`, and appends what was received to `incoming`.
     ///
     /// # Errors
-    /// If waiting is not possible at all.
+    /// If polling fails.
     pub fn wait(&mut self, wait: Duration, incoming: &mut Vec<Incoming>) -> io::Result<()> {
         match self.poll.poll(&mut self.events, Some(wait)) {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => return Ok(()),
             other => other?,
         }
-        let ready: Vec<(Token, Ready)> = self
+        let ready: Vec<(Token, Readiness)> = self
             .events
             .iter()
-            .map(|event| (event.token(), Ready::of(event)))
+            .map(|event| (event.token(), Readiness::of(event)))
             .collect();
         for (token, ready) in ready {
             match token {
@@ -158,7 +163,7 @@ impl Network {
                 Token(number) if number >= FIRST_ACCEPTED => {
                     self.on_accepted(number, ready, incoming);
                 }
-                Token(id) => self.on_dialled(id as NodeId, ready, incoming),
+                Token(id) => self.on_outbound(id as NodeId, ready, incoming),
             }
         }
         Ok(())
@@ -177,7 +182,7 @@ impl Network {
                 continue;
             }
             self.next_accepted += 1;
-            let connection = Connection::new(stream);
+            let connection = ServerConnection::new(stream);
             self.accepted.insert(
                 number,
                 Accepted {
@@ -191,147 +196,153 @@ impl Network {
         }
     }
 
-    fn on_accepted(&mut self, number: usize, ready: Ready, incoming: &mut Vec<Incoming>) {
+    fn on_accepted(&mut self, number: usize, ready: Readiness, incoming: &mut Vec<Incoming>) {
         let Some(accepted) = self.accepted.get_mut(&number) else {
             return;
         };
-        let mut said = Vec::new();
-        let received = accepted.connection.receive(ready, &mut said);
-        let sound = accepted.connection.flush().is_ok() && received.is_ok();
-        for wire in said {
-            self.on_said(number, wire, incoming);
+        let mut frames = Vec::new();
+        let received = accepted.connection.receive(ready, &mut frames);
+        let healthy = accepted.connection.flush().is_ok() && received.is_ok();
+        for wire in frames {
+            self.on_frame(number, wire, incoming);
         }
-        if !sound {
+        if !healthy {
             self.accepted.remove(&number);
         }
     }
 
-    fn on_said(&mut self, number: usize, wire: Wire, incoming: &mut Vec<Incoming>) {
+    fn on_frame(&mut self, number: usize, wire: WireMessage, incoming: &mut Vec<Incoming>) {
         let server = self
             .accepted
             .get(&number)
             .and_then(|accepted| accepted.server);
         match (wire, server) {
-            (Wire::Hello(id), None) if self.dialled.contains_key(&id) => {
-                // An older connection of that server is dead, even if nobody said so.
+            (WireMessage::Hello(id), None) if self.outbound.contains_key(&id) => {
+                // Any older connection from that server is dead, even if it was never closed.
                 self.accepted
                     .retain(|_, accepted| accepted.server != Some(id));
                 if let Some(accepted) = self.accepted.get_mut(&number) {
                     accepted.server = Some(id);
                 }
             }
-            (Wire::Message(message), Some(id)) => {
+            (WireMessage::Message(message), Some(id)) => {
                 incoming.push(Incoming {
-                    from: From::Server(id),
-                    message: Said::Message(message),
+                    from: Sender::Server(id),
+                    message: Payload::Message(message),
                 });
             }
-            (Wire::Request(asked, request), None) => {
+            (WireMessage::Request(request_id, request), None) => {
                 let token = self.next_request;
                 self.next_request += 1;
-                self.waiting.insert(token, (number, asked));
+                self.waiting.insert(token, (number, request_id));
                 if self.waiting.len() > MAX_WAITING {
                     self.waiting.pop_first();
                 }
                 incoming.push(Incoming {
-                    from: From::Client(token),
-                    message: Said::Request(request),
+                    from: Sender::Client(token),
+                    message: Payload::Request(request),
                 });
             }
-            // Whoever says anything else is none of ours.
+            // Any other frame violates the protocol, so drop the connection.
             _ => {
                 self.accepted.remove(&number);
             }
         }
     }
 
-    fn on_dialled(&mut self, id: NodeId, ready: Ready, incoming: &mut Vec<Incoming>) {
-        let Some(dialled) = self.dialled.get_mut(&id) else {
+    fn on_outbound(&mut self, id: NodeId, ready: Readiness, incoming: &mut Vec<Incoming>) {
+        let Some(outbound) = self.outbound.get_mut(&id) else {
             return;
         };
-        let state = std::mem::replace(&mut dialled.state, Dial::Wait { until: 0 });
-        dialled.state = match state {
-            Dial::Making {
+        let state = std::mem::replace(&mut outbound.state, OutboundState::Wait { until: 0 });
+        outbound.state = match state {
+            OutboundState::Connecting {
                 mut connection,
                 until,
             } => match connection.established() {
-                Ok(false) => Dial::Making { connection, until },
+                Ok(false) => OutboundState::Connecting { connection, until },
                 Ok(true) => {
-                    connection.send(&Wire::Hello(self.me));
-                    Dial::Made(connection)
+                    connection.send(&WireMessage::Hello(self.me));
+                    OutboundState::Connected(connection)
                 }
-                // The moment is not known here; the next upkeep sets it.
-                Err(_) => Dial::Wait { until: u64::MAX },
+                // The current time is not available here. `maintain` sets the retry time.
+                Err(_) => OutboundState::Wait { until: u64::MAX },
             },
             other => other,
         };
-        let Dial::Made(connection) = &mut dialled.state else {
+        let OutboundState::Connected(connection) = &mut outbound.state else {
             return;
         };
-        let mut said = Vec::new();
-        let received = connection.receive(ready, &mut said);
-        let mut sound = connection.flush().is_ok() && received.is_ok();
-        for wire in said {
-            // A server that was called only answers.
+        let mut frames = Vec::new();
+        let received = connection.receive(ready, &mut frames);
+        let mut healthy = connection.flush().is_ok() && received.is_ok();
+        for wire in frames {
+            // Only replies are valid on an outbound connection.
             match wire {
-                Wire::Message(message) if message.body.is_answer() => incoming.push(Incoming {
-                    from: From::Server(id),
-                    message: Said::Message(message),
-                }),
-                _ => sound = false,
+                WireMessage::Message(message) if message.body.is_answer() => {
+                    incoming.push(Incoming {
+                        from: Sender::Server(id),
+                        message: Payload::Message(message),
+                    })
+                }
+                _ => healthy = false,
             }
         }
-        if !sound {
-            dialled.state = Dial::Wait { until: u64::MAX };
+        if !healthy {
+            outbound.state = OutboundState::Wait { until: u64::MAX };
         }
     }
 
-    /// Says something to a server, if there is a connection to it. An answer goes back on the
-    /// connection on which servers ask this one, so that one packet carries it and the acknowledgement of
-    /// what was asked.
+    /// Queues a message for a server, or drops it if there is no connection. A reply uses the
+    /// connection that carried the request, so that one packet holds both the reply and the TCP
+    /// acknowledgement.
     pub fn send(&mut self, to: NodeId, message: Message) {
         let answered = |accepted: &&mut Accepted| accepted.server == Some(to);
         if message.body.is_answer()
             && let Some(accepted) = self.accepted.values_mut().find(answered)
         {
-            accepted.connection.send(&Wire::Message(message));
-        } else if let Some(Dialled {
-            state: Dial::Made(connection),
+            accepted.connection.send(&WireMessage::Message(message));
+        } else if let Some(Outbound {
+            state: OutboundState::Connected(connection),
             ..
-        }) = self.dialled.get_mut(&to)
+        }) = self.outbound.get_mut(&to)
         {
-            connection.send(&Wire::Message(message));
+            connection.send(&WireMessage::Message(message));
         }
     }
 
-    /// Answers a client, if it is still there.
+    /// Queues a reply for a client, if it is still connected.
     pub fn reply(&mut self, token: u64, reply: Reply) {
-        let Some((number, asked)) = self.waiting.remove(&token) else {
+        let Some((number, request_id)) = self.waiting.remove(&token) else {
             return;
         };
         if let Some(accepted) = self.accepted.get_mut(&number) {
-            accepted.connection.send(&Wire::Reply(asked, reply));
+            accepted
+                .connection
+                .send(&WireMessage::Reply(request_id, reply));
         }
     }
 
-    /// Sends what is to be sent, and makes the connections that are missing, at the moment `now`.
-    pub fn keep_up(&mut self, now: u64) {
+    /// Flushes all connections, and reconnects to the peers that are due at the time `now`.
+    pub fn maintain(&mut self, now: u64) {
         self.accepted
             .retain(|_, accepted| accepted.connection.flush().is_ok());
-        for (id, dialled) in &mut self.dialled {
-            let state = std::mem::replace(&mut dialled.state, Dial::Wait { until: 0 });
-            dialled.state = match state {
-                Dial::Wait { until: u64::MAX } => Dial::Wait {
-                    until: now + REDIAL,
+        for (id, outbound) in &mut self.outbound {
+            let state = std::mem::replace(&mut outbound.state, OutboundState::Wait { until: 0 });
+            outbound.state = match state {
+                OutboundState::Wait { until: u64::MAX } => OutboundState::Wait {
+                    until: now + RECONNECT_DELAY,
                 },
-                Dial::Wait { until } if now >= until => dial(&self.poll, *id, &dialled.server, now),
-                Dial::Making { until, .. } if now >= until => Dial::Wait {
-                    until: now + REDIAL,
+                OutboundState::Wait { until } if now >= until => {
+                    dial(&self.poll, *id, &outbound.server, now)
+                }
+                OutboundState::Connecting { until, .. } if now >= until => OutboundState::Wait {
+                    until: now + RECONNECT_DELAY,
                 },
-                Dial::Made(mut connection) => match connection.flush() {
-                    Ok(()) => Dial::Made(connection),
-                    Err(_) => Dial::Wait {
-                        until: now + REDIAL,
+                OutboundState::Connected(mut connection) => match connection.flush() {
+                    Ok(()) => OutboundState::Connected(connection),
+                    Err(_) => OutboundState::Wait {
+                        until: now + RECONNECT_DELAY,
                     },
                 },
                 other => other,
@@ -340,18 +351,18 @@ impl Network {
     }
 }
 
-fn dial(poll: &Poll, id: NodeId, server: &Server, now: u64) -> Dial {
-    let making = TcpStream::connect(server.address).and_then(|stream| {
-        let mut connection = Connection::new(stream);
+fn dial(poll: &Poll, id: NodeId, server: &ServerAddress, now: u64) -> OutboundState {
+    let connecting = TcpStream::connect(server.address).and_then(|stream| {
+        let mut connection = ServerConnection::new(stream);
         let both = Interest::READABLE | Interest::WRITABLE;
         poll.registry()
             .register(connection.stream(), Token(id as usize), both)?;
-        Ok(Dial::Making {
+        Ok(OutboundState::Connecting {
             connection,
-            until: now + DIAL_PATIENCE,
+            until: now + CONNECT_TIMEOUT,
         })
     });
-    making.unwrap_or(Dial::Wait {
-        until: now + REDIAL,
+    connecting.unwrap_or(OutboundState::Wait {
+        until: now + RECONNECT_DELAY,
     })
 }

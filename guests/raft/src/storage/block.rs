@@ -1,8 +1,10 @@
-//! Blocks: what is written at once, with checksums that tell if it is all there and where it belongs.
+//! The on-disk block format. A block is the unit of writing, and its header detects torn and
+//! misdirected writes.
 //!
-//! All numbers are little-endian. A block begins at a sector's boundary and is padded to the next one:
+//! All numbers are little-endian. A block starts at a sector boundary and is padded to the next
+//! one:
 //!
-//! | bytes | what |
+//! | bytes | field |
 //! |---|---|
 //! | 0..4 | magic |
 //! | 4..8 | kind |
@@ -21,47 +23,47 @@ use super::device::SECTOR;
 const MAGIC: u32 = u32::from_le_bytes(*b"RFB1");
 const HEADER: usize = 44;
 
-/// What a block holds.
+/// The type of a block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
-    /// The number of the generation that counts.
+pub enum BlockKind {
+    /// A block without payload that names the current generation.
     Superblock,
-    /// All that the node remembers: the first block of a generation.
+    /// The node's complete durable state, which is the first block of a generation.
     State,
-    /// What has changed since.
+    /// Records that change that state.
     Records,
 }
 
-impl Kind {
+impl BlockKind {
     fn number(self) -> u32 {
         match self {
-            Kind::Superblock => 1,
-            Kind::State => 2,
-            Kind::Records => 3,
+            BlockKind::Superblock => 1,
+            BlockKind::State => 2,
+            BlockKind::Records => 3,
         }
     }
 }
 
-/// What identifies a block.
+/// The header fields that identify a block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Label {
-    /// What it holds.
-    pub kind: Kind,
-    /// The generation.
+pub struct BlockLabel {
+    /// The type of the block.
+    pub kind: BlockKind,
+    /// The generation that the block belongs to.
     pub generation: u64,
-    /// The number of the block in the generation.
+    /// The sequence number of the block within its generation.
     pub sequence: u64,
-    /// Its first byte, counted from the beginning of its area.
+    /// The byte offset of the block within its area.
     pub position: u64,
 }
 
-/// How many bytes a block with so long a payload takes on the disk.
+/// The size on disk of a block with `payload` bytes of payload.
 pub fn padded_size(payload: usize) -> usize {
     (HEADER + payload).next_multiple_of(SECTOR)
 }
 
-/// The block's bytes.
-pub fn encode(label: Label, payload: &[u8]) -> Vec<u8> {
+/// Encodes a block, including its padding.
+pub fn encode(label: BlockLabel, payload: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(padded_size(payload.len()));
     bytes.extend(MAGIC.to_le_bytes());
     bytes.extend(label.kind.number().to_le_bytes());
@@ -76,36 +78,37 @@ pub fn encode(label: Label, payload: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// A block that was found.
+/// A block that was read from disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Found<'a> {
-    /// What it says it is.
-    pub label: Label,
-    /// What it holds.
+pub struct DecodedBlock<'a> {
+    /// The identity in its header.
+    pub label: BlockLabel,
+    /// The payload, which may be corrupt.
     pub payload: &'a [u8],
-    /// Whether the payload is as it was written.
+    /// Whether the payload matches its checksum.
     pub intact: bool,
 }
 
-/// The block at the beginning of `bytes`, if there is a header that is intact and the payload fits.
-pub fn decode(bytes: &[u8]) -> Option<Found<'_>> {
+/// Decodes the block at the start of `bytes`. Returns `None` if the header is corrupt or the
+/// payload is cut off.
+pub fn decode(bytes: &[u8]) -> Option<DecodedBlock<'_>> {
     let header = bytes.get(..HEADER)?;
     let number32 = |at: usize| u32::from_le_bytes(header[at..at + 4].try_into().expect("4 bytes"));
     let number64 = |at: usize| u64::from_le_bytes(header[at..at + 8].try_into().expect("8 bytes"));
     if number32(0) != MAGIC || number32(40) != crc32c(&header[..40]) {
         return None;
     }
-    let kind = [Kind::Superblock, Kind::State, Kind::Records]
+    let kind = [BlockKind::Superblock, BlockKind::State, BlockKind::Records]
         .into_iter()
         .find(|kind| kind.number() == number32(4))?;
     let payload = bytes.get(HEADER..HEADER.checked_add(number32(32) as usize)?)?;
-    let label = Label {
+    let label = BlockLabel {
         kind,
         generation: number64(8),
         sequence: number64(16),
         position: number64(24),
     };
-    Some(Found {
+    Some(DecodedBlock {
         label,
         payload,
         intact: crc32c(payload) == number32(36),
@@ -116,8 +119,8 @@ pub fn decode(bytes: &[u8]) -> Option<Found<'_>> {
 mod tests {
     use super::*;
 
-    const LABEL: Label = Label {
-        kind: Kind::Records,
+    const LABEL: BlockLabel = BlockLabel {
+        kind: BlockKind::Records,
         generation: 3,
         sequence: 7,
         position: 1024,

@@ -1,4 +1,4 @@
-//! What the storage needs of a disk, and real disks.
+//! The disk interface of the storage layer, and its implementation for block devices and files.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Seek, SeekFrom};
@@ -7,7 +7,7 @@ use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
-/// The smallest piece that is written, and the alignment of all accesses, in bytes.
+/// The unit and alignment of all disk accesses, in bytes.
 pub const SECTOR: usize = 512;
 
 /// A disk. All offsets and lengths are multiples of [`SECTOR`].
@@ -15,50 +15,50 @@ pub trait Device {
     /// The disk's size in bytes.
     fn size(&self) -> u64;
 
-    /// Fills `buffer` from `offset` on.
+    /// Fills `buffer` with the data at `offset`.
     ///
     /// # Errors
-    /// If the disk says so; the buffer's content is then undefined.
+    /// On an I/O error, after which the buffer's content is undefined.
     fn read(&mut self, offset: u64, buffer: &mut [u8]) -> io::Result<()>;
 
-    /// Writes `bytes` at `offset`. They may be lost until the next flush.
+    /// Writes `bytes` at `offset`. They are not durable until the next flush.
     ///
     /// # Errors
-    /// If the disk says so; any part may then have been written.
+    /// On an I/O error, after which any part may have been written.
     fn write(&mut self, offset: u64, bytes: &[u8]) -> io::Result<()>;
 
-    /// Makes durable what was written.
+    /// Makes earlier writes durable.
     ///
     /// # Errors
-    /// If the disk says so; any part may then be lost.
+    /// On an I/O error, after which any unflushed write may be lost.
     fn flush(&mut self) -> io::Result<()>;
 
-    /// Waits before an operation is tried for the `attempt`th time again.
+    /// Backs off before retry number `attempt`.
     fn pause(&mut self, attempt: u32);
 }
 
-/// A block device of the machine, or a file in its place. It is used without the kernel's page cache
-/// where that is possible, so that a failed write is known as such and can be repeated.
+/// A block device or regular file. It uses `O_DIRECT` where possible, so that a failed write is
+/// reported immediately and can be retried.
 #[derive(Debug)]
 pub struct FileDevice {
     file: File,
     size: u64,
-    /// Longer than the longest access by what it takes to align it.
+    /// A bounce buffer of `CHUNK` bytes plus room for alignment.
     buffer: Vec<u8>,
 }
 
-/// The longest access at once, in bytes.
+/// The maximum size of one read or write, in bytes.
 const CHUNK: usize = 128 * 1024;
 
 impl FileDevice {
     /// Opens the disk at `path`.
     ///
     /// # Errors
-    /// If it can't be opened for reading and writing.
+    /// If it cannot be opened for reading and writing.
     pub fn open(path: &Path) -> io::Result<FileDevice> {
         let mut options = OpenOptions::new();
         options.read(true).write(true);
-        // Some file systems have no direct access; a file is then written through the page cache.
+        // Some file systems do not support `O_DIRECT`. Fall back to the page cache there.
         let mut file = match options.clone().custom_flags(libc::O_DIRECT).open(path) {
             Err(error) if error.kind() == io::ErrorKind::InvalidInput => options.open(path)?,
             other => other?,
@@ -71,7 +71,7 @@ impl FileDevice {
         })
     }
 
-    /// The part of the buffer that begins at a page's boundary and is `length` bytes long.
+    /// Returns a page-aligned slice of `length` bytes from the buffer.
     fn aligned(buffer: &mut [u8], length: usize) -> &mut [u8] {
         let start = buffer.as_ptr().align_offset(4096).min(buffer.len() - CHUNK);
         &mut buffer[start..start + length]

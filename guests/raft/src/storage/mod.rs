@@ -1,20 +1,22 @@
-//! What a node remembers, on a raw disk.
+//! Crash-safe storage of a node's durable state on a raw disk.
 //!
-//! The disk holds two slots for superblocks, which take turns, and two areas for generations, which
-//! take turns, too. A generation begins with everything that the node remembers, followed by blocks of
-//! changes. When it has grown long, the next one is begun in the other area, and only then does the
-//! superblock name it. Everything is there twice, in places that are far apart.
+//! The disk has two superblock slots and two areas, which successive generations use alternately. A
+//! generation starts with the complete state, followed by blocks of changes. When it grows too
+//! long, the next generation is written to the other area, and only then does a superblock name it.
+//! Everything is stored in two copies.
 //!
 //! ```text
 //! | slot 0, twice | slot 1, twice | area 0 | area 1 | copy of area 0 | copy of area 1 |
 //! ```
 //!
-//! Disks lie, and this is what is believed of them. A block is acknowledged when both copies have been
-//! written, read back and flushed. A block at the end of a generation of which no copy is intact was
-//! under way when the machine stopped; it was not acknowledged, and it is dropped. If such a block is
-//! followed by others it was acknowledged; then the disk is damaged, and a node that went on might vote
-//! twice or lose what it had promised to keep. So it stops. A single copy that is damaged is repaired
-//! from the other.
+//! The disk is not trusted. A block is acknowledged only after both copies have been written, read
+//! back and flushed. Recovery handles damage as follows:
+//!
+//! - If one copy of a block is damaged, it is repaired from the other.
+//! - If the last block has no intact copy, it was in flight at the crash and never acknowledged, so
+//!   it is dropped.
+//! - If such a block is followed by others, it was acknowledged and the disk is damaged. The node
+//!   stops, because it might otherwise vote twice or lose acknowledged entries.
 
 mod block;
 mod device;
@@ -25,146 +27,146 @@ pub(crate) mod sim;
 mod tests;
 
 pub use device::{Device, FileDevice, SECTOR};
-pub use recovery::Recovered;
+pub use recovery::RecoveryReport;
 
 use std::io;
 
-use self::block::{Kind, Label};
+use self::block::{BlockKind, BlockLabel};
 use crate::bugs::{Bug, Bugs};
-use crate::protocol::{Durable, Record};
+use crate::protocol::{DurableState, Record};
 
-/// Where the areas begin: behind two slots of two superblocks.
+/// The offset of the first area, after two slots of two superblocks each.
 const AREAS_AT: u64 = 16 * 1024;
-/// How far apart superblocks are.
+/// The distance between superblocks, in bytes.
 const SLOT: u64 = 4 * 1024;
-/// The largest area that is used.
+/// The maximum size of an area, in bytes.
 const MAX_AREA: u64 = 1024 * 1024;
-/// The smallest that is enough for the largest state.
+/// The minimum size of an area, in bytes. It holds the largest possible state.
 const MIN_AREA: u64 = 256 * 1024;
-/// From which length on a generation is replaced.
-const LONG: u64 = 192 * 1024;
-/// How often an operation is tried.
+/// A new generation starts when the current one would exceed this many bytes.
+const MAX_GENERATION_BYTES: u64 = 192 * 1024;
+/// The maximum number of attempts for a disk operation.
 const ATTEMPTS: u32 = 60;
 
-/// Why a node can't go on with its disk.
+/// A fatal storage error.
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {
-    /// The disk has no room for what a node must remember.
+    /// The disk, of this many bytes, is too small.
     #[error("the disk has {0} bytes; {needed} are needed", needed = AREAS_AT + 4 * MIN_AREA)]
     TooSmall(u64),
-    /// What was acknowledged is no longer there.
+    /// Acknowledged data was lost.
     #[error("storage damaged: {0}")]
     Damaged(String),
     /// The disk keeps failing.
     #[error("storage failed: {what} at {offset}, tried {ATTEMPTS} times")]
     Failed {
-        /// What did not work.
+        /// The operation that failed.
         what: &'static str,
-        /// Where.
+        /// The byte offset of the operation.
         offset: u64,
-        /// What the disk said last.
+        /// The error of the last attempt.
         #[source]
         source: io::Error,
     },
-    /// The disk does not keep what is written to it.
+    /// Data written at this offset repeatedly read back differently.
     #[error("storage failed: what is written at {0} does not read back")]
     Forgetful(u64),
-    /// There is more to remember than an area holds.
+    /// The state, of this many bytes, does not fit into an area.
     #[error("storage full: {0} bytes do not fit")]
     Full(usize),
-    /// The node wants to remember something that does not follow from what was before.
-    #[error("the record does not fit what is remembered: {0}")]
+    /// A record is inconsistent with the stored state, such as an entry that would leave a gap.
+    #[error("the record is inconsistent with the stored state: {0}")]
     Misfit(String),
 }
 
-/// Where things are.
+/// The offsets of the superblocks and areas on a disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Layout {
+struct DiskLayout {
     area: u64,
 }
 
-impl Layout {
-    fn new(size: u64) -> Result<Layout, StorageError> {
+impl DiskLayout {
+    fn new(size: u64) -> Result<DiskLayout, StorageError> {
         let quarter = size.saturating_sub(AREAS_AT) / 4 / SECTOR as u64 * SECTOR as u64;
         if quarter < MIN_AREA {
             return Err(StorageError::TooSmall(size));
         }
-        Ok(Layout {
+        Ok(DiskLayout {
             area: quarter.min(MAX_AREA),
         })
     }
 
-    /// Where the two copies of a generation's area begin.
+    /// The offsets of the two copies of a generation's area.
     fn areas(self, generation: u64) -> [u64; 2] {
         let first = AREAS_AT + generation % 2 * self.area;
         [first, first + 2 * self.area]
     }
 
-    /// Where the two copies of a generation's superblock are.
+    /// The offsets of the two copies of a generation's superblock.
     fn superblocks(generation: u64) -> [u64; 2] {
         let first = generation % 2 * 2 * SLOT;
         [first, first + SLOT]
     }
 }
 
-/// How often the disk did not do what it should have.
+/// Counts of the disk faults that caused retries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Troubles {
-    /// An operation failed and was repeated.
+pub struct DiskFaultCounts {
+    /// The number of operations that failed and were retried.
     pub errors: u64,
-    /// What was written did not read back and was written again.
+    /// The number of writes that read back differently and were repeated.
     pub rewrites: u64,
 }
 
-/// What a node remembers, in memory and on its disk.
+/// A node's durable state, kept both in memory and on disk.
 #[derive(Debug)]
 pub struct Storage<D> {
     device: D,
-    layout: Layout,
+    layout: DiskLayout,
     bugs: Bugs,
-    durable: Durable,
+    durable: DurableState,
     generation: u64,
-    /// The number of the next block.
+    /// The sequence number of the next block.
     sequence: u64,
-    /// Where the next block begins, counted from the beginning of its area.
+    /// The byte offset of the next block within its area.
     position: u64,
-    /// Whether there may be something that is not flushed, which only a planted bug leaves.
+    /// Whether there may be unflushed writes. Only [`Bug::AckBeforeFsync`] leaves any.
     dirty: bool,
-    troubles: Troubles,
+    troubles: DiskFaultCounts,
 }
 
 impl<D: Device> Storage<D> {
-    /// What is remembered.
-    pub fn durable(&self) -> &Durable {
+    /// The stored state.
+    pub fn durable(&self) -> &DurableState {
         &self.durable
     }
 
-    /// How often the disk did not do what it should have.
-    pub fn troubles(&self) -> Troubles {
+    /// The counts of disk faults so far.
+    pub fn troubles(&self) -> DiskFaultCounts {
         self.troubles
     }
 
-    /// How many times everything was written anew.
+    /// The current generation, which is the number of times that the complete state was written.
     pub fn generation(&self) -> u64 {
         self.generation
     }
 
-    /// The disk, to be made worse.
+    /// The disk, so that tests can inject faults.
     #[cfg(test)]
     pub(crate) fn device_mut(&mut self) -> &mut D {
         &mut self.device
     }
 
-    /// The disk, given back.
+    /// Consumes the storage and returns its disk.
     pub fn into_device(self) -> D {
         self.device
     }
 
-    /// Remembers the records. When this returns they are on the disk for good.
+    /// Persists the records. They are durable when this returns.
     ///
     /// # Errors
-    /// If the disk does not take them, or they don't fit what is remembered. The node must then stop:
-    /// nobody knows what the disk holds.
+    /// If the disk fails, or a record is inconsistent with the stored state. The node must then
+    /// stop, because the content of the disk is unknown.
     pub fn persist(&mut self, records: &[Record]) -> Result<(), StorageError> {
         if records.is_empty() {
             return Ok(());
@@ -177,16 +179,16 @@ impl<D: Device> Storage<D> {
         let room = Vec::with_capacity(SECTOR);
         let payload = postcard::to_extend(records, room).expect("writing to memory cannot fail");
         let end = self.position + block::padded_size(payload.len()) as u64;
-        if end > LONG {
+        if end > MAX_GENERATION_BYTES {
             return self.start_generation();
         }
-        self.append(Kind::Records, &payload)
+        self.append(BlockKind::Records, &payload)
     }
 
-    /// Flushes what a planted bug left unflushed.
+    /// Flushes the writes that [`Bug::AckBeforeFsync`] left unflushed.
     ///
     /// # Errors
-    /// If the disk does not do it.
+    /// If the flush keeps failing.
     pub fn flush_leftovers(&mut self) -> Result<(), StorageError> {
         if std::mem::take(&mut self.dirty) {
             self.flush()
@@ -195,7 +197,7 @@ impl<D: Device> Storage<D> {
         }
     }
 
-    /// Writes everything anew, into the area that is not in use.
+    /// Starts a new generation by writing the complete state to the unused area.
     fn start_generation(&mut self) -> Result<(), StorageError> {
         let payload = postcard::to_stdvec(&self.durable).expect("writing to memory cannot fail");
         if block::padded_size(payload.len()) as u64 > self.layout.area {
@@ -204,27 +206,27 @@ impl<D: Device> Storage<D> {
         self.generation += 1;
         self.sequence = 0;
         self.position = 0;
-        self.append(Kind::State, &payload)?;
+        self.append(BlockKind::State, &payload)?;
         self.write_superblock()
     }
 
     fn write_superblock(&mut self) -> Result<(), StorageError> {
-        let label = Label {
-            kind: Kind::Superblock,
+        let label = BlockLabel {
+            kind: BlockKind::Superblock,
             generation: self.generation,
             sequence: 0,
             position: 0,
         };
         self.write_twice(
-            Layout::superblocks(self.generation),
+            DiskLayout::superblocks(self.generation),
             &block::encode(label, &[]),
         )?;
-        self.settle()
+        self.make_durable()
     }
 
     /// Writes the next block of the generation.
-    fn append(&mut self, kind: Kind, payload: &[u8]) -> Result<(), StorageError> {
-        let label = Label {
+    fn append(&mut self, kind: BlockKind, payload: &[u8]) -> Result<(), StorageError> {
+        let label = BlockLabel {
             kind,
             generation: self.generation,
             sequence: self.sequence,
@@ -236,7 +238,7 @@ impl<D: Device> Storage<D> {
             .areas(self.generation)
             .map(|area| area + self.position);
         self.write_twice(places, &bytes)?;
-        self.settle()?;
+        self.make_durable()?;
         self.sequence += 1;
         self.position += bytes.len() as u64;
         Ok(())
@@ -249,8 +251,9 @@ impl<D: Device> Storage<D> {
         Ok(())
     }
 
-    /// Makes durable what was written before anything that follows from it leaves the node.
-    fn settle(&mut self) -> Result<(), StorageError> {
+    /// Flushes earlier writes, which must happen before the node sends anything that depends on
+    /// them.
+    fn make_durable(&mut self) -> Result<(), StorageError> {
         if self.bugs.has(Bug::AckBeforeFsync) {
             self.dirty = true;
             return Ok(());
@@ -258,7 +261,7 @@ impl<D: Device> Storage<D> {
         self.flush()
     }
 
-    /// Writes, and reads back what was written: a write that went elsewhere is not noticed otherwise.
+    /// Writes and reads back, which is the only way to detect a misdirected write.
     fn write_checked(&mut self, offset: u64, bytes: &[u8]) -> Result<(), StorageError> {
         let mut back = vec![0; bytes.len()];
         for attempt in 0..ATTEMPTS {

@@ -1,20 +1,21 @@
-//! Reading back what a node remembers, and telling a write that was under way from damage.
+//! Crash recovery: reads the durable state back, and distinguishes an interrupted write from disk
+//! damage.
 
-use super::block::{self, Kind};
-use super::{Device, Layout, SECTOR, Storage, StorageError, Troubles};
+use super::block::{self, BlockKind};
+use super::{Device, DiskFaultCounts, DiskLayout, SECTOR, Storage, StorageError};
 use crate::bugs::{Bug, Bugs};
-use crate::protocol::{Durable, Record};
+use crate::protocol::{DurableState, Record};
 
-/// What was found on the disk.
+/// A summary of what recovery found.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Recovered {
-    /// Nothing: the node starts for the first time.
+pub struct RecoveryReport {
+    /// Whether the disk was blank, as on a node's first start.
     pub blank: bool,
-    /// How many blocks were read.
+    /// The number of blocks that were read.
     pub blocks: u64,
-    /// How many of them had a damaged copy, which was repaired.
+    /// The number of blocks with a damaged copy that was repaired.
     pub repaired: u64,
-    /// Whether a block that was under way was dropped.
+    /// Whether a partially written last block was dropped.
     pub dropped: bool,
 }
 
@@ -25,10 +26,11 @@ struct Area {
 }
 
 impl Area {
-    /// The payload of the block at `position` and, if a copy of it is damaged, which one.
+    /// Returns the payload of the block at `position`, and the index of its damaged copy if there
+    /// is one.
     fn block(
         &self,
-        kind: Kind,
+        kind: BlockKind,
         sequence: u64,
         position: usize,
         bugs: Bugs,
@@ -40,8 +42,9 @@ impl Area {
                 && label.generation == self.generation
                 && label.sequence == sequence
                 && label.position == position as u64;
-            // The state is checked in any case; it was acknowledged before the superblock.
-            let trusted = bugs.has(Bug::TornTailAccepted) && kind == Kind::Records;
+            // The state block is verified even with the planted bug, because it was acknowledged
+            // before the superblock.
+            let trusted = bugs.has(Bug::TornTailAccepted) && kind == BlockKind::Records;
             (right && (found.intact || trusted)).then_some(found.payload)
         };
         match (intact(0), intact(1)) {
@@ -52,8 +55,9 @@ impl Area {
         }
     }
 
-    /// Whether there is a block of this generation behind `position`, with a higher number.
-    fn goes_on(&self, sequence: u64, position: usize) -> bool {
+    /// Whether an intact block of this generation with a higher sequence number lies at or after
+    /// `position`.
+    fn has_later_block(&self, sequence: u64, position: usize) -> bool {
         self.copies.iter().any(|copy| {
             (position..copy.len()).step_by(SECTOR).any(|at| {
                 block::decode(&copy[at..]).is_some_and(|found| {
@@ -68,28 +72,28 @@ impl Area {
 }
 
 impl<D: Device> Storage<D> {
-    /// Reads what the disk remembers. A blank disk is prepared for being used.
+    /// Recovers the state from the disk, or formats the disk if it is blank.
     ///
     /// # Errors
-    /// If the disk is damaged, fails, or is too small.
-    pub fn open(device: D, bugs: Bugs) -> Result<(Storage<D>, Recovered), StorageError> {
-        let layout = Layout::new(device.size())?;
+    /// If the disk is damaged, keeps failing, or is too small.
+    pub fn open(device: D, bugs: Bugs) -> Result<(Storage<D>, RecoveryReport), StorageError> {
+        let layout = DiskLayout::new(device.size())?;
         let mut storage = Storage {
             device,
             layout,
             bugs,
-            durable: Durable::default(),
+            durable: DurableState::default(),
             generation: 0,
             sequence: 0,
             position: 0,
             dirty: false,
-            troubles: Troubles::default(),
+            troubles: DiskFaultCounts::default(),
         };
         let recovered = storage.recover()?;
         Ok((storage, recovered))
     }
 
-    fn recover(&mut self) -> Result<Recovered, StorageError> {
+    fn recover(&mut self) -> Result<RecoveryReport, StorageError> {
         let named = self.read_superblocks()?;
         let mut newest: Option<Area> = None;
         for parity in 0..2 {
@@ -105,35 +109,36 @@ impl<D: Device> Storage<D> {
         match (newest, named) {
             (Some(area), named) if area.generation >= named.unwrap_or(0) => self.replay(&area),
             (_, Some(named)) => Err(StorageError::Damaged(format!(
-                "generation {named} does not begin"
+                "generation {named} has no intact first block"
             ))),
             (_, None) => {
                 self.start_generation()?;
-                Ok(Recovered {
+                Ok(RecoveryReport {
                     blank: true,
-                    ..Recovered::default()
+                    ..RecoveryReport::default()
                 })
             }
         }
     }
 
-    /// The generation that the superblocks name.
+    /// Returns the highest generation that an intact superblock names.
     fn read_superblocks(&mut self) -> Result<Option<u64>, StorageError> {
         let mut named = None;
-        for place in [0, 1].map(Layout::superblocks).as_flattened() {
+        for place in [0, 1].map(DiskLayout::superblocks).as_flattened() {
             let mut bytes = [0; SECTOR];
             self.retry("reading", *place, |device| device.read(*place, &mut bytes))?;
             let found = block::decode(&bytes).filter(|found| {
                 found.intact
-                    && found.label.kind == Kind::Superblock
-                    && Layout::superblocks(found.label.generation).contains(place)
+                    && found.label.kind == BlockKind::Superblock
+                    && DiskLayout::superblocks(found.label.generation).contains(place)
             });
             named = named.max(found.map(|found| found.label.generation));
         }
         Ok(named)
     }
 
-    /// The area of the even or odd generations, if one begins there.
+    /// Reads the area of the even or odd generations. Returns `None` unless it starts with an
+    /// intact state block.
     fn read_area(&mut self, parity: u64) -> Result<Option<Area>, StorageError> {
         let mut copies = [Vec::new(), Vec::new()];
         for (copy, at) in copies.iter_mut().zip(self.layout.areas(parity)) {
@@ -142,7 +147,7 @@ impl<D: Device> Storage<D> {
         }
         let begins = |copy: &Vec<u8>| {
             block::decode(copy)
-                .filter(|found| found.intact && found.label.kind == Kind::State)
+                .filter(|found| found.intact && found.label.kind == BlockKind::State)
                 .map(|found| found.label.generation)
                 .filter(|generation| generation % 2 == parity)
         };
@@ -150,38 +155,38 @@ impl<D: Device> Storage<D> {
         Ok(generation.map(|generation| Area { generation, copies }))
     }
 
-    fn replay(&mut self, area: &Area) -> Result<Recovered, StorageError> {
+    fn replay(&mut self, area: &Area) -> Result<RecoveryReport, StorageError> {
         let damaged =
             |what: &str, sequence: u64| StorageError::Damaged(format!("block {sequence}: {what}"));
-        let mut recovered = Recovered::default();
+        let mut recovered = RecoveryReport::default();
         let mut repairs = Vec::new();
         self.generation = area.generation;
         let (mut sequence, mut position) = (0, 0);
-        let mut kind = Kind::State;
+        let mut kind = BlockKind::State;
         while let Some((payload, bad)) = area.block(kind, sequence, position, self.bugs) {
             if !self
                 .load(kind, payload)
                 .ok_or_else(|| damaged("unreadable", sequence))?
             {
-                return Err(damaged("does not follow from the one before", sequence));
+                return Err(damaged("inconsistent with the previous block", sequence));
             }
             let end = position + block::padded_size(payload.len());
             if let Some(copy) = bad {
                 repairs.push((copy, position..end));
             }
-            (sequence, position, kind) = (sequence + 1, end, Kind::Records);
+            (sequence, position, kind) = (sequence + 1, end, BlockKind::Records);
         }
-        if area.goes_on(sequence, position) {
+        if area.has_later_block(sequence, position) {
             return Err(damaged("no copy is intact, and others follow it", sequence));
         }
-        let under_way = |copy: &Vec<u8>| {
+        let in_flight = |copy: &Vec<u8>| {
             copy.get(position..)
                 .and_then(block::decode)
                 .is_some_and(|found| {
                     found.label.generation == area.generation && found.label.sequence == sequence
                 })
         };
-        recovered.dropped = area.copies.iter().any(under_way);
+        recovered.dropped = area.copies.iter().any(in_flight);
         recovered.blocks = sequence;
         recovered.repaired = repairs.len() as u64;
         self.sequence = sequence;
@@ -190,14 +195,16 @@ impl<D: Device> Storage<D> {
             let at = self.layout.areas(area.generation)[copy] + range.start as u64;
             self.write_checked(at, &area.copies[1 - copy][range])?;
         }
-        // Also what was accepted without having been acknowledged is for good from now on.
+        // This also flushes blocks that were recovered but never acknowledged, which makes them
+        // durable.
         self.write_superblock()?;
         Ok(recovered)
     }
 
-    /// Takes in a block's payload. `None` if it can't be read, false if it does not fit.
-    fn load(&mut self, kind: Kind, payload: &[u8]) -> Option<bool> {
-        if kind == Kind::State {
+    /// Applies a block's payload. Returns `None` if it cannot be decoded, and false if it is
+    /// inconsistent with the state.
+    fn load(&mut self, kind: BlockKind, payload: &[u8]) -> Option<bool> {
+        if kind == BlockKind::State {
             self.durable = postcard::from_bytes(payload).ok()?;
             return Some(true);
         }

@@ -1,26 +1,28 @@
-//! A disk in memory for tests: it forgets what was not flushed, tears writes, and lies if told to.
+//! An in-memory disk for tests, which can lose unflushed writes, tear or misdirect writes, and fail
+//! operations.
 
 use std::io;
 
 use super::device::{Device, SECTOR};
 use crate::rng::Rng;
 
-/// The disk.
+/// A simulated disk with a volatile write cache.
 #[derive(Clone, Debug)]
 pub struct SimDisk {
-    /// What survives.
+    /// The content that survives a power loss.
     stable: Vec<u8>,
-    /// What was written since the last flush, in order: offset and bytes of each write.
+    /// The offset and data of each write since the last flush, in order.
     cache: Vec<(usize, Vec<u8>)>,
-    /// Reads see this.
+    /// The content that reads return.
     seen: Vec<u8>,
-    /// The next operations that fail.
+    /// The number of upcoming reads that fail. The next two fields do the same for writes and
+    /// flushes.
     pub fail_reads: u32,
     pub fail_writes: u32,
     pub fail_flushes: u32,
-    /// The next write goes here.
+    /// The offset to which the next write is misdirected.
     pub misdirect_to: Option<u64>,
-    /// How many more writes and flushes there are before all fail.
+    /// The number of writes and flushes that succeed before the power fails.
     pub left: Option<u32>,
 }
 
@@ -38,7 +40,8 @@ impl SimDisk {
         }
     }
 
-    /// The power goes: unflushed writes are lost, or each with one chance in two kept in part.
+    /// Simulates a power loss, which discards unflushed writes. With `torn`, each of them partly
+    /// survives with probability 1/2.
     pub fn power_loss(&mut self, torn: bool, rng: &mut Rng) {
         for (offset, bytes) in std::mem::take(&mut self.cache) {
             if !torn || rng.chance(1, 2) {
@@ -54,7 +57,7 @@ impl SimDisk {
         self.seen.clone_from(&self.stable);
     }
 
-    /// A bit turns over.
+    /// Flips one bit on the disk.
     pub fn flip(&mut self, byte: u64, bit: u8) {
         self.stable[byte as usize] ^= 1 << bit;
         self.seen[byte as usize] ^= 1 << bit;
@@ -62,7 +65,7 @@ impl SimDisk {
 
     fn count(&mut self) -> io::Result<()> {
         match &mut self.left {
-            Some(0) => Err(io::Error::other("the power is gone")),
+            Some(0) => Err(io::Error::other("simulated power loss")),
             Some(left) => {
                 *left -= 1;
                 Ok(())
@@ -77,7 +80,7 @@ fn failed(left: &mut u32) -> io::Result<()> {
         return Ok(());
     }
     *left -= 1;
-    Err(io::Error::other("told to fail"))
+    Err(io::Error::other("injected I/O error"))
 }
 
 impl Device for SimDisk {

@@ -5,7 +5,7 @@ use crate::rng::Rng;
 
 const SIZE: usize = 16 * 1024 + 4 * 256 * 1024;
 
-fn open(disk: SimDisk) -> (Storage<SimDisk>, Recovered) {
+fn open(disk: SimDisk) -> (Storage<SimDisk>, RecoveryReport) {
     Storage::open(disk, Bugs::NONE).unwrap()
 }
 
@@ -41,7 +41,11 @@ fn snapshot(index: u64, term: u64) -> Record {
     })
 }
 
-fn reopened(storage: Storage<SimDisk>, torn: bool, rng: &mut Rng) -> (Storage<SimDisk>, Recovered) {
+fn reopened(
+    storage: Storage<SimDisk>,
+    torn: bool,
+    rng: &mut Rng,
+) -> (Storage<SimDisk>, RecoveryReport) {
     let mut disk = storage.into_device();
     disk.power_loss(torn, rng);
     open(disk)
@@ -51,10 +55,10 @@ fn reopened(storage: Storage<SimDisk>, torn: bool, rng: &mut Rng) -> (Storage<Si
 fn a_blank_disk_is_an_empty_node_and_stays_one() {
     let (storage, recovered) = open(SimDisk::new(SIZE));
     assert!(recovered.blank);
-    assert_eq!(*storage.durable(), Durable::default());
+    assert_eq!(*storage.durable(), DurableState::default());
     let (storage, recovered) = reopened(storage, false, &mut Rng::new(1));
     assert!(!recovered.blank);
-    assert_eq!(*storage.durable(), Durable::default());
+    assert_eq!(*storage.durable(), DurableState::default());
 }
 
 #[test]
@@ -111,8 +115,8 @@ fn what_was_acknowledged_survives_any_power_loss() {
     );
 }
 
-/// Persists `records` on a copy of the disk that loses power before the `within`th write or flush from
-/// then on. Returns the disk and whether the records were acknowledged.
+/// Persists `records` on a copy of the disk that loses power at a random one of the next `within`
+/// writes and flushes. Returns the disk and whether the records were acknowledged.
 fn torn_persist(disk: &SimDisk, records: &[Record], within: u64, rng: &mut Rng) -> (SimDisk, bool) {
     let (mut storage, _) = open(disk.clone());
     storage.device.left = Some(rng.below(within) as u32);
@@ -124,7 +128,7 @@ fn torn_persist(disk: &SimDisk, records: &[Record], within: u64, rng: &mut Rng) 
 }
 
 #[test]
-fn a_block_under_way_is_there_whole_or_not_at_all() {
+fn an_in_flight_block_is_atomic() {
     let (mut storage, _) = open(SimDisk::new(SIZE));
     storage.persist(&[vote(1), entry(1, 1, 10)]).unwrap();
     let before = storage.durable().clone();
@@ -144,7 +148,7 @@ fn a_block_under_way_is_there_whole_or_not_at_all() {
             assert!(*storage.durable() == before && !acknowledged, "seed {seed}");
             lost += 1;
         }
-        // It goes on from there as if nothing had been.
+        // The storage keeps working normally after recovery.
         let next = storage.durable().last_index() + 1;
         let (mut storage, _) = reopened(storage, true, &mut Rng::new(seed));
         storage.persist(&[entry(next, 1, 10)]).unwrap();
@@ -161,7 +165,7 @@ fn a_torn_block_is_accepted_by_the_planted_bug_only() {
     storage.persist(&[vote(1)]).unwrap();
     let disk = storage.into_device();
     let records = [entry(1, 1, 1900)];
-    let mut right = Durable::default();
+    let mut right = DurableState::default();
     assert!(right.apply(&vote(1)) && right.apply(&records[0]));
     let mut wrong = 0;
     for seed in 0..60 {
@@ -186,8 +190,8 @@ fn unflushed_acknowledgements_are_lost_by_the_planted_bug_only() {
     }
 }
 
-/// A disk with a few blocks, and where they are in the first copy.
-fn written() -> (SimDisk, Durable, Vec<u64>) {
+/// Returns a disk with a few blocks, its state, and the offsets of the blocks in the first copy.
+fn written() -> (SimDisk, DurableState, Vec<u64>) {
     let (mut storage, _) = open(SimDisk::new(SIZE));
     let mut places = Vec::new();
     for index in 1..=5 {
@@ -203,7 +207,7 @@ fn written() -> (SimDisk, Durable, Vec<u64>) {
 #[test]
 fn one_damaged_copy_is_repaired_wherever_it_is() {
     let (disk, durable, places) = written();
-    let layout = Layout::new(SIZE as u64).unwrap();
+    let layout = DiskLayout::new(SIZE as u64).unwrap();
     let mut damaged: Vec<u64> = places
         .iter()
         .flat_map(|at| [*at, *at + 2 * layout.area])
@@ -220,7 +224,7 @@ fn one_damaged_copy_is_repaired_wherever_it_is() {
         let (_, recovered) = open(storage.into_device());
         assert_eq!(recovered.repaired, 0);
     }
-    for at in [1].map(Layout::superblocks).as_flattened() {
+    for at in [1].map(DiskLayout::superblocks).as_flattened() {
         let mut disk = disk.clone();
         disk.flip(*at, 0);
         assert!(*open(disk).0.durable() == durable);
@@ -230,7 +234,7 @@ fn one_damaged_copy_is_repaired_wherever_it_is() {
 #[test]
 fn damage_of_both_copies_before_the_end_stops_the_node() {
     let (disk, _, places) = written();
-    let layout = Layout::new(SIZE as u64).unwrap();
+    let layout = DiskLayout::new(SIZE as u64).unwrap();
     for at in &places[..4] {
         let mut disk = disk.clone();
         disk.flip(at + 60, 3);
@@ -244,13 +248,15 @@ fn damage_of_both_copies_before_the_end_stops_the_node() {
     }
     let error = Storage::open(disk, Bugs::NONE).unwrap_err();
     assert!(
-        error.to_string().contains("generation 1 does not begin"),
+        error
+            .to_string()
+            .contains("generation 1 has no intact first block"),
         "{error}"
     );
 }
 
 #[test]
-fn errors_are_tried_again_and_writes_that_went_elsewhere_too() {
+fn failed_and_misdirected_writes_are_retried() {
     let (disk, durable, places) = written();
     let (mut storage, _) = open(disk);
     storage.device.fail_writes = 3;
@@ -259,12 +265,12 @@ fn errors_are_tried_again_and_writes_that_went_elsewhere_too() {
     storage.persist(&[vote(9)]).unwrap();
     assert_eq!(
         storage.troubles(),
-        Troubles {
+        DiskFaultCounts {
             errors: 6,
             rewrites: 0
         }
     );
-    // The next write destroys a copy of an earlier block; the other copy of that is still there.
+    // Misdirect the next write onto one copy of an earlier block. The other copy stays intact.
     storage.device.misdirect_to = Some(places[2]);
     storage.persist(&[vote(10)]).unwrap();
     assert_eq!(storage.troubles().rewrites, 1);
@@ -297,7 +303,7 @@ fn a_disk_that_keeps_failing_stops_the_node() {
 fn a_crash_while_a_generation_is_replaced_leaves_the_old_or_the_new_one() {
     let (mut storage, _) = open(SimDisk::new(SIZE));
     let mut index = 0;
-    while storage.position + 4096 < LONG {
+    while storage.position + 4096 < MAX_GENERATION_BYTES {
         index += 1;
         storage.persist(&[entry(index, 1, 1900)]).unwrap();
         if index % 8 == 0 {

@@ -1,21 +1,22 @@
-//! Each planted bug is found, by a property that it breaks. That the program without bugs breaks none
-//! of them in the same weather is tested beside this.
+//! Tests that each planted bug violates an expected property in the simulated cluster, and that the
+//! correct implementation violates none under the same faults.
 
-use super::cluster::{Cluster, Weather};
-use super::worlds::{CALM, weather};
+use super::cluster::{FaultProfile, SimCluster};
+use super::simulations::{NO_FAULTS, random_profile};
 use crate::bugs::{Bug, Bugs};
 
-/// Looks for a seed with which the bug breaks one of the properties, from a seed on that was found to
-/// be near one.
+/// Asserts that `bug` violates one of `properties` for some seed. The scan starts at `from`, which
+/// is close to a known failing seed.
 fn is_found(bug: Bug, from: u64, properties: &[&str]) {
-    is_found_in(bug, from, properties, weather);
+    is_found_in(bug, from, properties, random_profile);
 }
 
-/// The same in weather of its own, where the usual one would take too many seeds.
-fn is_found_in(bug: Bug, from: u64, properties: &[&str], weather: fn(u64) -> Weather) {
+/// Like [`is_found`], with a specific fault profile for bugs that random profiles need too many
+/// seeds to find.
+fn is_found_in(bug: Bug, from: u64, properties: &[&str], weather: fn(u64) -> FaultProfile) {
     let limit = 400;
     for seed in from..from + limit {
-        let cluster = Cluster::new(seed, weather(seed), Bugs::with(bug)).run(5000);
+        let cluster = SimCluster::new(seed, weather(seed), Bugs::with(bug)).run(5000);
         if let Some(broken) = cluster
             .violations
             .iter()
@@ -35,28 +36,28 @@ fn is_found_in(bug: Bug, from: u64, properties: &[&str], weather: fn(u64) -> Wea
     );
 }
 
-/// Elections all the time, and nodes that are back at once.
-const ELECTIONS: fn(u64) -> Weather = |_| Weather {
+/// A profile with constant elections and quick restarts.
+const ELECTIONS: fn(u64) -> FaultProfile = |_| FaultProfile {
     drop: 150,
     delay: 20,
     partition_every: 300,
     crash_every: 60,
     down: 8,
-    ..CALM
+    ..NO_FAULTS
 };
 
-/// Clocks that jump, and leaders that are cut off.
-const CLOCKS: fn(u64) -> Weather = |_| Weather {
+/// A profile with clock jumps and partitions.
+const CLOCKS: fn(u64) -> FaultProfile = |_| FaultProfile {
     partition_every: 500,
     clock_jump_every: 200,
-    ..CALM
+    ..NO_FAULTS
 };
 
 #[test]
-fn nothing_breaks_without_a_bug_in_those_weathers() {
+fn nothing_breaks_without_a_bug_under_these_profiles() {
     for weather in [ELECTIONS, CLOCKS] {
         for seed in 0..15 {
-            let cluster = Cluster::new(seed, weather(seed), Bugs::NONE).run(5000);
+            let cluster = SimCluster::new(seed, weather(seed), Bugs::NONE).run(5000);
             assert!(
                 cluster.violations.is_empty(),
                 "seed {seed}: {:?}",

@@ -1,9 +1,9 @@
-//! A cluster in a simulated world: everything that happens follows from the seed.
+//! An in-process, discrete-event simulation of a Raft cluster that is fully determined by its seed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::super::*;
-use super::history::{Act, Operation, is_linearizable};
+use super::history::{Operation, RegisterOp, is_linearizable};
 use crate::bugs::Bugs;
 use crate::rng::Rng;
 use crate::sdk;
@@ -12,26 +12,28 @@ use crate::storage::sim::SimDisk;
 
 pub const MS: u64 = 1_000_000;
 const DISK: usize = 16 * 1024 + 4 * 256 * 1024;
-/// How many operations on a key are recorded; the search for an order takes no more.
+/// The maximum number of recorded operations per key. The linearizability checker is limited to
+/// 128.
 const MAX_HISTORY: usize = 120;
 
-/// How bad the world is. Chances are per thousand.
+/// The faults of a simulation. Probabilities are per mille.
 #[derive(Clone, Copy, Debug)]
-pub struct Weather {
+pub struct FaultProfile {
     pub drop: u64,
     pub duplicate: u64,
-    /// The longest time that a message travels, in milliseconds.
+    /// The maximum message delay, in milliseconds.
     pub delay: u64,
-    /// How often one of the following happens, on average, in milliseconds. 0 is never.
+    /// The mean interval between partitions, in milliseconds, or 0 for none. The next three fields
+    /// work the same way.
     pub partition_every: u64,
     pub crash_every: u64,
     pub power_loss_every: u64,
     pub clock_jump_every: u64,
-    /// How long a node is down at most, in milliseconds.
+    /// The maximum downtime of a node, in milliseconds.
     pub down: u64,
 }
 
-enum Event {
+enum SimEvent {
     Deliver {
         from: NodeId,
         to: NodeId,
@@ -72,19 +74,19 @@ enum Event {
 struct Running {
     node: Node,
     storage: Storage<SimDisk>,
-    /// Tokens of requests, with the client and what it asked.
+    /// The client and its request number for each request token.
     tokens: BTreeMap<u64, (usize, u64)>,
 }
 
-enum Machine {
+enum SimMachine {
     Up(Box<Running>),
     Down(SimDisk),
-    /// The disk was found damaged.
+    /// Recovery found the disk damaged, so the node stays down.
     Stopped,
 }
 
 #[derive(Default)]
-struct Client {
+struct SimClient {
     session: u64,
     sequence: u64,
     asked: u64,
@@ -97,18 +99,18 @@ struct Client {
     seen: BTreeMap<usize, u64>,
 }
 
-pub struct Cluster {
+pub struct SimCluster {
     now: u64,
     sequence: u64,
-    queue: BTreeMap<(u64, u64), Event>,
+    queue: BTreeMap<(u64, u64), SimEvent>,
     rng: Rng,
-    weather: Weather,
+    profile: FaultProfile,
     bugs: Bugs,
-    pub tune: fn(&mut Config),
-    machines: BTreeMap<NodeId, Machine>,
+    pub tune: fn(&mut RaftConfig),
+    machines: BTreeMap<NodeId, SimMachine>,
     walls: BTreeMap<NodeId, i64>,
     cut: BTreeSet<(NodeId, NodeId)>,
-    clients: Vec<Client>,
+    clients: Vec<SimClient>,
     next_value: u64,
     calm: bool,
     histories: BTreeMap<usize, Vec<Operation>>,
@@ -121,19 +123,21 @@ pub struct Cluster {
     pub violations: BTreeSet<String>,
 }
 
-impl Cluster {
-    pub fn new(seed: u64, weather: Weather, bugs: Bugs) -> Cluster {
-        sdk::take_broken();
+impl SimCluster {
+    pub fn new(seed: u64, profile: FaultProfile, bugs: Bugs) -> SimCluster {
+        sdk::take_violated();
         let ids = [1, 2, 3];
-        let mut cluster = Cluster {
+        let mut cluster = SimCluster {
             now: 0,
             sequence: 0,
             queue: BTreeMap::new(),
             rng: Rng::new(seed),
-            weather,
+            profile,
             bugs,
             tune: |_| {},
-            machines: ids.map(|id| (id, Machine::Down(SimDisk::new(DISK)))).into(),
+            machines: ids
+                .map(|id| (id, SimMachine::Down(SimDisk::new(DISK))))
+                .into(),
             walls: BTreeMap::new(),
             cut: BTreeSet::new(),
             clients: Vec::new(),
@@ -149,31 +153,32 @@ impl Cluster {
             violations: BTreeSet::new(),
         };
         for id in ids {
-            cluster.at(0, Event::Restart { node: id });
+            cluster.schedule(0, SimEvent::Restart { node: id });
         }
         for number in 0..3 {
             let session = cluster.rng.next_u64();
-            cluster.clients.push(Client {
+            cluster.clients.push(SimClient {
                 session,
                 target: 1 + number,
-                ..Client::default()
+                ..SimClient::default()
             });
-            cluster.at(
+            cluster.schedule(
                 500 * MS,
-                Event::Client {
+                SimEvent::Client {
                     client: number as usize,
                 },
             );
         }
-        cluster.again(weather.partition_every, Event::Partition);
-        cluster.again(weather.crash_every, Event::Crash { torn: false });
-        cluster.again(weather.power_loss_every, Event::Crash { torn: true });
-        cluster.again(weather.clock_jump_every, Event::ClockJump);
+        cluster.schedule_recurring(profile.partition_every, SimEvent::Partition);
+        cluster.schedule_recurring(profile.crash_every, SimEvent::Crash { torn: false });
+        cluster.schedule_recurring(profile.power_loss_every, SimEvent::Crash { torn: true });
+        cluster.schedule_recurring(profile.clock_jump_every, SimEvent::ClockJump);
         cluster
     }
 
-    /// Runs so long in bad weather, then three seconds in calm, and judges.
-    pub fn run(mut self, milliseconds: u64) -> Cluster {
+    /// Runs with faults for `milliseconds` and then without faults for three seconds, and checks
+    /// the properties.
+    pub fn run(mut self, milliseconds: u64) -> SimCluster {
         self.until(milliseconds * MS);
         self.calm = true;
         self.cut.clear();
@@ -185,15 +190,15 @@ impl Cluster {
         if self.answered_in_calm == 0 {
             self.violations.insert("progress".into());
         }
-        let lawful = self
+        let linearizable = self
             .histories
             .values()
             .all(|history| is_linearizable(history));
-        if !lawful {
+        if !linearizable {
             self.violations.insert("linearizable".into());
         }
         self.violations
-            .extend(sdk::take_broken().into_iter().map(str::to_owned));
+            .extend(sdk::take_violated().into_iter().map(str::to_owned));
         self
     }
 
@@ -203,100 +208,104 @@ impl Cluster {
                 break;
             }
             self.now = at;
-            let event = self.queue.remove(&(at, sequence)).expect("it is the first");
-            self.happen(event);
+            let event = self
+                .queue
+                .remove(&(at, sequence))
+                .expect("the key was just read");
+            self.handle(event);
         }
         self.now = end;
     }
 
-    fn at(&mut self, time: u64, event: Event) {
+    fn schedule(&mut self, time: u64, event: SimEvent) {
         self.sequence += 1;
         self.queue.insert((time, self.sequence), event);
     }
 
-    fn again(&mut self, every: u64, event: Event) {
+    fn schedule_recurring(&mut self, every: u64, event: SimEvent) {
         if every > 0 {
             let wait = self.rng.below(2 * every * MS) + MS;
-            self.at(self.now + wait, event);
+            self.schedule(self.now + wait, event);
         }
     }
 
-    fn happen(&mut self, event: Event) {
+    fn handle(&mut self, event: SimEvent) {
         match event {
-            Event::Deliver { from, to, message } => {
-                self.step(to, Input::Message { from, message });
+            SimEvent::Deliver { from, to, message } => {
+                self.step(to, NodeInput::Message { from, message });
             }
-            Event::Wake { node } => self.wake(node),
-            Event::Arrive {
+            SimEvent::Wake { node } => self.wake(node),
+            SimEvent::Arrive {
                 to,
                 client,
                 asked,
                 request,
             } => self.arrive(to, client, asked, request),
-            Event::Answer {
+            SimEvent::Answer {
                 client,
                 asked,
                 reply,
             } => self.answer(client, asked, reply),
-            Event::Client { client } => self.begin(client),
-            Event::Timeout { client, asked } => {
+            SimEvent::Client { client } => self.begin(client),
+            SimEvent::Timeout { client, asked } => {
                 if self.clients[client].asked == asked && self.clients[client].op.is_some() {
                     self.clients[client].maybe = true;
                     self.ask_another(client, None);
                 }
             }
-            Event::Restart { node } => self.restart(node),
-            Event::Heal => self.cut.clear(),
+            SimEvent::Restart { node } => self.restart(node),
+            SimEvent::Heal => self.cut.clear(),
             _ if self.calm => {}
-            Event::Partition => {
+            SimEvent::Partition => {
                 self.partition();
-                self.again(self.weather.partition_every, Event::Partition);
+                self.schedule_recurring(self.profile.partition_every, SimEvent::Partition);
             }
-            Event::Crash { torn } => {
+            SimEvent::Crash { torn } => {
                 self.crash_one(torn);
-                let weather = self.weather;
+                let profile = self.profile;
                 let every = if torn {
-                    weather.power_loss_every
+                    profile.power_loss_every
                 } else {
-                    weather.crash_every
+                    profile.crash_every
                 };
-                self.again(every, Event::Crash { torn });
+                self.schedule_recurring(every, SimEvent::Crash { torn });
             }
-            Event::ClockJump => {
+            SimEvent::ClockJump => {
                 let node = 1 + self.rng.below(3);
                 let jump = self.rng.below(6000 * MS) as i64 - 3000 * MS as i64;
                 *self.walls.entry(node).or_default() += jump;
-                self.again(self.weather.clock_jump_every, Event::ClockJump);
+                self.schedule_recurring(self.profile.clock_jump_every, SimEvent::ClockJump);
             }
         }
     }
 
     fn partition(&mut self) {
-        let lonely = 1 + self.rng.below(3);
+        let isolated = 1 + self.rng.below(3);
         let one_way = self.rng.chance(1, 4);
-        for other in (1..=3).filter(|id| *id != lonely) {
-            self.cut.insert((lonely, other));
+        for other in (1..=3).filter(|id| *id != isolated) {
+            self.cut.insert((isolated, other));
             if !one_way {
-                self.cut.insert((other, lonely));
+                self.cut.insert((other, isolated));
             }
         }
         let wait = 100 * MS + self.rng.below(1200 * MS);
-        self.at(self.now + wait, Event::Heal);
+        self.schedule(self.now + wait, SimEvent::Heal);
     }
 
-    /// Stops a node, if all others are up. A torn stop is in the middle of the next write.
+    /// Crashes a random node if all nodes are up. With `torn`, the crash happens during an upcoming
+    /// write.
     fn crash_one(&mut self, torn: bool) {
         if self
             .machines
             .values()
-            .any(|machine| !matches!(machine, Machine::Up(_)))
+            .any(|machine| !matches!(machine, SimMachine::Up(_)))
         {
             return;
         }
         let node = 1 + self.rng.below(3);
         if torn {
             let left = self.rng.below(4) as u32;
-            if let Some(Machine::Up(running)) = self.machines.get_mut(&node) {
+            if let Some(SimMachine::Up(running)) = self.machines.get_mut(&node) {
                 running.storage.device_mut().left = Some(left);
             }
         } else {
@@ -305,25 +314,25 @@ impl Cluster {
     }
 
     fn crash(&mut self, id: NodeId, torn: bool) {
-        let machine = self.machines.insert(id, Machine::Stopped);
-        if let Some(Machine::Up(running)) = machine {
+        let machine = self.machines.insert(id, SimMachine::Stopped);
+        if let Some(SimMachine::Up(running)) = machine {
             let mut disk = running.storage.into_device();
             disk.left = None;
             disk.power_loss(torn, &mut self.rng);
-            self.machines.insert(id, Machine::Down(disk));
-            let wait = MS + self.rng.below(self.weather.down * MS);
-            self.at(self.now + wait, Event::Restart { node: id });
+            self.machines.insert(id, SimMachine::Down(disk));
+            let wait = MS + self.rng.below(self.profile.down * MS);
+            self.schedule(self.now + wait, SimEvent::Restart { node: id });
         }
     }
 
     fn restart(&mut self, id: NodeId) {
-        let machine = self.machines.insert(id, Machine::Stopped);
-        let Some(Machine::Down(disk)) = machine else {
+        let machine = self.machines.insert(id, SimMachine::Stopped);
+        let Some(SimMachine::Down(disk)) = machine else {
             self.machines
-                .insert(id, machine.expect("all machines are there"));
+                .insert(id, machine.expect("every node has a machine"));
             return;
         };
-        let mut config = Config::new(id, vec![1, 2, 3], self.bugs);
+        let mut config = RaftConfig::new(id, vec![1, 2, 3], self.bugs);
         config.snapshot_every = 8;
         (self.tune)(&mut config);
         let Ok((storage, recovered)) = Storage::open(disk, self.bugs) else {
@@ -334,7 +343,7 @@ impl Cluster {
             self.happened.insert("a block was dropped");
         }
         let seed = self.rng.next_u64();
-        let Ok(node) = Node::new(config, storage.durable(), seed, self.moment(id)) else {
+        let Ok(node) = Node::new(config, storage.durable(), seed, self.timestamp(id)) else {
             self.violations.insert("storage damaged".into());
             return;
         };
@@ -345,66 +354,69 @@ impl Cluster {
             storage,
             tokens: BTreeMap::new(),
         };
-        self.machines.insert(id, Machine::Up(Box::new(running)));
-        self.at(wake_at, Event::Wake { node: id });
+        self.machines.insert(id, SimMachine::Up(Box::new(running)));
+        self.schedule(wake_at, SimEvent::Wake { node: id });
     }
 
-    fn moment(&self, node: NodeId) -> Moment {
+    fn timestamp(&self, node: NodeId) -> Timestamp {
         let wall = 10_000_000 * MS as i64 + self.now as i64;
         let shift = self.walls.get(&node).copied().unwrap_or(0);
-        Moment {
+        Timestamp {
             steady: self.now,
             wall: wall.saturating_add(shift).max(0) as u64,
         }
     }
 
     fn wake(&mut self, id: NodeId) {
-        let Some(Machine::Up(running)) = self.machines.get(&id) else {
+        let Some(SimMachine::Up(running)) = self.machines.get(&id) else {
             return;
         };
         if running.node.deadline() <= self.now {
-            self.step(id, Input::Tick);
+            self.step(id, NodeInput::Tick);
         }
     }
 
-    fn step(&mut self, id: NodeId, input: Input) {
-        let moment = self.moment(id);
-        let Some(Machine::Up(running)) = self.machines.get_mut(&id) else {
+    fn step(&mut self, id: NodeId, input: NodeInput) {
+        let time = self.timestamp(id);
+        let Some(SimMachine::Up(running)) = self.machines.get_mut(&id) else {
             return;
         };
         let before = running.node.deadline();
-        let output = running.node.step(moment, input);
+        let output = running.node.step(time, input);
         if running.storage.persist(&output.records).is_err() {
             self.crash(id, true);
             return;
         }
-        // The planted bug flushes now and then.
+        // With `AckBeforeFsync`, data is flushed only occasionally.
         if self.rng.chance(1, 50) {
             let _ = running.storage.flush_leftovers();
         }
         let deadline = running.node.deadline();
         if deadline != before || deadline <= self.now {
-            self.at(deadline.max(self.now + MS / 10), Event::Wake { node: id });
+            self.schedule(
+                deadline.max(self.now + MS / 10),
+                SimEvent::Wake { node: id },
+            );
         }
-        self.carry_out(id, output);
+        self.apply_output(id, output);
     }
 
-    fn carry_out(&mut self, id: NodeId, output: Output) {
+    fn apply_output(&mut self, id: NodeId, output: NodeOutput) {
         for note in output.notes {
             self.see(id, note);
         }
         for (to, message) in output.messages {
-            let copies = 1 + u64::from(self.rng.chance(self.weather.duplicate, 1000));
+            let copies = 1 + u64::from(self.rng.chance(self.profile.duplicate, 1000));
             for _ in 0..copies {
-                let lost = !self.calm && self.rng.chance(self.weather.drop, 1000);
+                let lost = !self.calm && self.rng.chance(self.profile.drop, 1000);
                 if lost || self.cut.contains(&(id, to)) {
                     continue;
                 }
-                let delay = MS / 2 + self.rng.below(self.weather.delay * MS);
+                let delay = MS / 2 + self.rng.below(self.profile.delay * MS);
                 let message = message.clone();
-                self.at(
+                self.schedule(
                     self.now + delay,
-                    Event::Deliver {
+                    SimEvent::Deliver {
                         from: id,
                         to,
                         message,
@@ -413,14 +425,14 @@ impl Cluster {
             }
         }
         for (token, reply) in output.replies {
-            let Some(Machine::Up(running)) = self.machines.get_mut(&id) else {
+            let Some(SimMachine::Up(running)) = self.machines.get_mut(&id) else {
                 return;
             };
             if let Some((client, asked)) = running.tokens.remove(&token) {
                 let delay = MS / 2 + self.rng.below(2 * MS);
-                self.at(
+                self.schedule(
                     self.now + delay,
-                    Event::Answer {
+                    SimEvent::Answer {
                         client,
                         asked,
                         reply,
@@ -430,29 +442,29 @@ impl Cluster {
         }
     }
 
-    fn see(&mut self, id: NodeId, note: Note) {
+    fn see(&mut self, id: NodeId, note: NodeEvent) {
         match note {
-            Note::Term(term) => self.see_term(id, term),
-            Note::Elected(term) => {
+            NodeEvent::Term(term) => self.see_term(id, term),
+            NodeEvent::Elected(term) => {
                 if *self.leaders.entry(term).or_insert(id) != id {
                     self.violations.insert("unique leader".into());
                 }
             }
-            Note::Applied { index, log, state } => {
+            NodeEvent::Applied { index, log, state } => {
                 if *self.applied.entry(index).or_insert((log, state)) != (log, state) {
                     self.violations.insert("same state everywhere".into());
                 }
             }
-            Note::Truncated(_) => {
+            NodeEvent::Truncated(_) => {
                 self.happened.insert("a log was truncated");
             }
-            Note::SnapshotInstalled(_) => {
+            NodeEvent::SnapshotInstalled(_) => {
                 self.happened.insert("a snapshot was installed");
             }
-            Note::SnapshotTaken(_) => {
+            NodeEvent::SnapshotTaken(_) => {
                 self.happened.insert("a snapshot was taken");
             }
-            Note::Leading(_) | Note::Deposed(_) | Note::Committed(_) => {}
+            NodeEvent::Leading(_) | NodeEvent::Deposed(_) | NodeEvent::Committed(_) => {}
         }
     }
 
@@ -490,7 +502,7 @@ impl Cluster {
             },
         };
         if full {
-            // Enough is recorded; in calm, the answers still count.
+            // The history is full. The operation is not recorded, but still counts as progress.
             client.key = usize::MAX;
         } else {
             client.key = key;
@@ -516,18 +528,18 @@ impl Cluster {
             op,
         };
         let delay = MS / 2 + self.rng.below(2 * MS);
-        self.at(
+        self.schedule(
             self.now + delay,
-            Event::Arrive {
+            SimEvent::Arrive {
                 to,
                 client: number,
                 asked,
                 request,
             },
         );
-        self.at(
+        self.schedule(
             self.now + 250 * MS,
-            Event::Timeout {
+            SimEvent::Timeout {
                 client: number,
                 asked,
             },
@@ -535,10 +547,10 @@ impl Cluster {
     }
 
     fn arrive(&mut self, to: NodeId, client: usize, asked: u64, request: Request) {
-        if let Some(Machine::Up(running)) = self.machines.get_mut(&to) {
+        if let Some(SimMachine::Up(running)) = self.machines.get_mut(&to) {
             let token = self.sequence;
             running.tokens.insert(token, (client, asked));
-            self.step(to, Input::Request { token, request });
+            self.step(to, NodeInput::Request { token, request });
         }
     }
 
@@ -582,10 +594,10 @@ impl Cluster {
                 if let Some(read) = read {
                     client.seen.insert(client.key, read);
                 }
-                Some(Act::Read(read))
+                Some(RegisterOp::Read(read))
             }
             (Some(Op::Put { value: written, .. }), Some(Outcome::Written) | None) => {
-                Some(Act::Write(value(&written)))
+                Some(RegisterOp::Write(value(&written)))
             }
             (
                 Some(Op::Cas {
@@ -594,7 +606,7 @@ impl Cluster {
                     ..
                 }),
                 Some(Outcome::Written) | None,
-            ) => Some(Act::Cas(value(&expect), value(&written))),
+            ) => Some(RegisterOp::Cas(value(&expect), value(&written))),
             _ => None,
         };
         let recorded = client.key != usize::MAX && (known || client.maybe);
@@ -614,6 +626,6 @@ impl Cluster {
             client.session = new_session;
         }
         let pause = MS + self.rng.below(120 * MS);
-        self.at(self.now + pause, Event::Client { client: number });
+        self.schedule(self.now + pause, SimEvent::Client { client: number });
     }
 }

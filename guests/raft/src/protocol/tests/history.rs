@@ -1,29 +1,29 @@
-//! What clients did, and whether an order of it explains what they were told.
+//! A small linearizability checker for the history of one register.
 
 use std::collections::BTreeSet;
 
-/// What a client did to a register. Values are never written twice.
+/// An operation on a register. No value is written twice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Act {
+pub enum RegisterOp {
     Read(Option<u64>),
     Write(u64),
     Cas(u64, u64),
 }
 
-/// An operation: when it began, when it ended if anybody knows, and what it was.
+/// An operation with its start time and, if it completed, its end time.
 #[derive(Clone, Copy, Debug)]
 pub struct Operation {
     pub began: u64,
     pub ended: Option<u64>,
-    pub act: Act,
+    pub act: RegisterOp,
 }
 
-/// Whether there is an order of the operations in which each takes effect between its beginning and
-/// its end. Those without an end may take effect at any later time, or never.
+/// Whether the operations can be ordered so that each takes effect between its start and its end.
+/// An operation without an end may take effect at any later time, or never.
 pub fn is_linearizable(operations: &[Operation]) -> bool {
     assert!(
         operations.len() <= 128,
-        "the search remembers what is done in 128 bits"
+        "the checker supports at most 128 operations"
     );
     let must = (0..operations.len())
         .filter(|&i| operations[i].ended.is_some())
@@ -34,7 +34,8 @@ pub fn is_linearizable(operations: &[Operation]) -> bool {
         if done & must == must {
             return true;
         }
-        // Whatever is next began before the first end of those that are not done yet.
+        // The next operation must have started before the earliest end among the remaining
+        // operations.
         let waiting = |i: &usize| done & (1 << i) == 0;
         let limit = (0..operations.len())
             .filter(waiting)
@@ -45,9 +46,9 @@ pub fn is_linearizable(operations: &[Operation]) -> bool {
                 continue;
             }
             let next = match operations[i].act {
-                Act::Read(read) if read == value => value,
-                Act::Write(written) => Some(written),
-                Act::Cas(expected, written) if value == Some(expected) => Some(written),
+                RegisterOp::Read(read) if read == value => value,
+                RegisterOp::Write(written) => Some(written),
+                RegisterOp::Cas(expected, written) if value == Some(expected) => Some(written),
                 _ => continue,
             };
             let state = (done | 1 << i, next);
@@ -59,7 +60,7 @@ pub fn is_linearizable(operations: &[Operation]) -> bool {
     false
 }
 
-fn op(began: u64, ended: u64, act: Act) -> Operation {
+fn op(began: u64, ended: u64, act: RegisterOp) -> Operation {
     Operation {
         began,
         ended: (ended != 0).then_some(ended),
@@ -69,35 +70,38 @@ fn op(began: u64, ended: u64, act: Act) -> Operation {
 
 #[test]
 fn a_read_must_see_a_write_that_ended_before_it() {
-    let write = op(1, 2, Act::Write(7));
-    assert!(is_linearizable(&[write, op(3, 4, Act::Read(Some(7)))]));
-    assert!(!is_linearizable(&[write, op(3, 4, Act::Read(None))]));
-    assert!(is_linearizable(&[write, op(1, 4, Act::Read(None))]));
+    let write = op(1, 2, RegisterOp::Write(7));
+    assert!(is_linearizable(&[
+        write,
+        op(3, 4, RegisterOp::Read(Some(7)))
+    ]));
+    assert!(!is_linearizable(&[write, op(3, 4, RegisterOp::Read(None))]));
+    assert!(is_linearizable(&[write, op(1, 4, RegisterOp::Read(None))]));
 }
 
 #[test]
-fn what_nobody_knows_may_have_happened_at_any_time_or_not() {
-    let lost = op(1, 0, Act::Write(7));
+fn an_indeterminate_operation_takes_effect_at_any_time_or_never() {
+    let lost = op(1, 0, RegisterOp::Write(7));
     assert!(is_linearizable(&[
         lost,
-        op(3, 4, Act::Read(None)),
-        op(5, 6, Act::Read(Some(7)))
+        op(3, 4, RegisterOp::Read(None)),
+        op(5, 6, RegisterOp::Read(Some(7)))
     ]));
-    assert!(is_linearizable(&[lost, op(3, 4, Act::Read(None))]));
+    assert!(is_linearizable(&[lost, op(3, 4, RegisterOp::Read(None))]));
     assert!(!is_linearizable(&[
         lost,
-        op(3, 4, Act::Read(Some(7))),
-        op(5, 6, Act::Read(None))
+        op(3, 4, RegisterOp::Read(Some(7))),
+        op(5, 6, RegisterOp::Read(None))
     ]));
 }
 
 #[test]
 fn compare_and_set_needs_what_it_expects() {
-    let write = op(1, 2, Act::Write(1));
+    let write = op(1, 2, RegisterOp::Write(1));
     assert!(is_linearizable(&[
         write,
-        op(3, 4, Act::Cas(1, 2)),
-        op(5, 6, Act::Read(Some(2)))
+        op(3, 4, RegisterOp::Cas(1, 2)),
+        op(5, 6, RegisterOp::Read(Some(2)))
     ]));
-    assert!(!is_linearizable(&[write, op(3, 4, Act::Cas(3, 2))]));
+    assert!(!is_linearizable(&[write, op(3, 4, RegisterOp::Cas(3, 2))]));
 }

@@ -1,7 +1,7 @@
-//! Tests of the protocol: single steps, and whole clusters in a simulated world.
+//! Protocol tests: single steps of a node, and simulations of whole clusters.
 
 mod bugs;
 mod cluster;
 mod history;
+mod simulations;
 mod steps;
-mod worlds;

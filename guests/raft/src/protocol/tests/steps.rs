@@ -1,22 +1,22 @@
-//! Single steps of single nodes.
+//! Unit tests that drive one node step by step.
 
 use super::super::*;
 use crate::bugs::Bugs;
 
 const MS: u64 = 1_000_000;
 
-fn config(id: NodeId) -> Config {
-    Config::new(id, vec![1, 2, 3], Bugs::NONE)
+fn config(id: NodeId) -> RaftConfig {
+    RaftConfig::new(id, vec![1, 2, 3], Bugs::NONE)
 }
 
-fn at(ms: u64) -> Moment {
-    Moment {
+fn at(ms: u64) -> Timestamp {
+    Timestamp {
         steady: ms * MS,
         wall: ms * MS,
     }
 }
 
-fn node(id: NodeId, durable: &Durable) -> Node {
+fn node(id: NodeId, durable: &DurableState) -> Node {
     Node::new(config(id), durable, id, at(0)).unwrap()
 }
 
@@ -39,18 +39,18 @@ fn put(sequence: u64) -> Request {
     }
 }
 
-fn say(node: &mut Node, ms: u64, from: NodeId, term: Term, body: Body) -> Output {
+fn deliver(node: &mut Node, ms: u64, from: NodeId, term: Term, body: MessageBody) -> NodeOutput {
     node.step(
         at(ms),
-        Input::Message {
+        NodeInput::Message {
             from,
             message: Message { term, body },
         },
     )
 }
 
-/// What the output says to `to`.
-fn said_to(output: &Output, to: NodeId) -> Vec<&Body> {
+/// Returns the messages in `output` that are addressed to `to`.
+fn sent_to(output: &NodeOutput, to: NodeId) -> Vec<&MessageBody> {
     output
         .messages
         .iter()
@@ -59,32 +59,32 @@ fn said_to(output: &Output, to: NodeId) -> Vec<&Body> {
         .collect()
 }
 
-fn ask_vote(last_index: Index, last_term: Term) -> Body {
-    Body::Vote {
+fn vote_request(last_index: Index, last_term: Term) -> MessageBody {
+    MessageBody::Vote {
         last_index,
         last_term,
         pre: false,
     }
 }
 
-fn granted(output: &Output) -> bool {
+fn granted(output: &NodeOutput) -> bool {
     matches!(
         output.messages[..],
         [(
             _,
             Message {
-                body: Body::VoteReply { granted: true, .. },
+                body: MessageBody::VoteReply { granted: true, .. },
                 ..
             }
         )]
     )
 }
 
-/// Node 1 as the leader of term 1, with votes from node 2.
+/// Returns node 1 as the leader of term 1, elected with the vote of node 2.
 fn leader() -> Node {
-    let mut node = node(1, &Durable::default());
-    let asked = node.step(at(400), Input::Tick);
-    assert_eq!(said_to(&asked, 3), [&ask_vote(0, 0)]);
+    let mut node = node(1, &DurableState::default());
+    let asked = node.step(at(400), NodeInput::Tick);
+    assert_eq!(sent_to(&asked, 3), [&vote_request(0, 0)]);
     assert_eq!(
         asked.records,
         [Record::Vote {
@@ -92,36 +92,37 @@ fn leader() -> Node {
             voted_for: Some(1)
         }]
     );
-    let elected = say(
+    let elected = deliver(
         &mut node,
         401,
         2,
         1,
-        Body::VoteReply {
+        MessageBody::VoteReply {
             granted: true,
             pre: false,
         },
     );
     assert!(node.is_leader());
-    assert!(elected.notes.contains(&Note::Elected(1)));
+    assert!(elected.notes.contains(&NodeEvent::Elected(1)));
     node
 }
 
-fn append_of(output: &Output, to: NodeId) -> &Append {
-    match said_to(output, to)[..] {
-        [Body::Append(append)] => append,
+fn append_of(output: &NodeOutput, to: NodeId) -> &AppendEntries {
+    match sent_to(output, to)[..] {
+        [MessageBody::Append(append)] => append,
         ref other => panic!("{other:?}"),
     }
 }
 
-/// An append from a leader whose log consists of `terms`, beginning behind `prev`.
-fn append(terms: &[Term], prev: usize, commit: Index) -> Body {
+/// Builds an AppendEntries message with the entries after index `prev`, from a leader whose log has
+/// these `terms`.
+fn append(terms: &[Term], prev: usize, commit: Index) -> MessageBody {
     let mut log = Log::default();
-    let places: Vec<Place> = terms.iter().map(|term| log.push(noop(*term))).collect();
+    let places: Vec<LogPosition> = terms.iter().map(|term| log.push(noop(*term))).collect();
     let before = prev
         .checked_sub(1)
-        .map_or(Place::default(), |at| places[at]);
-    Body::Append(Append {
+        .map_or(LogPosition::default(), |at| places[at]);
+    MessageBody::Append(AppendEntries {
         prev_index: prev as Index,
         prev_term: before.term,
         prev_digest: before.digest,
@@ -135,15 +136,15 @@ fn append(terms: &[Term], prev: usize, commit: Index) -> Body {
 
 #[test]
 fn a_node_votes_once_per_term_and_only_for_those_with_all_it_has() {
-    let durable = Durable {
+    let durable = DurableState {
         term: 2,
         entries: vec![noop(1), noop(2)],
-        ..Durable::default()
+        ..DurableState::default()
     };
     let mut voter = node(3, &durable);
-    assert!(!granted(&say(&mut voter, 1, 1, 3, ask_vote(1, 2))));
-    assert!(!granted(&say(&mut voter, 2, 1, 3, ask_vote(9, 1))));
-    let vote = say(&mut voter, 3, 1, 3, ask_vote(2, 2));
+    assert!(!granted(&deliver(&mut voter, 1, 1, 3, vote_request(1, 2))));
+    assert!(!granted(&deliver(&mut voter, 2, 1, 3, vote_request(9, 1))));
+    let vote = deliver(&mut voter, 3, 1, 3, vote_request(2, 2));
     assert!(granted(&vote));
     assert_eq!(
         vote.records,
@@ -152,45 +153,45 @@ fn a_node_votes_once_per_term_and_only_for_those_with_all_it_has() {
             voted_for: Some(1)
         }]
     );
-    assert!(!granted(&say(&mut voter, 4, 2, 3, ask_vote(9, 3))));
+    assert!(!granted(&deliver(&mut voter, 4, 2, 3, vote_request(9, 3))));
     assert!(
-        granted(&say(&mut voter, 5, 1, 3, ask_vote(2, 2))),
+        granted(&deliver(&mut voter, 5, 1, 3, vote_request(2, 2))),
         "the same vote again"
     );
     assert!(
-        granted(&say(&mut voter, 6, 2, 4, ask_vote(9, 3))),
+        granted(&deliver(&mut voter, 6, 2, 4, vote_request(9, 3))),
         "another term"
     );
 }
 
 #[test]
 fn a_vote_is_remembered_over_a_restart() {
-    let durable = Durable {
+    let durable = DurableState {
         term: 3,
         voted_for: Some(1),
-        ..Durable::default()
+        ..DurableState::default()
     };
-    assert!(!granted(&say(
+    assert!(!granted(&deliver(
         &mut node(3, &durable),
         1,
         2,
         3,
-        ask_vote(9, 3)
+        vote_request(9, 3)
     )));
-    assert!(granted(&say(
+    assert!(granted(&deliver(
         &mut node(3, &durable),
         1,
         1,
         3,
-        ask_vote(9, 3)
+        vote_request(9, 3)
     )));
 }
 
 #[test]
-fn election_timeouts_are_drawn_anew_between_their_bounds() {
+fn election_timeouts_are_random_within_their_bounds() {
     let deadlines: std::collections::BTreeSet<u64> = (0..20)
         .map(|seed| {
-            Node::new(config(1), &Durable::default(), seed, at(0))
+            Node::new(config(1), &DurableState::default(), seed, at(0))
                 .unwrap()
                 .deadline()
         })
@@ -208,61 +209,61 @@ fn a_leader_commits_what_a_majority_has_and_then_answers() {
     let mut leader = leader();
     let asked = leader.step(
         at(402),
-        Input::Request {
+        NodeInput::Request {
             token: 9,
             request: put(1),
         },
     );
     assert_eq!(append_of(&asked, 2).entries.len(), 1);
     assert!(asked.replies.is_empty());
-    let reply = Body::AppendReply {
+    let reply = MessageBody::AppendReply {
         success: true,
         index: 2,
         round: 2,
     };
-    let done = say(&mut leader, 403, 2, 1, reply);
+    let done = deliver(&mut leader, 403, 2, 1, reply);
     assert_eq!(done.replies, [(9, Reply::Done(Outcome::Written))]);
     assert_eq!(leader.commit(), 2);
 }
 
 #[test]
 fn entries_of_former_terms_are_committed_only_together_with_one_of_the_present() {
-    let durable = Durable {
+    let durable = DurableState {
         term: 1,
         entries: vec![noop(1)],
-        ..Durable::default()
+        ..DurableState::default()
     };
     let mut node = node(1, &durable);
-    node.step(at(400), Input::Tick);
-    say(
+    node.step(at(400), NodeInput::Tick);
+    deliver(
         &mut node,
         401,
         2,
         2,
-        Body::VoteReply {
+        MessageBody::VoteReply {
             granted: true,
             pre: false,
         },
     );
     assert!(node.is_leader());
-    say(
+    deliver(
         &mut node,
         402,
         2,
         2,
-        Body::AppendReply {
+        MessageBody::AppendReply {
             success: true,
             index: 1,
             round: 1,
         },
     );
     assert_eq!(node.commit(), 0);
-    say(
+    deliver(
         &mut node,
         403,
         2,
         2,
-        Body::AppendReply {
+        MessageBody::AppendReply {
             success: true,
             index: 2,
             round: 1,
@@ -273,17 +274,17 @@ fn entries_of_former_terms_are_committed_only_together_with_one_of_the_present()
 
 #[test]
 fn a_follower_takes_the_leaders_entries_in_place_of_its_own() {
-    let durable = Durable {
+    let durable = DurableState {
         term: 2,
         entries: vec![noop(1), noop(2), noop(2)],
-        ..Durable::default()
+        ..DurableState::default()
     };
     let mut follower = node(3, &durable);
-    let output = say(&mut follower, 1, 1, 3, append(&[1, 3], 1, 2));
-    assert!(output.notes.contains(&Note::Truncated(2)));
+    let output = deliver(&mut follower, 1, 1, 3, append(&[1, 3], 1, 2));
+    assert!(output.notes.contains(&NodeEvent::Truncated(2)));
     assert_eq!(
-        said_to(&output, 1),
-        [&Body::AppendReply {
+        sent_to(&output, 1),
+        [&MessageBody::AppendReply {
             success: true,
             index: 2,
             round: 1
@@ -300,16 +301,16 @@ fn a_follower_takes_the_leaders_entries_in_place_of_its_own() {
 }
 
 #[test]
-fn a_follower_that_lacks_entries_or_has_others_says_where_to_go_on() {
-    let durable = Durable {
+fn a_follower_with_missing_or_conflicting_entries_returns_a_retry_index() {
+    let durable = DurableState {
         term: 2,
         entries: vec![noop(1), noop(2), noop(2)],
-        ..Durable::default()
+        ..DurableState::default()
     };
     let mut follower = node(3, &durable);
-    let answer = |output: Output| match said_to(&output, 1)[..] {
+    let answer = |output: NodeOutput| match sent_to(&output, 1)[..] {
         [
-            Body::AppendReply {
+            MessageBody::AppendReply {
                 success: false,
                 index,
                 ..
@@ -318,33 +319,39 @@ fn a_follower_that_lacks_entries_or_has_others_says_where_to_go_on() {
         ref other => panic!("{other:?}"),
     };
     assert_eq!(
-        answer(say(&mut follower, 1, 1, 3, append(&[1, 3, 3, 3, 3], 5, 0))),
+        answer(deliver(
+            &mut follower,
+            1,
+            1,
+            3,
+            append(&[1, 3, 3, 3, 3], 5, 0)
+        )),
         4
     );
     assert_eq!(
-        answer(say(&mut follower, 2, 1, 3, append(&[1, 3, 3], 3, 0))),
+        answer(deliver(&mut follower, 2, 1, 3, append(&[1, 3, 3], 3, 0))),
         2
     );
 }
 
 #[test]
-fn a_leader_of_a_term_that_has_passed_is_told_so() {
-    let durable = Durable {
+fn a_stale_leader_receives_the_current_term() {
+    let durable = DurableState {
         term: 5,
-        ..Durable::default()
+        ..DurableState::default()
     };
     let mut follower = node(3, &durable);
-    let output = say(&mut follower, 1, 1, 4, append(&[4], 0, 1));
+    let output = deliver(&mut follower, 1, 1, 4, append(&[4], 0, 1));
     assert_eq!(output.messages[0].1.term, 5);
     assert!(follower.log().is_empty());
 }
 
 #[test]
-fn a_leader_gives_up_when_it_hears_of_a_higher_term_and_says_that_it_does_not_know() {
+fn a_leader_steps_down_on_a_higher_term_and_replies_unknown() {
     let mut leader = leader();
     leader.step(
         at(402),
-        Input::Request {
+        NodeInput::Request {
             token: 9,
             request: put(1),
         },
@@ -356,12 +363,12 @@ fn a_leader_gives_up_when_it_hears_of_a_higher_term_and_says_that_it_does_not_kn
     };
     leader.step(
         at(403),
-        Input::Request {
+        NodeInput::Request {
             token: 10,
             request: read,
         },
     );
-    let output = say(&mut leader, 404, 3, 7, ask_vote(0, 0));
+    let output = deliver(&mut leader, 404, 3, 7, vote_request(0, 0));
     assert!(!leader.is_leader());
     assert_eq!(leader.term(), 7);
     assert_eq!(
@@ -376,7 +383,7 @@ fn a_leader_that_hears_from_no_majority_steps_down() {
     let mut now = 402;
     while leader.is_leader() && now < 2000 {
         now += 10;
-        leader.step(at(now), Input::Tick);
+        leader.step(at(now), NodeInput::Tick);
     }
     assert!((702..=780).contains(&now), "{now}");
     assert_eq!(leader.term(), 1);
@@ -385,12 +392,12 @@ fn a_leader_that_hears_from_no_majority_steps_down() {
 #[test]
 fn a_read_is_answered_after_a_majority_confirmed_the_leader() {
     let mut leader = leader();
-    say(
+    deliver(
         &mut leader,
         402,
         2,
         1,
-        Body::AppendReply {
+        MessageBody::AppendReply {
             success: true,
             index: 1,
             round: 1,
@@ -403,45 +410,45 @@ fn a_read_is_answered_after_a_majority_confirmed_the_leader() {
     };
     let asked = leader.step(
         at(403),
-        Input::Request {
+        NodeInput::Request {
             token: 10,
             request: read,
         },
     );
     let round = append_of(&asked, 3).round;
-    let old = Body::AppendReply {
+    let old = MessageBody::AppendReply {
         success: true,
         index: 1,
         round: round - 1,
     };
     assert!(
-        say(&mut leader, 404, 3, 1, old).replies.is_empty(),
+        deliver(&mut leader, 404, 3, 1, old).replies.is_empty(),
         "an answer to an earlier round"
     );
-    let new = Body::AppendReply {
+    let new = MessageBody::AppendReply {
         success: true,
         index: 1,
         round,
     };
-    let answered = say(&mut leader, 405, 3, 1, new);
+    let answered = deliver(&mut leader, 405, 3, 1, new);
     assert_eq!(answered.replies, [(10, Reply::Done(Outcome::Value(None)))]);
 }
 
 #[test]
 fn followers_send_clients_to_the_leader() {
-    let mut follower = node(3, &Durable::default());
+    let mut follower = node(3, &DurableState::default());
     let asked = follower.step(
         at(1),
-        Input::Request {
+        NodeInput::Request {
             token: 1,
             request: put(1),
         },
     );
     assert_eq!(asked.replies, [(1, Reply::NotLeader(None))]);
-    say(&mut follower, 2, 1, 1, append(&[1], 0, 0));
+    deliver(&mut follower, 2, 1, 1, append(&[1], 0, 0));
     let asked = follower.step(
         at(3),
-        Input::Request {
+        NodeInput::Request {
             token: 2,
             request: put(1),
         },
@@ -450,7 +457,7 @@ fn followers_send_clients_to_the_leader() {
 }
 
 #[test]
-fn what_is_too_large_or_too_much_is_refused() {
+fn oversized_and_excess_requests_are_refused() {
     let mut leader = leader();
     let op = Op::Put {
         key: "k".into(),
@@ -461,13 +468,13 @@ fn what_is_too_large_or_too_much_is_refused() {
         sequence: 1,
         op,
     };
-    let output = leader.step(at(402), Input::Request { token: 1, request });
+    let output = leader.step(at(402), NodeInput::Request { token: 1, request });
     assert_eq!(output.replies, [(1, Reply::Refused)]);
     let mut busy = 0;
     for token in 0..200 {
         let output = leader.step(
             at(403),
-            Input::Request {
+            NodeInput::Request {
                 token,
                 request: put(token),
             },
@@ -487,50 +494,50 @@ fn a_follower_that_is_far_behind_gets_a_snapshot() {
     for sequence in 1..=40 {
         leader.step(
             at(402),
-            Input::Request {
+            NodeInput::Request {
                 token: sequence,
                 request: put(sequence),
             },
         );
     }
-    let done = Body::AppendReply {
+    let done = MessageBody::AppendReply {
         success: true,
         index: 41,
         round: 2,
     };
-    let output = say(&mut leader, 403, 2, 1, done);
-    assert!(output.notes.contains(&Note::SnapshotTaken(32)));
-    let behind = Body::AppendReply {
+    let output = deliver(&mut leader, 403, 2, 1, done);
+    assert!(output.notes.contains(&NodeEvent::SnapshotTaken(32)));
+    let behind = MessageBody::AppendReply {
         success: false,
         index: 1,
         round: 3,
     };
-    let output = say(&mut leader, 404, 3, 1, behind);
+    let output = deliver(&mut leader, 404, 3, 1, behind);
     let [
-        Body::Install {
+        MessageBody::Install {
             snapshot,
             state,
             round,
         },
-    ] = said_to(&output, 3)[..]
+    ] = sent_to(&output, 3)[..]
     else {
         panic!("{output:?}");
     };
-    let mut follower = node(3, &Durable::default());
-    let install = Body::Install {
+    let mut follower = node(3, &DurableState::default());
+    let install = MessageBody::Install {
         snapshot: snapshot.clone(),
         state: *state,
         round: *round,
     };
-    let output = say(&mut follower, 405, 1, 1, install);
-    assert!(output.notes.contains(&Note::SnapshotInstalled(32)));
+    let output = deliver(&mut follower, 405, 1, 1, install);
+    assert!(output.notes.contains(&NodeEvent::SnapshotInstalled(32)));
     assert!(output.records.contains(&Record::Snapshot(snapshot.clone())));
     assert_eq!(follower.commit(), 32);
-    let reply = said_to(&output, 1)[0].clone();
-    let output = say(&mut leader, 406, 3, 1, reply);
+    let reply = sent_to(&output, 1)[0].clone();
+    let output = deliver(&mut leader, 406, 3, 1, reply);
     assert_eq!(append_of(&output, 3).prev_index, 32);
     assert_eq!(append_of(&output, 3).entries.len(), 9);
-    say(&mut follower, 407, 1, 1, said_to(&output, 3)[0].clone());
+    deliver(&mut follower, 407, 1, 1, sent_to(&output, 3)[0].clone());
     assert_eq!(follower.log().last(), leader.log().last());
 }
 
@@ -538,53 +545,53 @@ fn a_follower_that_is_far_behind_gets_a_snapshot() {
 fn a_pre_vote_changes_no_term_and_is_refused_while_there_is_a_leader() {
     let mut config = config(3);
     config.pre_vote = true;
-    let mut node = Node::new(config, &Durable::default(), 1, at(0)).unwrap();
-    let ask = Body::Vote {
+    let mut node = Node::new(config, &DurableState::default(), 1, at(0)).unwrap();
+    let ask = MessageBody::Vote {
         last_index: 0,
         last_term: 0,
         pre: true,
     };
-    let output = say(&mut node, 1, 1, 0, ask.clone());
+    let output = deliver(&mut node, 1, 1, 0, ask.clone());
     assert!(granted(&output) && node.term() == 0 && output.records.is_empty());
-    say(&mut node, 2, 2, 1, append(&[1], 0, 0));
-    let newer = Body::Vote {
+    deliver(&mut node, 2, 2, 1, append(&[1], 0, 0));
+    let newer = MessageBody::Vote {
         last_index: 1,
         last_term: 1,
         pre: true,
     };
-    assert!(say(&mut node, 3, 1, 1, newer).messages.is_empty());
-    // It asks before it stands for election itself.
-    let output = node.step(at(900), Input::Tick);
+    assert!(deliver(&mut node, 3, 1, 1, newer).messages.is_empty());
+    // The node runs a pre-vote before it becomes a candidate.
+    let output = node.step(at(900), NodeInput::Tick);
     assert!(matches!(
-        said_to(&output, 1)[..],
-        [Body::Vote { pre: true, .. }]
+        sent_to(&output, 1)[..],
+        [MessageBody::Vote { pre: true, .. }]
     ));
-    let output = say(
+    let output = deliver(
         &mut node,
         901,
         1,
         1,
-        Body::VoteReply {
+        MessageBody::VoteReply {
             granted: true,
             pre: true,
         },
     );
     assert_eq!(node.term(), 2);
     assert!(matches!(
-        said_to(&output, 1)[..],
-        [Body::Vote { pre: false, .. }]
+        sent_to(&output, 1)[..],
+        [MessageBody::Vote { pre: false, .. }]
     ));
 }
 
 #[test]
 fn a_single_node_elects_itself_and_commits_alone() {
-    let config = Config::new(1, vec![1], Bugs::NONE);
-    let mut node = Node::new(config, &Durable::default(), 1, at(0)).unwrap();
-    node.step(at(400), Input::Tick);
+    let config = RaftConfig::new(1, vec![1], Bugs::NONE);
+    let mut node = Node::new(config, &DurableState::default(), 1, at(0)).unwrap();
+    node.step(at(400), NodeInput::Tick);
     assert!(node.is_leader());
     let output = node.step(
         at(401),
-        Input::Request {
+        NodeInput::Request {
             token: 1,
             request: put(1),
         },
@@ -597,7 +604,7 @@ fn a_single_node_elects_itself_and_commits_alone() {
     };
     let output = node.step(
         at(402),
-        Input::Request {
+        NodeInput::Request {
             token: 2,
             request: read,
         },
@@ -606,37 +613,37 @@ fn a_single_node_elects_itself_and_commits_alone() {
         output.replies[..],
         [(2, Reply::Done(Outcome::Value(Some(_))))]
     ));
-    node.step(at(3000), Input::Tick);
+    node.step(at(3000), NodeInput::Tick);
     assert!(node.is_leader());
 }
 
 #[test]
 fn a_disk_that_holds_no_nodes_state_is_refused() {
-    let new = |durable: &Durable| Node::new(config(1), durable, 1, at(0)).err();
-    let backwards = Durable {
+    let new = |durable: &DurableState| Node::new(config(1), durable, 1, at(0)).err();
+    let backwards = DurableState {
         term: 2,
         entries: vec![noop(2), noop(1)],
-        ..Durable::default()
+        ..DurableState::default()
     };
-    assert_eq!(new(&backwards), Some(Rejected::Terms(2)));
-    let future = Durable {
+    assert_eq!(new(&backwards), Some(RestoreError::Terms(2)));
+    let future = DurableState {
         term: 1,
         entries: vec![noop(2)],
-        ..Durable::default()
+        ..DurableState::default()
     };
-    assert_eq!(new(&future), Some(Rejected::Terms(1)));
+    assert_eq!(new(&future), Some(RestoreError::Terms(1)));
     let snapshot = Snapshot {
         index: 3,
         term: 1,
         digest: 0,
         data: vec![9],
     };
-    let unreadable = Durable {
+    let unreadable = DurableState {
         term: 1,
         snapshot,
-        ..Durable::default()
+        ..DurableState::default()
     };
-    assert_eq!(new(&unreadable), Some(Rejected::Snapshot(3)));
-    let stranger = Node::new(config(4), &Durable::default(), 1, at(0)).err();
-    assert_eq!(stranger, Some(Rejected::Stranger(4)));
+    assert_eq!(new(&unreadable), Some(RestoreError::Snapshot(3)));
+    let stranger = Node::new(config(4), &DurableState::default(), 1, at(0)).err();
+    assert_eq!(stranger, Some(RestoreError::Stranger(4)));
 }

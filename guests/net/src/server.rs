@@ -1,4 +1,4 @@
-//! Answers over the kernel's stack.
+//! The echo server that uses the kernel's TCP stack.
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
@@ -8,23 +8,23 @@ use std::time::Duration;
 
 use crate::message::SIZE;
 
-/// A connection that says nothing for so long is given up; its client is gone.
-const SILENCE: Duration = Duration::from_secs(30);
-/// More connections than this at once are closed again.
+/// A connection that is idle for this long is closed, because its client is presumably gone.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Connections beyond this number are closed immediately.
 const MAX_CONNECTIONS: u32 = 256;
 
 static CONNECTIONS: AtomicU32 = AtomicU32::new(0);
 
-/// Takes a port.
+/// Listens on `port` at all addresses.
 pub fn listen(port: u16) -> Result<TcpListener, String> {
     TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).map_err(|e| format!("can't listen: {e}"))
 }
 
-/// Answers for ever; `ready` is called before.
+/// Calls `ready` and then serves forever.
 pub fn serve(listener: TcpListener, ready: impl FnOnce()) -> Result<(), String> {
     ready();
     loop {
-        // An error is that of a connection which is gone already.
+        // An error here concerns a connection that is already closed.
         let Ok((connection, _)) = listener.accept() else {
             continue;
         };
@@ -33,7 +33,7 @@ pub fn serve(listener: TcpListener, ready: impl FnOnce()) -> Result<(), String> 
             continue;
         }
         thread::spawn(move || {
-            // However it ends, the client notices.
+            // Ignore errors: the client notices the closed connection.
             let _ = echo(connection);
             CONNECTIONS.fetch_sub(1, Ordering::Relaxed);
         });
@@ -42,8 +42,8 @@ pub fn serve(listener: TcpListener, ready: impl FnOnce()) -> Result<(), String> 
 
 fn echo(mut connection: TcpStream) -> std::io::Result<()> {
     connection.set_nodelay(true)?;
-    connection.set_read_timeout(Some(SILENCE))?;
-    connection.set_write_timeout(Some(SILENCE))?;
+    connection.set_read_timeout(Some(IDLE_TIMEOUT))?;
+    connection.set_write_timeout(Some(IDLE_TIMEOUT))?;
     let mut message = [0; SIZE];
     loop {
         connection.read_exact(&mut message)?;

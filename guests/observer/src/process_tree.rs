@@ -1,4 +1,5 @@
-//! A program with descendants that have left its session, its process group, and their parents.
+//! A process tree whose members have left the session, process group and parent that they started
+//! with.
 
 use std::io;
 use std::os::unix::process::CommandExt;
@@ -6,14 +7,14 @@ use std::process::Command;
 
 use crate::watch::watch;
 
-/// Watches as `NAME`, in a child of a session of its own as `NAME child`, and in a daemon, whose parent has
-/// ended, as `NAME daemon`.
+/// Runs `watch` in three processes: as `NAME` in this one, as `NAME child` in a child with its own
+/// session, and as `NAME daemon` in an orphaned daemon.
 pub fn family(name: &str) -> io::Result<()> {
     let program = std::env::current_exe()?;
     let mut child = Command::new(&program);
     child.args(["watch", &format!("{name} child")]);
-    // SAFETY: the function makes system calls only, which is allowed between fork and exec.
-    unsafe { child.pre_exec(leave) };
+    // SAFETY: the function only makes system calls, which is allowed between fork and exec.
+    unsafe { child.pre_exec(leave_session) };
     child.spawn()?;
     let mut daemon = Command::new(&program);
     daemon.args(["watch", &format!("{name} daemon")]);
@@ -23,8 +24,8 @@ pub fn family(name: &str) -> io::Result<()> {
     watch(name)
 }
 
-fn leave() -> io::Result<()> {
-    // SAFETY: setsid takes nothing.
+fn leave_session() -> io::Result<()> {
+    // SAFETY: setsid takes no arguments.
     if unsafe { libc::setsid() } < 0 {
         return Err(io::Error::last_os_error());
     }
@@ -32,8 +33,8 @@ fn leave() -> io::Result<()> {
 }
 
 fn become_orphan() -> io::Result<()> {
-    leave()?;
-    // SAFETY: this process has one thread, and neither half does more than end or execute a program.
+    leave_session()?;
+    // SAFETY: this process has one thread, and both parent and child only exit or exec.
     match unsafe { libc::fork() } {
         -1 => Err(io::Error::last_os_error()),
         0 => Ok(()),

@@ -1,4 +1,5 @@
-//! The state machine: registers by key, and what each client's session was last answered.
+//! The replicated state machine: key-value registers, and the last result of each client session
+//! for deduplication.
 
 use std::collections::BTreeMap;
 
@@ -7,15 +8,15 @@ use serde::{Deserialize, Serialize};
 use super::types::{Command, Index, MAX_KEYS, Op, Outcome, Request};
 use crate::checksum::Digest;
 
-/// How many sessions are remembered; the one that was used longest ago is forgotten first.
+/// The maximum number of sessions. The least recently used one is evicted first.
 const MAX_SESSIONS: usize = 512;
 
-/// The registers and the sessions.
+/// The registers and the client sessions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Machine {
+pub struct KvStateMachine {
     registers: BTreeMap<String, Vec<u8>>,
     sessions: BTreeMap<u64, Session>,
-    /// The exclusive or of the digests of all registers and sessions.
+    /// The XOR of the digests of all registers and sessions.
     digest: u64,
 }
 
@@ -26,17 +27,17 @@ struct Session {
     used: Index,
 }
 
-impl Machine {
-    /// Does what the entry at `index` asks. An operation that was done before is not done again and
-    /// has the outcome that it had.
+impl KvStateMachine {
+    /// Applies the command of the entry at `index`. A duplicate request is not executed again and
+    /// returns its original outcome.
     pub fn apply(&mut self, index: Index, command: &Command) -> Option<Outcome> {
         let Command::Client(request) = command else {
             return None;
         };
-        Some(self.once(index, request))
+        Some(self.apply_once(index, request))
     }
 
-    fn once(&mut self, index: Index, request: &Request) -> Outcome {
+    fn apply_once(&mut self, index: Index, request: &Request) -> Outcome {
         if let Some(session) = self.sessions.get_mut(&request.session) {
             if session.sequence == request.sequence {
                 return session.outcome.clone();
@@ -46,7 +47,7 @@ impl Machine {
             }
         }
         let outcome = self.perform(&request.op);
-        self.remember(index, request, outcome.clone());
+        self.update_session(index, request, outcome.clone());
         outcome
     }
 
@@ -63,7 +64,7 @@ impl Machine {
         }
     }
 
-    /// The value of a key, as it is now.
+    /// Returns the current value of a key.
     pub fn read(&self, key: &str) -> Outcome {
         Outcome::Value(self.registers.get(key).cloned())
     }
@@ -79,7 +80,7 @@ impl Machine {
         Outcome::Written
     }
 
-    fn remember(&mut self, index: Index, request: &Request, outcome: Outcome) {
+    fn update_session(&mut self, index: Index, request: &Request, outcome: Outcome) {
         let session = Session {
             sequence: request.sequence,
             outcome,
@@ -99,12 +100,12 @@ impl Machine {
         }
     }
 
-    /// A digest of the whole state: nodes that applied the same entries have the same.
+    /// A digest of the whole state. Nodes that have applied the same entries have the same digest.
     pub fn digest(&self) -> u64 {
         self.digest
     }
 
-    /// Whether the digest is that of the content, computed anew.
+    /// Whether the incrementally maintained digest matches one computed from scratch.
     pub fn digest_is_right(&self) -> bool {
         let registers = self
             .registers
@@ -117,19 +118,20 @@ impl Machine {
         registers.chain(sessions).fold(0, |all, one| all ^ one) == self.digest
     }
 
-    /// The state as bytes.
+    /// Serializes the state.
     pub fn encode(&self) -> Vec<u8> {
         postcard::to_stdvec(self).expect("writing to memory cannot fail")
     }
 
-    /// The state from its bytes; none at all is the empty state. `None` if they are not a state.
-    pub fn decode(bytes: &[u8]) -> Option<Machine> {
+    /// Deserializes a state. Empty input is the empty state. Returns `None` if the bytes are
+    /// invalid.
+    pub fn decode(bytes: &[u8]) -> Option<KvStateMachine> {
         if bytes.is_empty() {
-            return Some(Machine::default());
+            return Some(KvStateMachine::default());
         }
         postcard::from_bytes(bytes)
             .ok()
-            .filter(Machine::digest_is_right)
+            .filter(KvStateMachine::digest_is_right)
     }
 }
 
@@ -176,7 +178,7 @@ mod tests {
 
     #[test]
     fn an_operation_that_comes_twice_takes_effect_once() {
-        let mut machine = Machine::default();
+        let mut machine = KvStateMachine::default();
         assert_eq!(machine.apply(1, &put(1, 1, b"a")), Some(Outcome::Written));
         machine.apply(2, &put(2, 1, b"b"));
         assert_eq!(machine.apply(3, &put(1, 1, b"a")), Some(Outcome::Written));
@@ -191,7 +193,7 @@ mod tests {
 
     #[test]
     fn compare_and_set_needs_the_expected_value() {
-        let mut machine = Machine::default();
+        let mut machine = KvStateMachine::default();
         assert_eq!(
             machine.apply(1, &cas(1, Some(b"x"), b"a")),
             Some(Outcome::Mismatch)
@@ -209,7 +211,7 @@ mod tests {
 
     #[test]
     fn the_state_survives_encoding_and_damage_is_noticed() {
-        let mut machine = Machine::default();
+        let mut machine = KvStateMachine::default();
         for sequence in 1..20 {
             machine.apply(
                 sequence,
@@ -218,19 +220,19 @@ mod tests {
         }
         assert!(machine.digest_is_right());
         let bytes = machine.encode();
-        assert_eq!(Machine::decode(&bytes), Some(machine));
+        assert_eq!(KvStateMachine::decode(&bytes), Some(machine));
         for at in 0..bytes.len() {
             let mut damaged = bytes.clone();
             damaged[at] ^= 1;
-            // Some bits hold outcomes, which the digest leaves out; none may panic.
-            let _ = Machine::decode(&damaged);
+            // The digest does not cover outcomes, so some flips go undetected, but none may panic.
+            let _ = KvStateMachine::decode(&damaged);
         }
-        assert_eq!(Machine::decode(&bytes[..bytes.len() - 1]), None);
+        assert_eq!(KvStateMachine::decode(&bytes[..bytes.len() - 1]), None);
     }
 
     #[test]
     fn old_sessions_are_forgotten_and_the_digest_stays_right() {
-        let mut machine = Machine::default();
+        let mut machine = KvStateMachine::default();
         for session in 0..(MAX_SESSIONS as u64 + 10) {
             machine.apply(session + 1, &put(session, 1, b"v"));
         }

@@ -1,4 +1,4 @@
-//! Asks over the kernel's stack.
+//! The echo client that uses the kernel's TCP stack.
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
@@ -11,37 +11,41 @@ use serde_json::json;
 use crate::message::{self, SIZE};
 use crate::ready;
 
-/// An answer that takes longer will not come: the connection is made anew.
-const PATIENCE: Duration = Duration::from_secs(1);
-/// The pause before the next attempt to connect.
-const PAUSE: Duration = Duration::from_millis(100);
+/// The connect, read and write timeout. When it expires, the client reconnects.
+const TIMEOUT: Duration = Duration::from_secs(1);
+/// The delay before the next connection attempt.
+const RECONNECT_DELAY: Duration = Duration::from_millis(100);
 
-/// Asks one server, until there are so many answers.
+/// Sends requests to `target` until `count` replies have arrived, or forever if it is `None`.
 pub fn ping(target: &str, count: Option<u64>) -> Result<(), String> {
     let target = resolve(target)?;
     ready();
-    ask(target, Duration::from_millis(5), |answers| {
-        message::show(answers);
+    run_client(target, Duration::from_millis(5), |answers| {
+        message::print_progress(answers);
         count.is_none_or(|count| answers < count)
     });
     Ok(())
 }
 
-/// The address of HOST:PORT.
+/// Resolves `HOST:PORT`.
 pub fn resolve(target: &str) -> Result<SocketAddr, String> {
     let addresses = target.to_socket_addrs();
     let mut addresses = addresses.map_err(|error| format!("can't find {target}: {error}"))?;
     addresses.next().ok_or(format!("{target} has no address"))
 }
 
-/// Asks a server with this pause between the questions, through any number of connections, until
-/// `goes_on` says otherwise; it is given the number of answers of all threads.
-pub fn ask(target: SocketAddr, pause: Duration, mut goes_on: impl FnMut(u64) -> bool) {
+/// Sends requests to `target`, `pause` apart, and reconnects as needed until `should_continue`
+/// returns false. The callback receives the number of replies across all threads.
+pub fn run_client(
+    target: SocketAddr,
+    pause: Duration,
+    mut should_continue: impl FnMut(u64) -> bool,
+) {
     let mut number = 0;
     loop {
-        if let Ok(connection) = TcpStream::connect_timeout(&target, PATIENCE) {
+        if let Ok(connection) = TcpStream::connect_timeout(&target, TIMEOUT) {
             lifecycle::send_event("connected", &json!({ "to": target.to_string() }));
-            match converse(connection, pause, &mut number, &mut goes_on) {
+            match exchange(connection, pause, &mut number, &mut should_continue) {
                 Ok(()) => return,
                 Err(error) => lifecycle::send_event(
                     "disconnected",
@@ -49,26 +53,26 @@ pub fn ask(target: SocketAddr, pause: Duration, mut goes_on: impl FnMut(u64) -> 
                 ),
             }
         }
-        thread::sleep(PAUSE);
+        thread::sleep(RECONNECT_DELAY);
     }
 }
 
-/// Asks through one connection; an error if the connection fails first.
-fn converse(
+/// Exchanges messages over one connection. Returns an error if the connection fails first.
+fn exchange(
     mut connection: TcpStream,
     pause: Duration,
     number: &mut u64,
-    goes_on: &mut impl FnMut(u64) -> bool,
+    should_continue: &mut impl FnMut(u64) -> bool,
 ) -> io::Result<()> {
     connection.set_nodelay(true)?;
-    connection.set_read_timeout(Some(PATIENCE))?;
-    connection.set_write_timeout(Some(PATIENCE))?;
+    connection.set_read_timeout(Some(TIMEOUT))?;
+    connection.set_write_timeout(Some(TIMEOUT))?;
     loop {
         *number += 1;
-        connection.write_all(&message::question(*number))?;
+        connection.write_all(&message::request(*number))?;
         let mut answer = [0; SIZE];
         connection.read_exact(&mut answer)?;
-        if !goes_on(message::answered(*number, &answer)) {
+        if !should_continue(message::check_reply(*number, &answer)) {
             return Ok(());
         }
         thread::sleep(pause);
@@ -78,16 +82,16 @@ fn converse(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::serve;
+    use crate::server;
     use std::net::{Ipv4Addr, TcpListener};
 
     #[test]
-    fn questions_are_answered() {
-        let listener = serve::listen(0).unwrap();
+    fn requests_are_echoed() {
+        let listener = server::listen(0).unwrap();
         let target = (Ipv4Addr::LOCALHOST, listener.local_addr().unwrap().port());
-        thread::spawn(move || serve::serve(listener, || ()));
+        thread::spawn(move || server::serve(listener, || ()));
         let mut answers = 0;
-        ask(target.into(), Duration::ZERO, |_| {
+        run_client(target.into(), Duration::ZERO, |_| {
             answers += 1;
             answers < 20
         });
@@ -95,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn broken_connections_are_made_anew() {
+    fn client_reconnects_after_a_broken_connection() {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let target = listener.local_addr().unwrap();
         let server = thread::spawn(move || {
@@ -107,7 +111,7 @@ mod tests {
             }
         });
         let mut answers = 0;
-        ask(target, Duration::ZERO, |_| {
+        run_client(target, Duration::ZERO, |_| {
             answers += 1;
             answers < 3
         });

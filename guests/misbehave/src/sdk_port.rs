@@ -1,4 +1,4 @@
-//! Misuse of the SDK port: calls that are none, and calls without end.
+//! Misuse of the SDK port: malformed calls and message floods.
 
 use std::arch::asm;
 use std::io;
@@ -10,26 +10,26 @@ use chaosrun_protocol::{
 use chaosrun_sdk::lifecycle::send_event;
 use serde_json::json;
 
-use crate::begin;
+use crate::signal_ready;
 
-/// How many nonsensical calls are made.
+/// The number of calls that [`garbage`] makes.
 const CALLS: u32 = 20_000;
-/// Bytes of details of a flood's message, close to what the protocol allows.
+/// The size of the details in a flood message, in bytes. It is close to the protocol's limit.
 const DETAILS: usize = 32_000;
-/// Bytes of a flood's names, close to what the protocol allows.
+/// The length of the names in a flood message, in bytes. It is close to the protocol's limit.
 const NAME: usize = 480;
 
-/// A block of the most bytes that a call may have, and a few more.
-struct Block(Vec<u64>);
+/// A call block that is slightly larger than the largest valid call.
+struct CallBlock(Vec<u64>);
 
-impl Block {
+impl CallBlock {
     fn new() -> Self {
         Self(vec![0; (HEADER_SIZE + MAX_PAYLOAD) / 8 + 16])
     }
 
     fn bytes(&mut self) -> &mut [u8] {
         let len = self.0.len() * 8;
-        // SAFETY: these are the vector's words, whose bytes may have any value.
+        // SAFETY: the slice covers the vector's words, for which any byte values are valid.
         unsafe { std::slice::from_raw_parts_mut(self.0.as_mut_ptr().cast::<u8>(), len) }
     }
 
@@ -47,19 +47,20 @@ impl Block {
     }
 }
 
-/// Calls the machine with a block at any address whatsoever.
+/// Makes an SDK call with an arbitrary block address.
 fn out(address: usize) {
-    // SAFETY: init has opened the port to this process. The machine writes to what is mapped at the
-    // address, if anything is; the callers below give blocks of their own or what nobody has mapped.
+    // SAFETY: init has granted this process access to the port. The VMM writes only to memory that
+    // is mapped at the address, and callers pass either their own block or an address that holds no
+    // call block.
     unsafe {
         asm!("out dx, eax", in("dx") PORT, in("eax") 0, in("rdi") address, options(nostack));
     }
 }
 
-/// Numbers that are the same in each run.
-struct Random(u64);
+/// A xorshift generator, which produces the same numbers in every run.
+struct XorShift(u64);
 
-impl Random {
+impl XorShift {
     fn next(&mut self) -> u64 {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
@@ -72,17 +73,17 @@ impl Random {
     }
 }
 
-/// Nonsense of all kinds, and a sensible message at the end.
+/// Makes malformed calls of every kind, and then sends one valid event.
 pub fn garbage() -> io::Result<()> {
-    begin();
-    let mut random = Random(0x9e37_79b9_7f4a_7c15);
-    let mut block = Block::new();
+    signal_ready();
+    let mut random = XorShift(0x9e37_79b9_7f4a_7c15);
+    let mut block = CallBlock::new();
     for number in 0..CALLS {
         match number % 6 {
-            0 => nonsense(&mut block, &mut random),
-            1 => wrong_header(&mut block, &mut random),
-            2 => out(nowhere(&mut random)),
-            3 => damaged(&mut block, &mut random),
+            0 => send_random_block(&mut block, &mut random),
+            1 => send_bad_header(&mut block, &mut random),
+            2 => out(invalid_address(&mut random)),
+            3 => send_corrupted_message(&mut block, &mut random),
             4 => stream(&mut block, &mut random),
             _ => block.send(envelope(Message::Init(InitReport::AllEnded))),
         }
@@ -91,8 +92,8 @@ pub fn garbage() -> io::Result<()> {
     crate::silent()
 }
 
-/// A block of random bytes.
-fn nonsense(block: &mut Block, random: &mut Random) {
+/// Sends a block of random bytes.
+fn send_random_block(block: &mut CallBlock, random: &mut XorShift) {
     let first = random.below(64) as usize;
     for word in &mut block.0[first..first + 32] {
         *word = random.next();
@@ -100,8 +101,9 @@ fn nonsense(block: &mut Block, random: &mut Random) {
     out(block.0.as_ptr() as usize);
 }
 
-/// A block whose header is nearly right: any operation, version and length, at odd addresses, too.
-fn wrong_header(block: &mut Block, random: &mut Random) {
+/// Sends a header with the right magic but a random operation, version and length, possibly
+/// misaligned.
+fn send_bad_header(block: &mut CallBlock, random: &mut XorShift) {
     let header = Header {
         magic: MAGIC,
         op: random.below(6) as u16,
@@ -115,8 +117,9 @@ fn wrong_header(block: &mut Block, random: &mut Random) {
     out(block.0.as_ptr() as usize + at);
 }
 
-/// Addresses without memory: null, not canonical, of the kernel, the end of the address space.
-fn nowhere(random: &mut Random) -> usize {
+/// Returns an invalid block address: near null, non-canonical, in the kernel, or at the end of the
+/// address space.
+fn invalid_address(random: &mut XorShift) -> usize {
     let base = [
         0,
         0x8000_0000_0000,
@@ -124,12 +127,12 @@ fn nowhere(random: &mut Random) -> usize {
         0xffff_ffff_ffff_f000,
         usize::MAX,
     ];
-    // The kernel's own memory must stay what it is, so nothing there is a call: the magic is not.
+    // The kernel addresses do not hold the magic number, so the VMM must not write there.
     base[random.below(5) as usize].wrapping_add(random.below(16) as usize * 8)
 }
 
-/// A real message with one byte changed, or cut, or with something behind it.
-fn damaged(block: &mut Block, random: &mut Random) {
+/// Sends a valid message with one bit flipped, truncated, or followed by extra bytes.
+fn send_corrupted_message(block: &mut CallBlock, random: &mut XorShift) {
     let mut payload = envelope(message("event", random.next())).encode();
     payload.truncate(200);
     let at = random.below(payload.len() as u64) as usize;
@@ -141,19 +144,19 @@ fn damaged(block: &mut Block, random: &mut Random) {
     block.call(Header::new(Op::Send, payload.len() as u32), &payload);
 }
 
-/// A stream of random numbers whose name is new, or no text.
-fn stream(block: &mut Block, random: &mut Random) {
+/// Requests a random number from a stream whose name is new and possibly invalid UTF-8.
+fn stream(block: &mut CallBlock, random: &mut XorShift) {
     let name = random.next().to_le_bytes();
     block.call(Header::new(Op::Random, name.len() as u32), &name);
 }
 
-/// Sends messages of a kind for ever, as fast as it can: only the names in them are written anew.
+/// Sends messages of one kind forever, as fast as possible. Only the names change between messages.
 pub fn messages(kind: &str) -> io::Result<()> {
-    begin();
-    let mut blocks = [prepared(kind, 0), prepared(kind, 1)];
+    signal_ready();
+    let mut blocks = [prepare_block(kind, 0), prepare_block(kind, 1)];
     for number in 0u64.. {
         let (block, names) = &mut blocks[(number % 2) as usize];
-        // An operation begins and ends with the same key.
+        // The invocation and the completion of an operation use the same key.
         let digits = format!("{:016x}", number / 2);
         for end in names {
             block.bytes()[*end - digits.len()..*end].copy_from_slice(digits.as_bytes());
@@ -163,9 +166,9 @@ pub fn messages(kind: &str) -> io::Result<()> {
     Ok(())
 }
 
-/// A block with a message, and where the names in it end.
-fn prepared(kind: &str, number: u64) -> (Block, Vec<usize>) {
-    let mut block = Block::new();
+/// Returns a block that holds a message, and the offsets at which its names end.
+fn prepare_block(kind: &str, number: u64) -> (CallBlock, Vec<usize>) {
+    let mut block = CallBlock::new();
     let payload = envelope(message(kind, number)).encode();
     let header = Header::new(Op::Send, payload.len() as u32).to_bytes();
     block.bytes()[..HEADER_SIZE].copy_from_slice(&header);
@@ -188,10 +191,10 @@ fn envelope(message: Message) -> Envelope {
     }
 }
 
-/// A large message whose names are `n` only.
+/// Builds a large message whose names consist only of the letter `n`.
 fn message(kind: &str, number: u64) -> Message {
     let name = "n".repeat(NAME);
-    // A short text can become much larger once it is parsed.
+    // A long array takes much more memory once it is parsed than its text does.
     let details = format!("[{}0]", "1,".repeat(DETAILS / 2));
     let site = Site {
         kind: Kind::Sometimes,

@@ -1,12 +1,12 @@
-//! Whole clusters without bugs: nothing may break, whatever the weather.
+//! Simulations of clusters without planted bugs, which must violate no property under any faults.
 
-use super::cluster::{Cluster, Weather};
+use super::cluster::{FaultProfile, SimCluster};
 use crate::bugs::Bugs;
-use crate::protocol::Reads;
+use crate::protocol::ReadMode;
 use crate::rng::Rng;
 use crate::sdk;
 
-pub const CALM: Weather = Weather {
+pub const NO_FAULTS: FaultProfile = FaultProfile {
     drop: 0,
     duplicate: 0,
     delay: 2,
@@ -17,11 +17,11 @@ pub const CALM: Weather = Weather {
     down: 0,
 };
 
-/// Weather that differs from seed to seed, with some of its kinds left out in each.
-pub fn weather(seed: u64) -> Weather {
+/// Derives a fault profile from the seed. Each kind of fault is disabled with probability 1/3.
+pub fn random_profile(seed: u64) -> FaultProfile {
     let mut rng = Rng::new(seed ^ 0x5eed);
     let mut maybe = |value: u64| if rng.chance(2, 3) { value } else { 0 };
-    Weather {
+    FaultProfile {
         drop: maybe(40),
         duplicate: maybe(40),
         delay: 2 + maybe(30),
@@ -35,18 +35,18 @@ pub fn weather(seed: u64) -> Weather {
 
 #[test]
 fn without_faults_all_is_answered_and_nothing_breaks() {
-    let cluster = Cluster::new(1, CALM, Bugs::NONE).run(4000);
+    let cluster = SimCluster::new(1, NO_FAULTS, Bugs::NONE).run(4000);
     assert!(cluster.violations.is_empty(), "{:?}", cluster.violations);
     assert!(cluster.answered > 150, "{}", cluster.answered);
     assert!(cluster.happened.contains("a snapshot was taken"));
 }
 
 #[test]
-fn in_any_weather_nothing_breaks() {
+fn nothing_breaks_under_random_faults() {
     sdk::take_reached();
     let mut happened = std::collections::BTreeSet::new();
     for seed in 0..60 {
-        let cluster = Cluster::new(seed, weather(seed), Bugs::NONE).run(5000);
+        let cluster = SimCluster::new(seed, random_profile(seed), Bugs::NONE).run(5000);
         assert!(
             cluster.violations.is_empty(),
             "seed {seed}: {:?}",
@@ -75,10 +75,10 @@ fn in_any_weather_nothing_breaks() {
 #[test]
 fn pre_votes_and_leases_by_the_steady_clock_break_nothing() {
     for seed in 0..30 {
-        let mut cluster = Cluster::new(seed, weather(seed), Bugs::NONE);
+        let mut cluster = SimCluster::new(seed, random_profile(seed), Bugs::NONE);
         cluster.tune = |config| {
             config.pre_vote = true;
-            config.reads = Reads::Lease;
+            config.reads = ReadMode::Lease;
         };
         let cluster = cluster.run(4000);
         assert!(
@@ -92,7 +92,7 @@ fn pre_votes_and_leases_by_the_steady_clock_break_nothing() {
 #[test]
 fn equal_seeds_are_equal_runs() {
     let run = |seed| {
-        let cluster = Cluster::new(seed, weather(seed), Bugs::NONE).run(2000);
+        let cluster = SimCluster::new(seed, random_profile(seed), Bugs::NONE).run(2000);
         (cluster.answered, cluster.answered_in_calm, cluster.happened)
     };
     assert_eq!(run(5), run(5));
