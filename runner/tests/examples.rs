@@ -1,5 +1,5 @@
-//! Every example of `scenarios/` runs and ends as it should. That its KDL and its TOML mean the same is
-//! another test's business.
+//! End-to-end runs of the examples in `scenarios/`, each with its expected verdict. The language
+//! crate tests that their KDL and TOML forms are equivalent.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -10,7 +10,7 @@ fn root() -> PathBuf {
 
 /// Runs an example with one seed and returns its exit code and what it printed.
 fn run(file: &str, more: &[&str]) -> (Option<i32>, String) {
-    let out = tempfile::tempdir().expect("a folder can be made");
+    let out = tempfile::tempdir().expect("create a directory");
     let mut command = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
     command
         .arg("run")
@@ -20,7 +20,7 @@ fn run(file: &str, more: &[&str]) -> (Option<i32>, String) {
         .args(["--replay", "none", "--out"])
         .arg(out.path())
         .args(more);
-    let output = command.output().expect("it can be started");
+    let output = command.output().expect("start the command");
     let junit = std::fs::read_to_string(out.path().join("junit.xml")).unwrap_or_default();
     let text = format!(
         "{}{}\n{} bytes of junit.xml",
@@ -31,7 +31,7 @@ fn run(file: &str, more: &[&str]) -> (Option<i32>, String) {
     (output.status.code(), text)
 }
 
-/// Runs an example that has to pass.
+/// Asserts that an example passes.
 fn passes(file: &str, more: &[&str]) {
     let (code, text) = run(file, more);
     assert_eq!(code, Some(0), "{text}");
@@ -90,14 +90,14 @@ fn one_combination_of_the_matrix_and_one_variant() {
 
 #[test]
 fn explored_races() {
-    let out = tempfile::tempdir().expect("a folder can be made");
+    let out = tempfile::tempdir().expect("create a directory");
     let mut command = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
     command.arg("explore");
     command.arg(root().join("scenarios").join("10-explore-races.kdl"));
     command
         .args(["--rounds", "2", "--branches", "2", "--out"])
         .arg(out.path());
-    let output = command.output().expect("it can be started");
+    let output = command.output().expect("start the command");
     let text = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(0), "{text}");
     assert!(text.contains("4 branches"), "{text}");
@@ -123,9 +123,9 @@ fn a_planted_bug_is_found_by_the_property_that_it_breaks() {
     );
 }
 
-/// Debian's servers pass as they are meant to be run, and fail with the same seed if they are configured
-/// badly.
-fn is_caught(file: &str, variant: &str, by: &str) {
+/// Asserts that the variant `right` of a service passes, and that the misconfigured `variant` fails
+/// with the same seed and prints `by`.
+fn assert_variant_fails(file: &str, variant: &str, by: &str) {
     passes(file, &["-E", "scenario(right)"]);
     let (code, text) = run(file, &["-E", &format!("scenario({variant})")]);
     assert_eq!(code, Some(1), "{text}");
@@ -134,12 +134,12 @@ fn is_caught(file: &str, variant: &str, by: &str) {
 
 #[test]
 fn etcd() {
-    is_caught("services/etcd.kdl", "without-fsync", "✗ linearizable: kv");
+    assert_variant_fails("services/etcd.kdl", "without-fsync", "✗ linearizable: kv");
 }
 
 #[test]
 fn postgresql() {
-    is_caught(
+    assert_variant_fails(
         "services/postgresql.kdl",
         "without-fsync",
         "✗ exit: postgres",
@@ -148,7 +148,7 @@ fn postgresql() {
 
 #[test]
 fn mariadb() {
-    is_caught(
+    assert_variant_fails(
         "services/mariadb.kdl",
         "lazy-log",
         "✗ what was committed stays",
@@ -157,12 +157,12 @@ fn mariadb() {
 
 #[test]
 fn nats() {
-    is_caught("services/nats.kdl", "one-copy", "✗ monotonic: place");
+    assert_variant_fails("services/nats.kdl", "one-copy", "✗ monotonic: place");
 }
 
 #[test]
 fn redis_with_sentinels() {
-    is_caught(
+    assert_variant_fails(
         "services/redis-sentinel.kdl",
         "without-wait",
         "✗ what was acknowledged stays",
@@ -172,13 +172,13 @@ fn redis_with_sentinels() {
 #[test]
 #[ignore = "takes more than a minute; run with --ignored"]
 fn a_web_service_with_sqlite() {
-    is_caught("services/web.kdl", "off", "✗ what was kept is listed");
+    assert_variant_fails("services/web.kdl", "off", "✗ what was kept is listed");
 }
 
 #[test]
-#[ignore = "three virtual machines of Java take more than a minute; run with --ignored"]
+#[ignore = "three JVMs take more than a minute; run with --ignored"]
 fn zookeeper() {
-    is_caught(
+    assert_variant_fails(
         "services/zookeeper.kdl",
         "without-fsync",
         "✗ linearizable: kv",
@@ -187,8 +187,8 @@ fn zookeeper() {
 
 #[test]
 #[ignore = "takes half a minute; run with --ignored"]
-fn nodes_of_maelstrom() {
-    is_caught(
+fn maelstrom_nodes() {
+    assert_variant_fails(
         "services/maelstrom.kdl",
         "remembers",
         "✗ linearizable: lin-kv",
@@ -198,7 +198,7 @@ fn nodes_of_maelstrom() {
 #[test]
 #[ignore = "takes more than two minutes; run with --ignored"]
 fn postgresql_with_a_replica() {
-    is_caught(
+    assert_variant_fails(
         "services/postgresql-replica.kdl",
         "asynchronous",
         "✗ what was committed stays",
@@ -208,7 +208,7 @@ fn postgresql_with_a_replica() {
 #[test]
 #[ignore = "takes more than two minutes; run with --ignored"]
 fn rabbitmq() {
-    is_caught(
+    assert_variant_fails(
         "services/rabbitmq.kdl",
         "classic-queue",
         "✗ what was confirmed is there",
@@ -218,8 +218,8 @@ fn rabbitmq() {
 #[test]
 fn every_example_is_run_here() {
     let text = include_str!("examples.rs");
-    for entry in std::fs::read_dir(root().join("scenarios")).expect("it is there") {
-        let path = entry.expect("it can be listed").path();
+    for entry in std::fs::read_dir(root().join("scenarios")).expect("the path exists") {
+        let path = entry.expect("list the directory").path();
         let stem = path
             .file_stem()
             .unwrap_or_default()
@@ -234,33 +234,33 @@ fn every_example_is_run_here() {
 #[test]
 #[ignore = "executes hundreds of boots; run with --ignored"]
 fn examples_are_the_same_when_all_boots_are_executed() {
-    are_the_same_with_fresh_boots("scenarios");
+    assert_same_with_fresh_boots("scenarios");
 }
 
 #[test]
 #[ignore = "executes hundreds of boots, and needs `go`; run with --ignored"]
 fn bugs_and_puzzles_are_the_same_when_all_boots_are_executed() {
-    are_the_same_with_fresh_boots("scenarios/bugs");
-    are_the_same_with_fresh_boots("scenarios/puzzles");
+    assert_same_with_fresh_boots("scenarios/bugs");
+    assert_same_with_fresh_boots("scenarios/puzzles");
 }
 
 #[test]
-#[ignore = "runs each server twenty times and more; run with --ignored"]
+#[ignore = "runs each server at least twenty times; run with --ignored"]
 fn services_are_the_same_when_all_boots_are_executed() {
-    are_the_same_with_fresh_boots("scenarios/services");
+    assert_same_with_fresh_boots("scenarios/services");
 }
 
-/// Compares five seeds of each scenario in a folder with and without `--boot fresh`.
-fn are_the_same_with_fresh_boots(folder: &str) {
-    let entries = std::fs::read_dir(root().join(folder)).expect("it is there");
+/// Compares five seeds of each scenario in `dir` with and without `--boot fresh`.
+fn assert_same_with_fresh_boots(dir: &str) {
+    let entries = std::fs::read_dir(root().join(dir)).expect("the path exists");
     let mut files: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
-    // Their TOML has the same plans.
+    // The TOML versions compile to the same plans.
     files.retain(|file| file.extension().is_some_and(|ending| ending == "kdl"));
     files.sort();
-    assert!(!files.is_empty(), "{folder}");
+    assert!(!files.is_empty(), "{dir}");
     for file in files {
         let [once, fresh] = ["once", "fresh"].map(|boot| {
-            let out = tempfile::tempdir().expect("a folder can be made");
+            let out = tempfile::tempdir().expect("create a directory");
             let mut command = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
             command.arg("run").arg(&file).arg("--out").arg(out.path());
             command.args([
@@ -273,12 +273,17 @@ fn are_the_same_with_fresh_boots(folder: &str) {
                 "--message-format",
                 "json",
             ]);
-            let output = command.output().expect("it can be started");
+            let output = command.output().expect("start the command");
             let all: serde_json::Value = serde_json::from_slice(&output.stdout)
                 .unwrap_or_else(|_| panic!("{}", String::from_utf8_lossy(&output.stderr)));
-            let reports = all["reports"].as_array().expect("it has reports").iter();
+            let reports = all["reports"]
+                .as_array()
+                .expect("the output has reports")
+                .iter();
             let facts = |report: &serde_json::Value| {
-                let hash = report["run"]["state_hash"].as_str().expect("each has run");
+                let hash = report["run"]["state_hash"]
+                    .as_str()
+                    .expect("each report has a state hash");
                 (hash.to_owned(), report["properties"].clone())
             };
             (
@@ -298,11 +303,11 @@ fn are_the_same_with_fresh_boots(folder: &str) {
     }
 }
 
-/// The hashes of all `events.jsonl` below a folder, in the order of their paths.
-fn events_below(folder: &std::path::Path) -> Vec<blake3::Hash> {
-    let pattern = format!("{}/**/events.jsonl", folder.display());
-    let files = glob::glob(&pattern).expect("it is a pattern").flatten();
+/// Returns the hashes of all `events.jsonl` files under `dir`, sorted by path.
+fn events_below(dir: &std::path::Path) -> Vec<blake3::Hash> {
+    let pattern = format!("{}/**/events.jsonl", dir.display());
+    let files = glob::glob(&pattern).expect("the glob is valid").flatten();
     files
-        .map(|file| blake3::hash(&std::fs::read(file).expect("it is there")))
+        .map(|file| blake3::hash(&std::fs::read(file).expect("the path exists")))
         .collect()
 }

@@ -1,4 +1,4 @@
-//! `list`, `schema` and `completions` as a user sees them: output, errors and exit codes.
+//! Output, errors and exit codes of `list`, `schema`, `man` and `completions`.
 
 use std::path::Path;
 use std::process::Output;
@@ -35,30 +35,30 @@ binary = "server"
 guest = "shell"
 "#;
 
-/// A folder with two scenarios, one in each language.
-fn folder() -> tempfile::TempDir {
-    let folder = tempfile::tempdir().expect("a folder can be made");
-    let deep = folder.path().join("scenarios/deep");
-    std::fs::create_dir_all(&deep).expect("a folder can be made");
-    write(&folder.path().join("scenarios/raft.kdl"), RAFT);
+/// Creates a directory with two scenarios, one in KDL and one in TOML.
+fn project() -> tempfile::TempDir {
+    let dir = tempfile::tempdir().expect("create a directory");
+    let deep = dir.path().join("scenarios/deep");
+    std::fs::create_dir_all(&deep).expect("create a directory");
+    write(&dir.path().join("scenarios/raft.kdl"), RAFT);
     write(&deep.join("boot.toml"), BOOT);
-    for place in ["scenarios/server", "scenarios/deep/server"] {
-        write(&folder.path().join(place), "\u{7f}ELF");
+    for name in ["scenarios/server", "scenarios/deep/server"] {
+        write(&dir.path().join(name), "\u{7f}ELF");
     }
-    folder
+    dir
 }
 
 fn write(path: &Path, text: &str) {
-    std::fs::write(path, text).expect("a file can be written");
+    std::fs::write(path, text).expect("write the file");
 }
 
-fn chaosrun(folder: &Path, arguments: &[&str]) -> Output {
+fn chaosrun(dir: &Path, arguments: &[&str]) -> Output {
     std::process::Command::new(env!("CARGO_BIN_EXE_chaosrun"))
         .args(arguments)
-        .current_dir(folder)
+        .current_dir(dir)
         .env("NO_COLOR", "1")
         .output()
-        .expect("the program starts")
+        .expect("start chaosrun")
 }
 
 fn stdout(output: &Output) -> String {
@@ -70,30 +70,30 @@ fn stderr(output: &Output) -> String {
 }
 
 #[test]
-fn list_searches_the_folder_of_scenarios() {
-    let folder = folder();
-    let output = chaosrun(folder.path(), &["list"]);
+fn list_searches_the_scenarios_directory() {
+    let dir = project();
+    let output = chaosrun(dir.path(), &["list"]);
     assert_eq!(output.status.code(), Some(0), "{}", stderr(&output));
     insta::assert_snapshot!(stdout(&output));
 }
 
 #[test]
 fn list_writes_one_line_each_for_scripts() {
-    let folder = folder();
-    let output = chaosrun(folder.path(), &["list", "--message-format", "oneline"]);
+    let dir = project();
+    let output = chaosrun(dir.path(), &["list", "--message-format", "oneline"]);
     let expected = "boot\tscenarios/deep/boot.toml\nraft\tscenarios/raft.kdl\n";
     assert_eq!(stdout(&output), expected);
 }
 
 #[test]
 fn list_writes_json_of_what_the_filterset_selects() {
-    let folder = folder();
+    let dir = project();
     let filter = "tag(slow) and fault(kill) and node(n2) and property(panic)";
     let output = chaosrun(
-        folder.path(),
+        dir.path(),
         &["list", "-E", filter, "--message-format", "json"],
     );
-    let json: serde_json::Value = serde_json::from_slice(&output.stdout).expect("it is JSON");
+    let json: serde_json::Value = serde_json::from_slice(&output.stdout).expect("valid JSON");
     assert_eq!(json["total"], 2);
     assert_eq!(json["scenarios"].as_array().map(Vec::len), Some(1));
     assert_eq!(json["scenarios"][0]["name"], "raft");
@@ -101,20 +101,20 @@ fn list_writes_json_of_what_the_filterset_selects() {
 
 #[test]
 fn nothing_selected_has_an_exit_code_of_its_own() {
-    let folder = folder();
-    let output = chaosrun(folder.path(), &["list", "-E", "tag(absent)"]);
+    let dir = project();
+    let output = chaosrun(dir.path(), &["list", "-E", "tag(absent)"]);
     assert_eq!(output.status.code(), Some(4));
     assert_eq!(stdout(&output), "0 of 2 scenarios selected\n");
 }
 
 #[test]
 fn shares_of_a_partition_cover_all_scenarios_once() {
-    let folder = folder();
+    let dir = project();
     let mut names: Vec<String> = Vec::new();
     for share in ["hash:1/3", "hash:2/3", "hash:3/3"] {
         let arguments = ["list", "--partition", share, "--message-format", "oneline"];
         names.extend(
-            stdout(&chaosrun(folder.path(), &arguments))
+            stdout(&chaosrun(dir.path(), &arguments))
                 .lines()
                 .map(str::to_owned),
         );
@@ -127,9 +127,9 @@ fn shares_of_a_partition_cover_all_scenarios_once() {
 }
 
 #[test]
-fn a_wrong_filterset_is_a_usage_error_with_its_place() {
-    let folder = folder();
-    let output = chaosrun(folder.path(), &["list", "-E", "tagg(slow)"]);
+fn a_wrong_filterset_is_a_usage_error_with_its_location() {
+    let dir = project();
+    let output = chaosrun(dir.path(), &["list", "-E", "tagg(slow)"]);
     assert_eq!(output.status.code(), Some(2));
     assert!(output.stdout.is_empty());
     insta::assert_snapshot!(stderr(&output));
@@ -137,8 +137,8 @@ fn a_wrong_filterset_is_a_usage_error_with_its_place() {
 
 #[test]
 fn a_wrong_partition_is_a_usage_error() {
-    let folder = folder();
-    let output = chaosrun(folder.path(), &["list", "--partition", "hash:4/3"]);
+    let dir = project();
+    let output = chaosrun(dir.path(), &["list", "--partition", "hash:4/3"]);
     assert_eq!(output.status.code(), Some(2));
     assert!(
         stderr(&output).contains("share 4 of 3 does not exist"),
@@ -148,13 +148,13 @@ fn a_wrong_partition_is_a_usage_error() {
 }
 
 #[test]
-fn an_invalid_scenario_is_told_and_the_others_are_listed() {
-    let folder = folder();
+fn an_invalid_scenario_is_reported_and_the_others_are_listed() {
+    let dir = project();
     write(
-        &folder.path().join("scenarios/bad.kdl"),
+        &dir.path().join("scenarios/bad.kdl"),
         "scenario \"bad\" schema=1 { nodee \"n1\" }",
     );
-    let output = chaosrun(folder.path(), &["list"]);
+    let output = chaosrun(dir.path(), &["list"]);
     assert_eq!(output.status.code(), Some(3));
     assert!(stdout(&output).contains("raft"), "{}", stdout(&output));
     assert!(
@@ -165,12 +165,12 @@ fn an_invalid_scenario_is_told_and_the_others_are_listed() {
 }
 
 #[test]
-fn a_missing_folder_is_a_usage_error() {
-    let folder = tempfile::tempdir().expect("a folder can be made");
-    let output = chaosrun(folder.path(), &["list"]);
+fn a_missing_directory_is_a_usage_error() {
+    let dir = tempfile::tempdir().expect("create a directory");
+    let output = chaosrun(dir.path(), &["list"]);
     assert_eq!(output.status.code(), Some(2));
     assert!(
-        stderr(&output).contains("can't read `scenarios`"),
+        stderr(&output).contains("cannot read `scenarios`"),
         "{}",
         stderr(&output)
     );
@@ -178,20 +178,20 @@ fn a_missing_folder_is_a_usage_error() {
 
 #[test]
 fn schema_lists_prints_and_writes_the_same_texts() {
-    let folder = tempfile::tempdir().expect("a folder can be made");
-    let listed = stdout(&chaosrun(folder.path(), &["schema"]));
+    let dir = tempfile::tempdir().expect("create a directory");
+    let listed = stdout(&chaosrun(dir.path(), &["schema"]));
     insta::assert_snapshot!(listed);
-    let printed = stdout(&chaosrun(folder.path(), &["schema", "report"]));
-    let output = chaosrun(folder.path(), &["schema", "--write", "out"]);
+    let printed = stdout(&chaosrun(dir.path(), &["schema", "report"]));
+    let output = chaosrun(dir.path(), &["schema", "--write", "out"]);
     assert_eq!(output.status.code(), Some(0), "{}", stderr(&output));
-    let written = std::fs::read_to_string(folder.path().join("out/report.schema.json"));
-    assert_eq!(written.expect("it was written"), printed);
+    let written = std::fs::read_to_string(dir.path().join("out/report.schema.json"));
+    assert_eq!(written.expect("read the schema"), printed);
 }
 
 #[test]
 fn an_unknown_schema_gets_a_suggestion() {
-    let folder = tempfile::tempdir().expect("a folder can be made");
-    let output = chaosrun(folder.path(), &["schema", "reprot"]);
+    let dir = tempfile::tempdir().expect("create a directory");
+    let output = chaosrun(dir.path(), &["schema", "reprot"]);
     assert_eq!(output.status.code(), Some(2));
     assert!(
         stderr(&output).contains("did you mean `report`?"),
@@ -202,38 +202,36 @@ fn an_unknown_schema_gets_a_suggestion() {
 
 #[test]
 fn there_is_a_manual_page_for_each_command() {
-    let folder = tempfile::tempdir().expect("a folder can be made");
-    let output = chaosrun(folder.path(), &["man", "pages/man1"]);
+    let dir = tempfile::tempdir().expect("create a directory");
+    let output = chaosrun(dir.path(), &["man", "pages/man1"]);
     assert_eq!(output.status.code(), Some(0), "{}", stderr(&output));
-    let read = |name: &str| std::fs::read_to_string(folder.path().join("pages/man1").join(name));
-    let run = read("chaosrun-run.1").expect("it is there");
+    let read = |name: &str| std::fs::read_to_string(dir.path().join("pages/man1").join(name));
+    let run = read("chaosrun-run.1").expect("the path exists");
     assert!(
         run.starts_with(".ie") && run.contains("Run scenarios"),
         "{run}"
     );
     assert!(
         read("chaosrun.1")
-            .expect("it is there")
+            .expect("the path exists")
             .contains("Exit codes")
     );
-    std::fs::write(folder.path().join("file"), "").expect("it can be written");
-    let refused = chaosrun(folder.path(), &["man", "file"]);
+    std::fs::write(dir.path().join("file"), "").expect("write the file");
+    let refused = chaosrun(dir.path(), &["man", "file"]);
     assert_eq!(refused.status.code(), Some(2));
-    assert!(stderr(&refused).contains("can't write manual pages"));
+    assert!(stderr(&refused).contains("cannot write man pages"));
 }
 
 #[test]
 fn completions_know_the_subcommands() {
-    let folder = tempfile::tempdir().expect("a folder can be made");
+    let dir = tempfile::tempdir().expect("create a directory");
     for shell in ["bash", "zsh", "fish"] {
-        let output = chaosrun(folder.path(), &["completions", shell]);
+        let output = chaosrun(dir.path(), &["completions", shell]);
         assert_eq!(output.status.code(), Some(0));
         assert!(stdout(&output).contains("completions"), "{shell}");
     }
     assert_eq!(
-        chaosrun(folder.path(), &["completions", "dos"])
-            .status
-            .code(),
+        chaosrun(dir.path(), &["completions", "dos"]).status.code(),
         Some(2)
     );
 }

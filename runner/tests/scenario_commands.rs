@@ -1,12 +1,13 @@
-//! `check`, `plan`, `fmt` and `explain` as a user sees them: output, errors and exit codes.
+//! Output, errors and exit codes of `check`, `plan`, `fmt` and `explain`.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// A folder with a good and a bad scenario, and the file that the good one needs.
-fn folder() -> tempfile::TempDir {
-    let folder = tempfile::tempdir().unwrap();
-    let write = |name: &str, text: &str| std::fs::write(folder.path().join(name), text).unwrap();
+/// Creates a directory with a valid scenario in both syntaxes, the binary that it needs, and an
+/// invalid scenario.
+fn project() -> tempfile::TempDir {
+    let dir = tempfile::tempdir().unwrap();
+    let write = |name: &str, text: &str| std::fs::write(dir.path().join(name), text).unwrap();
     write("app", "\u{7f}ELF");
     write(
         "good.kdl",
@@ -22,26 +23,26 @@ fn folder() -> tempfile::TempDir {
         "bad.kdl",
         "scenario \"bad\" schema=1 {\n    node \"n1\" { memroy \"1MiB\" }\n    run duration=5\n}\n",
     );
-    folder
+    dir
 }
 
-struct Ran {
+struct CommandResult {
     code: i32,
     stdout: String,
     stderr: String,
 }
 
-fn chaosrun(folder: &Path, args: &[&str], env: &[(&str, &str)]) -> Ran {
+fn chaosrun(dir: &Path, args: &[&str], env: &[(&str, &str)]) -> CommandResult {
     let output = Command::new(env!("CARGO_BIN_EXE_chaosrun"))
         .args(args)
-        .current_dir(folder)
+        .current_dir(dir)
         .env_remove("GITHUB_ACTIONS")
-        .env("XDG_CACHE_HOME", folder.join("cache"))
+        .env("XDG_CACHE_HOME", dir.join("cache"))
         .envs(env.iter().copied())
         .output()
         .unwrap();
     let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
-    Ran {
+    CommandResult {
         code: output.status.code().unwrap(),
         stdout: text(output.stdout),
         stderr: text(output.stderr),
@@ -49,8 +50,8 @@ fn chaosrun(folder: &Path, args: &[&str], env: &[(&str, &str)]) -> Ran {
 }
 
 fn examples() -> Vec<PathBuf> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios");
-    std::fs::read_dir(folder)
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios");
+    std::fs::read_dir(dir)
         .unwrap()
         .map(|e| e.unwrap().path())
         .filter(|p| p.is_file())
@@ -58,9 +59,9 @@ fn examples() -> Vec<PathBuf> {
 }
 
 #[test]
-fn check_accepts_what_is_right_and_tells_every_mistake() {
-    let folder = folder();
-    let good = chaosrun(folder.path(), &["check", "good.kdl", "good.toml"], &[]);
+fn check_accepts_valid_scenarios_and_reports_every_error() {
+    let dir = project();
+    let good = chaosrun(dir.path(), &["check", "good.kdl", "good.toml"], &[]);
     assert_eq!(
         (good.code, good.stdout.as_str()),
         (0, ""),
@@ -69,7 +70,7 @@ fn check_accepts_what_is_right_and_tells_every_mistake() {
     );
     assert!(good.stderr.contains("good.kdl: ok") && good.stderr.contains("good.toml: ok"));
 
-    let bad = chaosrun(folder.path(), &["check", "good.kdl", "bad.kdl"], &[]);
+    let bad = chaosrun(dir.path(), &["check", "good.kdl", "bad.kdl"], &[]);
     assert_eq!((bad.code, bad.stdout.as_str()), (3, ""));
     for text in [
         "unknown_key",
@@ -84,19 +85,15 @@ fn check_accepts_what_is_right_and_tells_every_mistake() {
         !bad.stderr.contains('\u{1b}'),
         "no colours without a terminal"
     );
-    let colored = chaosrun(
-        folder.path(),
-        &["check", "bad.kdl", "--color", "always"],
-        &[],
-    );
+    let colored = chaosrun(dir.path(), &["check", "bad.kdl", "--color", "always"], &[]);
     assert!(colored.stderr.contains('\u{1b}'));
 }
 
 #[test]
 fn check_speaks_json_and_github() {
-    let folder = folder();
+    let dir = project();
     let json = chaosrun(
-        folder.path(),
+        dir.path(),
         &["check", "bad.kdl", "--message-format", "json"],
         &[],
     );
@@ -111,7 +108,7 @@ fn check_speaks_json_and_github() {
     assert_eq!(lines[0]["labels"][0]["line"], 2);
 
     let github = chaosrun(
-        folder.path(),
+        dir.path(),
         &["check", "bad.kdl"],
         &[("GITHUB_ACTIONS", "true")],
     );
@@ -126,11 +123,11 @@ fn check_speaks_json_and_github() {
 
 #[test]
 fn plan_prints_the_same_for_both_languages() {
-    let folder = folder();
+    let dir = project();
     let plan = |file: &str, flag: &str| {
-        let ran = chaosrun(folder.path(), &["plan", file, flag], &[]);
-        assert_eq!(ran.code, 0, "{}", ran.stderr);
-        ran.stdout
+        let result = chaosrun(dir.path(), &["plan", file, flag], &[]);
+        assert_eq!(result.code, 0, "{}", result.stderr);
+        result.stdout
     };
     let json = plan("good.kdl", "--json");
     assert_eq!(json, plan("good.toml", "--json"));
@@ -138,80 +135,84 @@ fn plan_prints_the_same_for_both_languages() {
         .to_hex()
         .to_string();
     assert_eq!(plan("good.toml", "--hash").trim(), hash);
-    let human = chaosrun(folder.path(), &["plan", "good.kdl"], &[]);
+    let human = chaosrun(dir.path(), &["plan", "good.kdl"], &[]);
     assert!(
         human.stdout.contains(&hash[..16]) && human.stdout.contains("n1: kernel debian"),
         "{}",
         human.stdout
     );
-    assert_eq!(chaosrun(folder.path(), &["plan", "bad.kdl"], &[]).code, 3);
+    assert_eq!(chaosrun(dir.path(), &["plan", "bad.kdl"], &[]).code, 3);
 
-    // The hash of a file is that of its content.
-    std::fs::write(folder.path().join("app"), "other").unwrap();
+    // The plan's hash covers the content of the binary.
+    std::fs::write(dir.path().join("app"), "other").unwrap();
     assert_ne!(plan("good.kdl", "--hash").trim(), hash);
 }
 
 #[test]
 fn fmt_tidies_in_place_and_checks() {
-    let folder = folder();
-    let path = folder.path().join("messy.kdl");
+    let dir = project();
+    let path = dir.path().join("messy.kdl");
     std::fs::write(
         &path,
         "// kept\nscenario   \"m\" schema=0x1 {\n  node \"n1\"\n\n\n}\n",
     )
     .unwrap();
-    let ran = chaosrun(
-        folder.path(),
+    let result = chaosrun(
+        dir.path(),
         &["fmt", "--check", "messy.kdl", "good.toml"],
         &[],
     );
-    assert_eq!(ran.code, 1);
-    assert!(ran.stderr.contains("messy.kdl: not tidy") && !ran.stderr.contains("good.toml"));
-    assert_eq!(chaosrun(folder.path(), &["fmt", "messy.kdl"], &[]).code, 0);
+    assert_eq!(result.code, 1);
+    assert!(
+        result.stderr.contains("messy.kdl: not formatted") && !result.stderr.contains("good.toml")
+    );
+    assert_eq!(chaosrun(dir.path(), &["fmt", "messy.kdl"], &[]).code, 0);
     assert_eq!(
         std::fs::read_to_string(&path).unwrap(),
         "// kept\nscenario \"m\" schema=0x1 {\n    node \"n1\"\n}\n"
     );
     assert_eq!(
-        chaosrun(folder.path(), &["fmt", "--check", "messy.kdl"], &[]).code,
+        chaosrun(dir.path(), &["fmt", "--check", "messy.kdl"], &[]).code,
         0
     );
 
-    // What can't be read is not touched.
+    // A file that does not parse is left unchanged.
     std::fs::write(&path, "scenario {{{ \"").unwrap();
-    assert_eq!(chaosrun(folder.path(), &["fmt", "messy.kdl"], &[]).code, 3);
+    assert_eq!(chaosrun(dir.path(), &["fmt", "messy.kdl"], &[]).code, 3);
     assert_eq!(std::fs::read_to_string(&path).unwrap(), "scenario {{{ \"");
 }
 
 #[test]
 fn explain_knows_every_code_and_suggests() {
-    let folder = folder();
-    let all = chaosrun(folder.path(), &["explain"], &[]);
-    assert_eq!(
-        (all.code, all.stdout.lines().count()),
-        (0, chaosrun::scenario::codes::ALL.len())
-    );
-    let one = chaosrun(folder.path(), &["explain", "missing_unit"], &[]);
+    let dir = project();
+    let all = chaosrun(dir.path(), &["explain"], &[]);
+    assert_eq!(all.code, 0);
+    let of_language = chaosrun::scenario::codes::ALL.iter().map(|code| code.id);
+    for id in of_language.chain(["chaosrun::run::flood", "chaosrun::artifact::no_cargo"]) {
+        assert!(all.stdout.contains(&format!("{id} ")), "{id}");
+    }
+    let one = chaosrun(dir.path(), &["explain", "missing_unit"], &[]);
     assert!(one.stdout.starts_with("# chaosrun::scenario::missing_unit"));
-    let wrong = chaosrun(folder.path(), &["explain", "missing_unti"], &[]);
+    let wrong = chaosrun(dir.path(), &["explain", "missing_unti"], &[]);
     assert_eq!(wrong.code, 2);
     assert!(wrong.stderr.contains("missing_unit"), "{}", wrong.stderr);
 }
 
 #[test]
-fn the_examples_are_tidy_for_the_command_too() {
-    let folder = folder();
+fn the_examples_pass_fmt_check() {
+    let dir = project();
     let files: Vec<String> = examples().iter().map(|p| p.display().to_string()).collect();
     let mut args = vec!["fmt", "--check"];
     args.extend(files.iter().map(String::as_str));
-    let ran = chaosrun(folder.path(), &args, &[]);
-    assert_eq!(ran.code, 0, "{}", ran.stderr);
+    let result = chaosrun(dir.path(), &args, &[]);
+    assert_eq!(result.code, 0, "{}", result.stderr);
 }
 
-/// A folder of one scenario in both languages, and of a fragment that both include.
-fn folder_of_scenarios() -> tempfile::TempDir {
-    let folder = folder();
-    let at = |name: &str| folder.path().join("all").join(name);
+/// Creates `all/` with three scenarios, two of them equivalent in KDL and TOML, and a fragment that
+/// they include.
+fn scenario_dir() -> tempfile::TempDir {
+    let dir = project();
+    let at = |name: &str| dir.path().join("all").join(name);
     std::fs::create_dir_all(at("parts")).unwrap();
     let write = |name: &str, text: &str| std::fs::write(at(name), text).unwrap();
     write("parts/app", "\u{7f}ELF");
@@ -231,17 +232,17 @@ fn folder_of_scenarios() -> tempfile::TempDir {
         "a.kdl",
         "scenario \"first\" schema=1 {\n    include \"parts/base.kdl\"\n}\n",
     );
-    folder
+    dir
 }
 
 #[test]
-fn a_folder_is_taken_wherever_files_are() {
-    let folder = folder_of_scenarios();
-    let check = chaosrun(folder.path(), &["check", "all", "--deny-warnings"], &[]);
+fn a_directory_is_accepted_wherever_files_are() {
+    let dir = scenario_dir();
+    let check = chaosrun(dir.path(), &["check", "all", "--deny-warnings"], &[]);
     assert_eq!(check.code, 0, "{}", check.stderr);
-    let told: Vec<&str> = check.stderr.lines().collect();
+    let lines: Vec<&str> = check.stderr.lines().collect();
     assert_eq!(
-        told,
+        lines,
         [
             "all/a.kdl: ok",
             "all/b.kdl: ok",
@@ -249,13 +250,13 @@ fn a_folder_is_taken_wherever_files_are() {
             "all/parts/base.kdl: ok, a fragment"
         ]
     );
-    let plan = chaosrun(folder.path(), &["plan", "all", "--hash"], &[]);
+    let plan = chaosrun(dir.path(), &["plan", "all", "--hash"], &[]);
     let hashes: Vec<&str> = plan.stdout.lines().collect();
     assert_eq!((plan.code, hashes.len()), (0, 3), "{}", plan.stderr);
     assert_eq!(hashes[1], hashes[2]);
-    let fmt = chaosrun(folder.path(), &["fmt", "all", "--check"], &[]);
+    let fmt = chaosrun(dir.path(), &["fmt", "all", "--check"], &[]);
     assert_eq!(fmt.code, 0, "{}", fmt.stderr);
-    let list = chaosrun(folder.path(), &["list", "all"], &[]);
+    let list = chaosrun(dir.path(), &["list", "all"], &[]);
     assert_eq!((list.code, list.stderr.as_str()), (0, ""));
     assert!(
         list.stdout
@@ -263,21 +264,21 @@ fn a_folder_is_taken_wherever_files_are() {
         "{}",
         list.stdout
     );
-    // Without a guest: everything is read, and nothing is selected.
+    // An empty selection loads every scenario without building a guest.
     for run in [&["all"][..], &["run", "all"], &["run", "all", "all/a.kdl"]] {
-        let none = chaosrun(folder.path(), &[run, &["-E", "none()"]].concat(), &[]);
+        let none = chaosrun(dir.path(), &[run, &["-E", "none()"]].concat(), &[]);
         assert_eq!(none.code, 4, "{run:?}: {}", none.stderr);
         assert_eq!(
             none.stderr,
-            "chaosrun: nothing is selected; `chaosrun list FILE...` shows what there is\n"
+            "chaosrun: nothing is selected; `chaosrun list FILE...` shows the available scenarios\n"
         );
     }
 }
 
 #[test]
-fn a_folder_without_scenarios_is_told() {
-    let folder = tempfile::tempdir().unwrap();
-    std::fs::create_dir(folder.path().join("empty")).unwrap();
+fn a_directory_without_scenarios_is_reported() {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::create_dir(dir.path().join("empty")).unwrap();
     for command in [
         &["empty"][..],
         &["run", "empty"],
@@ -287,10 +288,10 @@ fn a_folder_without_scenarios_is_told() {
         &["verify", "empty"],
         &["list", "empty"],
     ] {
-        let none = chaosrun(folder.path(), command, &[]);
+        let none = chaosrun(dir.path(), command, &[]);
         assert_eq!(none.code, 4, "{command:?}: {}", none.stderr);
         assert!(
-            none.stderr.contains("there is no scenario in `empty`"),
+            none.stderr.contains("no scenario found in `empty`"),
             "{command:?}: {}",
             none.stderr
         );
@@ -298,18 +299,18 @@ fn a_folder_without_scenarios_is_told() {
 }
 
 #[test]
-fn a_forgotten_name_is_not_passed_over_in_silence() {
-    let folder = folder_of_scenarios();
-    let path = folder.path().join("all/forgotten.kdl");
+fn a_scenario_without_a_name_gets_a_warning() {
+    let dir = scenario_dir();
+    let path = dir.path().join("all/forgotten.kdl");
     std::fs::write(
         &path,
         "scenario schema=1 { node \"n1\"; run duration=\"1s\" }\n",
     )
     .unwrap();
-    let check = chaosrun(folder.path(), &["check", "all"], &[]);
+    let check = chaosrun(dir.path(), &["check", "all"], &[]);
     assert_eq!(check.code, 0, "{}", check.stderr);
     assert!(
-        check.stderr.contains("the file has no name"),
+        check.stderr.contains("this file has no scenario name"),
         "{}",
         check.stderr
     );
@@ -320,33 +321,34 @@ fn a_forgotten_name_is_not_passed_over_in_silence() {
         "{}",
         check.stderr
     );
-    let denied = chaosrun(folder.path(), &["check", "all", "--deny-warnings"], &[]);
+    let denied = chaosrun(dir.path(), &["check", "all", "--deny-warnings"], &[]);
     assert_eq!(denied.code, 3);
-    // Given by its own name, it has to be a scenario.
-    let alone = chaosrun(folder.path(), &["check", "all/forgotten.kdl"], &[]);
+    // A file that is named explicitly must be a scenario, not a fragment.
+    let alone = chaosrun(dir.path(), &["check", "all/forgotten.kdl"], &[]);
     assert_eq!(alone.code, 3);
-    // A fragment with mistakes has mistakes.
+    // Errors in a fragment are still errors.
     std::fs::write(&path, "scenario schema=1 { nodee \"n1\" }\n").unwrap();
-    assert_eq!(chaosrun(folder.path(), &["check", "all"], &[]).code, 3);
+    assert_eq!(chaosrun(dir.path(), &["check", "all"], &[]).code, 3);
 }
 
-/// A folder whose `theirs/s.kdl` runs a command that leaves the file `ran`, and reads `app`.
-fn folder_with_host_access() -> tempfile::TempDir {
-    let folder = folder();
-    let command = format!("touch {}/ran $OUT", folder.path().display());
+/// Creates a directory whose `theirs/s.kdl` reads `../app` and has a build command that creates the
+/// file `ran`.
+fn project_with_host_access() -> tempfile::TempDir {
+    let dir = project();
+    let command = format!("touch {}/ran $OUT", dir.path().display());
     let text = format!(
         "scenario s schema=1 {{\nguest app binary=\"../app\"\n\
          node n1 {{ guest app; file \"/made\" build={command:?} }}\n}}\n"
     );
-    std::fs::create_dir(folder.path().join("theirs")).unwrap();
-    std::fs::write(folder.path().join("theirs/s.kdl"), text).unwrap();
-    folder
+    std::fs::create_dir(dir.path().join("theirs")).unwrap();
+    std::fs::write(dir.path().join("theirs/s.kdl"), text).unwrap();
+    dir
 }
 
 #[test]
 fn check_and_plan_list_host_access_without_changing_output_for_programs() {
-    let folder = folder_with_host_access();
-    let run = |args: &[&str]| chaosrun(folder.path(), &[args, &["theirs/s.kdl"]].concat(), &[]);
+    let dir = project_with_host_access();
+    let run = |args: &[&str]| chaosrun(dir.path(), &[args, &["theirs/s.kdl"]].concat(), &[]);
     let lists = |text: &str| {
         text.contains("theirs/s.kdl:2: on the host: reads")
             && text.contains("theirs/s.kdl:3: on the host: runs the command \"touch")
@@ -358,20 +360,20 @@ fn check_and_plan_list_host_access_without_changing_output_for_programs() {
         (&["plan", "--json"], 1),
         (&["plan", "--hash"], 1),
     ] {
-        let ran = run(args);
+        let result = run(args);
         assert_eq!(
-            (ran.code, ran.stdout.lines().count()),
+            (result.code, result.stdout.lines().count()),
             (0, lines),
             "{args:?}"
         );
-        assert!(lists(&ran.stderr), "{args:?}: {}", ran.stderr);
+        assert!(lists(&result.stderr), "{args:?}: {}", result.stderr);
     }
-    assert!(!folder.path().join("ran").exists());
+    assert!(!dir.path().join("ran").exists());
 }
 
 #[test]
 fn no_build_refuses_host_access_in_every_subcommand_that_loads_scenarios() {
-    let folder = folder_with_host_access();
+    let dir = project_with_host_access();
     for args in [
         "check theirs",
         "plan theirs/s.kdl",
@@ -383,37 +385,37 @@ fn no_build_refuses_host_access_in_every_subcommand_that_loads_scenarios() {
         "snapshot take theirs/s.kdl --at 1s -o s.snap",
     ] {
         let args: Vec<&str> = args.split(' ').chain(["--no-build"]).collect();
-        let ran = chaosrun(folder.path(), &args, &[]);
-        assert_eq!(ran.code, 3, "{args:?}: {}", ran.stderr);
+        let result = chaosrun(dir.path(), &args, &[]);
+        assert_eq!(result.code, 3, "{args:?}: {}", result.stderr);
         assert!(
-            ran.stderr.contains("scenario::host_access"),
+            result.stderr.contains("scenario::host_access"),
             "{args:?}: {}",
-            ran.stderr
+            result.stderr
         );
     }
-    assert!(!folder.path().join("ran").exists());
-    let good = chaosrun(folder.path(), &["check", "--no-build", "good.kdl"], &[]);
+    assert!(!dir.path().join("ran").exists());
+    let good = chaosrun(dir.path(), &["check", "--no-build", "good.kdl"], &[]);
     assert_eq!((good.code, good.stderr.as_str()), (0, "good.kdl: ok\n"));
 }
 
 #[test]
 fn extensions_may_be_in_capitals() {
-    let folder = folder();
+    let dir = project();
     for (from, to) in [
         ("good.kdl", "A.KDL"),
         ("good.toml", "B.TOML"),
         ("bad.kdl", "C.Kdl"),
     ] {
-        std::fs::rename(folder.path().join(from), folder.path().join(to)).unwrap();
+        std::fs::rename(dir.path().join(from), dir.path().join(to)).unwrap();
     }
-    let check = chaosrun(folder.path(), &["check", "."], &[]);
+    let check = chaosrun(dir.path(), &["check", "."], &[]);
     assert!(check.stderr.contains("A.KDL: ok") && check.stderr.contains("B.TOML: ok"));
     for args in [&["C.Kdl"][..], &["verify", "C.Kdl"]] {
-        let ran = chaosrun(folder.path(), args, &[]);
+        let result = chaosrun(dir.path(), args, &[]);
         assert!(
-            ran.code == 3 && ran.stderr.contains("memroy"),
+            result.code == 3 && result.stderr.contains("memroy"),
             "{}",
-            ran.stderr
+            result.stderr
         );
     }
 }

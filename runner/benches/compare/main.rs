@@ -1,8 +1,10 @@
-//! What the exact engine costs, kind of work by kind of work, next to QEMU and to the processor itself:
-//! `cargo bench -p chaosrun --bench compare [-- WORK... WAY...]`. It prints the table of docs/SPEED.md.
+//! Benchmark of the exact engine against QEMU and native execution, one workload at a time: `cargo
+//! bench -p chaosrun --bench compare [-- WORKLOAD... BACKEND...]`. It prints the table of
+//! docs/SPEED.md.
 //!
-//! All run the same programs, and the machines the same kernel. A work's time is that between two lines
-//! on the console, so that no boot is in it; the median of several, taken in turn.
+//! All backends run the same programs, and all VMs the same kernel. A workload is timed between two
+//! marker lines on the console, which excludes the boot. Each figure is the median of several runs,
+//! interleaved across the backends.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read};
@@ -19,15 +21,16 @@ mod programs;
 
 use chaosrun_testkit::{guest, packages};
 
-/// The allocator of the chaosrun binary, so that figures apply to it.
+/// The allocator of the chaosrun binary, so that the figures apply to the binary.
 #[global_allocator]
 static ALLOCATOR: chaosrun::allocator::ReserveAllocator = chaosrun::allocator::ReserveAllocator;
 
-/// How often everything is measured.
+/// Repetitions of each measurement.
 const RUNS: usize = 3;
 
-/// Names of works, and their commands in a folder that has `work` and `busybox`.
-const WORKS: [(&str, &str); 13] = [
+/// Workload names and shell commands. The commands run in a directory that holds `work` and
+/// `busybox`.
+const WORKLOADS: [(&str, &str); 13] = [
     ("integer loop", "./work loop"),
     ("pointer chase over 8 MiB", "./work chase"),
     ("matrix product, doubles", "./work matrix"),
@@ -55,30 +58,31 @@ const WORKS: [(&str, &str); 13] = [
     ),
 ];
 
-/// A word that has everything done by an x86-64-v3 processor, with a program that makes use of it.
+/// The argument that selects an x86-64-v3 guest CPU and compiles `work.c` for it.
 const V3: &str = "v3";
 
-/// The row of a boot up to init and the restart that follows at once.
+/// The table row for a boot up to init, followed by an immediate reboot.
 const BOOT: &str = "boot and restart";
 
-/// The boot and the first eight works have a mean of their own, for which the compiler has its targets.
+/// The boot and the first eight workloads get their own geometric mean, on which the JIT's speed
+/// targets are defined.
 const FIRST_ROWS: usize = 9;
 
-/// QEMU is taken to stand still if a work takes longer.
-const PATIENCE: Duration = Duration::from_secs(40);
+/// QEMU counts as hung if one workload takes longer than this.
+const QEMU_TIMEOUT: Duration = Duration::from_secs(40);
 
-/// What is measured. `TCG` is QEMU without its deterministic mode.
-const WAYS: [&str; 5] = ["chaosrun", "interpreted", "QEMU", "native", "TCG"];
+/// The measured backends. `QEMU` uses `-icount`; `TCG` is QEMU without it.
+const BACKENDS: [&str; 5] = ["chaosrun", "interpreted", "QEMU", "native", "TCG"];
 
-/// What the kernel does against flaws of processors depends on their model, and is left out in all machines.
+/// Mitigations depend on the CPU model, so they are off in all VMs.
 const CMDLINE: &str = "console=ttyS0 panic=-1 quiet mitigations=off";
 
-/// Where the folder is in a guest.
-const FOLDER: &str = "works";
+/// The workload directory's name in the guest.
+const GUEST_DIR: &str = "works";
 
-/// A name and a command.
-type Work = (&'static str, &'static str);
-/// Wall times by works.
+/// A workload's name and shell command.
+type Workload = (&'static str, &'static str);
+/// Wall time by workload name.
 type Times = BTreeMap<&'static str, Duration>;
 
 fn main() {
@@ -87,23 +91,23 @@ fn main() {
         .skip(1)
         .filter(|word| !word.starts_with('-'));
     let (v3, words): (Vec<String>, Vec<String>) = words.partition(|word| word == V3);
-    let (ways, wanted): (Vec<String>, Vec<String>) =
-        (words.into_iter()).partition(|word| WAYS.contains(&word.as_str()));
+    let (backends, wanted): (Vec<String>, Vec<String>) =
+        (words.into_iter()).partition(|word| BACKENDS.contains(&word.as_str()));
     let is_wanted = |name: &str| wanted.is_empty() || wanted.iter().any(|word| name.contains(word));
-    let works = WORKS.into_iter().chain(programs::WORKS);
-    let works: Vec<Work> = works.filter(|(name, _)| is_wanted(name)).collect();
+    let workloads = WORKLOADS.into_iter().chain(programs::WORKLOADS);
+    let workloads: Vec<Workload> = workloads.filter(|(name, _)| is_wanted(name)).collect();
     let (setup, bare) = (
-        Setup::new(works, !v3.is_empty()),
-        Setup::new(Vec::new(), !v3.is_empty()),
+        Suite::new(workloads, !v3.is_empty()),
+        Suite::new(Vec::new(), !v3.is_empty()),
     );
-    let mut all: [Vec<Times>; WAYS.len()] = Default::default();
+    let mut all: [Vec<Times>; BACKENDS.len()] = Default::default();
     for _ in 0..RUNS {
-        for (way, runs) in WAYS.into_iter().zip(&mut all) {
-            if ways.is_empty() || ways.iter().any(|name| name == way) {
-                let mut times = setup.measure(way).unwrap_or_default();
-                if is_wanted(BOOT) && way != "native" {
-                    let began = now();
-                    times.extend(bare.measure(way).map(|_| (BOOT, now() - began)));
+        for (backend, runs) in BACKENDS.into_iter().zip(&mut all) {
+            if backends.is_empty() || backends.iter().any(|name| name == backend) {
+                let mut times = setup.measure(backend).unwrap_or_default();
+                if is_wanted(BOOT) && backend != "native" {
+                    let start = now();
+                    times.extend(bare.measure(backend).map(|_| (BOOT, now() - start)));
                 }
                 runs.push(times);
             }
@@ -112,55 +116,55 @@ fn main() {
     let boot = is_wanted(BOOT).then_some(BOOT);
     let rows = boot
         .into_iter()
-        .chain(setup.works.iter().map(|work| work.0));
+        .chain(setup.workloads.iter().map(|workload| workload.0));
     table(rows, wanted.is_empty(), &all);
 }
 
-/// Works, and a folder with all that they need.
-struct Setup {
-    works: Vec<Work>,
+/// The selected workloads, and a directory with the programs, kernel and initrd that they need.
+struct Suite {
+    workloads: Vec<Workload>,
     v3: bool,
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
     kernel: Vec<u8>,
     initrd: Vec<u8>,
 }
 
-impl Setup {
-    fn new(works: Vec<Work>, v3: bool) -> Self {
-        let folder = tempfile::tempdir().expect("a temporary folder");
-        let inner = folder.path().join(FOLDER);
-        std::fs::create_dir(&inner).expect("a temporary folder");
-        if !works.is_empty() {
+impl Suite {
+    fn new(workloads: Vec<Workload>, v3: bool) -> Self {
+        let dir = tempfile::tempdir().expect("create a temporary directory");
+        let inner = dir.path().join(GUEST_DIR);
+        std::fs::create_dir(&inner).expect("create a temporary directory");
+        if !workloads.is_empty() {
             build(&inner, v3);
         }
-        if has_programs(&works) {
+        if has_programs(&workloads) {
             programs::build(&inner);
         }
-        let (kernel, initrd) = (guest::kernel("debian"), initrd(folder.path(), &works));
+        let (kernel, initrd) = (guest::kernel("debian"), initrd(dir.path(), &workloads));
         for (name, content) in [("kernel", &kernel), ("initrd", &initrd)] {
-            std::fs::write(folder.path().join(name), content).expect("a temporary file");
+            std::fs::write(dir.path().join(name), content).expect("write a temporary file");
         }
         Self {
-            works,
+            workloads,
             v3,
-            folder,
+            dir,
             kernel,
             initrd,
         }
     }
 
-    /// None if QEMU is not installed, or does not get to the end.
-    fn measure(&self, way: &str) -> Option<Times> {
-        match way {
-            "chaosrun" => Some(self.ours(EngineOptions::default().compile_after)),
-            "interpreted" => Some(self.ours(0)),
+    /// Runs the workloads on `backend`. Returns `None` if QEMU is not installed or does not finish.
+    fn measure(&self, backend: &str) -> Option<Times> {
+        match backend {
+            "chaosrun" => Some(self.chaosrun(EngineOptions::default().compile_after)),
+            "interpreted" => Some(self.chaosrun(0)),
             "QEMU" => self.qemu(&["-icount", "shift=0,sleep=off"]),
             "native" => Some(self.native()),
             _ => self.qemu(&[]),
         }
     }
 
-    fn ours(&self, compile_after: u8) -> Times {
+    fn chaosrun(&self, compile_after: u8) -> Times {
         let mut config = MachineConfig {
             initrd: Some(&self.initrd),
             memory: self.memory() << 20,
@@ -174,11 +178,11 @@ impl Setup {
         if self.v3 {
             config.model = CpuModel::v3();
         }
-        let mut machine = Machine::new(&config).expect("the machine can be made");
-        let (mut watch, mut console) = (Stopwatch::new(&self.works), String::new());
+        let mut machine = Machine::new(&config).expect("create the machine");
+        let (mut watch, mut console) = (Stopwatch::new(&self.workloads), String::new());
         loop {
             let until = machine.now().after(guest::MILLI);
-            let stop = machine.run_until(until).expect("the engine works");
+            let stop = machine.run_until(until).expect("no engine error");
             console += &String::from_utf8_lossy(&machine.take_console());
             while let Some((line, rest)) = console.split_once('\n') {
                 watch.line(line);
@@ -187,20 +191,20 @@ impl Setup {
             match stop {
                 MachineStop::Reached => {}
                 MachineStop::Reset => return watch.finish(),
-                other => panic!("the guest ended badly: {other}"),
+                other => panic!("the guest stopped unexpectedly: {other}"),
             }
         }
     }
 
-    /// That of machines, in MiB.
+    /// Guest RAM in MiB.
     fn memory(&self) -> u64 {
-        if self.works.is_empty() { 256 } else { 1536 }
+        if self.workloads.is_empty() { 256 } else { 1536 }
     }
 
-    /// With these options besides. Where it stands still, as it does now and then, another one goes on with
-    /// the next work.
+    /// Runs QEMU with extra options. QEMU hangs occasionally; a new process then continues with the
+    /// next workload.
     fn qemu(&self, more: &[&str]) -> Option<Times> {
-        let (mut watch, mut first) = (Stopwatch::new(&self.works), 0);
+        let (mut watch, mut first) = (Stopwatch::new(&self.workloads), 0);
         loop {
             let mut command = Command::new("qemu-system-x86_64");
             command
@@ -211,37 +215,42 @@ impl Setup {
                 .args(["-serial", "stdio", "-kernel", "kernel", "-initrd", "initrd"])
                 .args(["-append", &format!("{CMDLINE} FIRST={first}")])
                 .args(more)
-                .current_dir(&self.folder);
+                .current_dir(&self.dir);
             if watch.follow(&mut command)? {
-                // It also ends well behind a work that has failed, and behind a panic.
-                assert!(watch.has_ended, "QEMU got to the end of the works");
+                // QEMU also exits with 0 after a failed workload or a kernel panic.
+                assert!(watch.has_ended, "QEMU exited before the last workload");
                 return Some(watch.times);
             }
-            let Some((name, _)) = watch.under_way.take() else {
-                eprintln!("QEMU stood still outside of the works");
+            let Some((name, _)) = watch.running.take() else {
+                eprintln!("QEMU hung outside of a workload");
                 return Some(watch.times).filter(|times| !times.is_empty());
             };
-            eprintln!("QEMU was not done with `{name}` in {PATIENCE:?}");
-            first = 1 + self.works.iter().position(|work| work.0 == name)?;
+            eprintln!("QEMU did not finish `{name}` in {QEMU_TIMEOUT:?}");
+            first = 1 + self
+                .workloads
+                .iter()
+                .position(|workload| workload.0 == name)?;
         }
     }
 
     fn native(&self) -> Times {
         let mut command = Command::new("./busybox");
-        if has_programs(&self.works) {
+        if has_programs(&self.workloads) {
             command.args(["unshare", "-r", "./busybox"]);
         }
         command
-            .args(["sh", "-c", &script(&self.works)])
-            .current_dir(self.folder.path().join(FOLDER));
-        let mut watch = Stopwatch::new(&self.works);
+            .args(["sh", "-c", &script(&self.workloads)])
+            .current_dir(self.dir.path().join(GUEST_DIR));
+        let mut watch = Stopwatch::new(&self.workloads);
         watch.follow(&mut command);
         watch.finish()
     }
 }
 
-fn has_programs(works: &[Work]) -> bool {
-    works.iter().any(|work| programs::WORKS.contains(work))
+fn has_programs(workloads: &[Workload]) -> bool {
+    workloads
+        .iter()
+        .any(|workload| programs::WORKLOADS.contains(workload))
 }
 
 #[allow(
@@ -252,34 +261,45 @@ fn now() -> Instant {
     Instant::now()
 }
 
-/// Prints seconds, and ratios to what is first; below them the geometric means of those that there are.
-fn table<'a>(rows: impl Iterator<Item = &'a str>, are_all: bool, all: &[Vec<Times>; WAYS.len()]) {
-    println!("| work | {} | to QEMU | to native |", WAYS.join(" | "));
+/// Prints seconds per backend and chaosrun's ratios to QEMU and native, followed by the geometric
+/// means of the available ratios.
+fn table<'a>(
+    rows: impl Iterator<Item = &'a str>,
+    unfiltered: bool,
+    all: &[Vec<Times>; BACKENDS.len()],
+) {
+    println!(
+        "| workload | {} | to QEMU | to native |",
+        BACKENDS.join(" | ")
+    );
     println!("|---|---|---|---|---|---|---|---|");
     let (mut to_qemu, mut to_native) = (Vec::new(), Vec::new());
     let print_means = |of: &str, both: [&Vec<f64>; 2]| {
-        let means = both.map(|ratios| {
+        let resources = both.map(|ratios| {
             let logarithms = ratios.iter().map(|ratio| ratio.ln()).sum::<f64>();
-            shown((!ratios.is_empty()).then(|| (logarithms / ratios.len() as f64).exp()))
+            format_cell((!ratios.is_empty()).then(|| (logarithms / ratios.len() as f64).exp()))
         });
-        println!("| geometric mean {of} | | | | | | {} |", means.join(" | "));
+        println!(
+            "| geometric mean {of} | | | | | | {} |",
+            resources.join(" | ")
+        );
     };
     for (number, name) in (1..).zip(rows) {
         let seconds = all.each_ref().map(|runs| median(runs, name));
         let ratio = |to: usize| Some(seconds[0]? / seconds[to]?);
         to_qemu.extend(ratio(2));
         to_native.extend(ratio(3));
-        let cells = seconds.map(shown).join(" | ");
-        let ratios = [ratio(2), ratio(3)].map(shown).join(" | ");
+        let cells = seconds.map(format_cell).join(" | ");
+        let ratios = [ratio(2), ratio(3)].map(format_cell).join(" | ");
         println!("| {name} | {cells} | {ratios} |");
-        if are_all && number == FIRST_ROWS {
-            print_means("so far", [&to_qemu, &to_native]);
+        if unfiltered && number == FIRST_ROWS {
+            print_means("of the above", [&to_qemu, &to_native]);
         }
     }
     print_means("of all", [&to_qemu, &to_native]);
 }
 
-fn shown(ratio: Option<f64>) -> String {
+fn format_cell(ratio: Option<f64>) -> String {
     ratio.map_or("-".to_owned(), |ratio| format!("{ratio:.2}"))
 }
 
@@ -289,104 +309,118 @@ fn median(runs: &[Times], name: &str) -> Option<f64> {
     times.get(times.len() / 2).map(|time| time.as_secs_f64())
 }
 
-/// Puts the programs into the folder.
-fn build(folder: &Path, v3: bool) {
+/// Builds `work` and copies busybox into `dir`.
+fn build(dir: &Path, v3: bool) {
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("benches/compare/work.c");
     let mut compiler = Command::new("cc");
     compiler
         .args(v3.then_some("-march=x86-64-v3"))
         .args(["-O2", "-static", "-o"])
-        .arg(folder.join("work"))
+        .arg(dir.join("work"))
         .arg(source);
     assert!(
         compiler.status().is_ok_and(|status| status.success()),
-        "cc compiles the works"
+        "cc failed to compile work.c"
     );
-    std::fs::copy(packages::busybox(), folder.join("busybox")).expect("there is a busybox");
+    std::fs::copy(packages::busybox(), dir.join("busybox")).expect("copy busybox");
 }
 
-/// A line in front of a work, by which it is found on a console.
+/// The console line that is printed before a workload starts.
 fn mark(name: &str) -> String {
     format!("[begins] {name}")
 }
 
-/// Does the works from number `$FIRST` on, each between two marks, up to the first one that fails.
-fn script(works: &[Work]) -> String {
-    let each = works.iter().enumerate().map(|(number, (name, command))| {
-        let work = format!(
-            "echo '{}'\n{{ {command}; }} > /dev/null || exit",
-            mark(name)
-        );
-        format!("if [ ${{FIRST:-0}} -le {number} ]; then\n{work}\nfi\n")
-    });
+/// A shell script that runs the workloads from index `$FIRST`, each between two markers, and stops
+/// at the first failure.
+fn script(workloads: &[Workload]) -> String {
+    let each = workloads
+        .iter()
+        .enumerate()
+        .map(|(number, (name, command))| {
+            let workload = format!(
+                "echo '{}'\n{{ {command}; }} > /dev/null || exit",
+                mark(name)
+            );
+            format!("if [ ${{FIRST:-0}} -le {number} ]; then\n{workload}\nfi\n")
+        });
     format!("{}echo '{}'\n", each.collect::<String>(), mark("end"))
 }
 
-/// Has all of a folder, does the works when it boots, and restarts the machine.
-fn initrd(folder: &Path, works: &[Work]) -> Vec<u8> {
+/// An initrd that contains `dir`, runs the workloads and reboots.
+fn initrd(dir: &Path, workloads: &[Workload]) -> Vec<u8> {
     let script = format!(
-        "ip link set lo up\ncd /{FOLDER}\n({})\nreboot -f\n",
-        script(works)
+        "ip link set lo up\ncd /{GUEST_DIR}\n({})\nreboot -f\n",
+        script(workloads)
     );
     let mut root = guest::busybox_root(&script);
-    root.tree(folder).expect("it was built");
+    root.tree(dir).expect("add the workloads to the initrd");
     guest::pack(&root)
 }
 
-/// The times between marks, whenever one is seen.
+/// Measures the wall time between marker lines.
 struct Stopwatch<'a> {
-    works: &'a [Work],
-    under_way: Option<(&'static str, Instant)>,
+    workloads: &'a [Workload],
+    running: Option<(&'static str, Instant)>,
     times: Times,
     has_ended: bool,
 }
 
 impl<'a> Stopwatch<'a> {
-    fn new(works: &'a [Work]) -> Self {
+    fn new(workloads: &'a [Workload]) -> Self {
         Self {
-            works,
-            under_way: None,
+            workloads,
+            running: None,
             times: Times::new(),
             has_ended: false,
         }
     }
 
-    /// A line was seen on the console.
+    /// Handles one console line.
     fn line(&mut self, line: &str) {
         if !line.starts_with(&mark("")) {
             return;
         }
         let now = now();
         self.has_ended |= line.trim_end() == mark("end");
-        if let Some((name, since)) = self.under_way.take() {
+        if let Some((name, since)) = self.running.take() {
             self.times.insert(name, now - since);
         }
-        let works = self.works.iter();
-        let mut next = works.filter(|(name, _)| mark(name) == line.trim_end());
-        self.under_way = next.next().map(|(name, _)| (*name, now));
+        let workloads = self.workloads.iter();
+        let mut next = workloads.filter(|(name, _)| mark(name) == line.trim_end());
+        self.running = next.next().map(|(name, _)| (*name, now));
     }
 
-    /// Reads what a program says until it ends, and tells whether it did so well and in time. None if it is
-    /// not there.
+    /// Reads the command's stdout until it exits, and returns whether it succeeded within the
+    /// timeout. Returns `None` if the command cannot be started.
     fn follow(&mut self, command: &mut Command) -> Option<bool> {
         let command = command.stdin(Stdio::null()).stdout(Stdio::piped());
         let mut child = command.spawn().ok()?;
-        let output = BufReader::new(child.stdout.take().expect("it is a pipe").take(1 << 20));
+        let output = BufReader::new(
+            child
+                .stdout
+                .take()
+                .expect("the stream is piped")
+                .take(1 << 20),
+        );
         let (sender, lines) = mpsc::channel();
         let pass_on = move |line| sender.send(line);
         std::thread::spawn(|| output.lines().map_while(Result::ok).try_for_each(pass_on));
         loop {
-            match lines.recv_timeout(PATIENCE) {
+            match lines.recv_timeout(QEMU_TIMEOUT) {
                 Ok(line) => self.line(&line),
-                Err(RecvTimeoutError::Timeout) => child.kill().expect("it is a child of ours"),
+                Err(RecvTimeoutError::Timeout) => child.kill().expect("kill the child"),
                 Err(RecvTimeoutError::Disconnected) => break,
             }
         }
-        Some(child.wait().expect("it is a child of ours").success())
+        Some(child.wait().expect("wait for the child").success())
     }
 
     fn finish(self) -> Times {
-        assert!(self.has_ended, "all works were done: {:?}", self.under_way);
+        assert!(
+            self.has_ended,
+            "a workload did not finish: {:?}",
+            self.running
+        );
         self.times
     }
 }

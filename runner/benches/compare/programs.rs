@@ -1,14 +1,14 @@
-//! Works of large programs from Debian's packages, which execute much code a few times.
+//! Workloads that run large Debian programs, which execute much code only a few times.
 
 use std::path::Path;
 use std::process::Command;
 
 use chaosrun::artifact::{self, ArtifactProgress, ArtifactStore};
 
-use crate::{Work, packages};
+use crate::{Workload, packages};
 
-/// Their commands change the root, which natively takes a namespace of users.
-pub const WORKS: [Work; 7] = [
+/// The commands use `chroot`, so running them natively needs a user namespace.
+pub const WORKLOADS: [Workload; 7] = [
     (
         "SQLite: 100,000 rows, an index, a join",
         "./busybox chroot debian /usr/bin/sqlite3 :memory: 'create table t as select value a, \
@@ -41,8 +41,8 @@ pub const WORKS: [Work; 7] = [
     ("Go: 4,000 requests to a web server", "GOMAXPROCS=1 ./web"),
 ];
 
-/// Puts the programs into the folder.
-pub fn build(folder: &Path) {
+/// Copies the Debian packages and builds the Go server into `dir`.
+pub fn build(dir: &Path) {
     let names = [
         "sqlite3",
         "jq",
@@ -51,16 +51,16 @@ pub fn build(folder: &Path) {
         "openssl",
     ]
     .map(str::to_owned);
-    let store = ArtifactStore::open(ArtifactProgress::Silent).expect("there is a cache");
-    let tree = artifact::packages::tree(&store, &names).expect("Debian has them");
+    let store = ArtifactStore::open(ArtifactProgress::Silent).expect("open the artifact store");
+    let tree = artifact::packages::tree(&store, &names).expect("fetch the Debian packages");
     let mut copy = Command::new("cp");
-    copy.arg("-a").arg(tree.path).arg(folder.join("debian"));
+    copy.arg("-a").arg(tree.path).arg(dir.join("debian"));
     let (go, root) = packages::go();
     let mut go = Command::new(go);
     go.envs(root.map(|root| ("GOROOT", root)))
         .env("CGO_ENABLED", "0")
         .args(["build", "-o"])
-        .arg(folder.join("web"))
+        .arg(dir.join("web"))
         .arg(concat!(
             env!("CARGO_MANIFEST_DIR"),
             "/benches/compare/web.go"

@@ -1,4 +1,4 @@
-// A web server, and eight clients in the same process that each ask it 500 times.
+// A web server, and eight clients in the same process that each send 500 requests.
 package main
 
 import (

@@ -1,4 +1,4 @@
-/* What the machines of the bench `compare` do: `work NAME`. Each takes a fraction of a second on a processor. */
+/* Workloads of the `compare` benchmark: `work NAME`. Each takes a fraction of a second natively. */
 #define _GNU_SOURCE
 #include <stdint.h>
 #include <stdio.h>
@@ -24,7 +24,7 @@ static uint64_t loop(void) {
     return sum;
 }
 
-/* Through eight MiB in random order, each step where the one before says. */
+/* Pointer chasing through 8 MiB in random order. */
 static uint64_t chase(void) {
     enum { COUNT = 1 << 20 };
     static uint64_t way[COUNT];
@@ -106,7 +106,7 @@ static uint64_t sort(void) {
     return all[0];
 }
 
-/* Short strings, as programs that serve requests have them. */
+/* Operations on short strings, as in a request handler. */
 static uint64_t strings(void) {
     char text[200];
     uint64_t sum = 0;
@@ -130,7 +130,7 @@ int main(int count, char **words) {
     };
     for (size_t i = 0; count == 2 && i < sizeof all / sizeof *all; i++) {
         if (strcmp(words[1], all[i].name) == 0) {
-            /* It is used, so that the compiler does not leave the work out. */
+            /* Use the result, so that the compiler cannot remove the workload. */
             volatile uint64_t result = all[i].work();
             (void)result;
             return 0;

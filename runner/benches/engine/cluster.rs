@@ -1,4 +1,4 @@
-//! How fast three Raft nodes and a client simulate, from when all are ready.
+//! Simulation speed of three Raft nodes and a client, measured from when all nodes are ready.
 
 use std::time::{Duration, Instant};
 
@@ -8,26 +8,26 @@ use chaosrun::run::{RunObserver, RunProgress, RunSetup, run};
 use chaosrun_testkit::raft::{SCENARIO, compiled, world};
 use chaosrun_vmm::tape::Tape;
 
-/// Stretches of virtual time after everybody is ready, by their ends in seconds. In the first, much code is
-/// compiled.
-const STRETCHES: [(&str, u64); 2] = [("the first 10 s", 10), ("the next 30 s", 40)];
+/// Measured intervals of virtual time, by their end in seconds after readiness. The first includes
+/// most of the JIT's warm-up.
+const INTERVALS: [(&str, u64); 2] = [("the first 10 s", 10), ("the next 30 s", 40)];
 
-/// The host's time, virtual time in nanoseconds, and the instructions of all nodes.
-type Mark = (Instant, u64, u64);
+/// Host time, virtual time in nanoseconds, and the instructions retired by all nodes.
+type Sample = (Instant, u64, u64);
 
-/// Notes when all nodes were ready, and when each stretch was over.
+/// Takes a sample when all nodes are ready and at the end of each interval.
 #[derive(Default)]
-struct Stopwatch(Vec<Mark>);
+struct Stopwatch(Vec<Sample>);
 
 #[allow(
     clippy::disallowed_methods,
-    reason = "measures the host's time and has no part in what is simulated"
+    reason = "measures wall time and does not affect the simulation"
 )]
 impl RunObserver for Stopwatch {
     fn look(&mut self, progress: RunProgress) -> Option<String> {
         let next = [0]
             .into_iter()
-            .chain(STRETCHES.map(|(_, end)| end))
+            .chain(INTERVALS.map(|(_, end)| end))
             .nth(self.0.len())?;
         if progress.now_ns >= progress.ready_ns? + next * 1_000_000_000 {
             self.0
@@ -37,12 +37,12 @@ impl RunObserver for Stopwatch {
     }
 }
 
-/// Prints medians of so many runs for both kernels, on one thread.
+/// Prints the medians of `times` single-threaded runs for both kernels.
 pub fn report(times: usize) {
     for kernel in ["tiny", "debian"] {
         let compiled = compiled(&SCENARIO.replace("KERNEL", kernel));
         let runs: Vec<_> = (0..times).map(|_| once(&compiled)).collect();
-        for (number, (name, _)) in STRETCHES.iter().enumerate() {
+        for (number, (name, _)) in INTERVALS.iter().enumerate() {
             let mut took: Vec<_> = runs
                 .iter()
                 .map(|run| run[number + 1].0 - run[number].0)
@@ -62,7 +62,7 @@ pub fn report(times: usize) {
     }
 }
 
-fn once(compiled: &CompiledPlan) -> Vec<Mark> {
+fn once(compiled: &CompiledPlan) -> Vec<Sample> {
     let tape = Tape::new(1);
     let setup = RunSetup {
         plan: &compiled.plan,
@@ -70,6 +70,6 @@ fn once(compiled: &CompiledPlan) -> Vec<Mark> {
         world: world(compiled, &tape, HostResources::default()),
     };
     let mut watch = Stopwatch::default();
-    run(setup, &mut watch).expect("the world works");
+    run(setup, &mut watch).expect("no simulation error");
     watch.0
 }

@@ -1,9 +1,9 @@
-//! How fast the exact engine is, in medians, next to QEMU's deterministic mode on the same kernel and
-//! initial RAM disk: `cargo bench -p chaosrun --bench engine [-- NAME...]`.
+//! Benchmarks of the exact engine, with QEMU's `-icount` mode on the same kernel and initrd for
+//! comparison: `cargo bench -p chaosrun --bench engine [-- NAME...]`. All figures are medians.
 //!
-//! Instructions are those that the guest retired. QEMU's whole run includes its firmware and the
-//! kernel's own decompression, which chaosrun does on the host; so it is also told how long QEMU takes
-//! from the kernel's first words on.
+//! Instruction counts are retired guest instructions. QEMU's total includes its firmware and the
+//! kernel's self-decompression, which chaosrun does on the host, so QEMU's time from the kernel
+//! banner onwards is printed as well.
 
 use std::time::Duration;
 
@@ -19,14 +19,14 @@ use chaosrun_testkit::{elf, guest};
 
 use guest::{MILLI, SECOND};
 
-/// The allocator of the chaosrun binary, so that figures apply to it.
+/// The allocator of the chaosrun binary, so that the figures apply to the binary.
 #[global_allocator]
 static ALLOCATOR: chaosrun::allocator::ReserveAllocator = chaosrun::allocator::ReserveAllocator;
 
-/// How often each thing is measured.
+/// Repetitions of each measurement.
 const RUNS: usize = 5;
 
-/// The kernel prints its log from the start, here and in QEMU.
+/// Makes the kernel log to the console from the start, in chaosrun and in QEMU.
 pub const CMDLINE: &str = "console=ttyS0 earlyprintk=ttyS0 panic=-1";
 
 fn main() {
@@ -51,12 +51,12 @@ fn main() {
     }
 }
 
-/// An initial RAM disk whose `/init` prints and restarts the machine, on which QEMU ends as well.
+/// An initrd whose `/init` prints a line and reboots, which also makes QEMU exit.
 pub fn initrd() -> Vec<u8> {
     guest::pack(&guest::busybox_root("echo ready; reboot -f"))
 }
 
-/// A machine that has not started.
+/// Creates a machine without running it.
 fn machine(kernel: &[u8], initrd: Option<&[u8]>, vcpus: u32) -> Machine {
     let config = MachineConfig {
         vcpus,
@@ -64,10 +64,10 @@ fn machine(kernel: &[u8], initrd: Option<&[u8]>, vcpus: u32) -> Machine {
         cmdline: CMDLINE.to_owned(),
         ..MachineConfig::new(kernel)
     };
-    Machine::new(&config).expect("the machine can be made")
+    Machine::new(&config).expect("create the machine")
 }
 
-/// Boots from loading the kernel to the reset, hashing the state as `chaosrun boot` does.
+/// Times a boot from loading the kernel to the reset, with state hashes as in `chaosrun boot`.
 fn boot(name: &str) {
     let (kernel, initrd) = (guest::kernel(name), initrd());
     let mut ours = Duration::ZERO;
@@ -90,8 +90,8 @@ fn boot(name: &str) {
             Ok(theirs) => {
                 let ratio = |theirs: Duration| theirs.as_secs_f64() / ours.as_secs_f64();
                 println!(
-                    "boot {name}, QEMU {machine}: {:.3} s, {:.2} times chaosrun's; \
-                     {:.3} s of it from the kernel's first words on, {:.2} times",
+                    "boot {name}, QEMU {machine}: {:.3} s, {:.2} times chaosrun's; {:.3} s \
+                     from the kernel banner, {:.2} times",
                     theirs.whole.as_secs_f64(),
                     ratio(theirs.whole),
                     theirs.kernel.as_secs_f64(),
@@ -107,22 +107,22 @@ fn run_hashed(machine: &mut Machine) {
     for tenth in 1.. {
         let stop = machine
             .run_until(VirtTime(tenth * 100 * MILLI))
-            .expect("the engine works");
-        machine.state_hash().expect("the engine works");
+            .expect("no engine error");
+        machine.state_hash().expect("no engine error");
         machine.take_console();
         match stop {
             MachineStop::Reached => {}
             MachineStop::Reset => return,
-            other => panic!("the guest ended badly: {other}"),
+            other => panic!("the guest stopped unexpectedly: {other}"),
         }
         assert!(
             machine.now() < VirtTime(100 * SECOND),
-            "the guest does not end"
+            "the guest did not reboot"
         );
     }
 }
 
-/// A loop of register arithmetic, memory accesses and a branch.
+/// Times a loop of register arithmetic, memory accesses and a branch.
 fn integer_loop() {
     // mov edi, 0x200000; again: add eax, ecx; imul ecx, eax, 3; xor edx, eax; mov [rdi], edx;
     // add edx, [rdi + 8]; rol eax, 5; lea esi, [rax + rcx * 2]; inc ebx; jnz again; jmp again
@@ -136,7 +136,7 @@ fn integer_loop() {
         let mut machine = machine(&kernel, None, 1);
         let wall = timed(|| {
             assert_eq!(
-                machine.run_until(until).expect("the engine works"),
+                machine.run_until(until).expect("no engine error"),
                 MachineStop::Reached
             );
         });
@@ -146,16 +146,16 @@ fn integer_loop() {
     report("integer loop", wall, retired);
 }
 
-/// Sixty virtual seconds between two lines on the console of an idle Linux.
+/// Times sixty virtual seconds of an idle Linux guest.
 fn sleep() {
     let initrd = guest::pack(&guest::busybox_root("echo before; sleep 60; echo after"));
     let kernel = guest::kernel("debian");
     let mut retired = 0;
     let wall = median(|| {
         let mut machine = machine(&kernel, Some(&initrd), 1);
-        show(&mut machine, "before\r\n");
+        run_until_printed(&mut machine, "before\r\n");
         let before = machine.retired();
-        let wall = timed(|| show(&mut machine, "after\r\n"));
+        let wall = timed(|| run_until_printed(&mut machine, "after\r\n"));
         retired = machine.retired() - before;
         assert!(machine.now() > VirtTime(60 * SECOND));
         wall
@@ -163,12 +163,12 @@ fn sleep() {
     report("60 s of sleep", wall, retired);
 }
 
-/// Runs until the console shows `text`.
-fn show(machine: &mut Machine, text: &str) {
+/// Runs until the console contains `text`.
+fn run_until_printed(machine: &mut Machine, text: &str) {
     let mut console = String::new();
     while !console.contains(text) {
         let until = machine.now().after(10 * MILLI);
-        let stop = machine.run_until(until).expect("the engine works");
+        let stop = machine.run_until(until).expect("no engine error");
         console += &String::from_utf8_lossy(&machine.take_console());
         assert!(
             stop == MachineStop::Reached || console.contains(text),
@@ -185,7 +185,7 @@ fn report(what: &str, wall: Duration, retired: u64) {
     );
 }
 
-/// The median of what `measure` gives.
+/// Returns the median of [`RUNS`] calls of `measure`.
 pub fn median(mut measure: impl FnMut() -> Duration) -> Duration {
     let mut times: Vec<Duration> = (0..RUNS).map(|_| measure()).collect();
     times.sort();

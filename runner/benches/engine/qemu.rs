@@ -1,4 +1,4 @@
-//! QEMU's deterministic mode: its translator with an instruction counter as clock.
+//! Boot times under QEMU's deterministic mode (TCG with `-icount`).
 
 use std::fs;
 use std::io::{ErrorKind, Read};
@@ -10,22 +10,23 @@ use crate::{CMDLINE, median, timed};
 
 const PROGRAM: &str = "qemu-system-x86_64";
 
-/// QEMU's default machine, a PC with PCI, and the one that is most like chaosrun's.
+/// QEMU's default machine type, a PC with PCI, and the type closest to chaosrun's machine.
 pub const MACHINES: [&str; 2] = ["pc", "microvm"];
 
-/// What a kernel says first.
-const FIRST_WORDS: &[u8] = b"Linux version";
+/// The start of the kernel's first log line.
+const KERNEL_BANNER: &[u8] = b"Linux version";
 
 /// Wall times of a boot.
-pub struct Times {
-    /// From the start of the process to its end.
+pub struct BootTimes {
+    /// From the start of the QEMU process to its exit.
     pub whole: Duration,
-    /// From the kernel's first words, when firmware and unpacking are over, to the end.
+    /// From the kernel banner, after firmware and decompression, to the exit.
     pub kernel: Duration,
 }
 
-/// The medians for one of [`MACHINES`], or why there are none.
-pub fn boot(machine: &str, kernel: &[u8], initrd: &[u8]) -> Result<Times, String> {
+/// Returns the median boot times for one of [`MACHINES`], or the reason why QEMU could not be
+/// measured.
+pub fn boot(machine: &str, kernel: &[u8], initrd: &[u8]) -> Result<BootTimes, String> {
     let text = |error: std::io::Error| error.to_string();
     match Command::new(PROGRAM).arg("--version").output() {
         Err(error) if error.kind() == ErrorKind::NotFound => {
@@ -48,17 +49,17 @@ pub fn boot(machine: &str, kernel: &[u8], initrd: &[u8]) -> Result<Times, String
     });
     match failure {
         Some(why) => Err(why),
-        None => Ok(Times {
+        None => Ok(BootTimes {
             whole,
-            kernel: median(|| kernels.pop().expect("one for each run")),
+            kernel: median(|| kernels.pop().expect("one time per run")),
         }),
     }
 }
 
-/// Boots once, to the guest's restart, and returns how long that took from the first words on.
+/// Boots once, until the guest reboots, and returns the time since the kernel banner.
 fn run(machine: &str, [kernel, initrd]: &[PathBuf; 2]) -> Result<Duration, String> {
     let mut child = start(machine, kernel, initrd).map_err(|error| error.to_string())?;
-    let mut stdout = child.stdout.take().expect("it is a pipe");
+    let mut stdout = child.stdout.take().expect("the stream is piped");
     let mut console = Vec::new();
     let mut piece = [0; 4096];
     let mut read = |console: &mut Vec<u8>| {
@@ -66,7 +67,7 @@ fn run(machine: &str, [kernel, initrd]: &[PathBuf; 2]) -> Result<Duration, Strin
         console.extend_from_slice(&piece[..length]);
         length > 0
     };
-    while !contains(&console, FIRST_WORDS) && read(&mut console) {}
+    while !contains(&console, KERNEL_BANNER) && read(&mut console) {}
     let time = timed(|| while read(&mut console) {});
     let status = child.wait().map_err(|error| error.to_string())?;
     if status.success() && contains(&console, b"ready") {

@@ -1,12 +1,12 @@
-//! What threads bring when there is one run: the time of the whole run, with one thread and with one for each
-//! core, as `chaosrun --replay none --jobs N` takes it.
+//! Multi-threaded speedup of a single run: its wall time with one thread and with one per core, as
+//! in `chaosrun --replay none --jobs N`.
 
 use std::time::{Duration, Instant};
 
 use chaosrun::artifact::node_image::node_images;
-use chaosrun::artifact::{ArtifactProgress as Told, ArtifactStore};
+use chaosrun::artifact::{ArtifactProgress, ArtifactStore};
+use chaosrun::executor::{BatchObserver, RunRange, RunTask, TaskError, run_batch};
 use chaosrun::plan::CompiledPlan;
-use chaosrun::run::batch::{BatchObserver, RunRange, RunTask, TaskError, run_batch};
 use chaosrun::run::{RunEndReason, RunOutcome, RunProgress};
 use chaosrun_testkit::raft;
 use chaosrun_vmm::engine::EngineOptions;
@@ -15,7 +15,7 @@ use chaosrun_vmm::world::BootCache;
 
 use super::RUNS;
 
-/// Fifty nodes that boot, and do nothing then.
+/// Fifty nodes that boot and then idle.
 const FIFTY: &str = r#"
 scenario "fifty" schema=1 {
     kernel "tiny"
@@ -26,9 +26,9 @@ scenario "fifty" schema=1 {
 }
 "#;
 
-struct Unwatched;
+struct SilentObserver;
 
-impl BatchObserver for Unwatched {
+impl BatchObserver for SilentObserver {
     fn begin(&self, _: usize) {}
 
     fn progress(&self, _: usize, _: RunProgress) -> Option<String> {
@@ -40,7 +40,7 @@ impl BatchObserver for Unwatched {
     }
 }
 
-/// Prints medians for many nodes and for few.
+/// Prints the medians for a large and a small cluster.
 pub fn report() {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     for (name, text) in [
@@ -62,21 +62,22 @@ pub fn report() {
         };
         let (one, all) = (median(1), median(cores));
         println!(
-            "threads, {name}: {one:.2} s on one, {all:.2} s on {cores}, {:.2} times as fast",
+            "threads, {name}: {one:.2} s on one thread, {all:.2} s on {cores}, {:.2} times as fast",
             one / all
         );
         assert!(hashes.iter().all(|hash| *hash == hashes[0]), "{hashes:x?}");
     }
 }
 
-/// How long the run takes, and the last of its chain of state hashes.
+/// Returns the wall time of one run and its final chained state hash.
 #[allow(
     clippy::disallowed_methods,
-    reason = "measures the host's time and has no part in what is simulated"
+    reason = "measures wall time and does not affect the simulation"
 )]
 fn once(compiled: &CompiledPlan, jobs: usize) -> (Duration, Option<u128>) {
-    let store = ArtifactStore::open(Told::Silent).expect("there is a cache");
-    let images = node_images(&store, &compiled.plan, &compiled.origins).expect("it can be built");
+    let store = ArtifactStore::open(ArtifactProgress::Silent).expect("open the artifact store");
+    let images =
+        node_images(&store, &compiled.plan, &compiled.origins).expect("build the node images");
     let task = RunTask {
         plan: &compiled.plan,
         images: &images,
@@ -88,10 +89,14 @@ fn once(compiled: &CompiledPlan, jobs: usize) -> (Duration, Option<u128>) {
         leg: RunRange::Whole,
     };
     let begin = Instant::now();
-    let outcomes = run_batch(&[task], jobs, &Unwatched, &|_, outcome| outcome);
+    let outcomes = run_batch(&[task], jobs, &SilentObserver, &|_, outcome| outcome);
     let took = begin.elapsed();
-    let outcome = outcomes.into_iter().next().flatten().expect("it has begun");
-    let outcome = outcome.expect("the world works");
+    let outcome = outcomes
+        .into_iter()
+        .next()
+        .flatten()
+        .expect("the run started");
+    let outcome = outcome.expect("no simulation error");
     assert_eq!(outcome.end, RunEndReason::Complete);
     (took, outcome.chain.last().map(|hash| hash.chain))
 }

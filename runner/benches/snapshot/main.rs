@@ -1,7 +1,8 @@
-//! What checkpoints cost: `cargo bench -p chaosrun --bench snapshot`.
+//! Benchmarks of snapshot save, restore and fork: `cargo bench -p chaosrun --bench snapshot`.
 //!
-//! A machine that runs Linux and writes to a file in memory is put back after about 500 pages, at several
-//! sizes of its RAM, next to a plain copy of as many; and so is the cluster of `scenarios/raft.kdl`.
+//! A Linux guest writes to a tmpfs file and is restored after about 500 dirty pages, at several RAM
+//! sizes, with a plain copy of as many pages as the baseline. The cluster of `scenarios/raft.kdl`
+//! is measured as well.
 
 use std::cell::LazyCell;
 use std::hint::black_box;
@@ -18,18 +19,19 @@ use chaosrun_testkit::guest;
 
 use guest::{MILLI, QUIET, SECOND, busybox_root, pack, tiny};
 
-/// The allocator of the chaosrun binary, so that figures apply to it.
+/// The allocator of the chaosrun binary, so that the figures apply to the binary.
 #[global_allocator]
 static ALLOCATOR: chaosrun::allocator::ReserveAllocator = chaosrun::allocator::ReserveAllocator;
 
-/// Pages that a branch writes.
+/// Pages that a branch dirties.
 const PAGES: usize = 500;
 const MIB: u64 = 1 << 20;
-/// Of RAM, in MiB.
+/// Guest RAM sizes in MiB.
 const SIZES: [u64; 4] = [64, 128, 512, 2048];
 
-/// How pages are written, all of each with other bytes. The first is over so soon that the host's caches
-/// still have them. The second takes the host 20 ms, in which those of a shared one are emptied by others.
+/// Guest commands that overwrite whole pages with new bytes. The first is so quick that the pages
+/// are still in the host's caches. The second takes 20 ms of host time, in which other tenants of a
+/// shared host evict them.
 const WRITERS: [(&str, &str); 2] = [
     (
         "copied",
@@ -41,7 +43,7 @@ const WRITERS: [(&str, &str); 2] = [
     ),
 ];
 
-/// What a machine that writes boots.
+/// The configuration of a benchmarked machine.
 fn config(memory: u64, initrd: &[u8]) -> MachineConfig<'_> {
     MachineConfig {
         memory,
@@ -51,9 +53,9 @@ fn config(memory: u64, initrd: &[u8]) -> MachineConfig<'_> {
     }
 }
 
-/// A machine that has said that it is ready.
+/// Boots a machine until it prints `ready`.
 fn booted(config: &MachineConfig<'_>) -> Machine {
-    let mut machine = Machine::new(config).expect("it can be made");
+    let mut machine = Machine::new(config).expect("create the machine");
     let mut console = String::new();
     while !console.contains("ready") {
         run(&mut machine, 50 * MILLI);
@@ -65,21 +67,21 @@ fn booted(config: &MachineConfig<'_>) -> Machine {
 
 fn run(machine: &mut Machine, ns: u64) {
     let until = machine.now().after(ns);
-    let stop = machine.run_until(until).expect("the engine works");
+    let stop = machine.run_until(until).expect("no engine error");
     assert_eq!(stop, MachineStop::Reached);
 }
 
-/// Runs until enough pages were written.
+/// Runs until [`PAGES`] pages are dirty.
 fn branch(machine: &mut Machine) {
-    while machine.dirty_pages().expect("the engine works") < PAGES {
+    while machine.dirty_pages().expect("no engine error") < PAGES {
         run(machine, MILLI / 200);
     }
 }
 
-/// The time that `work` takes, over many repetitions of which each is prepared.
+/// Returns the total time of `times` calls of `work`, each after an untimed `prepare`.
 #[allow(
     clippy::disallowed_methods,
-    reason = "a bench measures the host's time"
+    reason = "wall time is what a benchmark measures"
 )]
 fn timed<T>(
     subject: &mut T,
@@ -97,7 +99,7 @@ fn timed<T>(
     total
 }
 
-/// A machine, a moment of it, and one that is a branch later.
+/// A machine, a snapshot of it, and a second snapshot taken one branch later.
 struct Subject {
     machine: Machine,
     saved: VmSnapshot,
@@ -107,11 +109,11 @@ struct Subject {
 impl Subject {
     fn new(config: &MachineConfig<'_>) -> Self {
         let mut machine = booted(config);
-        // Forks share what RAM holds now until they write.
-        machine.share_ram().expect("the engine works");
-        let saved = machine.save().expect("it can be saved");
+        // Forks share the current RAM contents copy-on-write.
+        machine.share_ram().expect("no engine error");
+        let saved = machine.save().expect("take a snapshot");
         branch(&mut machine);
-        let ahead = machine.save().expect("it can be saved");
+        let ahead = machine.save().expect("take a snapshot");
         Self {
             machine,
             saved,
@@ -122,7 +124,7 @@ impl Subject {
     fn restore(&mut self) {
         self.machine
             .restore(&self.saved)
-            .expect("it can be put back");
+            .expect("restore the snapshot");
     }
 
     fn save(&mut self) {
@@ -148,7 +150,8 @@ fn machines(criterion: &mut Criterion) {
     }
 }
 
-/// Prints medians for all sizes. They take turns, since a host varies by more than they differ.
+/// Prints the medians for all RAM sizes. The measurements are interleaved, because host noise is
+/// larger than the differences between sizes.
 fn sizes(how: &str, initrd: &[u8]) {
     let mut subjects = SIZES.map(|size| Subject::new(&config(size * MIB, initrd)));
     for (name, work) in [
@@ -169,7 +172,7 @@ fn sizes(how: &str, initrd: &[u8]) {
     }
 }
 
-/// Returns whether any of it was asked for.
+/// Runs the benchmark group of one machine. Returns whether criterion's filter selected any of it.
 fn machine(criterion: &mut Criterion, name: &str, config: &MachineConfig<'_>) -> bool {
     let mut group = criterion.benchmark_group(name);
     group.sample_size(30).sampling_mode(SamplingMode::Flat);
@@ -189,12 +192,12 @@ fn machine(criterion: &mut Criterion, name: &str, config: &MachineConfig<'_>) ->
     });
     after_branch("restore", &mut Subject::restore);
     after_branch("save", &mut Subject::save);
-    // Each works before it goes, and the next one has to undo that.
+    // Each fork dirties pages before it is dropped, so that the next fork has to revert them.
     let mut fork = None;
     group.bench_function("fork", |bencher| {
         let prepare = |fork: &mut Option<Machine>| fork.take().iter_mut().for_each(branch);
         let resume = |fork: &mut Option<Machine>| {
-            *fork = Some(Machine::resume(config, &subject.ahead).expect("it can be made"));
+            *fork = Some(Machine::resume(config, &subject.ahead).expect("create the machine"));
         };
         bencher.iter_custom(|times| timed(&mut fork, times, prepare, resume));
     });
@@ -202,7 +205,7 @@ fn machine(criterion: &mut Criterion, name: &str, config: &MachineConfig<'_>) ->
     LazyCell::get(&subject).is_some()
 }
 
-/// A machine that does little: it is asked who has its address (RFC 826), and answers.
+/// Times a minimal branch: restore, inject an ARP request (RFC 826), and run until the reply.
 fn packets(criterion: &mut Criterion) {
     let (other, ask) = ([2, 0, 0, 0, 0, 2], [8, 6, 0, 1, 8, 0, 6, 4, 0, 1]);
     let bytes = [
@@ -223,14 +226,14 @@ fn packets(criterion: &mut Criterion) {
             ..config(128 * MIB, &initrd)
         });
         machine.take_outputs();
-        (machine.save().expect("it can be saved"), machine)
+        (machine.save().expect("take a snapshot"), machine)
     });
     criterion.bench_function(
         "machine of 128 MiB/restore, a packet and its answer",
         |bencher| {
             let (saved, machine) = &mut *subject;
             bencher.iter(|| {
-                machine.restore(saved).expect("it can be put back");
+                machine.restore(saved).expect("restore the snapshot");
                 machine.input(MachineInput::Frame {
                     nic: 0,
                     bytes: bytes.clone(),

@@ -1,10 +1,10 @@
-//! Checkpoints of three Raft nodes and a client that are at work, on Debian's kernel.
+//! Snapshot benchmarks of three busy Raft nodes and a client, on Debian's kernel.
 
 use std::cell::LazyCell;
 use std::hint::black_box;
 
+use chaosrun::host_memory::resident_bytes;
 use chaosrun::run::cluster::HostResources;
-use chaosrun::run::host_memory::resident_bytes;
 use chaosrun_testkit::raft;
 use chaosrun_vmm::machine::MachineEvent;
 use chaosrun_vmm::tape::Tape;
@@ -16,44 +16,44 @@ use criterion::{Criterion, SamplingMode};
 use super::guest::{MILLI, SECOND};
 use super::{MIB, timed};
 
-/// Checkpoints that are kept to see how much memory they take.
-const KEPT: usize = 1_000;
+/// How many snapshots are retained to measure their memory.
+const SNAPSHOTS: usize = 1_000;
 
-fn at_work() -> (World, WorldSnapshot) {
+fn busy_cluster() -> (World, WorldSnapshot) {
     let compiled = raft::compiled(&raft::SCENARIO.replace("KERNEL", "debian"));
-    let means = HostResources {
+    let resources = HostResources {
         boots: BootCache::enabled(None),
         ..HostResources::default()
     };
-    let mut world = raft::world(&compiled, &Tape::new(1), means);
-    go_on(&mut world, 5 * SECOND);
+    let mut world = raft::world(&compiled, &Tape::new(1), resources);
+    advance(&mut world, 5 * SECOND);
     assert!(
         world.counters().nodes[0].disks[0].flushes > 50,
-        "entries are written"
+        "the leader should be writing log entries"
     );
-    let checkpoint = world.snapshot().expect("it can be saved");
-    (world, checkpoint)
+    let snapshot = world.snapshot().expect("take a snapshot");
+    (world, snapshot)
 }
 
-fn go_on(world: &mut World, ns: u64) -> Vec<WorldEvent> {
+fn advance(world: &mut World, ns: u64) -> Vec<WorldEvent> {
     let until = world.now().after(ns);
     while world.now() < until {
-        world.step(until).expect("the engines work");
+        world.step(until).expect("no engine error");
     }
     world.take_events()
 }
 
-/// Starts the first node anew, and goes on until its program has read its log.
+/// Restarts the first node and runs until its program has recovered its log.
 fn restart(world: &mut World) {
     for command in [
         WorldCommand::Kill { node: 0 },
         WorldCommand::Start { node: 0 },
     ] {
-        world.command(command).expect("there is such a node");
+        world.command(command).expect("node 0 exists");
     }
     let mut console = Vec::new();
     while !String::from_utf8_lossy(&console).contains("raft: recovered") {
-        for event in go_on(world, MILLI) {
+        for event in advance(world, MILLI) {
             if let WorldEventKind::Machine(MachineEvent::Console(bytes)) = event.kind {
                 console.extend(bytes);
             }
@@ -65,20 +65,20 @@ pub fn worlds(criterion: &mut Criterion) {
     type Subject = (World, WorldSnapshot);
     let mut group = criterion.benchmark_group("raft");
     group.sample_size(30).sampling_mode(SamplingMode::Flat);
-    let mut subject = LazyCell::new(at_work);
+    let mut subject = LazyCell::new(busy_cluster);
     let restore =
-        |(world, checkpoint): &mut Subject| world.restore(checkpoint).expect("it can be put back");
+        |(world, snapshot): &mut Subject| world.restore(snapshot).expect("restore the snapshot");
     let work = |subject: &mut Subject| {
         restore(subject);
-        go_on(&mut subject.0, 100 * MILLI);
+        advance(&mut subject.0, 100 * MILLI);
     };
-    let leave_alone = |subject: &mut Subject| {
+    let pause_others = |subject: &mut Subject| {
         work(subject);
         (1..4).for_each(|node| {
             subject
                 .0
                 .command(WorldCommand::Pause { node })
-                .expect("it runs")
+                .expect("pause the node")
         });
     };
     let mut bench = |name, prepare: &dyn Fn(&mut Subject), measured: fn(&mut Subject)| {
@@ -87,25 +87,25 @@ pub fn worlds(criterion: &mut Criterion) {
         });
     };
     bench("restore after 100 ms", &work, restore);
-    bench("checkpoint after 100 ms", &work, |(world, _)| {
+    bench("snapshot after 100 ms", &work, |(world, _)| {
         drop(black_box(world.snapshot()))
     });
-    bench("restart of a node", &leave_alone, |(world, _)| {
+    bench("restart of a node", &pause_others, |(world, _)| {
         restart(world)
     });
     group.finish();
     if let Some(subject) = LazyCell::get_mut(&mut subject) {
         restore(subject);
-        tell_memory(&mut subject.0);
+        report_memory(&mut subject.0);
     }
 }
 
-fn tell_memory(world: &mut World) {
-    let (before, mut kept) = (resident_bytes(), Vec::new());
-    for _ in 0..KEPT {
-        go_on(world, 100 * MILLI);
-        kept.push(world.snapshot().expect("it can be saved"));
+fn report_memory(world: &mut World) {
+    let (before, mut snapshots) = (resident_bytes(), Vec::new());
+    for _ in 0..SNAPSHOTS {
+        advance(world, 100 * MILLI);
+        snapshots.push(world.snapshot().expect("take a snapshot"));
     }
     let grown = resident_bytes().saturating_sub(before) / MIB;
-    println!("raft/{KEPT} checkpoints, 100 ms apart: {grown} MiB");
+    println!("raft/{SNAPSHOTS} snapshots, 100 ms apart: {grown} MiB");
 }

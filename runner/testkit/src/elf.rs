@@ -1,14 +1,14 @@
-//! The smallest kernels: a few bytes of machine code in an ELF executable.
+//! Minimal test kernels: a few bytes of machine code wrapped in an ELF executable.
 
-/// Where the code is loaded, and entered in 64-bit mode with the first 4 GiB mapped as they are,
-/// interrupts off and no interrupt table.
+/// The load and entry address. The code starts in 64-bit mode with the first 4 GiB identity-mapped,
+/// interrupts off and no IDT.
 pub const CODE_AT: u64 = 0x10_0000;
 
-/// The bytes of headers in front of the code.
+/// The size of the ELF header and the program header that precede the code.
 pub const HEADERS: usize = 64 + 56;
 
-/// An executable with one segment, writable as well, that holds `code` (ELF-64 object file format,
-/// version 1.5).
+/// Returns an executable with one RWX segment that holds `code` (ELF-64 object file format, version
+/// 1.5).
 pub fn executable(code: &[u8]) -> Vec<u8> {
     let mut file = b"\x7fELF\x02\x01\x01\0\0\0\0\0\0\0\0\0".to_vec();
     let mut put = |value: u64, bytes: usize| file.extend(&value.to_le_bytes()[..bytes]);

@@ -1,4 +1,5 @@
-//! Booting a machine to its end, and what it did.
+//! Helpers that build a busybox initrd, boot one Linux machine until it stops, and collect the
+//! result.
 
 use std::sync::OnceLock;
 
@@ -11,11 +12,11 @@ use chaosrun_vmm::time::VirtTime;
 
 use super::packages;
 
-/// Nanoseconds of a millisecond and of a second.
+/// A millisecond in nanoseconds.
 pub const MILLI: u64 = 1_000_000;
 pub const SECOND: u64 = 1_000 * MILLI;
 
-/// Only what is printed by programs appears on the console, unless the kernel panics.
+/// A kernel command line that leaves only program output and kernel panics on the console.
 pub const QUIET: &str = "console=ttyS0 panic=-1 quiet";
 
 /// Debian's kernel, read once.
@@ -30,16 +31,16 @@ pub fn tiny() -> &'static [u8] {
     KERNEL.get_or_init(|| kernel("tiny"))
 }
 
-/// A kernel of the artifact store.
+/// Reads the named kernel from the artifact store.
 pub fn kernel(name: &str) -> Vec<u8> {
-    let store = ArtifactStore::open(ArtifactProgress::Silent).expect("there is a cache");
+    let store = ArtifactStore::open(ArtifactProgress::Silent).expect("open the artifact store");
     store
         .kernel(name)
         .and_then(|kernel| kernel.read())
-        .unwrap_or_else(|error| panic!("the kernel `{name}` cannot be had: {error:?}"))
+        .unwrap_or_else(|error| panic!("cannot get the kernel `{name}`: {error:?}"))
 }
 
-/// A machine and how it is watched.
+/// The configuration of a test machine and of its run loop.
 #[derive(Clone)]
 pub struct Setup<'a> {
     pub kernel: &'a [u8],
@@ -47,21 +48,21 @@ pub struct Setup<'a> {
     pub vcpus: u32,
     pub cmdline: &'a str,
     pub tape: Tape,
-    /// After how many executions code is compiled; 0 for never.
+    /// The JIT threshold in executions; 0 disables the JIT.
     pub compile_after: u8,
     pub interleaving: Interleaving,
-    /// The distance of state hashes in nanoseconds of virtual time.
+    /// The interval between state hashes, in nanoseconds of virtual time.
     pub hash_every: u64,
-    /// The longest stretch of virtual time that is run at once, in nanoseconds.
+    /// The maximum virtual time per `run_until` call, in nanoseconds.
     pub step: u64,
     /// Whether a determinism log is written.
     pub log: bool,
-    /// The virtual time at which the guest has to be over, in nanoseconds.
+    /// The virtual time limit in nanoseconds.
     pub limit: u64,
 }
 
 impl<'a> Setup<'a> {
-    /// `kernel` with `initrd` on one vCPU.
+    /// Returns the defaults for booting `kernel` with `initrd` on one vCPU.
     pub fn new(kernel: &'a [u8], initrd: &'a [u8]) -> Self {
         Self {
             kernel,
@@ -78,7 +79,7 @@ impl<'a> Setup<'a> {
         }
     }
 
-    /// Runs the machine until it stops by itself.
+    /// Runs the machine until it stops by itself or reaches the time limit.
     pub fn boot(&self) -> Outcome {
         let config = MachineConfig {
             vcpus: self.vcpus,
@@ -92,7 +93,7 @@ impl<'a> Setup<'a> {
             interleaving: self.interleaving,
             ..MachineConfig::new(self.kernel)
         };
-        let mut machine = Machine::new(&config).expect("the machine can be made");
+        let mut machine = Machine::new(&config).expect("create the machine");
         if self.log {
             machine
                 .start_log(Box::new(std::io::sink()), "test")
@@ -102,15 +103,13 @@ impl<'a> Setup<'a> {
         let mut console = Vec::new();
         let stop = loop {
             let now = machine.now().0;
-            // The next multiples; a hash is taken there whatever the length of a step is.
+            // Hashes are taken at multiples of `hash_every`, independently of `step`.
             let next_hash = (now / self.hash_every + 1) * self.hash_every;
             let until = next_hash.min(now.saturating_add(self.step)).min(self.limit);
-            let stop = machine
-                .run_until(VirtTime(until))
-                .expect("the engine works");
+            let stop = machine.run_until(VirtTime(until)).expect("no engine error");
             console.extend(machine.take_console());
             if machine.now().0 >= next_hash || stop != MachineStop::Reached {
-                hashes.push(machine.state_hash().expect("the engine works"));
+                hashes.push(machine.state_hash().expect("no engine error"));
             }
             if stop != MachineStop::Reached || machine.now().0 >= self.limit {
                 break stop;
@@ -128,28 +127,28 @@ impl<'a> Setup<'a> {
     }
 }
 
-/// What a machine did.
+/// The result of [`Setup::boot`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Outcome {
     pub stop: MachineStop,
-    /// All of the console's output, with plain line ends.
+    /// The whole console output, without carriage returns.
     pub console: String,
     pub now: VirtTime,
     pub retired: u64,
     pub switches: u64,
-    /// How often the time stamp counter was read.
+    /// The number of TSC reads.
     pub tsc_reads: u64,
     pub hashes: Vec<StateHash>,
 }
 
 impl Outcome {
-    /// The last link of the chain of state hashes, which depends on all before it.
+    /// The final chained state hash, which covers all earlier ones.
     pub fn chain(&self) -> u128 {
-        self.hashes.last().expect("the end is hashed").chain
+        self.hashes.last().expect("the final state is hashed").chain
     }
 
-    /// What the guest's program printed between the marks of [`init_script`]; it has to have ended
-    /// well, and the machine has to have been switched off.
+    /// Returns the command's output between the markers of [`init_script`]. Panics unless the
+    /// command succeeded and the machine powered off.
     pub fn output(&self) -> &str {
         let Self { stop, console, .. } = self;
         assert_eq!(*stop, MachineStop::PowerOff, "console:\n{console}");
@@ -170,8 +169,7 @@ impl Outcome {
 const BEGIN: &str = "[program begins]\n";
 const END: &str = "[program ends] ";
 
-/// A script for `/init` that runs `command` with a console and the usual file systems, and switches
-/// the machine off.
+/// Returns an `/init` script that mounts the usual file systems, runs `command` and powers off.
 pub fn init_script(command: &str) -> String {
     format!(
         "#!/bin/busybox sh\n\
@@ -189,7 +187,7 @@ pub fn init_script(command: &str) -> String {
     )
 }
 
-/// A file system with busybox whose `/init` runs `command`.
+/// Returns a busybox root file system whose `/init` runs `command`.
 pub fn busybox_root(command: &str) -> Initrd {
     let mut initrd = Initrd::new();
     let mut add = || {
@@ -208,13 +206,11 @@ pub fn busybox_root(command: &str) -> Initrd {
         )?;
         initrd.file("init", 0o755, init_script(command))
     };
-    add().expect("the paths are good");
+    add().expect("the paths are valid");
     initrd
 }
 
-/// The archive, uncompressed, which boots fastest.
+/// Builds the cpio archive without compression, which boots fastest.
 pub fn pack(initrd: &Initrd) -> Vec<u8> {
-    initrd
-        .build(Compression::None)
-        .expect("nothing to compress")
+    initrd.build(Compression::None).expect("build the initrd")
 }

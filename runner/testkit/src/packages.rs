@@ -1,6 +1,7 @@
-//! Debian's packages, unpacked into chaosrun's cache without root and without being installed.
+//! Debian packages for tests, unpacked into chaosrun's cache without root and without installing
+//! them.
 //!
-//! A test whose software cannot be had fails, with the reason; it is never passed over.
+//! A test whose software is unavailable fails with the reason; it is never skipped.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -9,7 +10,7 @@ use std::sync::OnceLock;
 
 use chaosrun::artifact::{ArtifactProgress, ArtifactStore};
 
-/// What packages have that no test needs but every guest would have to unpack.
+/// Directories that no test needs and that would slow down every guest's unpacking.
 const NOT_NEEDED: &[&str] = &[
     "usr/share/doc",
     "usr/share/locale",
@@ -18,7 +19,7 @@ const NOT_NEEDED: &[&str] = &[
     "usr/lib/x86_64-linux-gnu/audit",
 ];
 
-/// The static busybox: the host's, or else the one of Debian's package.
+/// Returns a static busybox: the host's, or else the one from Debian's package.
 pub fn busybox() -> &'static Path {
     static FOUND: OnceLock<PathBuf> = OnceLock::new();
     FOUND.get_or_init(|| {
@@ -34,7 +35,7 @@ pub fn busybox() -> &'static Path {
     })
 }
 
-/// The Go compiler `bin/go` and its root: the host's, or else Debian's.
+/// Returns the `go` executable of the host, or else Debian's together with its `GOROOT`.
 pub fn go() -> (PathBuf, Option<PathBuf>) {
     if let Some(installed) = on_path("go") {
         return (installed, None);
@@ -49,11 +50,11 @@ pub fn go() -> (PathBuf, Option<PathBuf>) {
     (root.join("bin/go"), Some(root))
 }
 
-/// Debian's CPython with what it needs to run, as a file system tree, and the interpreter's name.
+/// Returns a file tree with Debian's CPython and its libraries, and the interpreter's name.
 pub fn python() -> (PathBuf, String) {
     let minimal = dependency("python3-minimal", "python3.", "-minimal");
     let name = minimal.trim_end_matches("-minimal").to_owned();
-    // Its name has changed with the size of times.
+    // The package was renamed in the transition to 64-bit `time_t`.
     let libssl = ["libssl3t64", "libssl3"].into_iter();
     let libssl = libssl
         .map(str::to_owned)
@@ -75,17 +76,18 @@ pub fn python() -> (PathBuf, String) {
     (tree("python", &packages), name)
 }
 
-/// Where tests keep what takes long to make.
+/// The directory in which tests cache downloads and builds.
 pub fn cache() -> PathBuf {
-    let store = ArtifactStore::open(ArtifactProgress::Silent).expect("there is a cache");
+    let store = ArtifactStore::open(ArtifactProgress::Silent).expect("open the artifact store");
     store.root().join("test-software")
 }
 
-/// Debian's gdb, with the libraries that it comes with, so that it need not be installed.
+/// Returns a command that runs Debian's gdb with its own libraries, so that gdb need not be
+/// installed.
 pub fn gdb() -> Command {
-    let store = ArtifactStore::open(ArtifactProgress::Silent).expect("there is a cache");
+    let store = ArtifactStore::open(ArtifactProgress::Silent).expect("open the artifact store");
     let tree = chaosrun::artifact::packages::tree(&store, &["gdb-minimal".to_owned()]);
-    let tree = tree.expect("Debian has gdb").path;
+    let tree = tree.expect("fetch Debian's gdb").path;
     let libraries = tree.join("usr/lib/x86_64-linux-gnu");
     let loader = ["lib64", "usr/lib64", "lib/x86_64-linux-gnu"]
         .map(|part| tree.join(part).join("ld-linux-x86-64.so.2"))
@@ -97,7 +99,7 @@ pub fn gdb() -> Command {
     command
 }
 
-/// Unpacks `packages` into one tree, once; the versions are those that apt chooses.
+/// Unpacks `packages` into one cached tree, in the versions that apt selects.
 fn tree(name: &str, packages: &[&str]) -> PathBuf {
     let target = cache().join(format!(
         "{name}-{:.16}",
@@ -106,8 +108,8 @@ fn tree(name: &str, packages: &[&str]) -> PathBuf {
     if target.is_dir() {
         return target;
     }
-    fs::create_dir_all(cache()).expect("the cache can be written");
-    let scratch = tempfile::tempdir_in(cache()).expect("the cache can be written");
+    fs::create_dir_all(cache()).expect("write to the cache");
+    let scratch = tempfile::tempdir_in(cache()).expect("write to the cache");
     let (root, files) = (scratch.path().join("root"), scratch.path().join("packages"));
     fs::create_dir(&files).unwrap();
     download(&Lists::system(), packages, &files);
@@ -120,29 +122,29 @@ fn tree(name: &str, packages: &[&str]) -> PathBuf {
     for part in NOT_NEEDED {
         let _ = fs::remove_dir_all(root.join(part));
     }
-    // Another process may have been faster; its tree is as good.
+    // Another process may have won the race; its tree is equivalent.
     if let Err(error) = fs::rename(&root, &target) {
         assert!(target.is_dir(), "{}: {error}", target.display());
     }
     target
 }
 
-/// Package lists for apt: what it is told besides the system's configuration.
+/// A set of apt package lists, represented by the extra options that select it.
 struct Lists(Vec<String>);
 
 impl Lists {
-    /// The system's, which may be empty, as in containers, or too old.
+    /// The system's lists, which may be outdated or, as in containers, empty.
     fn system() -> Self {
         Self(Vec::new())
     }
 
-    /// Those below a folder.
-    fn below(folder: &Path) -> Self {
-        let folder = folder.display();
+    /// Lists stored under `dir`.
+    fn below(dir: &Path) -> Self {
+        let dir = dir.display();
         let options = [
-            format!("Dir::State={folder}/state"),
-            format!("Dir::State::lists={folder}/state/lists"),
-            format!("Dir::Cache={folder}/cache"),
+            format!("Dir::State={dir}/state"),
+            format!("Dir::State::lists={dir}/state/lists"),
+            format!("Dir::Cache={dir}/cache"),
             "Dir::State::status=/var/lib/dpkg/status".to_owned(),
         ];
         Self(
@@ -153,15 +155,15 @@ impl Lists {
         )
     }
 
-    /// Ours, which are fetched once in each run of the tests.
+    /// The tests' private lists, updated once per test process.
     fn own() -> &'static Self {
         static OWN: OnceLock<Lists> = OnceLock::new();
         OWN.get_or_init(|| {
-            let folder = cache().join("apt");
+            let dir = cache().join("apt");
             for part in ["state/lists/partial", "cache/archives/partial"] {
-                fs::create_dir_all(folder.join(part)).expect("the cache can be written");
+                fs::create_dir_all(dir.join(part)).expect("write to the cache");
             }
-            let lists = Self::below(&folder);
+            let lists = Self::below(&dir);
             run(lists.command("apt-get").arg("update"));
             lists
         })
@@ -175,7 +177,7 @@ impl Lists {
     }
 }
 
-/// Downloads packages into a folder, by these lists or else by ours.
+/// Downloads packages into a directory using `lists`, and falls back to the private lists.
 fn download(lists: &Lists, packages: &[&str], into: &Path) {
     let command = |lists: &Lists| {
         let mut command = lists.command("apt-get");
@@ -188,15 +190,16 @@ fn download(lists: &Lists, packages: &[&str], into: &Path) {
     }
 }
 
-/// What is known of a package, if it is known: by the system's lists, unless they are empty.
+/// Returns the `apt-cache show` stanza of a package, from the system's lists unless they are empty.
 fn stanza(package: &str) -> Option<String> {
     let of = |lists: &Lists, package: &str| {
         let mut command = lists.command("apt-cache");
-        // What is installed is known without lists, too, but not for sure to be had.
+        // Ignore installed packages: apt knows them without lists, but may be unable to download
+        // them.
         command.args(["-o", "Dir::State::status=/dev/null"]);
         command.args(["show", "--no-all-versions", package]);
         let output = command.output().ok()?;
-        let text = String::from_utf8(output.stdout).expect("the output is text");
+        let text = String::from_utf8(output.stdout).expect("the output is UTF-8");
         text.contains("Package: ").then_some(text)
     };
     let system = Lists::system();
@@ -206,7 +209,7 @@ fn stanza(package: &str) -> Option<String> {
     }
 }
 
-/// The name, among the dependencies of `package`, with this start and end.
+/// Returns the dependency of `package` whose name has the prefix `start` and the suffix `end`.
 fn dependency(package: &str, start: &str, end: &str) -> String {
     let stanza = stanza(package).unwrap_or_else(|| panic!("apt does not know {package}"));
     stanza
@@ -219,7 +222,7 @@ fn dependency(package: &str, start: &str, end: &str) -> String {
         .to_owned()
 }
 
-/// Runs a program to its good end and returns what it printed.
+/// Runs a command, asserts that it succeeds, and returns its stdout.
 pub fn run(command: &mut Command) -> String {
     let output = command
         .env("LC_ALL", "C")
@@ -230,7 +233,7 @@ pub fn run(command: &mut Command) -> String {
         "this test needs {command:?} to work, but: {}",
         String::from_utf8_lossy(&output.stderr)
     );
-    String::from_utf8(output.stdout).expect("the output is text")
+    String::from_utf8(output.stdout).expect("the output is UTF-8")
 }
 
 fn on_path(program: &str) -> Option<PathBuf> {
@@ -267,15 +270,18 @@ fn is_static(path: &Path) -> bool {
 }
 
 #[test]
-fn empty_package_lists_of_the_host_are_no_obstacle() {
-    let folder = tempfile::tempdir().unwrap();
+fn downloads_work_with_empty_host_package_lists() {
+    let dir = tempfile::tempdir().unwrap();
     for part in ["state/lists/partial", "cache/archives/partial", "files"] {
-        fs::create_dir_all(folder.path().join(part)).unwrap();
+        fs::create_dir_all(dir.path().join(part)).unwrap();
     }
-    let files = folder.path().join("files");
-    download(&Lists::below(folder.path()), &["busybox-static"], &files);
+    let files = dir.path().join("files");
+    download(&Lists::below(dir.path()), &["busybox-static"], &files);
     let found = fs::read_dir(&files).unwrap().next();
-    let name = found.expect("it was downloaded").unwrap().file_name();
+    let name = found
+        .expect("the package was downloaded")
+        .unwrap()
+        .file_name();
     assert!(
         name.to_string_lossy().starts_with("busybox-static_"),
         "{name:?}"

@@ -32,21 +32,22 @@ scenario "speed" schema=1 {
 "#;
 
 /// Builds the plan's world, before power-on.
-pub fn world(compiled: &CompiledPlan, tape: &Tape, means: HostResources<'_>) -> World {
-    let store = ArtifactStore::open(ArtifactProgress::Silent).expect("there is a cache");
-    let images = node_images(&store, &compiled.plan, &compiled.origins).expect("it can be built");
-    cluster::world(&compiled.plan, &images, tape, means).expect("the cluster is possible")
+pub fn world(compiled: &CompiledPlan, tape: &Tape, resources: HostResources<'_>) -> World {
+    let store = ArtifactStore::open(ArtifactProgress::Silent).expect("open the artifact store");
+    let images =
+        node_images(&store, &compiled.plan, &compiled.origins).expect("build the node images");
+    cluster::world(&compiled.plan, &images, tape, resources).expect("build the world")
 }
 
-/// The plan of a scenario whose crates are those of `guests`.
+/// Compiles a scenario whose crate paths are relative to `guests/`.
 pub fn compiled(text: &str) -> CompiledPlan {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../guests");
-    let mut loaded = load_text(text, ScenarioSyntax::Kdl, "speed.kdl", &folder);
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../guests");
+    let mut loaded = load_text(text, ScenarioSyntax::Kdl, "speed.kdl", &dir);
     let files = HostFiles {
         kernels: Default::default(),
         presence_only: false,
     };
     compile_all(&mut loaded, &files)
         .pop()
-        .expect("the scenario is right")
+        .expect("the scenario is valid")
 }

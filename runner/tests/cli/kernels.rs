@@ -1,34 +1,35 @@
-//! Kernels from package archives that the tests make themselves: small packages with the layouts of
-//! several releases, in archives that a private configuration of apt names. Nothing is fetched.
+//! Debian kernels through apt. The tests publish small packages with the layouts of several Debian
+//! releases in a local archive, which a private apt configuration points to. Nothing is downloaded.
 
 use std::fs;
 use std::path::Path;
 use std::process::{Command, Output};
 
-use super::{World, assert_exit, stderr, stdout};
+use super::{TestDir, assert_exit, stderr, stdout};
 
-/// A machine with its own sources of packages.
-struct Machine {
-    world: World,
+/// A test host with a private apt configuration.
+struct AptHost {
+    dir: TestDir,
 }
 
-/// A package: its name, version, dependencies, and files, each of which has its path as content.
+/// A package's name, version, dependencies and files. Each file contains its own path and the
+/// version.
 struct Package<'a>(&'a str, &'a str, &'a str, &'a [&'a str]);
 
-impl Machine {
-    /// A machine whose only source is the suite `old` of an archive.
+impl AptHost {
+    /// Creates a host whose only apt source is the suite `old` of the local archive.
     fn new() -> Self {
-        let world = World::new();
+        let dir = TestDir::new();
         for part in [
             "etc/sources",
             "state/lists/partial",
             "state/auxfiles",
             "cache/archives/partial",
         ] {
-            fs::create_dir_all(world.path("apt").join(part)).unwrap();
+            fs::create_dir_all(dir.path("apt").join(part)).unwrap();
         }
-        let apt = world.path("apt").display().to_string();
-        fs::write(world.path("apt/status"), "").unwrap();
+        let apt = dir.path("apt").display().to_string();
+        fs::write(dir.path("apt/status"), "").unwrap();
         let config = format!(
             "Dir::State \"{apt}/state\";\nDir::State::status \"{apt}/status\";\n\
              Dir::Cache \"{apt}/cache\";\nDir::Etc::sourcelist \"/dev/null\";\n\
@@ -36,18 +37,18 @@ impl Machine {
              APT::Architecture \"amd64\";\nAPT::Architectures {{ \"amd64\"; }};\n\
              APT::Sandbox::User \"root\";\n"
         );
-        fs::write(world.path("apt.conf"), config).unwrap();
+        fs::write(dir.path("apt.conf"), config).unwrap();
         let source = format!(
             "deb [trusted=yes] copy:{} old main\n",
-            world.path("archive").display()
+            dir.path("archive").display()
         );
-        fs::write(world.path("apt/etc/sources/own.list"), source).unwrap();
-        Self { world }
+        fs::write(dir.path("apt/etc/sources/own.list"), source).unwrap();
+        Self { dir }
     }
 
     fn command(&self, args: &[&str]) -> Command {
-        let mut command = self.world.command(args);
-        command.env("APT_CONFIG", self.world.path("apt.conf"));
+        let mut command = self.dir.command(args);
+        command.env("APT_CONFIG", self.dir.path("apt.conf"));
         command
     }
 
@@ -55,27 +56,27 @@ impl Machine {
         self.command(args).output().unwrap()
     }
 
-    /// Has the lists of the machine know what the archive has now.
+    /// Runs `apt-get update`.
     fn update(&self) {
         let mut command = Command::new("apt-get");
         command
             .args(["-qq", "update"])
-            .env("APT_CONFIG", self.world.path("apt.conf"));
+            .env("APT_CONFIG", self.dir.path("apt.conf"));
         run(&mut command);
     }
 
-    /// Makes a suite of the archive of these packages.
+    /// Publishes `packages` as a suite of the local archive.
     fn publish(&self, suite: &str, packages: &[Package<'_>]) {
-        let archive = self.world.path("archive");
-        let folder = format!("dists/{suite}/main/binary-amd64");
-        fs::create_dir_all(archive.join(&folder)).unwrap();
+        let archive = self.dir.path("archive");
+        let dir = format!("dists/{suite}/main/binary-amd64");
+        fs::create_dir_all(archive.join(&dir)).unwrap();
         fs::create_dir_all(archive.join("pool")).unwrap();
         let mut index = String::new();
         for package in packages {
             index += &self.package(package, &archive);
         }
-        fs::write(archive.join(&folder).join("Packages"), &index).unwrap();
-        let hash = sha256(&archive.join(&folder).join("Packages"));
+        fs::write(archive.join(&dir).join("Packages"), &index).unwrap();
+        let hash = sha256(&archive.join(&dir).join("Packages"));
         let release = format!(
             "Origin: Debian\nLabel: Debian\nSuite: {suite}\nCodename: {suite}\n\
              Date: Thu, 01 Jan 2026 00:00:00 UTC\nArchitectures: amd64\nComponents: main\n\
@@ -117,7 +118,7 @@ impl Machine {
         stanza
     }
 
-    /// What the cache has for a name: version, content, and the files of its modules.
+    /// Returns the version, image content and module files of the cached kernel `name`.
     fn built(&self, name: &str) -> (String, String, Vec<String>) {
         let output = self.run(&["artifact", "list", "--json"]);
         let rows: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
@@ -136,8 +137,8 @@ impl Machine {
         let modules = Path::new(&text("modules")).join("lib/modules");
         let mut files = Vec::new();
         let mut pending = vec![modules.clone()];
-        while let Some(folder) = pending.pop() {
-            for entry in fs::read_dir(folder).unwrap() {
+        while let Some(dir) = pending.pop() {
+            for entry in fs::read_dir(dir).unwrap() {
                 let path = entry.unwrap().path();
                 match path.is_dir() {
                     true => pending.push(path),
@@ -164,13 +165,13 @@ fn sha256(path: &Path) -> String {
     stdout(&output).split(' ').next().unwrap().to_owned()
 }
 
-/// The packages of a kernel: names, version, dependencies and files.
+/// The packages of a kernel, each as name, version, dependencies and files.
 type Kernel<'a> = Vec<(String, &'a str, String, Vec<String>)>;
 
 const META: &str = "linux-image-cloud-amd64";
 
-/// A kernel in one package, as until Debian 13, with the package that depends on it.
-fn whole<'a>(abi: &str, version: &'a str) -> Kernel<'a> {
+/// A kernel in one package plus its metapackage, as up to Debian 13.
+fn single_package<'a>(abi: &str, version: &'a str) -> Kernel<'a> {
     let name = format!("linux-image-{abi}-cloud-amd64");
     let release = format!("{abi}-cloud-amd64");
     let files = vec![
@@ -193,10 +194,10 @@ fn whole<'a>(abi: &str, version: &'a str) -> Kernel<'a> {
     ]
 }
 
-/// A kernel in parts, as since then.
-fn parted<'a>(abi: &str, version: &'a str) -> Kernel<'a> {
+/// A kernel split into binary, modules and base packages, as after Debian 13.
+fn split_packages<'a>(abi: &str, version: &'a str) -> Kernel<'a> {
     let kind = format!("{abi}-cloud-amd64");
-    let folder = format!("usr/lib/modules/{kind}");
+    let dir = format!("usr/lib/modules/{kind}");
     let base = format!("linux-base-{kind} (= {version})");
     vec![
         (
@@ -224,24 +225,24 @@ fn parted<'a>(abi: &str, version: &'a str) -> Kernel<'a> {
             format!("linux-binary-{kind}"),
             version,
             base.clone(),
-            vec![format!("{folder}/vmlinuz")],
+            vec![format!("{dir}/vmlinuz")],
         ),
         (
             format!("linux-modules-{kind}"),
             version,
             format!("kmod, {base}"),
-            vec![format!("{folder}/kernel/a.ko.xz")],
+            vec![format!("{dir}/kernel/a.ko.xz")],
         ),
         (
             format!("linux-base-{kind}"),
             version,
             String::new(),
-            vec![format!("{folder}/modules.builtin")],
+            vec![format!("{dir}/modules.builtin")],
         ),
     ]
 }
 
-impl Machine {
+impl AptHost {
     fn publish_all(&self, suite: &str, kernels: &[Kernel<'_>]) {
         let packages: Vec<_> = kernels.iter().flatten().collect();
         let files: Vec<Vec<&str>> = packages
@@ -264,20 +265,20 @@ impl Machine {
 
 #[test]
 fn a_kernel_is_taken_from_whichever_packages_have_it() {
-    let machine = Machine::new();
-    machine.publish_all("old", &[whole("6.1.0-9", "6.1.9-1")]);
-    machine.publish_all("new", &[parted("7.2.1+deb14", "7.2.1-1")]);
-    // The machine's own lists are empty, so that they are fetched.
-    machine.build("debian");
+    let host = AptHost::new();
+    host.publish_all("old", &[single_package("6.1.0-9", "6.1.9-1")]);
+    host.publish_all("new", &[split_packages("7.2.1+deb14", "7.2.1-1")]);
+    // The host's package lists are empty, so chaosrun has to fetch its own.
+    host.build("debian");
     let release = "6.1.0-9-cloud-amd64";
     let expected = (
         "6.1.9-1".to_owned(),
         format!("boot/vmlinuz-{release} of 6.1.9-1"),
         vec![format!("{release}/kernel/a.ko")],
     );
-    assert_eq!(machine.built("debian"), expected);
+    assert_eq!(host.built("debian"), expected);
 
-    machine.build("debian:suite=new");
+    host.build("debian:suite=new");
     let release = "7.2.1+deb14-cloud-amd64";
     let expected = (
         "7.2.1-1".to_owned(),
@@ -287,47 +288,52 @@ fn a_kernel_is_taken_from_whichever_packages_have_it() {
             format!("{release}/modules.builtin"),
         ],
     );
-    assert_eq!(machine.built("debian:suite=new"), expected);
+    assert_eq!(host.built("debian:suite=new"), expected);
 }
 
 #[test]
-fn the_newest_kernel_of_a_version_is_taken_and_newer_ones_are_told() {
-    let machine = Machine::new();
-    let kernels = || vec![whole("6.1.0-9", "6.1.9-1"), whole("6.1.0-10", "6.1.10-1")];
-    machine.publish_all("old", &kernels());
-    machine.update();
-    machine.build("debian:version=6.1.9*");
-    machine.build("debian");
-    assert_eq!(machine.built("debian:version=6.1.9*").0, "6.1.9-1");
-    assert_eq!(machine.built("debian").0, "6.1.10-1");
-    let list = |machine: &Machine| stdout(&machine.run(&["artifact", "list"]));
-    assert!(!list(&machine).contains("is newer"), "{}", list(&machine));
+fn the_newest_matching_kernel_is_used_and_updates_are_listed() {
+    let host = AptHost::new();
+    let kernels = || {
+        vec![
+            single_package("6.1.0-9", "6.1.9-1"),
+            single_package("6.1.0-10", "6.1.10-1"),
+        ]
+    };
+    host.publish_all("old", &kernels());
+    host.update();
+    host.build("debian:version=6.1.9*");
+    host.build("debian");
+    assert_eq!(host.built("debian:version=6.1.9*").0, "6.1.9-1");
+    assert_eq!(host.built("debian").0, "6.1.10-1");
+    let list = |host: &AptHost| stdout(&host.run(&["artifact", "list"]));
+    assert!(!list(&host).contains("is available"), "{}", list(&host));
 
-    // Nothing is fetched to find out; what the lists know is told.
-    machine.publish_all(
+    // `artifact list` fetches nothing: it reports an update only once the host's lists have it.
+    host.publish_all(
         "old",
-        &[kernels(), vec![whole("6.1.0-11", "6.1.11-1")]].concat(),
+        &[kernels(), vec![single_package("6.1.0-11", "6.1.11-1")]].concat(),
     );
-    assert!(!list(&machine).contains("is newer"), "{}", list(&machine));
-    machine.update();
-    let told = list(&machine);
+    assert!(!list(&host).contains("is available"), "{}", list(&host));
+    host.update();
+    let listing = list(&host);
     assert!(
-        told.contains("6.1.11-1 is newer: chaosrun artifact build debian\n"),
-        "{told}"
+        listing.contains("6.1.11-1 is available: chaosrun artifact build debian\n"),
+        "{listing}"
     );
-    assert_eq!(told.matches("is newer").count(), 1, "{told}");
-    machine.build("debian");
-    assert!(!list(&machine).contains("is newer"), "{}", list(&machine));
+    assert_eq!(listing.matches("is available").count(), 1, "{listing}");
+    host.build("debian");
+    assert!(!list(&host).contains("is available"), "{}", list(&host));
 }
 
 #[test]
-fn what_the_archive_lacks_is_said() {
-    let machine = Machine::new();
-    let mut parts = parted("7.2.1", "7.2.1-1");
+fn missing_versions_packages_and_suites_are_reported() {
+    let host = AptHost::new();
+    let mut parts = split_packages("7.2.1", "7.2.1-1");
     parts.retain(|package| !package.0.starts_with("linux-modules-"));
-    machine.publish_all("old", &[whole("6.1.0-9", "6.1.9-1")]);
-    machine.publish_all("new", &[parts]);
-    machine.publish_all(
+    host.publish_all("old", &[single_package("6.1.0-9", "6.1.9-1")]);
+    host.publish_all("new", &[parts]);
+    host.publish_all(
         "broken",
         &[vec![
             (
@@ -344,7 +350,7 @@ fn what_the_archive_lacks_is_said() {
             ),
         ]],
     );
-    for (name, said) in [
+    for (name, expected) in [
         ("debian:version=6.2*", &["no_version", "6.1.9-1"][..]),
         (
             "debian:package=linux-image-none",
@@ -360,37 +366,37 @@ fn what_the_archive_lacks_is_said() {
         ),
         ("debian:suite=broken", &["bad_package", "neither boot/"]),
     ] {
-        let output = machine.run(&["artifact", "build", name]);
-        assert_exit(&output, 69, said);
+        let output = host.run(&["artifact", "build", name]);
+        assert_exit(&output, 69, expected);
     }
-    for (name, said) in [
+    for (name, expected) in [
         ("debian:colour=red", &["bad_choice", "`suite`"][..]),
         ("debian:suite=", &["bad_choice", "trixie"]),
     ] {
-        let output = machine.run(&["boot", name]);
-        assert_exit(&output, 2, said);
+        let output = host.run(&["boot", name]);
+        assert_exit(&output, 2, expected);
     }
-    let output = machine.run(&["artifact", "list"]);
+    let output = host.run(&["artifact", "list"]);
     assert!(!stdout(&output).contains("debian:"), "{}", stdout(&output));
 }
 
 #[test]
-fn a_plan_has_the_kernel_that_is_chosen_and_by_its_content_once_it_is_there() {
-    let machine = Machine::new();
-    machine.publish_all("old", &[whole("6.1.0-9", "6.1.9-1")]);
-    machine.publish_all("new", &[parted("7.2.1", "7.2.1-1")]);
+fn a_plan_identifies_a_kernel_by_recipe_until_built_and_then_by_content() {
+    let host = AptHost::new();
+    host.publish_all("old", &[single_package("6.1.0-9", "6.1.9-1")]);
+    host.publish_all("new", &[split_packages("7.2.1", "7.2.1-1")]);
     let text = "scenario \"s\" schema=1 {\n node \"n1\" { kernel \"debian\" suite=\"new\" }\n \
                 node \"n2\" { kernel \"debian\" }\n \
                 node \"n3\" { kernel \"debian:suite=new\" }\n run duration=\"1s\"\n}\n";
-    fs::write(machine.world.path("s.kdl"), text).unwrap();
+    fs::write(host.dir.path("s.kdl"), text).unwrap();
     let kernels = || {
-        let output = machine.run(&["plan", "s.kdl", "--json"]);
+        let output = host.run(&["plan", "s.kdl", "--json"]);
         let plans: serde_json::Value = serde_json::from_slice(&output.stdout)
             .unwrap_or_else(|error| panic!("{error}: {} {}", stdout(&output), stderr(&output)));
         let plan = if plans.is_array() { &plans[0] } else { &plans };
         let plan = plan.get("plan").unwrap_or(plan);
         let [new, old, again] = [0, 1, 2].map(|node| plan["nodes"][node]["kernel"].clone());
-        assert_eq!(new, again, "the name in one word is the same");
+        assert_eq!(new, again, "both spellings select the same kernel");
         [new, old]
     };
     let [new, old] = kernels();
@@ -400,8 +406,8 @@ fn a_plan_has_the_kernel_that_is_chosen_and_by_its_content_once_it_is_there() {
     assert_eq!(new["image"]["by"], "recipe");
     assert_eq!(new["image"]["name"], "debian:suite=new");
     assert_ne!(new["image"]["blake3"], old["image"]["blake3"]);
-    machine.build("debian:suite=new");
-    machine.build("debian");
+    host.build("debian:suite=new");
+    host.build("debian");
     let [new, old] = kernels();
     assert_eq!(new["image"]["by"], "content");
     assert_ne!(new["image"]["blake3"], old["image"]["blake3"]);

@@ -1,5 +1,5 @@
-//! `chaosrun doctor` and the KVM engine as users see them. What needs a KVM says so where there is none,
-//! and checks nothing.
+//! `chaosrun doctor` and the KVM engine on the command line. On a host without KVM, the tests that
+//! need it print `NOT CHECKED` and pass.
 
 use std::io::Write;
 
@@ -7,8 +7,8 @@ use serde_json::Value;
 
 use super::*;
 
-/// Says past the harness, which shows nothing of tests that pass, that a test checks nothing and why.
-/// Where `CHAOSRUN_REQUIRE_KVM` is set, that is a failure.
+/// Reports that the test was skipped, bypassing the output capture that hides passing tests. Fails
+/// instead if `CHAOSRUN_REQUIRE_KVM` is set.
 fn not_checked(why: &str) {
     let required = std::env::var_os("CHAOSRUN_REQUIRE_KVM").is_some();
     assert!(!required, "KVM is required here: {why}");
@@ -17,14 +17,14 @@ fn not_checked(why: &str) {
     let _ = writeln!(std::io::stderr(), "NOT CHECKED: {name}: {why}");
 }
 
-/// What the doctor says.
-fn doctor(world: &World) -> Value {
-    let output = world.run(&["doctor", "--json"]);
+/// Returns the output of `chaosrun doctor --json`.
+fn doctor(dir: &TestDir) -> Value {
+    let output = dir.run(&["doctor", "--json"]);
     assert_exit(&output, 0, &[]);
     serde_json::from_str(&stdout(&output)).unwrap()
 }
 
-/// Whether guests without an operating system run on this host's KVM.
+/// Whether bare-metal guests run on this host's KVM. If not, reports the test as skipped.
 fn has_kvm(report: &Value) -> bool {
     let runs = report["runs_bare"].as_bool().unwrap();
     if !runs {
@@ -34,15 +34,18 @@ fn has_kvm(report: &Value) -> bool {
             .take(3)
             .map(|finding| format!("{}: {}", finding["probe"], finding["measured"]))
             .collect();
-        not_checked(&format!("KVM runs no guest here: {}", why.join("; ")));
+        not_checked(&format!(
+            "KVM cannot run any guest here: {}",
+            why.join("; ")
+        ));
     }
     runs
 }
 
 #[test]
-fn the_doctor_has_a_finding_for_each_probe_and_makes_a_choice_that_fits() {
-    let world = World::new();
-    let report = doctor(&world);
+fn doctor_reports_every_probe_and_selects_a_matching_engine() {
+    let dir = TestDir::new();
+    let report = doctor(&dir);
     let findings = report["findings"].as_array().unwrap();
     for finding in findings {
         for key in ["probe", "subject", "verdict", "measured", "means"] {
@@ -58,20 +61,20 @@ fn the_doctor_has_a_finding_for_each_probe_and_makes_a_choice_that_fits() {
         report["auto"],
         if nothing_against { "kvm" } else { "exact" }
     );
-    let table = world.run(&["doctor"]);
+    let table = dir.run(&["doctor"]);
     assert_exit(&table, 0, &[]);
     assert!(stdout(&table).contains("`auto` chooses"));
 }
 
 #[test]
-fn a_probe_that_there_is_not_is_a_usage_error() {
-    let world = World::new();
-    let output = world.run(&["doctor", "--probe", "nonsense"]);
+fn an_unknown_probe_is_a_usage_error() {
+    let dir = TestDir::new();
+    let output = dir.run(&["doctor", "--probe", "nonsense"]);
     assert_exit(&output, 2, &["nonsense", "device, rdtsc"]);
 }
 
-/// One of the host's processors that is ours to use, which need not be the first.
-fn allowed_processor() -> String {
+/// Returns a host CPU in this process's affinity mask, which need not include CPU 0.
+fn allowed_cpu() -> String {
     let status = fs::read_to_string("/proc/self/status").unwrap();
     let mut lines = status.lines();
     let list = lines.find_map(|line| line.strip_prefix("Cpus_allowed_list:"));
@@ -80,22 +83,22 @@ fn allowed_processor() -> String {
 }
 
 #[test]
-fn a_bare_guest_prints_the_same_on_kvm_and_its_caveats_are_told() {
-    let world = World::new();
-    if !has_kvm(&doctor(&world)) {
+fn a_bare_guest_prints_the_same_on_kvm_and_caveats_are_reported() {
+    let dir = TestDir::new();
+    if !has_kvm(&doctor(&dir)) {
         return;
     }
-    let guest = world.guest(&[bare::print("hello\n"), bare::power_off()]);
-    let pin = allowed_processor();
-    let output = world.run(&["boot", guest, "--engine", "kvm", "--pin", &pin]);
+    let guest = dir.guest(&[bare::print("hello\n"), bare::power_off()]);
+    let pin = allowed_cpu();
+    let output = dir.run(&["boot", guest, "--engine", "kvm", "--pin", &pin]);
     assert_exit(&output, 0, &["powered off", "RDTSC"]);
     assert_eq!(stdout(&output), "hello\n");
-    let verified = world.run(&["verify", guest, "--engine", "kvm", "-n", "3"]);
+    let verified = dir.run(&["verify", guest, "--engine", "kvm", "-n", "3"]);
     assert_exit(&verified, 0, &[]);
 }
 
-/// Sets CR4.OSXSAVE and enables the YMM registers, which is a fault where there are none; but some hosts
-/// look at their own processor for that and not at the guest's.
+/// Sets CR4.OSXSAVE and enables the YMM registers. This faults on a CPU without AVX, although some
+/// KVM hosts check the host's CPU instead of the guest's CPUID.
 const ENABLE_YMM: [u8; 23] = [
     0x0f, 0x20, 0xe0, // mov rax, cr4
     0x48, 0x0f, 0xba, 0xe8, 18, // bts rax, 18
@@ -106,31 +109,31 @@ const ENABLE_YMM: [u8; 23] = [
 ];
 
 #[test]
-fn avx2_is_there_by_default_and_on_kvm_on_request() {
-    let world = World::new();
-    let guest = world.guest(&[
+fn avx2_is_on_by_default_and_opt_in_on_kvm() {
+    let dir = TestDir::new();
+    let guest = dir.guest(&[
         ENABLE_YMM.to_vec(),
         bare::print("enabled\n"),
         bare::power_off(),
     ]);
-    let exact = world.run(&["boot", guest, "--engine", "exact"]);
+    let exact = dir.run(&["boot", guest, "--engine", "exact"]);
     assert_exit(&exact, 0, &["powered off"]);
     assert_eq!(stdout(&exact), "enabled\n");
-    let without = world.run(&["boot", guest, "--avx2=false"]);
-    assert_eq!(stdout(&without), "", "XSETBV refuses it");
-    let report = doctor(&world);
+    let without = dir.run(&["boot", guest, "--avx2=false"]);
+    assert_eq!(stdout(&without), "", "XSETBV should fault");
+    let report = doctor(&dir);
     if !has_kvm(&report) {
         return;
     }
     let on_kvm = ["boot", guest, "--engine", "kvm"];
-    let output = world.run(&[&on_kvm[..], &["--avx2"]].concat());
+    let output = dir.run(&[&on_kvm[..], &["--avx2"]].concat());
     let findings = report["findings"].as_array().unwrap();
     let finding = findings.iter().find(|finding| finding["probe"] == "avx2");
     if finding.unwrap()["verdict"] == "good" {
         assert_exit(&output, 0, &["powered off"]);
         assert_eq!(stdout(&output), "enabled\n");
         let verify = ["verify", guest, "--engine", "kvm", "--avx2", "-n", "3"];
-        assert_exit(&world.run(&verify), 0, &[]);
+        assert_exit(&dir.run(&verify), 0, &[]);
     } else {
         assert_exit(&output, 69, &["lacks AVX2"]);
     }
@@ -138,76 +141,78 @@ fn avx2_is_there_by_default_and_on_kvm_on_request() {
 
 #[test]
 fn a_guest_that_never_exits_is_nondeterminism_unless_that_is_allowed() {
-    let world = World::new();
-    if !has_kvm(&doctor(&world)) {
+    let dir = TestDir::new();
+    if !has_kvm(&doctor(&dir)) {
         return;
     }
-    let guest = world.guest(&[bare::spin()]);
+    let guest = dir.guest(&[bare::spin()]);
     let boot = ["boot", guest, "--engine", "kvm", "--for", "50ms"];
-    let refused = world.run(&[&boot[..], &["--patience", "20"]].concat());
+    let refused = dir.run(&[&boot[..], &["--patience", "20"]].concat());
     assert_exit(
         &refused,
         6,
         &["not deterministic", "0x1000000", "--allow-nondeterminism"],
     );
-    let allowed = world.run(&[&boot[..], &["--allow-nondeterminism"]].concat());
-    assert_exit(&allowed, 0, &["time is up", "stopped"]);
+    let allowed = dir.run(&[&boot[..], &["--allow-nondeterminism"]].concat());
+    assert_exit(&allowed, 0, &["time limit reached", "stopped"]);
 }
 
 #[test]
-fn linux_is_refused_in_one_message_where_it_does_not_run() {
-    let world = World::new();
-    let report = doctor(&world);
+fn linux_is_refused_where_kvm_cannot_run_it() {
+    let dir = TestDir::new();
+    let report = doctor(&dir);
     if report["runs_linux"] == true {
         not_checked("this host's KVM runs Linux");
         return;
     }
-    let guest = world.guest(&[bare::power_off(), b"Linux version 6.12".to_vec()]);
-    let output = world.run(&["boot", guest, "--engine", "kvm"]);
+    let guest = dir.guest(&[bare::power_off(), b"Linux version 6.12".to_vec()]);
+    let output = dir.run(&["boot", guest, "--engine", "kvm"]);
     assert_exit(&output, 69, &["cannot run Linux", "--engine exact"]);
     assert_eq!(stdout(&output), "");
 }
 
 #[test]
-fn a_processor_that_there_is_not_can_not_be_bound_to() {
-    let world = World::new();
-    let guest = world.guest(&[bare::power_off()]);
+fn pinning_to_a_missing_cpu_is_a_usage_error() {
+    let dir = TestDir::new();
+    let guest = dir.guest(&[bare::power_off()]);
     for cpu in ["1023", "99999"] {
         assert_exit(
-            &world.run(&["boot", guest, "--pin", cpu]),
+            &dir.run(&["boot", guest, "--pin", cpu]),
             2,
-            &["cannot bind"],
+            &["cannot pin to host CPU"],
         );
     }
 }
 
 #[test]
-fn nodes_are_bound_to_processors_without_effect_on_the_result_and_only_to_those_there_are() {
-    let world = World::new();
-    world.guest(&[bare::print("hello\n"), bare::spin()]);
-    let file = cluster(&world);
+fn pinning_nodes_does_not_change_the_result_and_needs_existing_cpus() {
+    let dir = TestDir::new();
+    dir.guest(&[bare::print("hello\n"), bare::spin()]);
+    let file = cluster(&dir);
     let hash = |settings: &str| {
         let scenario = CLUSTER.replace("\"kvm\"", "\"exact\"");
         let scenario = scenario.replace("memory \"32MiB\"", settings);
-        fs::write(world.path(file), scenario).unwrap();
-        assert_exit(&world.run(&[file, "--out", "out"]), 0, &[]);
-        let hash = &report(&world)["run"]["state_hash"];
-        hash.as_str().expect("there is one").to_owned()
+        fs::write(dir.path(file), scenario).unwrap();
+        assert_exit(&dir.run(&[file, "--out", "out"]), 0, &[]);
+        let hash = &report(&dir)["run"]["state_hash"];
+        hash.as_str()
+            .expect("the report has a state hash")
+            .to_owned()
     };
     let free = hash("memory \"32MiB\"; speed 10");
-    let own = allowed_processor();
+    let own = allowed_cpu();
     let bound = format!("memory \"32MiB\"; speed 10; pin {own}");
     assert_eq!(hash(&bound), free);
     assert_ne!(hash("memory \"48MiB\"; speed 10"), free);
     let missing = CLUSTER.replace("memory", &format!("pin {own} 4095; memory"));
-    fs::write(world.path(file), missing).unwrap();
+    fs::write(dir.path(file), missing).unwrap();
     for command in [vec![file], vec!["verify", file]] {
-        let output = world.run(&command);
-        assert_exit(&output, 69, &["`n1` of `bare`", "processor 4095"]);
+        let output = dir.run(&command);
+        assert_exit(&output, 69, &["`n1` of `bare`", "host CPU 4095"]);
     }
 }
 
-/// Two nodes on KVM that boot `./guest` and nothing else.
+/// Two KVM nodes that boot the bare-metal `./guest`.
 const CLUSTER: &str = r#"scenario "bare" schema=1 {
     engine "kvm"
     kernel path="guest"
@@ -218,53 +223,53 @@ const CLUSTER: &str = r#"scenario "bare" schema=1 {
     run duration="50ms"
 }"#;
 
-/// Writes the cluster's scenario beside a guest.
-fn cluster(world: &World) -> &'static str {
-    fs::write(world.path("empty"), "no archive").unwrap();
-    fs::write(world.path("bare.kdl"), CLUSTER).unwrap();
+/// Writes [`CLUSTER`] and its dummy initrd, and returns the scenario's file name.
+fn cluster(dir: &TestDir) -> &'static str {
+    fs::write(dir.path("empty"), "no archive").unwrap();
+    fs::write(dir.path("bare.kdl"), CLUSTER).unwrap();
     "bare.kdl"
 }
 
-fn report(world: &World) -> Value {
-    let text = fs::read_to_string(world.path("out/report.json")).unwrap();
+fn report(dir: &TestDir) -> Value {
+    let text = fs::read_to_string(dir.path("out/report.json")).unwrap();
     let document: Value = serde_json::from_str(&text).unwrap();
     document["reports"][0].clone()
 }
 
 #[test]
-fn a_plan_runs_on_kvm_and_its_report_says_what_the_engine_lets_through() {
-    let world = World::new();
-    if !has_kvm(&doctor(&world)) {
+fn a_plan_runs_on_kvm_and_its_report_lists_the_caveats() {
+    let dir = TestDir::new();
+    if !has_kvm(&doctor(&dir)) {
         return;
     }
-    world.guest(&[bare::print("hello\n"), bare::power_off()]);
-    let file = cluster(&world);
-    let output = world.run(&[file, "--out", "out", "--replay", "all"]);
+    dir.guest(&[bare::print("hello\n"), bare::power_off()]);
+    let file = cluster(&dir);
+    let output = dir.run(&[file, "--out", "out", "--replay", "all"]);
     assert_exit(&output, 0, &[]);
-    let report = report(&world);
+    let report = report(&dir);
     assert_eq!(report["run"]["engine"], "kvm");
     let caveats = report["run"]["caveats"].to_string();
     assert!(caveats.contains("n1, n2: RDTSC"), "{caveats}");
-    assert_exit(&world.run(&["verify", file, "-n", "3"]), 0, &[]);
+    assert_exit(&dir.run(&["verify", file, "-n", "3"]), 0, &[]);
 }
 
 #[test]
 fn a_plan_whose_guest_never_exits_is_nondeterminism_unless_that_is_allowed() {
-    let world = World::new();
-    if !has_kvm(&doctor(&world)) {
+    let dir = TestDir::new();
+    if !has_kvm(&doctor(&dir)) {
         return;
     }
-    world.guest(&[bare::print("hello\n"), bare::spin()]);
-    let file = cluster(&world);
+    dir.guest(&[bare::print("hello\n"), bare::spin()]);
+    let file = cluster(&dir);
     let run = [file, "--out", "out", "--replay", "none"];
-    let refused = world.run(&[&run[..], &["--patience", "20"]].concat());
+    let refused = dir.run(&[&run[..], &["--patience", "20"]].concat());
     assert_exit(&refused, 6, &[]);
-    let told = report(&world)["properties"].to_string();
-    assert!(told.contains("not deterministic"), "{told}");
-    assert!(told.contains("0x1000"), "{told}");
-    let allowed = world.run(&[&run[..], &["--allow-nondeterminism"]].concat());
+    let properties = report(&dir)["properties"].to_string();
+    assert!(properties.contains("not deterministic"), "{properties}");
+    assert!(properties.contains("0x1000"), "{properties}");
+    let allowed = dir.run(&[&run[..], &["--allow-nondeterminism"]].concat());
     assert_exit(&allowed, 0, &[]);
-    let caveats = report(&world)["run"]["caveats"].to_string();
+    let caveats = report(&dir)["run"]["caveats"].to_string();
     assert!(
         caveats.contains("this run is not deterministic"),
         "{caveats}"
@@ -272,35 +277,35 @@ fn a_plan_whose_guest_never_exits_is_nondeterminism_unless_that_is_allowed() {
 }
 
 #[test]
-fn a_plan_of_linux_on_kvm_is_refused_with_the_reason_where_it_does_not_run() {
-    let world = World::new();
-    let report = doctor(&world);
+fn a_linux_plan_is_refused_where_kvm_cannot_run_it() {
+    let dir = TestDir::new();
+    let report = doctor(&dir);
     if report["runs_linux"] == true {
         not_checked("this host's KVM runs Linux");
         return;
     }
-    // Where there is no KVM, or none that is ours to use, it runs nothing.
+    // If KVM is missing or not accessible, the message is a different one.
     let cannot = match report["runs_bare"].as_bool().unwrap() {
         true => "cannot run Linux",
         false => "cannot run any guest",
     };
-    world.guest(&[bare::power_off(), b"Linux version 6.12".to_vec()]);
-    let file = cluster(&world);
+    dir.guest(&[bare::power_off(), b"Linux version 6.12".to_vec()]);
+    let file = cluster(&dir);
     for command in [vec![file], vec!["verify", file]] {
-        let output = world.run(&command);
+        let output = dir.run(&command);
         assert_exit(&output, 69, &["`n1` of `bare`", cannot, "exact"]);
     }
 }
 
-/// Runs chaosrun where /dev is made by `script`, with `$CHAOSRUN` for the program. None if this host
-/// does not let us make one.
-fn elsewhere(world: &World, script: &str) -> Option<Output> {
+/// Runs `script` in private user and mount namespaces, where it can replace /dev; `$CHAOSRUN` is
+/// the binary. Returns `None` if the host does not allow such namespaces.
+fn run_with_private_dev(dir: &TestDir, script: &str) -> Option<Output> {
     let mut command = Command::new("unshare");
     command
         .args(["--user", "--map-root-user", "--mount", "sh", "-ec", script])
         .env("CHAOSRUN", env!("CARGO_BIN_EXE_chaosrun"))
-        .env("XDG_CACHE_HOME", world.path("cache"))
-        .current_dir(world.directory.path());
+        .env("XDG_CACHE_HOME", dir.path("cache"))
+        .current_dir(dir.directory.path());
     let able = Command::new("unshare")
         .args([
             "--user",
@@ -314,22 +319,22 @@ fn elsewhere(world: &World, script: &str) -> Option<Output> {
         ])
         .output();
     if !able.is_ok_and(|output| output.status.success()) {
-        not_checked("this host has no user namespaces for us");
+        not_checked("this host does not allow user namespaces");
         return None;
     }
     Some(command.output().unwrap())
 }
 
-/// An empty /dev with nothing in it but what a program cannot do without.
+/// Shell commands that replace /dev with one that contains only /dev/null.
 const WITHOUT_KVM: &str = "touch null; mount --bind /dev/null null; mount -t tmpfs none /dev; \
                            touch /dev/null; mount --bind null /dev/null; ";
 
 #[test]
-fn without_kvm_the_doctor_says_so_and_what_asks_for_it_is_refused() {
-    let world = World::new();
-    world.guest(&[bare::print("hello\n"), bare::power_off()]);
-    let file = cluster(&world);
-    let run = |rest: &str| elsewhere(&world, &format!("{WITHOUT_KVM} $CHAOSRUN {rest}"));
+fn without_kvm_doctor_reports_it_and_the_kvm_engine_is_refused() {
+    let dir = TestDir::new();
+    dir.guest(&[bare::print("hello\n"), bare::power_off()]);
+    let file = cluster(&dir);
+    let run = |rest: &str| run_with_private_dev(&dir, &format!("{WITHOUT_KVM} $CHAOSRUN {rest}"));
     let Some(output) = run("doctor --json") else {
         return;
     };
@@ -343,59 +348,63 @@ fn without_kvm_the_doctor_says_so_and_what_asks_for_it_is_refused() {
     let table = run("doctor").unwrap();
     assert_exit(&table, 0, &[]);
     assert!(
-        stdout(&table).contains("there is no /dev/kvm"),
+        stdout(&table).contains("/dev/kvm does not exist"),
         "{}",
         stdout(&table)
     );
     let boot = run("boot ./guest --engine kvm").unwrap();
-    assert_exit(&boot, 69, &["there is no /dev/kvm"]);
+    assert_exit(&boot, 69, &["/dev/kvm does not exist"]);
     assert_exit(
         &run("boot ./guest --engine auto").unwrap(),
         0,
         &["powered off"],
     );
     let plan = run(file).unwrap();
-    assert_exit(&plan, 69, &["cannot run any guest", "there is no /dev/kvm"]);
+    assert_exit(
+        &plan,
+        69,
+        &["cannot run any guest", "/dev/kvm does not exist"],
+    );
 }
 
 #[test]
 fn a_device_that_is_not_kvm_and_a_host_without_devices_do_not_confuse_the_doctor() {
-    let world = World::new();
+    let dir = TestDir::new();
     let lying = "touch kvm; mount --bind /dev/null kvm; mount -t tmpfs none /dev; \
                  touch /dev/null /dev/kvm; mount --bind kvm /dev/null; mount --bind kvm /dev/kvm; \
                  $CHAOSRUN doctor --json";
-    for (script, said) in [
-        (lying, "does not speak KVM's interface"),
+    for (script, expected) in [
+        (lying, "reports KVM API version"),
         (
             "mount -t tmpfs none /dev; $CHAOSRUN doctor --json",
-            "can't be started",
+            "cannot start the probe",
         ),
     ] {
-        let Some(output) = elsewhere(&world, script) else {
+        let Some(output) = run_with_private_dev(&dir, script) else {
             return;
         };
         assert_exit(&output, 0, &[]);
         let report: Value = serde_json::from_str(&stdout(&output)).unwrap();
         assert_eq!(report["auto"], "exact");
         let measured = report["findings"][0]["measured"].as_str().unwrap();
-        assert!(measured.contains(said), "{measured}");
+        assert!(measured.contains(expected), "{measured}");
     }
 }
 
 #[test]
-fn two_at_once_do_not_disturb_each_other() {
-    let world = World::new();
-    if !has_kvm(&doctor(&world)) {
+fn concurrent_kvm_processes_do_not_interfere() {
+    let dir = TestDir::new();
+    if !has_kvm(&doctor(&dir)) {
         return;
     }
-    let guest = world.guest(&[bare::print(&"hello\n".repeat(200)), bare::power_off()]);
+    let guest = dir.guest(&[bare::print(&"hello\n".repeat(200)), bare::power_off()]);
     let spawn = |args: &[&str]| {
-        let mut command = world.command(args);
+        let mut command = dir.command(args);
         command.stdout(Stdio::piped()).stderr(Stdio::piped());
         command.spawn().unwrap()
     };
     let boot = ["boot", guest, "--engine", "kvm"];
-    let alone = world.run(&boot);
+    let alone = dir.run(&boot);
     let doctors = [spawn(&["doctor", "--json"]), spawn(&["doctor", "--json"])];
     let guests: Vec<_> = (0..4).map(|_| spawn(&boot)).collect();
     let hash = |output: &Output| {

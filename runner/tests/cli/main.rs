@@ -1,4 +1,4 @@
-//! The program as its users and their scripts see it: what it prints where, and how it exits.
+//! Command-line tests of the `chaosrun` binary: what it prints on which stream, and its exit codes.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read};
@@ -8,19 +8,19 @@ use std::process::{Command, Output, Stdio};
 use tempfile::TempDir;
 
 mod bare;
-mod kept;
 mod kernels;
 mod kvm;
+mod machine_snapshots;
 mod mirrors;
 mod released;
 mod signed_archive;
 
-/// A directory for a test, with a cache of its own.
-struct World {
+/// A temporary working directory with its own chaosrun cache.
+struct TestDir {
     directory: TempDir,
 }
 
-impl World {
+impl TestDir {
     fn new() -> Self {
         Self {
             directory: tempfile::tempdir().unwrap(),
@@ -31,7 +31,7 @@ impl World {
         self.directory.path().join(name)
     }
 
-    /// Writes a program without an operating system and returns its name.
+    /// Writes a bare-metal guest and returns its relative path.
     fn guest(&self, parts: &[Vec<u8>]) -> &'static str {
         fs::write(self.path("guest"), bare::elf(&parts.concat())).unwrap();
         "./guest"
@@ -55,7 +55,7 @@ fn stdout(output: &Output) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-/// What was printed on stderr, with the line breaks that fit it to a terminal undone.
+/// Returns stderr with the line wrapping of error reports undone.
 fn stderr(output: &Output) -> String {
     let text = String::from_utf8_lossy(&output.stderr).into_owned();
     text.replace('│', " ")
@@ -65,19 +65,19 @@ fn stderr(output: &Output) -> String {
 }
 
 #[track_caller]
-fn assert_exit(output: &Output, code: i32, said: &[&str]) {
+fn assert_exit(output: &Output, code: i32, expected: &[&str]) {
     let text = stderr(output);
     assert_eq!(output.status.code(), Some(code), "{text}");
-    for said in said {
-        assert!(text.contains(said), "`{said}` is not in: {text}");
+    for expected in expected {
+        assert!(text.contains(expected), "`{expected}` is not in: {text}");
     }
 }
 
 #[test]
-fn a_guest_that_powers_off_has_its_console_on_stdout_and_the_numbers_on_stderr() {
-    let world = World::new();
-    let guest = world.guest(&[bare::print("hello\n"), bare::power_off()]);
-    let output = world.run(&["boot", guest]);
+fn boot_prints_the_console_on_stdout_and_the_summary_on_stderr() {
+    let dir = TestDir::new();
+    let guest = dir.guest(&[bare::print("hello\n"), bare::power_off()]);
+    let output = dir.run(&["boot", guest]);
     assert_exit(
         &output,
         0,
@@ -88,14 +88,14 @@ fn a_guest_that_powers_off_has_its_console_on_stdout_and_the_numbers_on_stderr()
 
 #[test]
 fn a_loop_with_interrupts_off_ends_when_the_time_is_up() {
-    let world = World::new();
-    let guest = world.guest(&[bare::spin()]);
-    let output = world.run(&["boot", guest, "--for", "3ms"]);
+    let dir = TestDir::new();
+    let guest = dir.guest(&[bare::spin()]);
+    let output = dir.run(&["boot", guest, "--for", "3ms"]);
     assert_exit(
         &output,
         0,
         &[
-            "time is up",
+            "time limit reached",
             "virtual time 0.003000000 s",
             "3000000 instructions",
         ],
@@ -104,33 +104,37 @@ fn a_loop_with_interrupts_off_ends_when_the_time_is_up() {
 
 #[test]
 fn until_ends_the_run_and_its_absence_is_a_failure() {
-    let world = World::new();
-    let guest = world.guest(&[bare::print("ready\n"), bare::spin()]);
-    let found = world.run(&["boot", guest, "--until", "ready", "--for", "50ms"]);
+    let dir = TestDir::new();
+    let guest = dir.guest(&[bare::print("ready\n"), bare::spin()]);
+    let found = dir.run(&["boot", guest, "--until", "ready", "--for", "50ms"]);
     assert_exit(&found, 0, &["the text was found"]);
-    let missing = world.run(&["boot", guest, "--until", "steady", "--for", "50ms"]);
-    assert_exit(&missing, 1, &["not_found", "`steady`", "the time is up"]);
+    let missing = dir.run(&["boot", guest, "--until", "steady", "--for", "50ms"]);
+    assert_exit(
+        &missing,
+        1,
+        &["not_found", "`steady`", "time limit reached"],
+    );
 }
 
 #[test]
 fn a_triple_fault_a_final_halt_and_a_destroyed_machine_are_failures_of_the_guest() {
-    for (code, said) in [
+    for (code, expected) in [
         (bare::jump_into_nowhere(), "triple fault"),
         (bare::halt(), "halted"),
         (bare::write_everywhere(), "triple fault"),
     ] {
-        let world = World::new();
-        let guest = world.guest(&[code]);
-        let output = world.run(&["boot", guest, "--for", "10s"]);
-        assert_exit(&output, 1, &["guest_died", said]);
+        let dir = TestDir::new();
+        let guest = dir.guest(&[code]);
+        let output = dir.run(&["boot", guest, "--for", "10s"]);
+        assert_exit(&output, 1, &["guest_died", expected]);
     }
 }
 
 #[test]
 fn equal_runs_are_verified() {
-    let world = World::new();
-    let guest = world.guest(&[bare::print("x"), bare::spin()]);
-    let output = world.run(&[
+    let dir = TestDir::new();
+    let guest = dir.guest(&[bare::print("x"), bare::spin()]);
+    let output = dir.run(&[
         "verify",
         guest,
         "-n",
@@ -148,19 +152,15 @@ fn equal_runs_are_verified() {
 
 #[test]
 fn one_run_cannot_be_compared_with_itself() {
-    let world = World::new();
-    let guest = world.guest(&[bare::power_off()]);
-    assert_exit(
-        &world.run(&["verify", guest, "-n", "1"]),
-        2,
-        &["1 is not in"],
-    );
+    let dir = TestDir::new();
+    let guest = dir.guest(&[bare::power_off()]);
+    assert_exit(&dir.run(&["verify", guest, "-n", "1"]), 2, &["1 is not in"]);
 }
 
 #[test]
-fn what_would_have_no_effect_on_what_is_verified_is_refused() {
-    let world = World::new();
-    let guest = world.guest(&[bare::power_off()]);
+fn verify_refuses_options_that_do_not_apply_to_its_input() {
+    let dir = TestDir::new();
+    let guest = dir.guest(&[bare::power_off()]);
     let options = [
         ["--memory", "64MiB"],
         ["--vcpus", "2"],
@@ -168,40 +168,40 @@ fn what_would_have_no_effect_on_what_is_verified_is_refused() {
         ["--engine", "exact"],
     ];
     for option in options {
-        let output = world.run(&["verify", "raft.kdl", option[0], option[1]]);
-        assert_exit(&output, 2, &[option[0], "is for a single machine"]);
+        let output = dir.run(&["verify", "raft.kdl", option[0], option[1]]);
+        assert_exit(&output, 2, &[option[0], "applies only to a kernel"]);
     }
-    let output = world.run(&["verify", "raft.toml", "initrd.img"]);
-    assert_exit(&output, 2, &["[INITRD]", "is for a single machine"]);
-    let output = world.run(&["verify", guest, "--jobs", "2"]);
-    assert_exit(&output, 2, &["--jobs", "is for a scenario"]);
-    // There is no such file, which is all that is wrong with this.
+    let output = dir.run(&["verify", "raft.toml", "initrd.img"]);
+    assert_exit(&output, 2, &["[INITRD]", "applies only to a kernel"]);
+    let output = dir.run(&["verify", guest, "--jobs", "2"]);
+    assert_exit(&output, 2, &["--jobs", "applies only to a scenario"]);
+    // These options apply to scenarios, so the only error is the missing file.
     let suited = ["--seed", "3", "-n", "2", "--jobs", "1", "--interpret"];
-    let output = world.run(&[&["verify", "raft.kdl"], &suited[..]].concat());
+    let output = dir.run(&[&["verify", "raft.kdl"], &suited[..]].concat());
     assert_exit(&output, 3, &["raft.kdl"]);
 }
 
 #[test]
 fn logs_are_dumped_counted_and_compared() {
-    let world = World::new();
+    let dir = TestDir::new();
     let boot = |letter: &str, log: &str| {
-        let guest = world.guest(&[bare::print(letter), bare::power_off()]);
-        assert_exit(&world.run(&["boot", guest, "--dlog", log]), 0, &[]);
+        let guest = dir.guest(&[bare::print(letter), bare::power_off()]);
+        assert_exit(&dir.run(&["boot", guest, "--dlog", log]), 0, &[]);
     };
     boot("a", "a.dlog");
     boot("a", "again.dlog");
     boot("b", "b.dlog");
 
-    let dump = stdout(&world.run(&["dlog", "dump", "a.dlog"]));
+    let dump = stdout(&dir.run(&["dlog", "dump", "a.dlog"]));
     assert!(dump.contains("0x3f8/1 <- 0x61"), "{dump}");
-    let stats = stdout(&world.run(&["dlog", "stats", "a.dlog"]));
+    let stats = stdout(&dir.run(&["dlog", "stats", "a.dlog"]));
     assert!(stats.contains("console      1 bytes"), "{stats}");
-    let equal = world.run(&["dlog", "diff", "a.dlog", "again.dlog"]);
+    let equal = dir.run(&["dlog", "diff", "a.dlog", "again.dlog"]);
     assert_eq!(
         (equal.status.code(), stdout(&equal).as_str()),
         (Some(0), "equal\n")
     );
-    let differ = world.run(&["dlog", "diff", "a.dlog", "b.dlog"]);
+    let differ = dir.run(&["dlog", "diff", "a.dlog", "b.dlog"]);
     assert_eq!(differ.status.code(), Some(6));
     assert!(
         stdout(&differ).contains("0x3f8/1 <- 0x62"),
@@ -211,34 +211,34 @@ fn logs_are_dumped_counted_and_compared() {
 }
 
 #[test]
-fn a_log_that_is_none_is_refused() {
-    let world = World::new();
-    fs::write(world.path("text"), "this is not a log").unwrap();
+fn an_invalid_or_missing_determinism_log_is_refused() {
+    let dir = TestDir::new();
+    fs::write(dir.path("text"), "this is not a log").unwrap();
     for args in [["dlog", "dump", "text"], ["dlog", "stats", "missing"]] {
-        assert_exit(&world.run(&args), 2, &["dlog::unreadable", args[2]]);
+        assert_exit(&dir.run(&args), 2, &["dlog::unreadable", args[2]]);
     }
 }
 
 #[test]
-fn files_that_are_no_kernels_are_refused() {
-    let world = World::new();
+fn invalid_kernel_files_are_refused() {
+    let dir = TestDir::new();
     let good = bare::elf(&bare::power_off());
     let mut bzimage = vec![0; 4096];
     bzimage[0x1fe..0x200].copy_from_slice(&[0x55, 0xaa]);
     bzimage[0x202..0x206].copy_from_slice(b"HdrS");
     for content in [&b""[..], b"text", &good[..63], &good[..100], &bzimage] {
-        fs::write(world.path("kernel"), content).unwrap();
-        let output = world.run(&["boot", "./kernel"]);
-        assert_exit(&output, 2, &["chaosrun::boot::refused", "cannot be booted"]);
+        fs::write(dir.path("kernel"), content).unwrap();
+        let output = dir.run(&["boot", "./kernel"]);
+        assert_exit(&output, 2, &["chaosrun::boot::refused", "cannot boot"]);
     }
 }
 
 #[test]
 fn an_initrd_larger_than_ram_is_refused() {
-    let world = World::new();
-    let guest = world.guest(&[bare::power_off()]);
-    fs::write(world.path("initrd"), vec![0; 64 << 20]).unwrap();
-    let output = world.run(&["boot", guest, "initrd", "--memory", "32MiB"]);
+    let dir = TestDir::new();
+    let guest = dir.guest(&[bare::power_off()]);
+    fs::write(dir.path("initrd"), vec![0; 64 << 20]).unwrap();
+    let output = dir.run(&["boot", guest, "initrd", "--memory", "32MiB"]);
     assert_exit(
         &output,
         2,
@@ -248,13 +248,13 @@ fn an_initrd_larger_than_ram_is_refused() {
 
 #[test]
 fn a_directory_serves_as_initrd_and_a_missing_one_is_named() {
-    let world = World::new();
-    let guest = world.guest(&[bare::power_off()]);
-    fs::create_dir(world.path("root")).unwrap();
-    fs::write(world.path("root/init"), "x").unwrap();
-    assert_exit(&world.run(&["boot", guest, "root"]), 0, &["powered off"]);
+    let dir = TestDir::new();
+    let guest = dir.guest(&[bare::power_off()]);
+    fs::create_dir(dir.path("root")).unwrap();
+    fs::write(dir.path("root/init"), "x").unwrap();
+    assert_exit(&dir.run(&["boot", guest, "root"]), 0, &["powered off"]);
     assert_exit(
-        &world.run(&["boot", guest, "missing"]),
+        &dir.run(&["boot", guest, "missing"]),
         2,
         &["boot::initrd", "`missing`"],
     );
@@ -262,8 +262,8 @@ fn a_directory_serves_as_initrd_and_a_missing_one_is_named() {
 
 #[test]
 fn impossible_machines_are_refused() {
-    let world = World::new();
-    let guest = world.guest(&[bare::power_off()]);
+    let dir = TestDir::new();
+    let guest = dir.guest(&[bare::power_off()]);
     for (option, value) in [
         ("--vcpus", "0"),
         ("--vcpus", "9"),
@@ -271,10 +271,10 @@ fn impossible_machines_are_refused() {
         ("--memory", "1B"),
         ("--memory", "17179869183GiB"),
         ("--memory", "256"),
-        ("--for", "1.5h"),
+        ("--for", "2days"),
         ("--interleave", "fair"),
     ] {
-        let output = world.run(&["boot", guest, option, value]);
+        let output = dir.run(&["boot", guest, option, value]);
         assert_eq!(
             output.status.code(),
             Some(2),
@@ -286,20 +286,20 @@ fn impossible_machines_are_refused() {
 
 #[test]
 fn a_misspelt_kernel_is_answered_with_the_known_names() {
-    let world = World::new();
-    let output = world.run(&["boot", "debain"]);
+    let dir = TestDir::new();
+    let output = dir.run(&["boot", "debain"]);
     assert_exit(&output, 2, &["did you mean `debian`?", "tiny-kcov"]);
 }
 
 #[test]
 fn the_cache_is_where_xdg_says_and_starts_empty() {
-    let world = World::new();
-    let output = world.run(&["artifact", "list", "--json"]);
+    let dir = TestDir::new();
+    let output = dir.run(&["artifact", "list", "--json"]);
     let rows: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(rows[0]["name"], "debian");
     assert!(rows[0]["path"].is_null());
     assert_eq!(
-        stdout(&world.run(&["artifact", "clean"]))
+        stdout(&dir.run(&["artifact", "clean"]))
             .matches("/cache/chaosrun")
             .count(),
         1
@@ -308,8 +308,8 @@ fn the_cache_is_where_xdg_says_and_starts_empty() {
 
 #[test]
 fn missing_build_tools_are_named_with_their_packages_in_one_message() {
-    let world = World::new();
-    let output = world
+    let dir = TestDir::new();
+    let output = dir
         .command(&["boot", "tiny"])
         .env("PATH", "/nowhere")
         .output()
@@ -329,8 +329,8 @@ fn missing_build_tools_are_named_with_their_packages_in_one_message() {
 
 #[test]
 fn without_a_home_there_is_no_cache() {
-    let world = World::new();
-    let mut command = world.command(&["artifact", "list"]);
+    let dir = TestDir::new();
+    let mut command = dir.command(&["artifact", "list"]);
     let output = command
         .env_remove("XDG_CACHE_HOME")
         .env_remove("HOME")
@@ -340,10 +340,10 @@ fn without_a_home_there_is_no_cache() {
 }
 
 #[test]
-fn ctrl_c_ends_a_run_in_good_order() {
-    let world = World::new();
-    let guest = world.guest(&[bare::print("up\n"), bare::spin()]);
-    let mut command = world.command(&["boot", guest]);
+fn ctrl_c_stops_a_boot_cleanly() {
+    let dir = TestDir::new();
+    let guest = dir.guest(&[bare::print("up\n"), bare::spin()]);
+    let mut command = dir.command(&["boot", guest]);
     let mut child = command
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
@@ -357,27 +357,27 @@ fn ctrl_c_ends_a_run_in_good_order() {
         .args(["-c", "kill -s INT \"$0\"", &child.id().to_string()])
         .status()
         .unwrap();
-    let mut said = String::new();
+    let mut printed = String::new();
     child
         .stderr
         .take()
         .unwrap()
-        .read_to_string(&mut said)
+        .read_to_string(&mut printed)
         .unwrap();
 
     assert_eq!(line, "up\n");
     assert!(killed.success());
-    assert!(said.contains("interrupted; virtual time"), "{said}");
+    assert!(printed.contains("interrupted; virtual time"), "{printed}");
     assert_eq!(child.wait().unwrap().code(), Some(5));
 }
 
 #[test]
-fn help_and_version_are_no_errors_and_no_arguments_are() {
-    let world = World::new();
-    let help = world.run(&["--help"]);
+fn help_and_version_succeed_and_a_missing_command_is_a_usage_error() {
+    let dir = TestDir::new();
+    let help = dir.run(&["--help"]);
     assert_eq!(help.status.code(), Some(0));
     assert!(stdout(&help).contains("Exit codes:"));
-    assert_eq!(world.run(&["--version"]).status.code(), Some(0));
-    assert_eq!(world.run(&[]).status.code(), Some(2));
-    assert_eq!(world.run(&["frobnicate"]).status.code(), Some(2));
+    assert_eq!(dir.run(&["--version"]).status.code(), Some(0));
+    assert_eq!(dir.run(&[]).status.code(), Some(2));
+    assert_eq!(dir.run(&["frobnicate"]).status.code(), Some(2));
 }

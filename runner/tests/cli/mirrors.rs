@@ -1,16 +1,17 @@
-//! Hosts without apt read Debian's archive directly. `PATH` is empty, and the archive is on loopback.
+//! Direct access to Debian's archive on hosts without apt. The tests clear `PATH` and serve a
+//! signed archive on loopback.
 
 use std::fs;
 use std::process::{Command, Output};
 
 use super::signed_archive::{Archive, Package, key, public};
-use super::{World, assert_exit, bare, stdout};
+use super::{TestDir, assert_exit, bare, stdout};
 
 const MAIN: &str = "/archive/debian";
 const SECURITY: &str = "/archive/debian-security";
 
 struct Host {
-    world: World,
+    dir: TestDir,
     archive: Archive,
 }
 
@@ -32,7 +33,8 @@ fn kernel(version: &str) -> Vec<Package> {
     ]
 }
 
-/// A program of 4 MiB that does not compress, with the packages that every tree has.
+/// Packages with an incompressible 4 MiB program, plus the base packages that every package tree
+/// includes.
 fn tool(version: &str) -> Vec<Package> {
     let mut program = vec![0; 4 << 20];
     let mut hasher = blake3::Hasher::new();
@@ -55,14 +57,14 @@ fn tool(version: &str) -> Vec<Package> {
 
 impl Host {
     fn new() -> Self {
-        let (world, archive) = (World::new(), Archive::start());
-        fs::write(world.path("keys.gpg"), public(&archive.key)).unwrap();
+        let (dir, archive) = (TestDir::new(), Archive::start());
+        fs::write(dir.path("keys.gpg"), public(&archive.key)).unwrap();
         archive.publish(MAIN, "bookworm", "", &[kernel("6.1-1"), tool("1")].concat());
-        Self { world, archive }
+        Self { dir, archive }
     }
 
     fn command(&self, args: &[&str]) -> Command {
-        let mut command = self.world.command(args);
+        let mut command = self.dir.command(args);
         for name in ["all", "http", "https", "no"].map(|name| format!("{name}_proxy")) {
             command.env_remove(&name).env_remove(name.to_uppercase());
         }
@@ -73,7 +75,7 @@ impl Host {
                 "CHAOSRUN_SNAPSHOTS",
                 format!("http://{}/archive", self.archive.address),
             )
-            .env("CHAOSRUN_DEBIAN_KEYRING", self.world.path("keys.gpg"));
+            .env("CHAOSRUN_DEBIAN_KEYRING", self.dir.path("keys.gpg"));
         command
     }
 
@@ -98,9 +100,9 @@ impl Host {
     }
 
     #[track_caller]
-    fn refuses(&self, said: &[&str]) {
-        assert_exit(&self.run(&["artifact", "build", "debian"]), 69, said);
-        assert!(!self.world.path("cache/chaosrun/index/debian.json").exists());
+    fn refuses(&self, expected: &[&str]) {
+        assert_exit(&self.run(&["artifact", "build", "debian"]), 69, expected);
+        assert!(!self.dir.path("cache/chaosrun/index/debian.json").exists());
     }
 }
 
@@ -121,7 +123,7 @@ fn the_kernel_comes_from_the_snapshot_archive_with_its_security_updates() {
             .all(|path| path.contains("T000000Z/"))
     );
 
-    // A day in the past has expired long ago.
+    // The Release file of a past date has expired, which must not matter for a dated suite.
     let expired = "Valid-Until: Sat, 08 Feb 2025 00:00:00 UTC\n";
     host.archive
         .publish(MAIN, "trixie", expired, &kernel("6.12-1"));
@@ -161,7 +163,7 @@ fn a_release_that_cannot_be_trusted_is_refused() {
         let text = String::from_utf8_lossy(bytes);
         *bytes = text.replace("Codename:", "Label: x\nCodename:").into();
     });
-    host.refuses(&["InRelease", "no trusted key has signed it"]);
+    host.refuses(&["InRelease", "not signed by a trusted key"]);
     host.archive.put(&release, b"Codename: bookworm\n".to_vec());
     host.refuses(&["not a signed Release file"]);
 
@@ -178,7 +180,7 @@ fn a_release_that_cannot_be_trusted_is_refused() {
 
     host.archive.key = key(2);
     host.archive.publish(MAIN, "bookworm", "", &kernel("6.1-1"));
-    host.refuses(&["no trusted key has signed it"]);
+    host.refuses(&["not signed by a trusted key"]);
 }
 
 #[test]
@@ -197,7 +199,7 @@ fn an_archive_cannot_vouch_for_itself() {
         .env_remove("CHAOSRUN_DEBIAN_KEYRING")
         .output()
         .unwrap();
-    assert_exit(&output, 69, &["no trusted key has signed it"]);
+    assert_exit(&output, 69, &["not signed by a trusted key"]);
     assert!(
         host.requests()
             .iter()
@@ -211,16 +213,16 @@ fn an_altered_list_or_package_is_refused() {
     for file in [list, kernel("6.1-1")[1].path()] {
         let (host, path) = (Host::new(), format!("{MAIN}/{file}"));
         host.alter(&path, |bytes| bytes[70] ^= 1);
-        host.refuses(&["SHA-256 is not the signed one"]);
+        host.refuses(&["SHA-256 differs from the signed one"]);
         host.alter(&path, |bytes| bytes.push(0));
         host.refuses(&["larger than"]);
     }
 }
 
 #[test]
-fn what_the_archive_lacks_is_named() {
+fn missing_suites_packages_and_versions_are_named() {
     let host = Host::new();
-    for (name, said) in [
+    for (name, expected) in [
         ("debian:suite=none", &["no_suite", "has no such suite"]),
         (
             "debian:package=linux-image-clod-amd64",
@@ -228,39 +230,36 @@ fn what_the_archive_lacks_is_named() {
         ),
         ("debian:version=5*", &["no_version", "6.1-1"]),
     ] {
-        assert_exit(&host.run(&["artifact", "build", name]), 69, said);
+        assert_exit(&host.run(&["artifact", "build", name]), 69, expected);
     }
 }
 
 #[test]
 fn a_host_with_only_ubuntus_archive_gets_debians_kernel() {
     let host = Host::new();
-    let (folder, lists) = (
-        host.world.path("ubuntu/dists/noble"),
-        host.world.path("lists"),
-    );
-    for path in [folder.join("main/binary-amd64"), lists.join("partial")] {
+    let (dir, lists) = (host.dir.path("ubuntu/dists/noble"), host.dir.path("lists"));
+    for path in [dir.join("main/binary-amd64"), lists.join("partial")] {
         fs::create_dir_all(path).unwrap();
     }
-    fs::write(folder.join("main/binary-amd64/Packages"), "").unwrap();
+    fs::write(dir.join("main/binary-amd64/Packages"), "").unwrap();
     let empty = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
     let release = format!(
         "Origin: Ubuntu\nSuite: noble\nDate: Thu, 25 Apr 2024 15:10:33 UTC\nSHA256:\n \
          {empty} 0 main/binary-amd64/Packages\n"
     );
-    fs::write(folder.join("Release"), release).unwrap();
-    let root = host.world.path("").display().to_string();
+    fs::write(dir.join("Release"), release).unwrap();
+    let root = host.dir.path("").display().to_string();
     let source = format!("deb [trusted=yes] file:{root}/ubuntu noble main\n");
-    fs::write(host.world.path("sources.list"), source).unwrap();
+    fs::write(host.dir.path("sources.list"), source).unwrap();
     let config = format!(
         "Dir::Etc::sourcelist \"{root}/sources.list\"; Dir::Etc::sourceparts \"/dev/null\";\n\
          Dir::State::lists \"{root}/lists\";\n"
     );
-    fs::write(host.world.path("apt.conf"), config).unwrap();
+    fs::write(host.dir.path("apt.conf"), config).unwrap();
     let mut command = host.command(&["boot", "debian", "--for", "1ms"]);
     command
         .env("PATH", "/usr/bin:/bin")
-        .env("APT_CONFIG", host.world.path("apt.conf"));
+        .env("APT_CONFIG", host.dir.path("apt.conf"));
     assert_eq!(stdout(&command.output().unwrap()), "ready 6.1-1\n");
 }
 
@@ -273,10 +272,10 @@ fn a_recording_names_debians_files_and_gets_them_back_after_an_update() {
         ready console="ready"
         run duration="10ms"
     }"#;
-    fs::write(host.world.path("s.kdl"), scenario).unwrap();
+    fs::write(host.dir.path("s.kdl"), scenario).unwrap();
     assert_exit(&host.run(&["s.kdl", "--record", "--out", "out"]), 0, &[]);
     assert_exit(&host.run(&["pack", "out", "-o", "packed.crr"]), 0, &[]);
-    let size = |name| fs::metadata(host.world.path(name)).unwrap().len();
+    let size = |name| fs::metadata(host.dir.path(name)).unwrap().len();
     assert!(size("out/recording.crr") + (4 << 20) <= size("packed.crr") + (64 << 10));
     let info = stdout(&host.run(&["info", "out"]));
     assert!(
@@ -285,7 +284,7 @@ fn a_recording_names_debians_files_and_gets_them_back_after_an_update() {
     );
 
     let reproduce = |name| {
-        fs::remove_dir_all(host.world.path("cache")).unwrap();
+        fs::remove_dir_all(host.dir.path("cache")).unwrap();
         host.run(&["reproduce", name])
     };
     host.requests();
@@ -312,7 +311,7 @@ fn a_recording_names_debians_files_and_gets_them_back_after_an_update() {
     let (old_tool, old_kernel) = (&tool("1")[0], &kernel("6.1-1")[1]);
     snapshot(old_kernel, "0a", old_kernel.deb());
     snapshot(old_tool, "0b", tool("2")[0].deb());
-    assert_exit(&reproduce("out"), 69, &["have other contents"]);
+    assert_exit(&reproduce("out"), 69, &["differ from the recorded ones"]);
     snapshot(old_tool, "0b", old_tool.deb());
     assert_exit(
         &reproduce("out"),

@@ -1,4 +1,4 @@
-//! A small signed Debian archive on loopback.
+//! A small, signed Debian archive served over HTTP on loopback.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
@@ -81,7 +81,7 @@ fn sha256(bytes: &[u8]) -> String {
 }
 
 #[derive(Default)]
-pub struct State {
+pub struct ArchiveState {
     /// Bodies by path.
     pub files: BTreeMap<String, Vec<u8>>,
     /// The targets of all requests.
@@ -92,7 +92,7 @@ pub struct State {
 
 pub struct Archive {
     pub address: SocketAddr,
-    pub state: Arc<Mutex<State>>,
+    pub state: Arc<Mutex<ArchiveState>>,
     pub key: SignedSecretKey,
 }
 
@@ -148,8 +148,8 @@ impl Archive {
     }
 }
 
-/// Answers one request. As a proxy, it is itself the other end of the tunnel.
-fn answer(mut stream: TcpStream, state: &Mutex<State>) -> Option<()> {
+/// Answers one request. A `CONNECT` request is accepted and the tunneled request served locally.
+fn answer(mut stream: TcpStream, state: &Mutex<ArchiveState>) -> Option<()> {
     let mut lines = BufReader::new(stream.try_clone().ok()?).lines();
     loop {
         let request = lines.next()?.ok()?;
@@ -164,7 +164,7 @@ fn answer(mut stream: TcpStream, state: &Mutex<State>) -> Option<()> {
             stream.write_all(b"HTTP/1.1 200 OK\r\n\r\n").ok()?;
             continue;
         }
-        // The snapshot archive has the same files at every time.
+        // Ignore the date in the path: the mock snapshot archive has the same files on every date.
         let parts = target.split('/').filter(|part| !part.ends_with("T000000Z"));
         let path = parts.collect::<Vec<_>>().join("/");
         let is_out = state.outages > 0;

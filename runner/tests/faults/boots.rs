@@ -1,4 +1,5 @@
-//! Boots that are executed once, against boots that each life executes: nothing may differ.
+//! Boot snapshots: runs that replay a cached boot must be identical to runs that execute every
+//! boot.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -7,8 +8,9 @@ use chaosrun::artifact::node_image::NodeImage;
 use chaosrun::plan::CompiledPlan;
 use chaosrun::property::decode::decode;
 use chaosrun::property::observation::{InitObservation, ObservationKind};
-use chaosrun::run::compare::difference;
-use chaosrun::run::{NoopObserver, RunSetup, run_with_restores};
+use chaosrun::replay::compare::difference;
+use chaosrun::replay::run_with_restores;
+use chaosrun::run::{NoopObserver, RunSetup};
 use chaosrun_vmm::machine::{
     BootSnapshot, Machine, MachineConfig, MachineEvent, MachineInput, MachineOutput,
     MachineOutputKind, ReplayedBoot,
@@ -21,10 +23,10 @@ use chaosrun_vmm::world::{
 };
 use serde_json::Value;
 
-use crate::pair::{MILLI, compiled, forked, images, run_with, told_by, world};
+use crate::pair::{MILLI, compiled, forked, guest_events, images, run_with, world};
 
-/// Nodes that are alike, of which one has a second life.
-const ALIKE: &str = r#"
+/// Two nodes with the same image, one of which reboots.
+const IDENTICAL_NODES: &str = r#"
 scenario "alike" schema=1 {
     kernel "tiny"
     guest "observer" crate="observer" { args "random" }
@@ -33,46 +35,50 @@ scenario "alike" schema=1 {
     run duration="300ms" seed=1
 }"#;
 
-/// The random numbers that programs got from their kernels with a seed, in the order of lives.
+/// Returns the random number that each boot's program got from its kernel, by node and boot.
 fn random_numbers(seed: u64, boots: &BootCache) -> Vec<String> {
-    let mut compiled = compiled(ALIKE);
+    let mut compiled = compiled(IDENTICAL_NODES);
     compiled.plan.run.seed_first = seed;
-    let outcome = run_with(&compiled, &images(ALIKE, &compiled), boots);
-    let told = ["n1", "n2"].map(|node| told_by(&outcome, node, "random"));
+    let outcome = run_with(&compiled, &images(IDENTICAL_NODES, &compiled), boots);
+    let events = ["n1", "n2"].map(|node| guest_events(&outcome, node, "random"));
     let number = |(_, details): &(u64, Value)| details["number"].to_string();
-    told.iter().flatten().map(number).collect()
+    events.iter().flatten().map(number).collect()
 }
 
 #[test]
-fn each_life_has_random_numbers_of_its_own_whatever_it_shares_with_others() {
+fn boots_that_share_a_snapshot_get_different_random_numbers() {
     let boots = BootCache::enabled(None);
     let first = random_numbers(1, &boots);
     let second = random_numbers(2, &boots);
-    assert_eq!(boots.counters().executed, 1, "they are alike");
+    assert_eq!(
+        boots.counters().executed,
+        1,
+        "the nodes share one boot snapshot"
+    );
     let different: BTreeSet<&String> = first.iter().chain(&second).collect();
     assert_eq!(different.len(), 6, "{first:?} {second:?}");
     assert_eq!(random_numbers(1, &BootCache::disabled()), first);
 }
 
 #[test]
-fn a_life_executes_a_tenth_of_its_boot_at_most() {
+fn a_cached_boot_executes_at_most_a_tenth_of_its_instructions() {
     let is_start = |event: &WorldEvent| match &event.kind {
         WorldEventKind::Machine(MachineEvent::Sdk(message)) => {
-            let told = decode(message).1;
+            let observations = decode(message).1;
             matches!(
-                told[..],
+                observations[..],
                 [ObservationKind::Init(InitObservation::Started { .. })]
             )
         }
         _ => false,
     };
-    // With a file system it is a little more than a tenth of the short boot of `tiny`.
+    // With a file system, the executed part is slightly over a tenth of the short boot of `tiny`.
     for (kernel, disk) in [
         ("tiny", ""),
         ("debian", r#"filesystem="ext4" mount="/data""#),
     ] {
         let devices = format!(r#"network "lan"; disk "data" size="16MiB" {disk};"#);
-        let text = ALIKE
+        let text = IDENTICAL_NODES
             .replace("tiny", kernel)
             .replace(r#""64MiB";"#, &format!(r#""128MiB"; {devices}"#))
             .replace("faults {", "network \"lan\"\n faults {");
@@ -81,7 +87,7 @@ fn a_life_executes_a_tenth_of_its_boot_at_most() {
         let mut world = world(&compiled, &images, &Tape::new(1), &boots);
         let mut started = BTreeSet::new();
         while started.len() < images.len() {
-            assert!(world.now().0 < 20_000 * MILLI, "programs begin");
+            assert!(world.now().0 < 20_000 * MILLI, "the programs did not start");
             world.step(world.now().after(MILLI / 10)).unwrap();
             let events = world.take_events().into_iter();
             started.extend(events.filter(is_start).map(|event| event.node));
@@ -95,7 +101,8 @@ fn a_life_executes_a_tenth_of_its_boot_at_most() {
     }
 }
 
-/// Runs a machine and what stands for it side by side. Returns at how many moments all vCPUs idled.
+/// Steps a real machine and a replayed boot in lockstep and compares them. Returns the number of
+/// steps at which all vCPUs were idle.
 fn side_by_side(image: &NodeImage, vcpus: u32, rate: u64) -> u32 {
     let config = MachineConfig {
         memory: 128 << 20,
@@ -109,51 +116,47 @@ fn side_by_side(image: &NodeImage, vcpus: u32, rate: u64) -> u32 {
         rate,
         ..MachineConfig::new(&image.kernel)
     };
-    let recorded = BootSnapshot::record(&config).expect("the engine works");
-    let recorded = recorded.expect("init asks who it is");
-    let mut begun = ReplayedBoot::new(&config, Arc::new(recorded));
-    let mut machine = Machine::new(&config).expect("the machine can be made");
+    let recorded = BootSnapshot::record(&config).expect("no engine error");
+    let recorded = recorded.expect("init requests its identity");
+    let mut replayed = ReplayedBoot::new(&config, Arc::new(recorded));
+    let mut machine = Machine::new(&config).expect("create the machine");
     let mut stream = Tape::new(rate).stream("moments");
-    let (mut moment, mut idle, mut busy) = (0, 0, 0);
-    let (mut shown, mut expected) = (String::new(), String::new());
+    let (mut time, mut idle, mut busy) = (0, 0, 0);
+    let (mut observed, mut expected) = (String::new(), String::new());
     loop {
-        moment += 1 + stream.below(MILLI / 10);
-        machine
-            .run_until(VirtTime(moment))
-            .expect("the engine works");
-        if !begun.advance(VirtTime(moment)) {
+        time += 1 + stream.below(MILLI / 10);
+        machine.run_until(VirtTime(time)).expect("no engine error");
+        if !replayed.advance(VirtTime(time)) {
             break;
         }
-        assert_eq!(begun.now(), machine.now());
-        assert_eq!(begun.retired(), machine.retired());
-        assert_eq!(begun.next_event(), machine.next_event(), "at {moment}");
-        match begun.next_event() {
+        assert_eq!(replayed.now(), machine.now());
+        assert_eq!(replayed.retired(), machine.retired());
+        assert_eq!(replayed.next_event(), machine.next_event(), "at {time}");
+        match replayed.next_event() {
             Some(_) => idle += 1,
             None => busy += 1,
         }
-        assert_eq!(begun.components(), machine.components(false).unwrap());
-        shown += &console(begun.take_outputs());
+        assert_eq!(replayed.components(), machine.components(false).unwrap());
+        observed += &console(replayed.take_outputs());
         expected += &console(machine.take_outputs());
-        assert_eq!(shown, expected);
+        assert_eq!(observed, expected);
     }
-    assert!(busy > 30, "only {busy} moments");
-    let mut begun = begun.into_machine(&config).expect("it can be made");
+    assert!(busy > 30, "only {busy} busy steps");
+    let mut replayed = replayed.into_machine(&config).expect("create the machine");
     for _ in 0..20 {
-        begun.run_until(VirtTime(moment)).expect("the engine works");
-        machine
-            .run_until(VirtTime(moment))
-            .expect("the engine works");
-        let hashes = [&mut begun, &mut machine].map(|machine| machine.state_hash().unwrap());
+        replayed.run_until(VirtTime(time)).expect("no engine error");
+        machine.run_until(VirtTime(time)).expect("no engine error");
+        let hashes = [&mut replayed, &mut machine].map(|machine| machine.state_hash().unwrap());
         assert_eq!(hashes[0].differences(&hashes[1]), [""; 0]);
-        shown += &console(begun.take_outputs());
+        observed += &console(replayed.take_outputs());
         expected += &console(machine.take_outputs());
-        assert_eq!(shown, expected);
-        moment += MILLI;
+        assert_eq!(observed, expected);
+        time += MILLI;
     }
     idle
 }
 
-/// What a console showed.
+/// Returns the console text in `outputs`.
 fn console(outputs: Vec<MachineOutput>) -> String {
     let text = |output: MachineOutput| match output.kind {
         MachineOutputKind::Event(MachineEvent::Console(bytes)) => {
@@ -165,17 +168,18 @@ fn console(outputs: Vec<MachineOutput>) -> String {
 }
 
 #[test]
-fn what_stands_for_a_machine_is_like_it_at_each_moment() {
+fn a_replayed_boot_matches_the_machine_at_every_step() {
     let image = |text: &str| images(text, &compiled(text))[0].clone();
-    // An instruction takes a part of a nanosecond more than one.
-    side_by_side(&image(ALIKE), 2, 700);
-    // Debian's kernel waits while it boots.
-    let debian = ALIKE.replace("tiny", "debian");
+    // At this rate an instruction takes a fractional number of nanoseconds.
+    side_by_side(&image(IDENTICAL_NODES), 2, 700);
+    // Debian's kernel idles during its boot.
+    let debian = IDENTICAL_NODES.replace("tiny", "debian");
     assert!(side_by_side(&image(&debian), 1, 1000) > 10);
 }
 
-/// Lives that end in their boots, clocks that are off, and whatever reaches a machine that boots.
-pub const LIVES: &str = r#"
+/// A scenario with crashes during boots, skewed clocks, and every kind of input that can reach a
+/// booting machine.
+pub const REBOOTS: &str = r#"
 scenario "lives" schema=1 {
     kernel "tiny"
     guest "observer" crate="observer" { args "watch" "n1" }
@@ -226,21 +230,21 @@ scenario "lives" schema=1 {
     run duration="2s" seed=1
 }"#;
 
-/// The plan of these lives, with a description of a node that is longer than what init asks for at once.
-pub fn lives() -> CompiledPlan {
-    compiled(&LIVES.replace("DESCRIPTION", &"long ".repeat(2000)))
+/// Compiles [`REBOOTS`] with a node identity that is too long for init to fetch in one request.
+pub fn reboots_plan() -> CompiledPlan {
+    compiled(&REBOOTS.replace("DESCRIPTION", &"long ".repeat(2000)))
 }
 
 #[test]
 fn runs_are_the_same_whether_boots_are_executed_again_or_not() {
-    let compiled = lives();
-    let images = images(LIVES, &compiled);
+    let compiled = reboots_plan();
+    let images = images(REBOOTS, &compiled);
     let boots = BootCache::enabled(None);
     let fresh = run_with(&compiled, &images, &BootCache::disabled());
     let once = run_with(&compiled, &images, &boots);
     assert_eq!(difference(&fresh, &once), None);
     let counters = boots.counters();
-    // Two of the nodes are alike. Lives: four first ones, and six that faults begin.
+    // Two nodes share an image. There are four initial boots and at least six after faults.
     assert_eq!(counters.executed, 3);
     let looked_at = fresh.counters.nodes[2].disks[0];
     assert!(looked_at.read_errors > 0, "only the kernel reads this disk");
@@ -254,9 +258,9 @@ fn runs_are_the_same_whether_boots_are_executed_again_or_not() {
 }
 
 #[test]
-fn runs_that_are_dropped_and_put_back_come_to_the_same() {
-    let compiled = lives();
-    let images = images(LIVES, &compiled);
+fn random_restores_do_not_change_a_run() {
+    let compiled = reboots_plan();
+    let images = images(REBOOTS, &compiled);
     let boots = BootCache::enabled(None);
     let whole = run_with(&compiled, &images, &BootCache::disabled());
     let tape = Tape::new(compiled.plan.run.seed_first);
@@ -270,24 +274,24 @@ fn runs_that_are_dropped_and_put_back_come_to_the_same() {
         };
         let fork = |from: &WorldSnapshot| Ok(forked(&compiled, &images, &tape, &boots, from));
         let run = run_with_restores(setup, &fork, &mut choices, &mut NoopObserver);
-        let (outcome, jumps) = run.expect("the world works");
+        let (outcome, restores) = run.expect("no simulation error");
         assert_eq!(difference(&whole, &outcome), None, "round {number}");
-        all += jumps;
+        all += restores;
     }
-    assert!(all >= 8, "only {all} jumps");
+    assert!(all >= 8, "only {all} restores");
 }
 
-/// Files in memory.
+/// In-memory boot snapshot files, and the reasons for which files were refused.
 #[derive(Default)]
-struct Kept(
+struct MemoryStore(
     Mutex<std::collections::BTreeMap<String, Vec<u8>>>,
     Mutex<Vec<String>>,
 );
 
-/// The same, to be given away.
-struct Shared(Arc<Kept>);
+/// A handle to a [`MemoryStore`] that a `BootCache` can own.
+struct SharedStore(Arc<MemoryStore>);
 
-impl BootFileStore for Shared {
+impl BootFileStore for SharedStore {
     fn load(&self, name: &str) -> Option<Vec<u8>> {
         self.0.0.lock().unwrap().get(name).cloned()
     }
@@ -308,16 +312,16 @@ impl BootFileStore for Shared {
 
 #[test]
 fn a_boot_of_another_image_is_refused() {
-    let compiled = lives();
-    let images = images(LIVES, &compiled);
-    let kept = Arc::new(Kept::default());
+    let compiled = reboots_plan();
+    let images = images(REBOOTS, &compiled);
+    let stored = Arc::new(MemoryStore::default());
     let run = || {
-        let boots = BootCache::enabled(Some(Box::new(Shared(Arc::clone(&kept)))));
+        let boots = BootCache::enabled(Some(Box::new(SharedStore(Arc::clone(&stored)))));
         (run_with(&compiled, &images, &boots), boots.counters())
     };
     let (first, _) = run();
     let swapped = || {
-        let mut files = kept.0.lock().unwrap();
+        let mut files = stored.0.lock().unwrap();
         let (names, contents): (Vec<_>, Vec<_>) = files.clone().into_iter().unzip();
         assert_eq!(names.len(), 3);
         let (first, others) = contents.split_at(1);
@@ -328,7 +332,7 @@ fn a_boot_of_another_image_is_refused() {
     let (second, counters) = run();
     assert_eq!(difference(&first, &second), None);
     assert_eq!((counters.executed, counters.loaded), (3, 0));
-    assert_eq!(kept.1.lock().unwrap().len(), 3);
+    assert_eq!(stored.1.lock().unwrap().len(), 3);
 }
 
 const SHORT: &str = r#"
@@ -340,12 +344,12 @@ scenario "short" schema=1 {
 }"#;
 
 #[test]
-fn files_of_boots_are_used_and_damaged_ones_are_refused() {
+fn boot_snapshot_files_are_used_and_damaged_ones_are_refused() {
     let compiled = compiled(SHORT);
     let images = images(SHORT, &compiled);
-    let kept = Arc::new(Kept::default());
+    let stored = Arc::new(MemoryStore::default());
     let run = || {
-        let boots = BootCache::enabled(Some(Box::new(Shared(Arc::clone(&kept)))));
+        let boots = BootCache::enabled(Some(Box::new(SharedStore(Arc::clone(&stored)))));
         (run_with(&compiled, &images, &boots), boots.counters())
     };
     let counters = |executed, loaded| BootCacheStats {
@@ -359,7 +363,7 @@ fn files_of_boots_are_used_and_damaged_ones_are_refused() {
         (difference(&fresh, &first), executed),
         (None, counters(1, 0))
     );
-    let good = kept.0.lock().unwrap().clone();
+    let good = stored.0.lock().unwrap().clone();
     let (second, loaded) = run();
     assert_eq!(
         (difference(&fresh, &second), loaded),
@@ -368,11 +372,11 @@ fn files_of_boots_are_used_and_damaged_ones_are_refused() {
 
     let mut stream = Tape::new(3).stream("damage");
     for round in 0..12 {
-        *kept.0.lock().unwrap() = good.clone();
-        for bytes in kept.0.lock().unwrap().values_mut() {
+        *stored.0.lock().unwrap() = good.clone();
+        for bytes in stored.0.lock().unwrap().values_mut() {
             let at = stream.below(bytes.len() as u64) as usize;
             match round {
-                // The front has magic bytes, the version and the hash.
+                // The header holds the magic, the version and the checksum.
                 0 => bytes[3] ^= 1,
                 1 => bytes[8] ^= 4,
                 2 => bytes[40] ^= 1,
@@ -387,41 +391,42 @@ fn files_of_boots_are_used_and_damaged_ones_are_refused() {
             (None, counters(1, 0))
         );
         assert_eq!(
-            kept.1.lock().unwrap().len(),
+            stored.1.lock().unwrap().len(),
             round + 1,
-            "each is refused by name"
+            "each damaged file should be refused"
         );
     }
 }
 
-/// What a world shows at a moment: its state hash, and what happened since the one before.
+/// A world's state hash after a step, and the events since the previous step.
 #[derive(PartialEq, Eq)]
-struct Shown {
+struct Observed {
     chain: u128,
-    /// Those that were retired, and those of them that have to be executed.
+    /// Instructions retired, and how many of them were not covered by a boot snapshot.
     instructions: (u64, u64),
     events: Vec<WorldEvent>,
 }
 
-type Moment = (u64, Vec<WorldCommand>);
+type Step = (u64, Vec<WorldCommand>);
 
-fn pass(world: &mut World, (time, commands): &Moment) -> Shown {
+fn run_step(world: &mut World, (time, commands): &Step) -> Observed {
     while world.now().0 < *time {
-        world.step(VirtTime(*time)).expect("the engines work");
+        world.step(VirtTime(*time)).expect("no engine error");
     }
-    let shown = Shown {
+    let observed = Observed {
         chain: world.state_hash().unwrap().chain,
         instructions: (world.retired(), world.executed()),
-        events: lines(world.take_events()),
+        events: join_console_lines(world.take_events()),
     };
     for command in commands {
         world.command(command.clone()).unwrap();
     }
-    shown
+    observed
 }
 
-/// Console output that was taken in one piece or in several is the same.
-fn lines(events: Vec<WorldEvent>) -> Vec<WorldEvent> {
+/// Joins console events into whole lines, so that the comparison does not depend on how output was
+/// split.
+fn join_console_lines(events: Vec<WorldEvent>) -> Vec<WorldEvent> {
     use chaosrun_vmm::machine::MachineEvent::Console;
     use chaosrun_vmm::world::WorldEventKind::Machine;
     let mut joined: Vec<WorldEvent> = Vec::new();
@@ -438,9 +443,9 @@ fn lines(events: Vec<WorldEvent>) -> Vec<WorldEvent> {
     joined
 }
 
-/// Moments of which many are in boots, with what is done then.
-fn schedule(stream: &mut Stream) -> Vec<Moment> {
-    let mut moments: Vec<Moment> = Vec::new();
+/// Returns random times, many of them during boots, each with the commands to send then.
+fn schedule(stream: &mut Stream) -> Vec<Step> {
+    let mut steps: Vec<Step> = Vec::new();
     let mut time = 0;
     while time < 900 * MILLI {
         time += 1 + stream.below(30 * MILLI);
@@ -473,69 +478,73 @@ fn schedule(stream: &mut Stream) -> Vec<Moment> {
             }],
             _ => Vec::new(),
         };
-        moments.push((time, commands));
+        steps.push((time, commands));
     }
-    moments
+    steps
 }
 
 #[test]
-fn worlds_of_begun_lives_go_back_and_fork_like_others() {
+fn worlds_with_replayed_boots_restore_and_fork_correctly() {
     rounds(1..4);
 }
 
 #[test]
-#[ignore = "a campaign of two hours"]
-fn a_thousand_worlds_of_kernels_go_back_and_fork_like_others() {
+#[ignore = "takes two hours"]
+fn a_thousand_worlds_with_replayed_boots_restore_and_fork_correctly() {
     for hundred in 10..20 {
         rounds(hundred * 100..(hundred + 1) * 100);
         eprintln!("{} rounds agree", (hundred - 9) * 100);
     }
 }
 
-/// Runs worlds of kernels with these seeds without stopping, and once more with jumps.
+/// For each seed, runs a world once straight through and once with random restores and forks, and
+/// compares every step.
 fn rounds(seeds: std::ops::Range<u64>) {
-    let compiled = lives();
-    let images = images(LIVES, &compiled);
+    let compiled = reboots_plan();
+    let images = images(REBOOTS, &compiled);
     let boots = BootCache::enabled(None);
     for seed in seeds {
         let tape = Tape::new(seed);
         let mut stream = Tape::new(seed).stream("boots");
         let schedule = schedule(&mut stream);
         let mut fresh = world(&compiled, &images, &tape, &BootCache::disabled());
-        let expected: Vec<Shown> = schedule.iter().map(|m| pass(&mut fresh, m)).collect();
+        let expected: Vec<Observed> = schedule.iter().map(|m| run_step(&mut fresh, m)).collect();
         let counters = fresh.counters();
 
         let mut world = world(&compiled, &images, &tape, &boots);
-        let mut kept: Vec<(usize, WorldSnapshot)> = Vec::new();
-        let (mut at, mut jumps) = (0, 0);
+        let mut stored: Vec<(usize, WorldSnapshot)> = Vec::new();
+        let (mut at, mut restores) = (0, 0);
         while at < schedule.len() {
-            let shown = pass(&mut world, &schedule[at]);
-            let place = (seed, at, schedule[at].0, jumps);
-            assert_eq!(shown.instructions, expected[at].instructions, "{place:?}");
-            assert!(shown.events == expected[at].events, "{place:?}");
-            assert_eq!(shown.chain, expected[at].chain, "{place:?}");
+            let observed = run_step(&mut world, &schedule[at]);
+            let context = (seed, at, schedule[at].0, restores);
+            assert_eq!(
+                observed.instructions, expected[at].instructions,
+                "{context:?}"
+            );
+            assert!(observed.events == expected[at].events, "{context:?}");
+            assert_eq!(observed.chain, expected[at].chain, "{context:?}");
             at += 1;
             if stream.below(2) == 0 {
-                kept.push((at, world.snapshot().unwrap()));
+                stored.push((at, world.snapshot().unwrap()));
             }
-            if jumps < 12 && !kept.is_empty() && stream.below(3) == 0 {
-                jumps += 1;
-                let (to, checkpoint) = &kept[stream.below(kept.len() as u64) as usize];
+            if restores < 12 && !stored.is_empty() && stream.below(3) == 0 {
+                restores += 1;
+                let (to, snapshot) = &stored[stream.below(stored.len() as u64) as usize];
                 if stream.below(2) == 0 {
-                    world.restore(checkpoint).unwrap();
+                    world.restore(snapshot).unwrap();
                 } else {
-                    world = forked(&compiled, &images, &tape, &boots, checkpoint);
+                    world = forked(&compiled, &images, &tape, &boots, snapshot);
                 }
                 at = *to;
             }
         }
-        assert!(jumps >= 6, "only {jumps} jumps");
+        assert!(restores >= 6, "only {restores} restores");
         assert!(world.counters() == counters);
     }
 }
 
 #[test]
-fn a_checkpoint_is_refused_where_a_node_boots_something_else() {
+fn a_snapshot_is_refused_if_a_node_boots_another_image() {
     let (compiled, boots) = (compiled(SHORT), BootCache::enabled(None));
     let images = images(SHORT, &compiled);
     let config = |more: &str| WorldConfig {
@@ -554,15 +563,15 @@ fn a_checkpoint_is_refused_where_a_node_boots_something_else() {
         jobs: 1,
     };
     let mut world = World::new(config("")).unwrap();
-    // Within its beginning, and behind it.
-    for (moment, executes) in [(MILLI, false), (500 * MILLI, true)] {
-        pass(&mut world, &(moment, Vec::new()));
+    // Once during the replayed boot, and once after it.
+    for (time, executes) in [(MILLI, false), (500 * MILLI, true)] {
+        run_step(&mut world, &(time, Vec::new()));
         assert_eq!(world.executed() > 0, executes);
         let mut bytes = Vec::new();
         world.snapshot().unwrap().write(&mut bytes).unwrap();
         assert!(
             bytes.len() < 8 << 20,
-            "the boot is not in it: {}",
+            "the snapshot should not contain the boot: {} bytes",
             bytes.len()
         );
         assert!(WorldSnapshot::read(&mut &bytes[..], &config("")).is_ok());
@@ -571,7 +580,7 @@ fn a_checkpoint_is_refused_where_a_node_boots_something_else() {
             refused
                 .unwrap()
                 .to_string()
-                .contains("boots something else")
+                .contains("boots a different image")
         );
     }
 }

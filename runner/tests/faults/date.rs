@@ -1,47 +1,47 @@
-//! The time of day, as programs see it, compared with the machine's: from the first program of each life on,
-//! whatever faults do to clocks and to the nodes around them.
+//! Accuracy of the guest's real-time clock, from the first program of each boot onwards, under
+//! clock faults, crashes and pauses.
 //!
-//! A program tells the time of day just before and just after it sends an event, whose moment in the world
-//! is known to the nanosecond. The right date at that moment has to lie between the two.
+//! A guest program reads the clock just before and just after it sends an SDK event, whose world
+//! time is known to the nanosecond. The expected date at that time must lie between the two
+//! readings.
 
 use chaosrun::run::{RunEndReason, RunOutcome};
 use serde_json::Value;
 
-use crate::pair::{MILLI, outcome, told_by};
+use crate::pair::{MILLI, guest_events, outcome};
 
-/// The date at which worlds begin, in nanoseconds since 1970.
+/// The default date at power-on, in nanoseconds since 1970.
 const EPOCH_NS: i64 = chaosrun_vmm::devices::rtc::DEFAULT_EPOCH * 1_000_000_000;
 const SECOND: i64 = 1_000_000_000;
 
-/// How far a date may lie outside of the two that a program saw: what the kernel loses when it makes
-/// nanoseconds of a counter. Its clock is made of whole ticks, of which it has 250 in a second, and the
-/// counter has 12 million parts of one; so that it may be wrong by a part in so many for each nanosecond
-/// since the machine was switched on, and by the parts of nanoseconds that it drops.
+/// The tolerance in nanoseconds for the kernel's rounding when it converts a counter to time. The
+/// kernel accumulates 250 ticks a second of 12 million counter cycles each, so it can be off by one
+/// part in 12 million of the time since power-on, plus the fractions of nanoseconds that it drops.
 fn slack(since_ns: u64) -> i64 {
     (since_ns / 12_000_000 + 100) as i64
 }
 
-/// The most that may lie between the two for the comparison to say anything.
+/// The two readings of at least one sample must be this close, or the comparison proves little.
 const NARROW_NS: i64 = 20_000;
 
-/// An event: when it was sent, in world time since power-on, and the dates before and after.
+/// An event's world time, and the guest's clock readings before and after sending it.
 #[derive(Debug)]
-struct Seen {
+struct DateSample {
     at_ns: u64,
     before: i64,
     after: i64,
 }
 
-fn seen(outcome: &RunOutcome, node: &str) -> Vec<Seen> {
-    let events = told_by(outcome, node, "date");
+fn date_samples(outcome: &RunOutcome, node: &str) -> Vec<DateSample> {
+    let events = guest_events(outcome, node, "date");
     let pairs = events.windows(2).filter_map(|pair| {
         let [(at_ns, first), (_, second)] = pair else {
             return None;
         };
-        // There is none in the first event of a life.
+        // The first event of a boot has no `after_last`.
         let after = second["after_last"].as_i64()?;
         let before = first["before"].as_i64()?;
-        Some(Seen {
+        Some(DateSample {
             at_ns: *at_ns,
             before,
             after,
@@ -50,25 +50,24 @@ fn seen(outcome: &RunOutcome, node: &str) -> Vec<Seen> {
     pairs.collect()
 }
 
-/// Makes sure that between these milliseconds since all nodes were ready a node's date was so many
-/// nanoseconds ahead.
-fn ahead(outcome: &RunOutcome, node: &str, from_ms: u64, to_ms: u64, by_ns: i64) {
-    let ready = outcome.ready_ns.expect("they got ready");
+/// Asserts that a node's clock was `by_ns` ahead during `from_ms..to_ms` after readiness.
+fn assert_offset(outcome: &RunOutcome, node: &str, from_ms: u64, to_ms: u64, by_ns: i64) {
+    let ready = outcome.ready_ns.expect("the nodes became ready");
     let range = ready + from_ms * MILLI..ready + to_ms * MILLI;
-    within(outcome, node, range, |_| by_ns);
+    assert_offset_in(outcome, node, range, |_| by_ns);
 }
 
-fn within(
+fn assert_offset_in(
     outcome: &RunOutcome,
     node: &str,
     range: std::ops::Range<u64>,
     by_ns: impl Fn(u64) -> i64,
 ) {
-    let mut all = seen(outcome, node);
-    all.retain(|seen| range.contains(&seen.at_ns));
-    assert!(all.len() > 3, "{node} says nothing in {range:?}");
+    let mut all = date_samples(outcome, node);
+    all.retain(|sample| range.contains(&sample.at_ns));
+    assert!(all.len() > 3, "{node} has too few samples in {range:?}");
     let mut narrowest = i64::MAX;
-    for Seen {
+    for DateSample {
         at_ns,
         before,
         after,
@@ -87,7 +86,8 @@ fn within(
     assert!(narrowest < NARROW_NS, "{node}: {narrowest} ns");
 }
 
-/// The scenario of these nodes and faults.
+/// Runs a scenario with these nodes and faults, and asserts that it completed and that no fault
+/// command failed.
 fn run(kernel: &str, nodes: &str, faults: &str, duration: &str) -> RunOutcome {
     let base = format!(
         r#"
@@ -104,7 +104,7 @@ scenario "dates" schema=1 {{
     assert_eq!(outcome.end, RunEndReason::Complete);
     assert_eq!(outcome.unhealed, [""; 0]);
     for node in nodes.split('"').skip(1).step_by(2) {
-        let failed = told_by(&outcome, node, "command failed");
+        let failed = guest_events(&outcome, node, "command failed");
         assert_eq!(failed, [] as [(u64, Value); 0], "{node}");
     }
     outcome
@@ -115,7 +115,7 @@ fn node(name: &str, clock: &str) -> String {
 }
 
 #[test]
-fn a_clock_is_as_skewed_as_the_scenario_says_when_the_first_program_starts() {
+fn the_configured_skew_applies_before_the_first_program_starts() {
     let skews = [
         ("early", "20ms", 20 * MILLI as i64),
         ("late", "-20ms", -20 * MILLI as i64),
@@ -130,12 +130,12 @@ fn a_clock_is_as_skewed_as_the_scenario_says_when_the_first_program_starts() {
         .collect();
     let outcome = run("tiny", &nodes, "", "300ms");
     for (name, _, by_ns) in skews {
-        within(&outcome, name, 0..u64::MAX, |_| by_ns);
+        assert_offset_in(&outcome, name, 0..u64::MAX, |_| by_ns);
     }
 }
 
-/// Nodes that start again in each of the ways, after times that are no seconds, some of them wrong from the
-/// beginning.
+/// Checks the clock across every kind of restart, at times that are not whole seconds, including
+/// nodes with a configured skew or drift.
 fn restarts(kernel: &str, unit_ms: u64) {
     let ms = |units: u64| format!("{}ms", units * unit_ms + 7);
     let faults = format!(
@@ -159,10 +159,10 @@ fn restarts(kernel: &str, unit_ms: u64) {
     nodes += &node("fast", "clock drift=\"50ppm\"");
     let outcome = run(kernel, &nodes, &faults, &ms(24));
     for name in names {
-        within(&outcome, name, 0..u64::MAX, |_| 0);
+        assert_offset_in(&outcome, name, 0..u64::MAX, |_| 0);
     }
-    within(&outcome, "skewed", 0..u64::MAX, |_| 20 * MILLI as i64);
-    within(&outcome, "fast", 0..u64::MAX, |at| (at / 20_000) as i64);
+    assert_offset_in(&outcome, "skewed", 0..u64::MAX, |_| 20 * MILLI as i64);
+    assert_offset_in(&outcome, "fast", 0..u64::MAX, |at| (at / 20_000) as i64);
     assert_eq!(outcome.boots, [3, 3, 2, 1, 2, 2]);
     assert_eq!(outcome.notes, [""; 0]);
 }
@@ -177,8 +177,8 @@ fn a_clock_is_right_after_any_restart_with_debians_kernel() {
     restarts("debian", 500);
 }
 
-/// When nodes go down, when they are switched on again, when they run programs at the latest, and when the
-/// run ends, in milliseconds.
+/// When nodes crash, when they restart, by when their programs run again, and when the run ends, in
+/// milliseconds.
 #[derive(Clone, Copy)]
 struct Times {
     down: u64,
@@ -187,21 +187,21 @@ struct Times {
     end: u64,
 }
 
-/// What takes a node's init to follow, at most, in milliseconds.
+/// The maximum time that init needs to apply a clock change, in milliseconds.
 const MARGIN: u64 = 30;
-/// The skew of most faults here.
+/// The skew that most faults here use.
 const LONG: i64 = 50 * SECOND;
 
-/// A scenario of many nodes, each with an order of its own of what happens to it, and what its clock has to
-/// show from when to when.
-struct Orders {
+/// A scenario under construction: one node per ordering of clock faults and crashes, with the
+/// expected clock offset for each interval.
+struct Orderings {
     times: Times,
     nodes: String,
     faults: String,
     expected: Vec<(String, u64, u64, i64)>,
 }
 
-impl Orders {
+impl Orderings {
     fn add(&mut self, name: &str, faults: &str) {
         self.nodes += &node(name, "");
         self.faults += faults;
@@ -218,7 +218,7 @@ impl Orders {
         format!("at \"{down}ms\" {{ kill \"{name}\" restart-after=\"{after}ms\" }}")
     }
 
-    /// A skew of 50 s from one moment to another, of a node that goes down and starts again.
+    /// Adds a node that crashes and restarts, with a skew of 50 s during `from..to`.
     fn skew(&mut self, name: &str, from: u64, to: u64) {
         let Times { runs, end, .. } = self.times;
         let (kill, length) = (self.kill(name), to - from);
@@ -230,7 +230,7 @@ impl Orders {
         self.expect(name, to.max(runs) + MARGIN, end, 0);
     }
 
-    /// Three at a time, of which one ends while the node is down and one begins then.
+    /// Adds three overlapping skews, of which one ends and one begins while the node is down.
     fn several(&mut self) {
         let Times {
             down,
@@ -258,7 +258,7 @@ impl Orders {
         self.expect("several", runs + 600 + MARGIN, end, 0);
     }
 
-    /// Jumps stay, also those of a node that is down or boots.
+    /// Adds clock jumps, which persist even if they happen while the node is down or booting.
     fn jumps(&mut self) {
         let Times {
             down,
@@ -282,8 +282,8 @@ impl Orders {
         self.expect("jumps", late + MARGIN, end, hour + 5_000);
     }
 
-    /// Nodes that stand still when it begins, or ends.
-    fn stands(&mut self) {
+    /// Adds nodes that are paused when a skew begins or ends.
+    fn pauses(&mut self) {
         let Times {
             down, runs, end, ..
         } = self.times;
@@ -304,7 +304,7 @@ impl Orders {
         self.expect("stands-end", runs + MARGIN, end, 0);
     }
 
-    /// One without an end, which ends when all heals.
+    /// Adds a skew without a duration, which the quiet period ends.
     fn quiet(&mut self) {
         let Times { down, end, .. } = self.times;
         let skew = "clock-skew \"quiet\" by=\"50s\"";
@@ -317,21 +317,21 @@ impl Orders {
     }
 }
 
-/// Skews that begin and end in each order with what happens to their nodes.
-fn orders(kernel: &str, times: Times, step: usize) {
+/// Checks skews that begin and end in every order relative to crashes, boots and pauses.
+fn check_orderings(kernel: &str, times: Times, step: usize) {
     let Times {
         down,
         up,
         runs,
         end,
     } = times;
-    let mut orders = Orders {
+    let mut orders = Orderings {
         times,
         nodes: String::new(),
         faults: String::new(),
         expected: Vec::new(),
     };
-    // The node boots when the skew begins, and when it ends, at any of its stages.
+    // Skews that begin or end at each stage of the boot.
     for at in (up..runs).step_by(step) {
         orders.skew(&format!("boots{at}"), at, runs + 400);
         orders.skew(&format!("booted{at}"), down - 100, at);
@@ -343,10 +343,10 @@ fn orders(kernel: &str, times: Times, step: usize) {
     orders.skew("restarts", down - 100, runs + 400);
     orders.several();
     orders.jumps();
-    orders.stands();
+    orders.pauses();
     orders.quiet();
     let outcome = run(kernel, &orders.nodes, &orders.faults, &format!("{end}ms"));
-    // Nobody could notice this one, and the others did.
+    // Only the skew that lies entirely within a downtime is noted as having no effect.
     let noted = |note: &String| note.starts_with("clock-skew had no effect on all-down");
     assert!(
         outcome.notes.len() == 1 && outcome.notes.iter().all(noted),
@@ -354,17 +354,17 @@ fn orders(kernel: &str, times: Times, step: usize) {
         outcome.notes
     );
     for (name, from, to, by_ns) in orders.expected {
-        ahead(&outcome, &name, from, to, by_ns);
+        assert_offset(&outcome, &name, from, to, by_ns);
     }
 }
 
 #[test]
-fn skews_are_as_long_as_they_are_whatever_happens_to_the_node() {
+fn skews_keep_their_duration_across_crashes_boots_and_pauses() {
     let times = Times {
         down: 300,
         up: 500,
         runs: 700,
         end: 1_900,
     };
-    orders("tiny", times, 23);
+    check_orderings("tiny", times, 23);
 }

@@ -1,11 +1,11 @@
-//! Interrupts that nobody asked for or that come late, as `/proc/interrupts` and sleeps show them.
+//! Spurious and delayed interrupts, observed through `/proc/interrupts` and the length of sleeps.
 
-use crate::node::{WATCH, latest};
-use crate::pair::{Seen, faults};
+use crate::node::{WATCH, max_oversleep};
+use crate::pair::{Observed, faults};
 
-/// How often an interrupt came between these milliseconds.
-fn count(seen: &Seen, name: &str, from_ms: u64, to_ms: u64) -> i64 {
-    let samples = seen.between("sample", from_ms, to_ms);
+/// Returns how often the interrupt `name` fired during `from_ms..to_ms`.
+fn count(observed: &Observed, name: &str, from_ms: u64, to_ms: u64) -> i64 {
+    let samples = observed.between("sample", from_ms, to_ms);
     let number = |at: usize| {
         samples[at].details["interrupts"][name]
             .as_i64()
@@ -15,8 +15,9 @@ fn count(seen: &Seen, name: &str, from_ms: u64, to_ms: u64) -> i64 {
 }
 
 faults! { WATCH;
-    // The line of the first virtio device, the console that commands come by, of which there are none.
-    "irq" => the_interrupt_of_a_silent_device_comes,
+    // Line 16 belongs to the first virtio device, the control console, which is idle in this
+    // scenario.
+    "irq" => an_idle_device_raises_an_interrupt,
     r#"at "500ms" { irq "n1" line=16 }
        at "700ms" { irq "n1" line=16 }"#,
     |with, without| {
@@ -38,15 +39,15 @@ faults! { WATCH;
     "delayed-timer" => sleeps_are_too_long,
     r#"at "300ms" { delayed-timer "n1" by="3ms" for="1s" }"#,
     |with, without| {
-        // A timer that is due while another is late is served with that one.
+        // A timer that expires while another is delayed is delivered with it.
         let samples = with.between("sample", 400, 1200);
         let between = |least: i64, us: i64| (least..3_500).contains(&us);
-        for told in &samples {
-            assert!(between(2_900, told.number("latest_us")), "{:?}", told.details);
-            assert!(between(1_000, told.number("late_us")), "{:?}", told.details);
+        for event in &samples {
+            assert!(between(2_900, event.number("latest_us")), "{:?}", event.details);
+            assert!(between(1_000, event.number("late_us")), "{:?}", event.details);
         }
         let after = with.between("sample", 1400, 2000);
-        assert!(after.iter().all(|told| told.number("latest_us") < 1_000));
-        assert!(latest(&without) < 1_000, "{}", latest(&without));
+        assert!(after.iter().all(|event| event.number("latest_us") < 1_000));
+        assert!(max_oversleep(&without) < 1_000, "{}", max_oversleep(&without));
     }
 }

@@ -1,30 +1,32 @@
-//! Every fault of the language, seen from inside of a guest: `guests/observer` measures what happens to
-//! it, in a scenario with the fault and in the same scenario without.
+//! Every fault kind of the scenario language, observed from inside a guest. `guests/observer`
+//! measures its environment in a scenario with the fault and in the same scenario without it.
 //!
-//! `ends` is about machines that need no fault to go wrong, `prompt` about what consoles show, `date` about
-//! clocks in all orders of faults, and `lost` about faults that come when a node cannot take them.
+//! Besides the modules for single faults, `machine_stops` covers machines that stop without a
+//! fault, `console_prompts` unterminated console lines, `date` the clock under all orderings of
+//! faults, `guest_faults` faults that arrive while a node cannot carry them out, and `boots` and
+//! `snapshots` saved state.
 //!
-//! One target for all families, so that there is one program to link; kernel and guest come from
-//! chaosrun's cache.
+//! All modules share one test target, so that only one binary is linked. Kernels and guests come
+//! from chaosrun's cache.
 
 mod pair;
 
 mod boots;
 mod clock;
+mod console_prompts;
 mod crash;
-mod cut;
 mod date;
 mod disk;
-mod ends;
+mod disk_full;
+mod guest_faults;
 mod interrupt;
-mod kept;
-mod lost;
+mod link_down;
+mod machine_stops;
 mod memory;
 mod network;
 mod node;
 mod process;
-mod prompt;
-mod space;
+mod snapshots;
 
 use chaosrun_testkit::elf;
 
@@ -34,7 +36,7 @@ use chaosrun::scenario::vocab::FaultKind;
 fn every_kind_of_fault_has_a_test() {
     let files = [
         network::TESTED,
-        cut::TESTED,
+        link_down::TESTED,
         disk::TESTED,
         node::TESTED,
         process::TESTED,
@@ -45,7 +47,7 @@ fn every_kind_of_fault_has_a_test() {
     let tested: Vec<&str> = files
         .iter()
         .chain(crash::TESTED)
-        .chain(space::TESTED)
+        .chain(disk_full::TESTED)
         .copied()
         .flatten()
         .copied()

@@ -1,6 +1,6 @@
-//! Faults of networks, as one node sees them that asks another every 5 ms.
+//! Network faults, observed by a node that sends a probe to an echo server every 5 ms.
 
-use crate::pair::{Seen, Told, faults};
+use crate::pair::{GuestEvent, Observed, faults};
 
 const BASE: &str = r#"
 scenario "network" schema=1 {
@@ -21,47 +21,51 @@ scenario "network" schema=1 {
     run duration="2s" seed=1
 }"#;
 
-/// The answers while the fault was there, and none of those under way at its ends.
-fn answers(seen: &Seen) -> Vec<Told> {
-    let mut all = seen.events("answer");
-    all.retain(|told| (300..1900).contains(&told.at_ms));
+/// Returns the answers received while the fault was active, with a margin for those in flight at
+/// either end.
+fn answers(observed: &Observed) -> Vec<GuestEvent> {
+    let mut all = observed.events("answer");
+    all.retain(|event| (300..1900).contains(&event.at_ms));
     all
 }
 
-fn numbers(seen: &Seen, key: &str) -> Vec<i64> {
-    answers(seen).iter().map(|told| told.number(key)).collect()
+fn numbers(observed: &Observed, key: &str) -> Vec<i64> {
+    answers(observed)
+        .iter()
+        .map(|event| event.number(key))
+        .collect()
 }
 
-/// How many of the answers are in the order in which was asked.
-fn overtaken(seen: &Seen) -> usize {
-    let numbers = numbers(seen, "number");
+/// Counts the answers that arrived directly after the answer to a later probe.
+fn overtaken(observed: &Observed) -> usize {
+    let numbers = numbers(observed, "number");
     let pairs = numbers.iter().zip(numbers.iter().skip(1));
     pairs.filter(|(first, second)| first > second).count()
 }
 
-fn repeated(seen: &Seen) -> usize {
-    let mut numbers = numbers(seen, "number");
+fn repeated(observed: &Observed) -> usize {
+    let mut numbers = numbers(observed, "number");
     let all = numbers.len();
     numbers.sort_unstable();
     numbers.dedup();
     all - numbers.len()
 }
 
-/// The most milliseconds without an answer.
-fn longest_silence(seen: &Seen) -> u64 {
-    let times: Vec<u64> = answers(seen).iter().map(|told| told.at_ms).collect();
+/// Returns the longest gap between answers, in milliseconds.
+fn longest_silence(observed: &Observed) -> u64 {
+    let times: Vec<u64> = answers(observed).iter().map(|event| event.at_ms).collect();
     let pairs = times.iter().zip(times.iter().skip(1));
     pairs.map(|(a, b)| b - a).max().unwrap_or(u64::MAX)
 }
 
-fn damaged(seen: &Seen) -> i64 {
-    let told = seen.events("damaged");
-    told.last().map_or(0, |told| told.number("datagrams"))
+fn damaged(observed: &Observed) -> i64 {
+    let events = observed.events("damaged");
+    events.last().map_or(0, |event| event.number("datagrams"))
 }
 
-/// The least and the most microseconds that an answer took.
-fn round_trips(seen: &Seen) -> (i64, i64) {
-    let trips = numbers(seen, "round_trip_us");
+/// Returns the minimum and maximum round-trip time, in microseconds.
+fn round_trips(observed: &Observed) -> (i64, i64) {
+    let trips = numbers(observed, "round_trip_us");
     let (least, most) = (trips.iter().min(), trips.iter().max());
     (
         *least.expect("there are answers"),
@@ -81,7 +85,7 @@ faults! { BASE;
        at "1s" { heal "lan" }"#
     - r#"at "200ms" { partition "lan" { side "prober"; side "answerer" } }"#,
     |with, without| {
-        let first = answers(&with).first().map(|told| told.at_ms);
+        let first = answers(&with).first().map(|event| event.at_ms);
         assert!(first.is_some_and(|at| at >= 1000), "{first:?}");
         assert!(answers(&with).len() > 50);
         assert_eq!(answers(&without).len(), 0);
@@ -102,20 +106,20 @@ faults! { BASE;
         let (least, most) = round_trips(&without);
         assert!(most - least < 5_000, "{least}..{most}");
     }
-    "jitter" => answers_overtake_each_other_by_a_jitter_that_is_their_own,
+    "jitter" => jitter_with_overtake_reorders_answers,
     r#"at "200ms" { jitter "lan" by="20ms" overtake=#true }"#,
     |with, without| {
         assert!(overtaken(&with) > 50, "{}", overtaken(&with));
         assert_eq!(overtaken(&without), 0);
-        // Each way takes 10 ms more on average.
+        // Each direction takes 10 ms longer on average.
         let trips = numbers(&with, "round_trip_us");
         let average = trips.iter().sum::<i64>() / trips.len() as i64;
         assert!((20_000..25_000).contains(&average), "{average}");
     }
-    "bandwidth" => a_narrow_network_lets_fewer_bytes_through,
+    "bandwidth" => a_bandwidth_limit_lets_fewer_bytes_through,
     r#"at "200ms" { bandwidth "lan" rate="64kbit" }"#,
     |with, without| {
-        // A datagram has 242 bytes with its headers, so that 33 of them go through in a second.
+        // A datagram has 242 bytes including headers, so 33 get through per second.
         let count = answers(&with).len();
         assert!((40..=60).contains(&count), "{count}");
         assert!(round_trips(&with).1 > 500_000);
@@ -124,7 +128,7 @@ faults! { BASE;
     "loss" => loss_takes_its_share_of_the_answers,
     r#"at "200ms" { loss "lan" chance="30%" }"#,
     |with, without| {
-        // Both ways have to go well: 0.7 * 0.7 of 320.
+        // Both directions have to succeed: 0.7 * 0.7 of 320 probes.
         let count = answers(&with).len();
         assert!((100..220).contains(&count), "{count}");
         assert!(answers(&without).len() > 315);
@@ -135,7 +139,7 @@ faults! { BASE;
         assert!(damaged(&with) > 20, "{}", damaged(&with));
         assert!(answers(&with).len() < 250);
         assert_eq!(damaged(&without), 0);
-        let intact = |told: &Told| told.details["intact"] == true;
+        let intact = |event: &GuestEvent| event.details["intact"] == true;
         assert!(answers(&without).iter().all(intact));
     }
     "reorder" => later_answers_overtake_earlier_ones,

@@ -1,4 +1,5 @@
-//! A scenario with a fault and the same without, run from its text to what the guest told.
+//! Harness for fault tests: runs a scenario with a fault and a control without it, and collects the
+//! guests' SDK events.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -19,22 +20,22 @@ use chaosrun_vmm::tape::Tape;
 use chaosrun_vmm::world::{BootCache, World, WorldSnapshot};
 use serde_json::Value;
 
-/// Nanoseconds of a millisecond.
+/// A millisecond in nanoseconds.
 pub const MILLI: u64 = 1_000_000;
 
-/// Defines a test for each kind of fault and the list of kinds that have one. In the block, `$with` and
-/// `$without` are what was seen with the faults and without.
+/// Defines one test per entry, and `TESTED`, the list of their fault kinds. In each block, `$with`
+/// and `$without` are the [`Observed`] results of the run with the faults and of the control.
 ///
 /// ```text
 /// faults! { BASE;
 ///     "kind" => name_of_the_test, faults, |with, without| { assert!(..) }
-///     "kind" => name_of_the_test, faults, control, |with, without| { assert!(..) }
+///     "kind" => name_of_the_test, faults - control, |with, without| { assert!(..) }
 /// }
 /// ```
 macro_rules! faults {
     ($base:expr; $($kind:literal => $name:ident, $faults:literal $(- $control:literal)?,
         |$with:ident, $without:ident| $body:block)+) => {
-        /// The kinds that have a test here.
+        /// The fault kinds that this module tests.
         pub const TESTED: &[&str] = &[$($kind),+];
         $(
             #[test]
@@ -48,25 +49,25 @@ macro_rules! faults {
 }
 pub(crate) use faults;
 
-/// What the guests of a run told.
-pub struct Seen {
+/// A finished run, with accessors for what its guests reported.
+pub struct Observed {
     outcome: RunOutcome,
 }
 
 /// An SDK event of a guest.
 #[derive(Debug, Clone)]
-pub struct Told {
+pub struct GuestEvent {
     /// World time since all nodes were ready, in milliseconds.
     pub at_ms: u64,
     pub details: Value,
 }
 
-impl Told {
+impl GuestEvent {
     pub fn number(&self, key: &str) -> i64 {
         let value = &self.details[key];
         value
             .as_i64()
-            .unwrap_or_else(|| panic!("{key} is no number in {}", self.details))
+            .unwrap_or_else(|| panic!("{key} is not a number in {}", self.details))
     }
 
     pub fn text(&self, key: &str) -> &str {
@@ -74,9 +75,9 @@ impl Told {
     }
 }
 
-impl Seen {
-    /// The events of this name, in the order of time, from when all nodes were ready.
-    pub fn events(&self, name: &str) -> Vec<Told> {
+impl Observed {
+    /// Returns the events called `name` since all nodes were ready, in order.
+    pub fn events(&self, name: &str) -> Vec<GuestEvent> {
         let ready = self.outcome.ready_ns.unwrap_or(0);
         let events = self.outcome.events.iter();
         events
@@ -84,7 +85,7 @@ impl Seen {
                 RunEventKind::Guest {
                     name: other,
                     details,
-                } if other == name => Some(Told {
+                } if other == name => Some(GuestEvent {
                     at_ms: event.vtime_ns.checked_sub(ready)? / MILLI,
                     details: details.clone(),
                 }),
@@ -93,10 +94,10 @@ impl Seen {
             .collect()
     }
 
-    /// The events of this name that came in these milliseconds.
-    pub fn between(&self, name: &str, from_ms: u64, to_ms: u64) -> Vec<Told> {
+    /// Returns the events called `name` during `from_ms..to_ms`. Panics if there are none.
+    pub fn between(&self, name: &str, from_ms: u64, to_ms: u64) -> Vec<GuestEvent> {
         let mut events = self.events(name);
-        events.retain(|told| (from_ms..to_ms).contains(&told.at_ms));
+        events.retain(|event| (from_ms..to_ms).contains(&event.at_ms));
         assert!(
             !events.is_empty(),
             "no `{name}` in {from_ms}..{to_ms} ms; consoles:\n{}",
@@ -105,7 +106,7 @@ impl Seen {
         events
     }
 
-    /// What went wrong, and what the consoles showed.
+    /// Formats the failed properties and the consoles for an assertion message.
     fn problems(&self) -> String {
         let judgements = self.outcome.judgements.iter();
         let failed = judgements.filter(|judgement| judgement.failure.is_some());
@@ -113,8 +114,8 @@ impl Seen {
         format!("{reasons:?}, consoles:\n{}", self.consoles())
     }
 
-    /// Makes sure that no property is violated.
-    pub fn none_failed(&self) {
+    /// Asserts that no property failed.
+    pub fn assert_no_failures(&self) {
         let failed = |judgement: &CheckResult| judgement.failure.is_some();
         assert!(
             !self.outcome.judgements.iter().any(failed),
@@ -123,7 +124,7 @@ impl Seen {
         );
     }
 
-    /// What the consoles showed.
+    /// Returns the console output of all nodes.
     pub fn consoles(&self) -> String {
         let all = self.outcome.consoles.iter();
         all.map(|bytes| String::from_utf8_lossy(bytes).into_owned())
@@ -131,24 +132,24 @@ impl Seen {
     }
 }
 
-/// Runs `base`, in which `FAULTS` stands for the faults, with `faults` and with `control`, and makes sure
-/// that a fault of this kind was injected in the first run only.
-pub fn pair(base: &str, kind: &str, faults: &str, control: &str) -> (Arc<Seen>, Arc<Seen>) {
-    let (with, without) = (seen(base, faults), seen(base, control));
-    let injected = |seen: &Seen| seen.outcome.faults.get(kind).copied().unwrap_or(0);
+/// Runs `base` twice, with its `FAULTS` placeholder replaced by `faults` and by `control`, and
+/// asserts that only the first run injected a fault of this kind.
+pub fn pair(base: &str, kind: &str, faults: &str, control: &str) -> (Arc<Observed>, Arc<Observed>) {
+    let (with, without) = (observe(base, faults), observe(base, control));
+    let injected = |observed: &Observed| observed.outcome.faults.get(kind).copied().unwrap_or(0);
     assert!(injected(&with) > 0, "no {kind} was injected");
     assert_eq!(injected(&without), 0, "the control has a {kind}, too");
     (with, without)
 }
 
-/// What was seen of a scenario without faults.
-pub fn alone(base: &str) -> Arc<Seen> {
-    seen(base, "")
+/// Runs `base` without faults.
+pub fn without_faults(base: &str) -> Arc<Observed> {
+    observe(base, "")
 }
 
-/// What was seen with these faults. Several tests share a control, so each scenario runs once.
-fn seen(base: &str, faults: &str) -> Arc<Seen> {
-    type Slot = Arc<OnceLock<Arc<Seen>>>;
+/// Runs `base` with `faults`. Results are memoized, because several tests share a control.
+fn observe(base: &str, faults: &str) -> Arc<Observed> {
+    type Slot = Arc<OnceLock<Arc<Observed>>>;
     static RUNS: Mutex<BTreeMap<String, Slot>> = Mutex::new(BTreeMap::new());
     let text = base.replace("FAULTS", &format!("faults {{ {faults} }}"));
     let slot = RUNS
@@ -160,15 +161,15 @@ fn seen(base: &str, faults: &str) -> Arc<Seen> {
     slot.get_or_init(|| Arc::new(run_text(base, &text))).clone()
 }
 
-/// What became of `base`, in which `FAULTS` stands for the faults.
+/// Runs `base` with its `FAULTS` placeholder replaced by `faults`, without checking the outcome.
 pub fn outcome(base: &str, faults: &str) -> RunOutcome {
     let text = base.replace("FAULTS", &format!("faults {{ {faults} }}"));
     let compiled = compiled(&text);
     run_on(&compiled, &images(base, &compiled))
 }
 
-/// The guest events of this name of a node, with their moments in nanoseconds since power-on.
-pub fn told_by(outcome: &RunOutcome, node: &str, name: &str) -> Vec<(u64, Value)> {
+/// Returns a node's SDK events called `name`, with their times in nanoseconds since power-on.
+pub fn guest_events(outcome: &RunOutcome, node: &str, name: &str) -> Vec<(u64, Value)> {
     let of_node = outcome.events.iter();
     let of_node = of_node.filter(|event| event.node.as_deref() == Some(node));
     of_node
@@ -182,16 +183,19 @@ pub fn told_by(outcome: &RunOutcome, node: &str, name: &str) -> Vec<(u64, Value)
         .collect()
 }
 
-fn run_text(base: &str, text: &str) -> Seen {
+fn run_text(base: &str, text: &str) -> Observed {
     let compiled = compiled(text);
     let images = images(base, &compiled);
     let outcome = run_on(&compiled, &images);
-    let seen = Seen { outcome };
-    let end = &seen.outcome.end;
-    assert_eq!(*end, RunEndReason::Complete, "{}", seen.problems());
-    let failed = seen.events("command failed");
-    assert!(failed.is_empty(), "init could not do it: {failed:?}");
-    seen
+    let observed = Observed { outcome };
+    let end = &observed.outcome.end;
+    assert_eq!(*end, RunEndReason::Complete, "{}", observed.problems());
+    let failed = observed.events("command failed");
+    assert!(
+        failed.is_empty(),
+        "init failed to carry out a fault: {failed:?}"
+    );
+    observed
 }
 
 /// Runs a plan whose nodes boot `images`.
@@ -200,7 +204,7 @@ pub fn run_on(compiled: &CompiledPlan, images: &[NodeImage]) -> RunOutcome {
     run_with(compiled, images, &BOOTS)
 }
 
-/// The same, with these boots.
+/// Like [`run_on`], with an explicit boot cache.
 pub fn run_with(compiled: &CompiledPlan, images: &[NodeImage], boots: &BootCache) -> RunOutcome {
     let tape = Tape::new(compiled.plan.run.seed_first);
     let world = world(compiled, images, &tape, boots);
@@ -209,24 +213,24 @@ pub fn run_with(compiled: &CompiledPlan, images: &[NodeImage], boots: &BootCache
         tape: &tape,
         world,
     };
-    run(setup, &mut NoopObserver).expect("the world works")
+    run(setup, &mut NoopObserver).expect("no simulation error")
 }
 
-/// The world of a plan.
+/// Builds the world of a plan.
 pub fn world(
     compiled: &CompiledPlan,
     images: &[NodeImage],
     tape: &Tape,
     boots: &BootCache,
 ) -> World {
-    let means = HostResources {
+    let resources = HostResources {
         boots: boots.clone(),
         ..HostResources::default()
     };
-    cluster::world(&compiled.plan, images, tape, means).expect("the cluster is possible")
+    cluster::world(&compiled.plan, images, tape, resources).expect("build the world")
 }
 
-/// Another world of a plan, which goes on from a checkpoint.
+/// Builds a new world of the plan from a snapshot.
 pub fn forked(
     compiled: &CompiledPlan,
     images: &[NodeImage],
@@ -234,17 +238,17 @@ pub fn forked(
     boots: &BootCache,
     from: &WorldSnapshot,
 ) -> World {
-    let means = HostResources {
+    let resources = HostResources {
         boots: boots.clone(),
         ..HostResources::default()
     };
-    cluster::fork(&compiled.plan, images, tape, means, from).expect("the cluster is possible")
+    cluster::fork(&compiled.plan, images, tape, resources, from).expect("build the world")
 }
 
-/// The plan of a scenario.
+/// Compiles a scenario that has exactly one plan.
 pub fn compiled(text: &str) -> CompiledPlan {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../guests");
-    let mut loaded = load_text(text, ScenarioSyntax::Kdl, "fault.kdl", &folder);
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../guests");
+    let mut loaded = load_text(text, ScenarioSyntax::Kdl, "fault.kdl", &dir);
     let files = HostFiles {
         kernels: BTreeMap::new(),
         presence_only: false,
@@ -256,16 +260,16 @@ pub fn compiled(text: &str) -> CompiledPlan {
     plans.remove(0)
 }
 
-/// What the nodes of a base boot, which does not depend on the faults.
+/// Returns the node images, memoized by `base` because they do not depend on the faults.
 pub fn images(base: &str, compiled: &CompiledPlan) -> Arc<Vec<NodeImage>> {
     static IMAGES: Mutex<BTreeMap<String, Arc<Vec<NodeImage>>>> = Mutex::new(BTreeMap::new());
     let mut all = IMAGES
         .lock()
         .unwrap_or_else(|poisoned| poisoned.into_inner());
     let images = all.entry(base.to_owned()).or_insert_with(|| {
-        let store = ArtifactStore::open(ArtifactProgress::Silent).expect("there is a cache");
+        let store = ArtifactStore::open(ArtifactProgress::Silent).expect("open the artifact store");
         let images = node_images(&store, &compiled.plan, &compiled.origins);
-        Arc::new(images.unwrap_or_else(|error| panic!("the images cannot be made: {error:?}")))
+        Arc::new(images.unwrap_or_else(|error| panic!("cannot build the node images: {error:?}")))
     });
     images.clone()
 }

@@ -1,30 +1,30 @@
-//! Runs the `chaosrun` binary as a user would, but not for ever.
+//! Runs the `chaosrun` binary as a child process, with a timeout.
 
 use std::fs::File;
 use std::io::{Read, Seek};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-/// How often it is looked whether the program has ended, and how many times at most: two minutes,
-/// far more than anything here takes.
-const LOOK_EVERY: Duration = Duration::from_millis(10);
-const LOOKS: u32 = 12_000;
+/// The polling interval for the child's exit. [`MAX_POLLS`] of them make two minutes, far more than
+/// any test here needs.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+const MAX_POLLS: u32 = 12_000;
 
-/// How a run of the binary ended.
+/// The exit code and output of one invocation.
 #[derive(Debug)]
 pub struct Run {
-    /// The exit code; none if a signal ended it.
+    /// The exit code, or `None` if a signal killed the process.
     pub code: Option<i32>,
     pub stdout: String,
     pub stderr: String,
 }
 
 impl Run {
-    /// The run ended with this exit code and said this on stderr, and it did not panic.
-    pub fn ended(&self, code: i32, words: &str) {
+    /// Asserts the exit code, that stderr contains `words`, and that the process did not panic.
+    pub fn assert_exit(&self, code: i32, words: &str) {
         assert_eq!(self.code, Some(code), "{self:#?}");
         assert!(!self.stderr.contains("panicked at"), "{self:#?}");
-        // The report is wrapped to the width of a terminal.
+        // Undo the line wrapping of error reports.
         let flat: Vec<&str> = self
             .stderr
             .split([' ', '\n', '│'])
@@ -36,19 +36,19 @@ impl Run {
         );
     }
 
-    /// The last line, which says how the machine ended.
-    fn last_line(&self) -> &str {
+    /// Returns the summary line, which says how the machine stopped.
+    fn summary_line(&self) -> &str {
         let mut lines = self.stderr.lines();
         let line = lines.find_map(|line| line.strip_prefix("chaosrun: "));
-        line.unwrap_or_else(|| panic!("no last line in {self:#?}"))
+        line.unwrap_or_else(|| panic!("no summary line in {self:#?}"))
     }
 
-    /// The part of the last line that has `name` in it, without it.
-    pub fn told(&self, name: &str) -> &str {
-        let mut parts = self.last_line().split([',', ';']);
+    /// Returns the value of the summary field labeled `name`.
+    pub fn summary_field(&self, name: &str) -> &str {
+        let mut parts = self.summary_line().split([',', ';']);
         let part = parts.find(|part| part.contains(name));
         let part = part.unwrap_or_else(|| panic!("no {name} in {self:#?}"));
-        let (before, after) = part.split_once(name).expect("it is there");
+        let (before, after) = part.split_once(name).expect("the field contains its name");
         if before.trim().is_empty() {
             after.trim()
         } else {
@@ -57,21 +57,21 @@ impl Run {
     }
 }
 
-/// The binary with `args`.
+/// Returns a command that runs the binary with `args`.
 pub fn chaosrun<I: AsRef<std::ffi::OsStr>>(args: impl IntoIterator<Item = I>) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
     command.args(args).env("NO_COLOR", "1").stdin(Stdio::null());
     command
 }
 
-/// Runs it to its end, or fails if that does not come.
+/// Runs the command to completion. Panics on timeout.
 pub fn run(command: &mut Command) -> Run {
     let (mut stdout, mut stderr) = (tempfile::tempfile().unwrap(), tempfile::tempfile().unwrap());
     command
         .stdout(stdout.try_clone().unwrap())
         .stderr(stderr.try_clone().unwrap());
-    let mut child = command.spawn().expect("the binary was built");
-    for _ in 0..LOOKS {
+    let mut child = command.spawn().expect("start chaosrun");
+    for _ in 0..MAX_POLLS {
         if let Some(status) = child.try_wait().unwrap() {
             return Run {
                 code: status.code(),
@@ -79,12 +79,12 @@ pub fn run(command: &mut Command) -> Run {
                 stderr: text(&mut stderr),
             };
         }
-        std::thread::sleep(LOOK_EVERY);
+        std::thread::sleep(POLL_INTERVAL);
     }
     child.kill().unwrap();
     child.wait().unwrap();
     panic!(
-        "{command:?} does not end: {}{}",
+        "{command:?} timed out: {}{}",
         text(&mut stdout),
         text(&mut stderr)
     );

@@ -1,4 +1,5 @@
-//! A machine is a function of its inputs, whatever goes on around it and however it is watched.
+//! Determinism of a single machine: host load, environment, the JIT and observation must not change
+//! a run, and the seed must.
 
 use std::process::Command;
 use std::sync::OnceLock;
@@ -10,12 +11,13 @@ use chaosrun_vmm::tape::Tape;
 use super::binary::{self, chaosrun};
 use super::guest::{MILLI, Outcome, QUIET, Setup, busybox_root, debian, pack, tiny};
 
-/// A workload for several processors whose output says that it went well.
+/// A parallel workload whose output starts with [`SUCCESS`] if it worked.
 const WORKLOAD: &str =
     "(for job in 1 2 3 4; do seq 1 3000 | sort -r | sha256sum & done; wait) | uniq -c";
 const SUCCESS: &str = "4 1c48a9c894e21c79";
 
-/// The distance of state hashes: a fraction of any boot, and the same for `chaosrun boot`.
+/// The interval between state hashes, much shorter than a boot. [`HASH_EVERY_OPTION`] is the same
+/// value for `chaosrun boot`.
 const HASH_EVERY: u64 = 20 * MILLI;
 const HASH_EVERY_OPTION: &str = "20ms";
 
@@ -24,7 +26,7 @@ fn initrd() -> &'static [u8] {
     INITRD.get_or_init(|| pack(&busybox_root(WORKLOAD)))
 }
 
-/// The workload on the kernel of this name.
+/// Returns the setup that runs the workload on the named kernel.
 fn setup(kernel: &str, vcpus: u32) -> Setup<'static> {
     let kernel = if kernel == "debian" { debian() } else { tiny() };
     Setup {
@@ -41,7 +43,7 @@ fn booted(setup: &Setup<'_>) -> Outcome {
     outcome
 }
 
-/// Where two runs differ first, if they do.
+/// Describes the first difference between two runs, if any.
 fn difference(first: &Outcome, other: &Outcome) -> Option<String> {
     let differs = |(a, b): &(&StateHash, &StateHash)| a != b;
     if let Some((a, b)) = first.hashes.iter().zip(&other.hashes).find(differs) {
@@ -55,14 +57,14 @@ fn difference(first: &Outcome, other: &Outcome) -> Option<String> {
     (first != other).then(|| format!("{first:#?}\n{other:#?}"))
 }
 
-/// Boots `runs` times, in turn in child processes with other directories and environments and in
-/// this process beside a thread that hogs a processor, and compares all with the first.
+/// Boots `runs` times and compares each run with the first. The runs alternate between child
+/// processes with other directories and environments, and this process under CPU load.
 fn boots_are_equal(kernel: &str, vcpus: u32, runs: u32) {
     let setup = setup(kernel, vcpus);
     let first = booted(&setup);
     for run in 1..runs {
         if run % 2 == 0 {
-            let other = beside_a_hog(|| booted(&setup));
+            let other = under_cpu_load(|| booted(&setup));
             assert_eq!(difference(&first, &other), None, "run {run}");
         } else {
             child_is_equal(kernel, vcpus, run, &first);
@@ -70,9 +72,9 @@ fn boots_are_equal(kernel: &str, vcpus: u32, runs: u32) {
     }
 }
 
-/// Does `action` while other threads keep the processors busy.
-fn beside_a_hog<T>(action: impl FnOnce() -> T) -> T {
-    /// Stops the hogs even if the action panics.
+/// Calls `action` while other threads keep the host's CPUs busy.
+fn under_cpu_load<T>(action: impl FnOnce() -> T) -> T {
+    /// Stops the busy threads even if the action panics.
     struct Stop<'a>(&'a AtomicBool);
     impl Drop for Stop<'_> {
         fn drop(&mut self) {
@@ -106,7 +108,7 @@ fn child_is_equal(kernel: &str, vcpus: u32, run: u32, first: &Outcome) {
         QUIET,
         "--boot",
         "fresh",
-        // As machines of the library have by default.
+        // Match the defaults of `MachineConfig`.
         "--avx2=false",
         "--model=1",
     ]);
@@ -116,13 +118,16 @@ fn child_is_equal(kernel: &str, vcpus: u32, run: u32, first: &Outcome) {
         .current_dir(&elsewhere);
     disturb(&mut command, run);
     let run = binary::run(&mut command);
-    run.ended(0, "powered off");
-    assert_eq!(run.told("state hash"), format!("{:032x}", first.chain()));
-    assert_eq!(run.told("instructions"), first.retired.to_string());
+    run.assert_exit(0, "powered off");
+    assert_eq!(
+        run.summary_field("state hash"),
+        format!("{:032x}", first.chain())
+    );
+    assert_eq!(run.summary_field("instructions"), first.retired.to_string());
     assert_eq!(run.stdout.replace('\r', ""), first.console);
 }
 
-/// Gives the child an environment of its own.
+/// Gives the child an unusual environment that depends on `run`.
 fn disturb(command: &mut Command, run: u32) {
     command
         .env(
@@ -172,7 +177,7 @@ fn compiled_and_interpreted_machines_are_equal() {
 }
 
 #[test]
-#[ignore = "takes minutes; the three tests above are its short form"]
+#[ignore = "takes minutes; the `three_boots` tests are its short form"]
 fn ten_boots_are_equal() {
     for kernel in ["debian", "tiny"] {
         for vcpus in [1, 2, 4] {
@@ -198,7 +203,7 @@ fn observing_does_not_change_what_is_observed() {
     assert_eq!(plain.console, watched.console);
 }
 
-/// The workload with vCPUs that interleave at random.
+/// Returns the setup that runs the workload with randomly interleaved vCPUs.
 fn random(tape: Tape) -> Setup<'static> {
     Setup {
         tape,
@@ -219,7 +224,7 @@ fn seeds_that_differ_give_runs_that_differ_and_succeed() {
 }
 
 #[test]
-fn one_other_decision_interleaves_the_vcpus_differently_from_there_on() {
+fn overriding_one_decision_changes_the_interleaving_from_that_point() {
     let run = |tape| {
         booted(&Setup {
             hash_every: MILLI,
@@ -230,7 +235,7 @@ fn one_other_decision_interleaves_the_vcpus_differently_from_there_on() {
     let mut tape = Tape::new(1);
     tape.set("node/sched/slice", 1000, 1);
     let other = run(tape);
-    // The seed of the kernel's random numbers is the same, and so is the start.
+    // The kernel's random seed is unchanged, so the runs start out identical.
     let differs = |(a, b): (&StateHash, &StateHash)| a != b;
     let at = first.hashes.iter().zip(&other.hashes).position(differs);
     assert!(at > Some(0), "{at:?}");

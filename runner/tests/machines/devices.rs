@@ -1,4 +1,4 @@
-//! Linux's own drivers with the virtio devices, and faults of disks as programs see them.
+//! The virtio devices under Linux's own drivers, and disk faults as guest programs see them.
 
 use chaosrun_vmm::disk::{DiskBase, DiskConfig, DiskFault, DiskFaultKind, LATENCY, VirtualDisk};
 use chaosrun_vmm::machine::{
@@ -10,12 +10,12 @@ use chaosrun_vmm::world::Chance;
 
 use super::guest::{MILLI, QUIET, SECOND, busybox_root, debian, pack, tiny};
 
-/// The address of the host that answers, and of the guest's interface.
+/// The MAC address of the simulated peer. [`OWN`] is the guest's.
 const PEER: [u8; 6] = [2, 0, 0, 0, 0, 2];
 const OWN: [u8; 6] = [2, 0, 0, 0, 0, 1];
 const PEER_IP: [u8; 4] = [10, 0, 0, 2];
 
-/// What a machine did.
+/// The result of [`Bench::run`].
 struct Run {
     console: String,
     control: String,
@@ -24,15 +24,15 @@ struct Run {
     disks: Vec<VirtualDisk>,
 }
 
-/// A machine with all devices that runs `command` until it switches itself off.
+/// A machine with every device type, which runs `command` and powers off.
 struct Bench<'a> {
     kernel: &'a [u8],
     command: &'a str,
     disks: Vec<VirtualDisk>,
-    /// Faults of the first disk, armed when the guest says "arm" on its control console.
+    /// Faults of the first disk, armed when the guest writes "arm" to its control console.
     faults: Vec<DiskFault>,
     vcpus: u32,
-    /// The longest stretch that is run at once.
+    /// The maximum virtual time per `run_until` call, in nanoseconds.
     step: u64,
 }
 
@@ -62,7 +62,7 @@ impl<'a> Bench<'a> {
             tape: Tape::new(21),
             ..MachineConfig::new(self.kernel)
         };
-        let mut machine = Machine::new(&config).expect("the machine can be made");
+        let mut machine = Machine::new(&config).expect("create the machine");
         let mut run = Run {
             console: String::new(),
             control: String::new(),
@@ -71,7 +71,7 @@ impl<'a> Bench<'a> {
             disks: Vec::new(),
         };
         loop {
-            // Inputs are given at multiples of a millisecond, whatever the length of a step.
+            // Inputs are delivered at whole milliseconds, independently of `step`.
             let now = machine.now().0;
             let next = (now / MILLI + 1) * MILLI;
             let until = next.min(now.saturating_add(self.step));
@@ -91,7 +91,7 @@ impl<'a> Bench<'a> {
         }
     }
 
-    /// Answers what the guest sent.
+    /// Collects the guest's outputs and answers its ARP requests and control lines.
     fn exchange(&self, machine: &mut Machine, run: &mut Run) {
         for output in machine.take_outputs() {
             match output.kind {
@@ -127,7 +127,7 @@ impl<'a> Bench<'a> {
 }
 
 impl Run {
-    /// The lines that the program printed, without the kernel's.
+    /// Returns the program's console lines, without kernel messages.
     fn lines(&self) -> Vec<&str> {
         let lines = self.console.lines().map(str::trim_end);
         lines
@@ -143,7 +143,7 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).replace('\r', "")
 }
 
-/// The answer to a question for the peer's hardware address (RFC 826).
+/// Returns the reply if `frame` is an ARP request for the peer (RFC 826).
 fn arp_reply(frame: &[u8]) -> Option<Vec<u8>> {
     let is_question = frame.len() >= 42 && frame[12..14] == [8, 6] && frame[20..22] == [0, 1];
     if !is_question || frame[38..42] != PEER_IP {
@@ -154,7 +154,8 @@ fn arp_reply(frame: &[u8]) -> Option<Vec<u8>> {
     Some(reply)
 }
 
-/// Makes the control console a plain line and waits until the host has armed its faults.
+/// Shell commands that put the control console into raw mode and wait until the host has armed the
+/// faults.
 const ARM: &str = "stty raw -echo < /dev/hvc0; echo arm > /dev/hvc0; head -n 1 /dev/hvc0";
 
 const TOUR: &str = "\
@@ -194,7 +195,7 @@ fn linux_drives_disk_network_console_and_random_numbers() {
 }
 
 #[test]
-fn the_same_tour_ends_in_the_same_state_however_time_is_cut() {
+fn the_step_size_does_not_change_the_final_state() {
     let run = |step| {
         let bench = Bench {
             vcpus: 2,
@@ -221,7 +222,8 @@ fn the_same_tour_ends_in_the_same_state_however_time_is_cut() {
 
 #[test]
 fn debians_kernel_finds_the_same_slots_in_its_firmware_tables() {
-    // Its drivers are modules, which this initial RAM disk does not have.
+    // Debian's virtio drivers are modules, which this initrd lacks, so only the ACPI entries are
+    // checked.
     let bench = Bench {
         kernel: debian(),
         ..Bench::new("ls /sys/bus/acpi/devices | grep -c LNRO0005")
@@ -239,16 +241,16 @@ fn unflushed_data_are_gone_after_a_power_loss_and_flushed_ones_are_not() {
         for sector in 0 8
         do dd if=/dev/vda bs=512 skip=$sector count=1 2>/dev/null | tr -d '\\0'; echo
         done";
-    let seen = |disk: VirtualDisk| {
+    let read_back = |disk: VirtualDisk| {
         let bench = Bench {
             disks: vec![disk],
             ..Bench::new(read)
         };
         bench.run().lines().join(" ")
     };
-    assert_eq!(seen(disk.clone()), "flushed written");
+    assert_eq!(read_back(disk.clone()), "flushed written");
     disk.power_loss(Chance::NEVER, &mut Tape::new(1).stream("n/power"));
-    assert_eq!(seen(disk), "flushed ");
+    assert_eq!(read_back(disk), "flushed ");
 }
 
 #[test]
@@ -307,7 +309,7 @@ fn faults_of_a_disk_reach_programs() {
 }
 
 #[test]
-fn slow_disk_takes_programs_longer() {
+fn slow_disk_delays_programs() {
     let slow = DiskFaultKind::Slow {
         min: 3 * SECOND,
         max: 3 * SECOND,
@@ -327,7 +329,7 @@ fn slow_disk_takes_programs_longer() {
 }
 
 #[test]
-fn flush_that_is_lost_loses_what_a_program_had_synced() {
+fn lost_flush_loses_synced_data() {
     let command =
         format!("{ARM}\nprintf synced | dd of=/dev/vda bs=512 conv=sync,fsync 2>/dev/null");
     for (faults, expected) in [

@@ -1,4 +1,5 @@
-//! gdb on a recorded run: from the crash of a C program back to the write that caused it.
+//! gdb against recordings: reverse execution from a crash to the write that caused it, threads,
+//! symbols and malformed packets.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Lines, Read, Write};
@@ -10,9 +11,9 @@ use std::time::Duration;
 use super::packages;
 use super::programs;
 
-/// Runs a program until it aborts, and returns the folder with the recording.
+/// Runs a program until it aborts, and returns the directory with the recording.
 fn crashed(program: &Path) -> std::path::PathBuf {
-    let folder = program.parent().expect("it is in a folder");
+    let dir = program.parent().expect("the path has a parent");
     let scenario = format!(
         r#"scenario "bank" schema=1 {{
     kernel "tiny"
@@ -24,16 +25,17 @@ fn crashed(program: &Path) -> std::path::PathBuf {
 }}"#,
         program.display()
     );
-    fs::write(folder.join("bank.kdl"), scenario).unwrap();
+    fs::write(dir.join("bank.kdl"), scenario).unwrap();
     let mut command = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
     command.args(["run", "bank.kdl", "--replay", "none", "--out", "out"]);
-    let output = command.current_dir(folder).output().unwrap();
+    let output = command.current_dir(dir).output().unwrap();
     assert_eq!(output.status.code(), Some(1), "{output:?}");
-    folder.join("out")
+    dir.join("out")
 }
 
-/// Has chaosrun wait for gdb, and returns what else it says, and the command that it says.
-fn served(recording: &Path) -> (Child, Lines<BufReader<ChildStderr>>, String) {
+/// Starts `chaosrun debug --gdb`. Returns the process, the rest of its stderr, and the gdb command
+/// line that it printed.
+fn start_server(recording: &Path) -> (Child, Lines<BufReader<ChildStderr>>, String) {
     let mut server = Command::new(env!("CARGO_BIN_EXE_chaosrun"))
         .args(["debug", "--gdb=127.0.0.1:0"])
         .arg(recording)
@@ -42,15 +44,20 @@ fn served(recording: &Path) -> (Child, Lines<BufReader<ChildStderr>>, String) {
         .spawn()
         .unwrap();
     let mut lines = BufReader::new(server.stderr.take().unwrap()).lines();
-    let mut said = lines.by_ref().map_while(Result::ok);
-    let command = said.find(|line| line.starts_with("  gdb "));
-    (server, lines, command.expect("it listens"))
+    let mut text = lines.by_ref().map_while(Result::ok);
+    let command = text.find(|line| line.starts_with("  gdb "));
+    (
+        server,
+        lines,
+        command.expect("chaosrun prints a gdb command line"),
+    )
 }
 
-/// Has gdb do something with a recording, by the command that chaosrun says, and returns what it says.
+/// Runs gdb on a recording, with the command line that chaosrun prints plus `script`, and returns
+/// gdb's output.
 fn gdb(recording: &Path, script: &[&str]) -> String {
-    let (mut server, _lines, command) = served(recording);
-    let words = shlex::split(&command).expect("it can be pasted");
+    let (mut server, _lines, command) = start_server(recording);
+    let words = shlex::split(&command).expect("the command line is valid shell syntax");
     let mut gdb = packages::gdb();
     gdb.args(["-nx", "-batch", "-ex", "set pagination off"])
         .args(&words[1..]);
@@ -59,17 +66,18 @@ fn gdb(recording: &Path, script: &[&str]) -> String {
     }
     let output = gdb.output().unwrap();
     server.wait().unwrap();
-    let said = [output.stdout, output.stderr].concat();
-    String::from_utf8_lossy(&said).into_owned()
+    let text = [output.stdout, output.stderr].concat();
+    String::from_utf8_lossy(&text).into_owned()
 }
 
-/// Makes sure that texts are there in this order.
+/// Asserts that the texts occur in this order.
 #[track_caller]
-fn has_in_order(said: &str, order: &[&str]) {
-    let mut rest = said;
+fn assert_in_order(output: &str, order: &[&str]) {
+    let mut rest = output;
     for text in order {
         let found = rest.find(text);
-        let found = found.unwrap_or_else(|| panic!("no `{text}` in its place:\n{said}"));
+        let found =
+            found.unwrap_or_else(|| panic!("`{text}` is missing or out of order:\n{output}"));
         rest = &rest[found + text.len()..];
     }
 }
@@ -79,7 +87,7 @@ fn gdb_goes_back_to_the_write_that_caused_a_crash() {
     let scratch = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let program = programs::c_program(scratch.path(), "overdrawn");
     let script = [
-        // Back to where the program notices, and from there to who did it.
+        // Go back to where the program notices the corruption, and from there to the write.
         "break audit",
         "reverse-continue",
         "print accounts[2].balance",
@@ -88,7 +96,7 @@ fn gdb_goes_back_to_the_write_that_caused_a_crash() {
         "backtrace",
         "stepi",
         "print accounts[2].balance",
-        // A function is called in a copy, of which the run knows nothing.
+        // Function calls run in a throwaway copy and do not affect the replay.
         "print pay(0, 5)",
         "print pay(0, 5)",
         "stepi",
@@ -110,9 +118,9 @@ fn gdb_goes_back_to_the_write_that_caused_a_crash() {
         "after all nodes were ready",
     ];
     let recording = crashed(&program);
-    has_in_order(&gdb(&recording, &script), &order);
+    assert_in_order(&gdb(&recording, &script), &order);
 
-    // The other thread waits, and no processor is at it.
+    // The other thread is blocked and not on any vCPU.
     let script = [
         "break teller",
         "reverse-continue",
@@ -125,11 +133,11 @@ fn gdb_goes_back_to_the_write_that_caused_a_crash() {
         "(bank, waits in futex)",
         "main () at",
     ];
-    has_in_order(&gdb(&recording, &script), &order);
+    assert_in_order(&gdb(&recording, &script), &order);
 }
 
 #[test]
-fn conditions_of_breakpoints_are_decided_where_the_program_is() {
+fn breakpoint_conditions_are_evaluated_on_the_target() {
     let scratch = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let program = programs::c_program(scratch.path(), "overdrawn");
     let script = [
@@ -137,7 +145,7 @@ fn conditions_of_breakpoints_are_decided_where_the_program_is() {
         "reverse-continue",
         "info breakpoints",
         "print i",
-        // Another one replaces it, and without any each time counts.
+        // A new condition replaces the old one, and without a condition every hit stops.
         "condition 1 i == 5",
         "reverse-continue",
         "print i",
@@ -148,17 +156,18 @@ fn conditions_of_breakpoints_are_decided_where_the_program_is() {
     ];
     let order = ["(target evals)", "$1 = 30", "$2 = 5", "$3 = 6"];
     let recording = crashed(&program);
-    has_in_order(&gdb(&recording, &script), &order);
+    assert_in_order(&gdb(&recording, &script), &order);
 
-    // gdb would look at all conditions again, and go on by itself where they don't hold.
+    // gdb would re-evaluate the condition and silently resume after a false stop, so count its
+    // requests.
     let script = [
         "break overdrawn.c:17 if i == 1",
         "set debug remote 1",
         "reverse-continue",
         "detach",
     ];
-    let said = gdb(&recording, &script);
-    assert_eq!(said.matches("Sending packet: $bc#").count(), 1, "{said}");
+    let text = gdb(&recording, &script);
+    assert_eq!(text.matches("Sending packet: $bc#").count(), 1, "{text}");
 }
 
 #[test]
@@ -183,18 +192,18 @@ fn gdb_goes_back_in_a_go_program_as_well() {
         "overdrawn.go:15",
         "main.teller (",
     ];
-    has_in_order(&gdb(&crashed(&program), &script), &order);
+    assert_in_order(&gdb(&crashed(&program), &script), &order);
 }
 
 #[test]
-fn whoever_says_rubbish_instead_of_gdb_harms_its_session_only() {
+fn malformed_gdb_packets_end_only_their_session() {
     let scratch = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let recording = crashed(&programs::c_program(scratch.path(), "overdrawn"));
     let packet = |text: &str| {
         let sum = text.bytes().fold(0_u8, u8::wrapping_add);
         format!("+${text}#{sum:02x}").into_bytes()
     };
-    let said = [
+    let inputs = [
         Vec::new(),
         (0..=255).collect(),
         b"+$m12".to_vec(),
@@ -206,21 +215,23 @@ fn whoever_says_rubbish_instead_of_gdb_harms_its_session_only() {
         packet("vFile:open:2f,0,0"),
         packet("qRcmd,ff00ff"),
     ];
-    for said in said {
-        let (mut server, lines, command) = served(&recording);
-        let (_, address) = command.rsplit_once("remote ").expect("it says where");
+    for bytes in inputs {
+        let (mut server, lines, command) = start_server(&recording);
+        let (_, address) = command
+            .rsplit_once("remote ")
+            .expect("the command line has an address");
         let mut gdb = TcpStream::connect(address.trim_end_matches('\'')).unwrap();
         gdb.set_read_timeout(Some(Duration::from_millis(300)))
             .unwrap();
-        // It may hang up before.
-        let _ = gdb.write_all(&said);
+        // The server may close the connection first.
+        let _ = gdb.write_all(&bytes);
         let _ = gdb.read(&mut [0; 1024]);
         drop(gdb);
         let lines: Vec<String> = lines.map_while(Result::ok).collect();
         let status = server.wait().unwrap();
         let lines = lines.join("\n");
         assert!(matches!(status.code(), Some(0 | 69)), "{status}: {lines}");
-        assert!(!lines.contains("panicked"), "{said:?}: {lines}");
+        assert!(!lines.contains("panicked"), "{bytes:?}: {lines}");
     }
 }
 
@@ -245,11 +256,11 @@ fn gdb_finds_a_program_and_its_libraries_by_itself() {
         "libc.so.6\n",
         "clock_nanosleep () from target:/lib/x86_64-linux-gnu/libc.so.6",
     ];
-    has_in_order(&gdb(&scratch.path().join("out"), &script), &order);
+    assert_in_order(&gdb(&scratch.path().join("out"), &script), &order);
 }
 
 #[test]
-fn gdb_shows_how_a_crate_came_to_an_assertion_that_fails() {
+fn gdb_shows_the_backtrace_of_a_failed_assertion_in_a_crate() {
     let scratch = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let out = scratch.path().join("out");
     let scenario = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios/bugs/raft-bugs.kdl");
@@ -276,5 +287,5 @@ fn gdb_shows_how_a_crate_came_to_an_assertion_that_fails() {
         "election.rs",
         "chaosrun_raft::main () at",
     ];
-    has_in_order(&gdb(&out, &["backtrace", "detach"]), &order);
+    assert_in_order(&gdb(&out, &["backtrace", "detach"]), &order);
 }

@@ -1,21 +1,22 @@
-//! Whole machines: Linux with real software, determinism, and what must be refused.
+//! Tests of whole machines and worlds: Linux with real software, devices, snapshots, determinism,
+//! gdb, and invalid input.
 //!
-//! One target for all of it, so that there is one program to link. Kernels and Debian's packages
-//! come from, and are kept in, chaosrun's cache.
+//! All modules share one test target, so that only one binary is linked. Kernels and Debian
+//! packages are stored in chaosrun's cache.
 
 mod bad_input;
 mod binary;
-mod checkpoints;
-mod clockless;
 mod determinism;
 mod devices;
 mod gdb;
-mod life;
+mod lifecycle;
+mod no_tsc;
 mod nodes;
 mod programs;
 mod races;
 mod round_trips;
 mod sdk;
+mod snapshots;
 mod software;
 mod world;
 

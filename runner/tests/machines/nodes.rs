@@ -1,4 +1,4 @@
-//! Nodes of plans, as chaosrun packs them, on whole machines.
+//! Node images built from plans, booted on a single machine.
 
 use std::fs;
 use std::path::Path;
@@ -13,9 +13,9 @@ use chaosrun_vmm::time::VirtTime;
 use super::guest::{MILLI, SECOND};
 use super::packages;
 
-/// The images of the nodes of a scenario that stands in `folder`.
-fn images(folder: &Path, body: &str) -> Vec<NodeImage> {
-    let path = folder.join("scenario.kdl");
+/// Writes a scenario with this body into `dir` and builds its node images.
+fn images(dir: &Path, body: &str) -> Vec<NodeImage> {
+    let path = dir.join("scenario.kdl");
     let text = format!("scenario \"s\" schema=1 {{\n{body}\nrun duration=\"1s\"\n}}\n");
     fs::write(&path, text).unwrap();
     let mut loaded = chaosrun::scenario::load(&path);
@@ -26,7 +26,7 @@ fn images(folder: &Path, body: &str) -> Vec<NodeImage> {
     node_images(&store, &plans[0].plan, &plans[0].origins).unwrap_or_else(|error| panic!("{error}"))
 }
 
-/// Boots a node until its console shows `text`, and returns all of it.
+/// Boots a node until its console contains `text`, and returns the console output.
 fn console_until(image: &NodeImage, text: &str) -> String {
     let config = MachineConfig {
         memory: 128 << 20,
@@ -35,11 +35,11 @@ fn console_until(image: &NodeImage, text: &str) -> String {
         identity: image.identity.clone(),
         ..MachineConfig::new(&image.kernel)
     };
-    let mut machine = Machine::new(&config).expect("the machine can be made");
+    let mut machine = Machine::new(&config).expect("create the machine");
     let mut console = String::new();
     while machine.now().0 < 60 * SECOND {
         let until = VirtTime(machine.now().0 + 10 * MILLI);
-        let stop = machine.run_until(until).expect("the engine works");
+        let stop = machine.run_until(until).expect("no engine error");
         console += &String::from_utf8_lossy(&machine.take_console()).replace('\r', "");
         if console.contains(text) {
             return console;
@@ -49,7 +49,7 @@ fn console_until(image: &NodeImage, text: &str) -> String {
     panic!("no `{text}`; console:\n{console}");
 }
 
-/// A crate whose program shows where and with what it runs.
+/// Creates a crate whose program prints its hostname, arguments, environment and files.
 fn project() -> tempfile::TempDir {
     let root = tempfile::tempdir().unwrap();
     let put = |path: &str, text: &str| {
@@ -77,9 +77,9 @@ fn project() -> tempfile::TempDir {
 }
 
 fn a_node_runs_its_crate(kernel: &str) {
-    let folder = project();
+    let dir = project();
     let images = images(
-        folder.path(),
+        dir.path(),
         &format!(
             r#"kernel "{kernel}"
                guest "app" crate="app" {{ args "a" "b c" }}
@@ -119,21 +119,21 @@ fn a_node_with_the_tiny_kernel_runs_its_crate() {
 
 #[test]
 fn hard_links_of_a_directory_are_hard_links_in_the_guest() {
-    let folder = tempfile::tempdir().unwrap();
-    let bin = folder.path().join("tree/usr/bin");
+    let dir = tempfile::tempdir().unwrap();
+    let bin = dir.path().join("tree/usr/bin");
     fs::create_dir_all(&bin).unwrap();
     fs::copy(packages::busybox(), bin.join("busybox")).unwrap();
-    // As copies, these would not fit into the node.
+    // As separate copies, these would not fit into the node's RAM.
     let tools = (0..100).map(|number| format!("tool{number}"));
     for name in tools.chain(["sh".to_owned()]) {
         fs::hard_link(bin.join("busybox"), bin.join(name)).unwrap();
     }
-    let etc = folder.path().join("tree/etc");
+    let etc = dir.path().join("tree/etc");
     fs::create_dir(&etc).unwrap();
     fs::write(etc.join("one"), "first\n").unwrap();
     fs::hard_link(etc.join("one"), etc.join("two")).unwrap();
     let images = images(
-        folder.path(),
+        dir.path(),
         r#"kernel "debian"
            guest "tree" directory="tree" {
                command "/usr/bin/sh" "-c" "b=/usr/bin/busybox; $b stat -c 'names %h' /usr/bin/tool7; echo second >> /etc/one; $b cat /etc/two; echo that is all"

@@ -1,8 +1,8 @@
-//! The programs of `guests/software`, made ready for a guest and for the host.
+//! Builds of the programs in `guests/software`, runnable both in a guest and on the host.
 //!
-//! The host shows what the right output is. Mathematical libraries choose other code paths on
-//! processors with fused multiply-add and then round differently, so the host's run is told to do
-//! without what the guest's processor does not have.
+//! The host's output is the reference. Math libraries take other code paths, and round differently,
+//! on CPUs with fused multiply-add, so the host's run disables the CPU features that the guest
+//! lacks.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -14,19 +14,19 @@ use chaosrun::artifact::initrd::Initrd;
 use super::guest::busybox_root;
 use super::packages;
 
-/// For glibc: what x86-64-v2 lacks.
+/// A glibc tunable that hides the features beyond x86-64-v2.
 const GLIBC_AS_GUEST: &str = "glibc.cpu.hwcaps=-AVX,-AVX2,-FMA,-FMA4,-AVX512F";
-/// For Go: the same.
+/// The equivalent `GODEBUG` setting.
 const GO_AS_GUEST: &str = "cpu.avx=off,cpu.avx2=off,cpu.fma=off,cpu.bmi1=off,cpu.bmi2=off";
 
-/// A program with the file system that it runs in and the host's way of running it.
+/// A program's guest root file system, and the command that runs it on the host.
 pub struct Program {
     pub root: Initrd,
     host: Command,
 }
 
 impl Program {
-    /// What it prints on the host.
+    /// Runs the program on the host and returns its output.
     pub fn on_host(&mut self) -> String {
         self.host
             .env_clear()
@@ -38,7 +38,7 @@ impl Program {
     }
 }
 
-/// busybox's shell with pipes, and dozens of its programs.
+/// A busybox shell script that pipes dozens of applets together.
 pub fn shell(scratch: &Path) -> Program {
     let script = source("shell.sh");
     let busybox = packages::busybox();
@@ -69,12 +69,12 @@ pub fn threads(scratch: &Path) -> Program {
     standalone(&executable)
 }
 
-/// A Go program, as Debian's unmodified compiler makes it.
+/// A concurrent Go program, built by an unmodified compiler.
 pub fn concurrency(scratch: &Path) -> Program {
     standalone(&go_program(scratch, "concurrency"))
 }
 
-/// The executable of a Go program, static.
+/// Builds a static executable of a Go program.
 pub fn go_program(scratch: &Path, name: &str) -> PathBuf {
     let executable = scratch.join(name);
     let (go, root) = packages::go();
@@ -94,7 +94,7 @@ pub fn go_program(scratch: &Path, name: &str) -> PathBuf {
     executable
 }
 
-/// The executable of a C program, static.
+/// Builds a static executable of a C program.
 pub fn c_program(scratch: &Path, name: &str) -> PathBuf {
     let executable = scratch.join(name);
     packages::run(
@@ -111,7 +111,7 @@ pub fn mixture() -> Program {
     let (tree, name) = packages::python();
     let mut root = busybox_root(&format!("/usr/bin/{name} -B -S /mixture.py"));
     root.tree(&tree).unwrap();
-    // Newer releases have these links in a package of their own.
+    // Newer Debian releases ship these symlinks in a separate package.
     for link in ["lib", "lib64"] {
         if !tree.join(link).exists() {
             root.symlink(link, format!("usr/{link}")).unwrap();
@@ -150,6 +150,6 @@ fn standalone(executable: &Path) -> Program {
 fn source(name: &str) -> PathBuf {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"))
         .parent()
-        .expect("a workspace");
+        .expect("the package is in a workspace");
     root.join("guests/software").join(name)
 }

@@ -1,7 +1,7 @@
-//! The round trip of checkpoints as a property of worlds of Linux machines, whose failures are shrunk.
+//! Property test, with shrinking, of snapshot round trips in worlds of Linux machines.
 //!
-//! Each size of cluster boots once, and all rounds go on from there, so that hundreds of them fit into CI.
-//! [`super::checkpoints`] compares with worlds that were never put back at all.
+//! Each cluster size boots once and all cases start from that snapshot, so that hundreds of cases
+//! fit into CI. [`super::snapshots`] compares with worlds that were never restored at all.
 
 use std::cell::RefCell;
 
@@ -16,18 +16,19 @@ use proptest::prelude::*;
 use proptest::sample::Index;
 use proptest::test_runner::{Config, RngSeed, TestCaseResult, TestRunner};
 
-use super::checkpoints::{Shown, pass};
 use super::guest::{MILLI, SECOND};
+use super::snapshots::{Observed, run_step};
 use super::world::node;
 
-/// What each node does: it writes to its disk, and tells the next one by a connection that stays open.
-const WORK: &str = "sleep 999 | nc -l -p 7 & sleep 0.5; while :; do \
+/// Each node's workload: write to the disk, and stream the output to the next node over a
+/// long-lived connection.
+const WORKLOAD: &str = "sleep 999 | nc -l -p 7 & sleep 0.5; while :; do \
      dd if=/dev/urandom of=/dev/vda bs=512 count=2 conv=fsync 2>&1; sleep 0.006; done | nc 10.0.0.NEXT 7; \
      sleep 999";
 
-/// What is done to a node.
+/// A fault or command that is applied to a node.
 #[derive(Debug, Clone, Copy)]
-enum Deed {
+enum Action {
     Pause,
     Resume,
     PowerLoss,
@@ -36,46 +37,50 @@ enum Deed {
     SlowDisk,
 }
 
-/// Who goes on from a checkpoint.
+/// The world into which a snapshot is restored.
 #[derive(Debug, Clone, Copy)]
-enum Heir {
+enum RestoreTarget {
     /// The world that ran last.
     Same,
-    /// One that interprets if that compiled, and the other way round.
+    /// The other world, which switches between the JIT and the interpreter.
     Other,
-    /// A new one.
+    /// A new world.
     Fork,
 }
 
-/// A while, and what is done after it, when a checkpoint is taken.
+/// One step of a case: run for `ns`, apply the action, and take a snapshot.
 #[derive(Debug, Clone)]
 struct Step {
     ns: u64,
-    deed: Option<(Deed, Index)>,
-    /// To which of the checkpoints so far it goes the first time that it gets here.
-    jump: Option<(Heir, Index)>,
+    action: Option<(Action, Index)>,
+    /// The earlier snapshot to restore the first time that this step completes.
+    restore: Option<(RestoreTarget, Index)>,
 }
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
-    use Deed::*;
-    let deed = prop::sample::select(&[Pause, Resume, PowerLoss, Start, Cut, SlowDisk]);
-    let heir = prop_oneof![12 => Just(Heir::Same), 7 => Just(Heir::Other), 1 => Just(Heir::Fork)];
-    let deed = prop::option::of((deed, any::<Index>()));
-    let jump = prop::option::of((heir, any::<Index>()));
-    let step = (1..4 * MILLI, deed, jump).prop_map(|(ns, deed, jump)| Step { ns, deed, jump });
+    use Action::*;
+    let action = prop::sample::select(&[Pause, Resume, PowerLoss, Start, Cut, SlowDisk]);
+    let target = prop_oneof![12 => Just(RestoreTarget::Same), 7 => Just(RestoreTarget::Other), 1 => Just(RestoreTarget::Fork)];
+    let action = prop::option::of((action, any::<Index>()));
+    let restore = prop::option::of((target, any::<Index>()));
+    let step = (1..4 * MILLI, action, restore).prop_map(|(ns, action, restore)| Step {
+        ns,
+        action,
+        restore,
+    });
     prop::collection::vec(step, 1..14)
 }
 
-fn command(deed: Deed, node: usize, nodes: usize, id: u64) -> WorldCommand {
-    match deed {
-        Deed::Pause => WorldCommand::Pause { node },
-        Deed::Resume => WorldCommand::Resume { node },
-        Deed::PowerLoss => WorldCommand::PowerLoss {
+fn command(action: Action, node: usize, nodes: usize, id: u64) -> WorldCommand {
+    match action {
+        Action::Pause => WorldCommand::Pause { node },
+        Action::Resume => WorldCommand::Resume { node },
+        Action::PowerLoss => WorldCommand::PowerLoss {
             node,
             torn: Chance::ALWAYS,
         },
-        Deed::Start => WorldCommand::Start { node },
-        Deed::Cut => {
+        Action::Start => WorldCommand::Start { node },
+        Action::Cut => {
             let (from, to) = (vec![node], vec![(node + 1) % nodes]);
             let fault = LinkFault {
                 network: 0,
@@ -85,7 +90,7 @@ fn command(deed: Deed, node: usize, nodes: usize, id: u64) -> WorldCommand {
             };
             WorldCommand::ArmLink { id, fault }
         }
-        Deed::SlowDisk => {
+        Action::SlowDisk => {
             let fault = DiskFault::always(DiskFaultKind::Slow {
                 min: MILLI,
                 max: 4 * MILLI,
@@ -100,11 +105,11 @@ fn command(deed: Deed, node: usize, nodes: usize, id: u64) -> WorldCommand {
     }
 }
 
-/// Nodes with 1 to 4 vCPUs, of which every second one takes random turns.
+/// Returns a cluster of nodes with 1 to 4 vCPUs. Every second node interleaves its vCPUs randomly.
 fn config(count: usize, interprets: bool, tape: &Tape) -> WorldConfig {
     let nodes = (0..count).map(|index| {
         let next = (index + 1) % count + 1;
-        let mut node = node(index, &WORK.replace("NEXT", &next.to_string()));
+        let mut node = node(index, &WORKLOAD.replace("NEXT", &next.to_string()));
         node.vcpus = 1 + (index + count) as u32 % 4;
         if index % 2 == 0 {
             node.interleaving = Interleaving::Random {
@@ -131,24 +136,24 @@ fn config(count: usize, interprets: bool, tape: &Tape) -> WorldConfig {
 struct Cluster {
     nodes: usize,
     booted: WorldSnapshot,
-    /// What goes through a round in one go.
-    straight: World,
-    /// What compiles, and what interprets.
-    jumpers: [World; 2],
+    /// The world that runs each case without restores.
+    reference: World,
+    /// The worlds that restore: one with the JIT and one with the interpreter.
+    restored: [World; 2],
 }
 
 impl Cluster {
     fn boot(nodes: usize) -> Self {
         let config = |interprets| config(nodes, interprets, &Tape::new(0));
         let mut straight = World::new(config(false)).unwrap();
-        pass(&mut straight, &(SECOND, None));
+        run_step(&mut straight, &(SECOND, None));
         let (booted, before) = (straight.snapshot().unwrap(), straight.counters());
-        pass(&mut straight, &(SECOND + 20 * MILLI, None));
+        run_step(&mut straight, &(SECOND + 20 * MILLI, None));
         let after = straight.counters();
         let mut both = before.nodes.iter().zip(&after.nodes);
         assert!(
             both.all(|(a, b)| a.disks[0].flushes < b.disks[0].flushes),
-            "disks are busy"
+            "the disks should be busy"
         );
         let frames = after.networks[0].switch.frames - before.networks[0].switch.frames;
         assert!(
@@ -160,58 +165,61 @@ impl Cluster {
         Self {
             nodes,
             booted,
-            straight,
-            jumpers,
+            reference: straight,
+            restored: jumpers,
         }
     }
 
     fn round(&mut self, tape: &Tape, steps: &[Step]) -> TestCaseResult {
         let mut now = SECOND;
-        let moment = |(id, step): (u64, &Step)| {
+        let time = |(id, step): (u64, &Step)| {
             now += step.ns;
-            let command =
-                |(deed, node): (Deed, Index)| command(deed, node.index(self.nodes), self.nodes, id);
-            (now, step.deed.map(command))
+            let command = |(action, node): (Action, Index)| {
+                command(action, node.index(self.nodes), self.nodes, id)
+            };
+            (now, step.action.map(command))
         };
-        let moments: Vec<_> = (1..).zip(steps).map(moment).collect();
-        self.straight.branch(&self.booted, tape)?;
-        // What was put back is hashed at once, and again when it has gone on.
+        let schedule: Vec<_> = (1..).zip(steps).map(time).collect();
+        self.reference.branch(&self.booted, tape)?;
+        // Hash before each step too, so that a restored state is checked before it runs.
         let pass =
-            |world: &mut World, moment| (world.state_hash().unwrap().chain, pass(world, moment));
-        let expected: Vec<(u128, Shown)> = moments
+            |world: &mut World, time| (world.state_hash().unwrap().chain, run_step(world, time));
+        let expected: Vec<(u128, Observed)> = schedule
             .iter()
-            .map(|moment| pass(&mut self.straight, moment))
+            .map(|time| pass(&mut self.reference, time))
             .collect();
 
-        let mut jumps: Vec<_> = steps.iter().map(|step| step.jump).collect();
-        let (mut kept, mut at, mut which) = (vec![(0, self.booted.clone())], 0, 0);
-        self.jumpers[which].branch(&self.booted, tape)?;
-        while let Some(moment) = moments.get(at) {
+        let mut restores: Vec<_> = steps.iter().map(|step| step.restore).collect();
+        let (mut snapshots, mut at, mut which) = (vec![(0, self.booted.clone())], 0, 0);
+        self.restored[which].branch(&self.booted, tape)?;
+        while let Some(time) = schedule.get(at) {
             prop_assert!(
-                pass(&mut self.jumpers[which], moment) == expected[at],
+                pass(&mut self.restored[which], time) == expected[at],
                 "step {at}"
             );
             at += 1;
-            kept.push((at, self.jumpers[which].snapshot()?));
-            if let Some((heir, back)) = jumps[at - 1].take() {
-                let (to, checkpoint) = back.get(&kept);
+            snapshots.push((at, self.restored[which].snapshot()?));
+            if let Some((target, back)) = restores[at - 1].take() {
+                let (to, snapshot) = back.get(&snapshots);
                 at = *to;
-                which ^= usize::from(matches!(heir, Heir::Other));
-                match heir {
-                    Heir::Same | Heir::Other => self.jumpers[which].branch(checkpoint, tape)?,
-                    Heir::Fork => {
-                        self.jumpers[which] =
-                            World::fork(config(self.nodes, which == 1, tape), checkpoint)?
+                which ^= usize::from(matches!(target, RestoreTarget::Other));
+                match target {
+                    RestoreTarget::Same | RestoreTarget::Other => {
+                        self.restored[which].branch(snapshot, tape)?
+                    }
+                    RestoreTarget::Fork => {
+                        self.restored[which] =
+                            World::fork(config(self.nodes, which == 1, tape), snapshot)?
                     }
                 }
             }
         }
-        prop_assert!(self.jumpers[which].counters() == self.straight.counters());
+        prop_assert!(self.restored[which].counters() == self.reference.counters());
         Ok(())
     }
 }
 
-/// Runs so many rounds, a fifth with each size of cluster.
+/// Runs `count` cases, a fifth of them with each cluster size.
 fn rounds(count: u32) {
     for nodes in 1..=5 {
         let cluster = RefCell::new(Cluster::boot(nodes));
@@ -230,12 +238,12 @@ fn rounds(count: u32) {
 }
 
 #[test]
-fn whoever_goes_on_from_a_checkpoint_does_what_was_done_without_one() {
+fn restored_and_forked_worlds_match_an_uninterrupted_one() {
     rounds(50);
 }
 
 #[test]
-#[ignore = "a campaign of minutes"]
-fn a_thousand_round_trips_of_kernels() {
+#[ignore = "takes minutes"]
+fn a_thousand_snapshot_round_trips() {
     rounds(1_000);
 }

@@ -1,4 +1,5 @@
-//! Real software runs in guests and prints what it prints on the host.
+//! Differential tests with real software (busybox, Rust, Go, CPython): guests must print what the
+//! host prints.
 
 use super::guest::{Setup, debian, pack, tiny};
 use super::programs::{self, Program};

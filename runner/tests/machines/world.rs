@@ -1,4 +1,4 @@
-//! Several machines in one world: real kernels that hear of each other, of faults, and of time.
+//! Worlds of several Linux machines: networking, partitions, crashes, and clocks.
 
 use std::sync::Arc;
 
@@ -13,14 +13,14 @@ use chaosrun_vmm::world::{
 
 use super::guest::{MILLI, QUIET, SECOND, busybox_root, pack, tiny};
 
-/// Nodes with their consoles.
+/// A world with the console output and state hashes collected so far.
 struct Cluster {
     world: World,
     consoles: Vec<String>,
     hashes: Vec<StateHash>,
 }
 
-/// A node with an address on the network whose shell runs `command`.
+/// Returns a node with the address 10.0.0.(`index` + 1) whose shell runs `command`.
 pub fn node(index: usize, command: &str) -> NodeConfig {
     let network = format!(
         "ip link set lo up; ip link set eth0 up; ip addr add 10.0.0.{}/24 dev eth0; {command}",
@@ -56,7 +56,7 @@ impl Cluster {
             jobs,
         };
         Self {
-            world: World::new(config).expect("the world can be made"),
+            world: World::new(config).expect("create the world"),
             consoles,
             hashes: Vec::new(),
         }
@@ -64,10 +64,10 @@ impl Cluster {
 
     fn run_to(&mut self, until: u64) {
         while self.world.now().0 < until {
-            // A hash at each 100 ms.
+            // Take a state hash every 100 ms.
             let next = (self.world.now().0 / (100 * MILLI) + 1) * 100 * MILLI;
             let part = VirtTime(next.min(until));
-            self.world.step(part).expect("the engines work");
+            self.world.step(part).expect("no engine error");
             if self.world.now().0 == next {
                 self.hashes.push(self.world.state_hash().unwrap());
             }
@@ -82,14 +82,15 @@ impl Cluster {
         }
     }
 
-    /// Runs until the console of `node` shows `text`, for a minute at most. Returns when.
+    /// Runs until the console of `node` contains `text`, for at most a virtual minute. Returns the
+    /// world time.
     fn run_until_shown(&mut self, node: usize, text: &str) -> u64 {
         let limit = self.world.now().0 + 60 * SECOND;
         while !self.consoles[node].contains(text) {
             let now = self.world.now().0;
             assert!(
                 now < limit,
-                "`{text}` is not shown:\n{}",
+                "`{text}` was not printed:\n{}",
                 self.consoles[node]
             );
             self.run_to(now + 10 * MILLI);
@@ -98,11 +99,11 @@ impl Cluster {
     }
 
     fn command(&mut self, command: WorldCommand) {
-        self.world.command(command).expect("it can be done");
+        self.world.command(command).expect("the command is valid");
     }
 }
 
-/// The times that ping told, in milliseconds.
+/// Returns the round-trip times that ping printed, in milliseconds.
 fn round_trips(console: &str) -> Vec<f64> {
     let time = |line: &str| line.split("time=").nth(1)?.split(' ').next()?.parse().ok();
     console.lines().filter_map(time).collect()
@@ -125,7 +126,7 @@ fn two_kernels_ping_each_other_over_the_latency_of_their_link() {
         cluster.run_until_shown(0, "packets received");
         let times = round_trips(&cluster.consoles[0]);
         assert_eq!(times.len(), 3, "{}", cluster.consoles[0]);
-        // The first may wait for the address to be resolved, which takes another round.
+        // The first ping may need an extra round trip for ARP.
         let least = 2.0 * latency as f64;
         assert!(
             times[1..]
@@ -192,12 +193,12 @@ fn a_guest_notices_a_partition_and_its_end() {
     cluster.command(WorldCommand::DisarmLink { id: 1 });
     cluster.run_until_shown(0, "packets received");
     let received = round_trips(&cluster.consoles[0]).len();
-    // A second of them is lost.
+    // One second's worth of pings is lost.
     assert!((25..=33).contains(&received), "{}", cluster.consoles[0]);
 }
 
 #[test]
-fn a_node_that_is_killed_comes_back_with_what_it_had_synced() {
+fn a_killed_node_restarts_with_its_synced_data() {
     let command = "read -r before < /dev/vda; echo \"before: $before\"; \
                    echo \"written $before\" | dd of=/dev/vda conv=fsync,notrunc 2>/dev/null; \
                    echo synced; \
@@ -218,7 +219,7 @@ fn a_node_that_is_killed_comes_back_with_what_it_had_synced() {
     }
 }
 
-/// Both clocks of a guest now, in nanoseconds: since the boot, and Unix time in whole seconds.
+/// Returns the guest's latest clock readings: uptime in nanoseconds, and Unix time in seconds.
 fn clocks(cluster: &mut Cluster) -> (u64, u64) {
     let console = std::mem::take(&mut cluster.consoles[0]);
     let last = console.lines().rfind(|line| line.starts_with("clocks "));
@@ -240,7 +241,7 @@ fn pause_and_drift_are_seen_on_the_clocks_of_a_guest() {
     cluster.run_to(begin + SECOND);
     let first = clocks(&mut cluster);
 
-    // A pause of five seconds passes on both clocks, and nothing is done in it.
+    // Both clocks advance during a five-second pause, although the node executes nothing.
     cluster.command(WorldCommand::Pause { node: 0 });
     cluster.run_to(begin + 6 * SECOND);
     assert_eq!(cluster.consoles[0], "");
@@ -254,7 +255,7 @@ fn pause_and_drift_are_seen_on_the_clocks_of_a_guest() {
         "{first:?} {paused:?}"
     );
 
-    // Ten seconds of the world are twelve of a node that runs a fifth too fast.
+    // With a drift of 20%, ten seconds of world time are twelve on the node.
     let ppb = 200_000_000;
     cluster.command(WorldCommand::Drift { node: 0, ppb });
     cluster.run_to(begin + 16 * SECOND + 300 * MILLI);
@@ -266,7 +267,7 @@ fn pause_and_drift_are_seen_on_the_clocks_of_a_guest() {
         "{drifted:?} {paused:?}"
     );
 
-    // And without drift they are ten again.
+    // Without the drift, they are ten again.
     cluster.command(WorldCommand::Drift { node: 0, ppb: 0 });
     cluster.run_to(begin + 26 * SECOND + 300 * MILLI);
     let passed = clocks(&mut cluster).0 - drifted.0;

@@ -1,8 +1,8 @@
-//! flake.nix, evaluated and built by Nix.
+//! Evaluation and builds of flake.nix.
 //!
-//! Nothing is fetched: `nixpkgs/` beside this file stands in for nixpkgs, with packages that this machine has
-//! built. Whoever has Nix (Debian's is 2.8: `apt-get install nix-bin`), cpio and git runs these tests, as any
-//! user, by
+//! Nothing is downloaded: the `nixpkgs/` directory next to this file stands in for nixpkgs, with
+//! packages built on this machine. The tests need Nix (Debian's is 2.8: `apt-get install nix-bin`),
+//! cpio and git, but not root:
 //!
 //! ```sh
 //! cargo test --release --package chaosrun --test nix -- --ignored
@@ -16,42 +16,45 @@ use std::process::{Command, Output};
 use chaosrun::artifact::guest::{self, GuestCrate};
 use chaosrun::artifact::{ArtifactProgress, ArtifactStore};
 
-/// The folder of the project.
+/// The repository root.
 const PROJECT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
-/// A Nix with a store of its own, and a project that uses the template of flake.nix.
-struct World {
-    folder: tempfile::TempDir,
+/// A private Nix store, and a user project created from the flake's template.
+struct NixEnv {
+    dir: tempfile::TempDir,
 }
 
-impl World {
+impl NixEnv {
     fn new() -> Self {
-        let folder = tempfile::tempdir().expect("a folder can be made");
+        let dir = tempfile::tempdir().expect("create a directory");
         let template = Path::new(PROJECT).join("runner/nix/template");
-        fs::create_dir(folder.path().join("user")).expect("it is new");
-        for file in fs::read_dir(template).expect("the template is there") {
-            let file = file.expect("it can be listed");
-            let copy = folder.path().join("user").join(file.file_name());
-            fs::copy(file.path(), copy).expect("it can be copied");
+        fs::create_dir(dir.path().join("user")).expect("create the user project");
+        for file in fs::read_dir(template).expect("list the template") {
+            let file = file.expect("list the directory");
+            let copy = dir.path().join("user").join(file.file_name());
+            fs::copy(file.path(), copy).expect("copy the template");
         }
-        Self { folder }
+        Self { dir }
     }
 
     fn path(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
+        self.dir.path().join(name)
     }
 
-    /// Puts a package where the stand-in looks for it.
+    /// Installs a file where the nixpkgs stand-in looks for prebuilt packages.
     fn package(&self, path: &str, content: &[u8]) {
         let file = self.path("prebuilt").join(path);
-        fs::create_dir_all(file.parent().expect("it is in a folder")).expect("it can be made");
-        fs::write(&file, content).expect("it can be written");
-        fs::set_permissions(&file, Permissions::from_mode(0o755)).expect("it is ours");
+        fs::create_dir_all(file.parent().expect("the path has a parent"))
+            .expect("create a directory");
+        fs::write(&file, content).expect("write the file");
+        fs::set_permissions(&file, Permissions::from_mode(0o755))
+            .expect("make the file executable");
     }
 
-    /// What the project's check is made of, as this machine has built it.
+    /// Installs the locally built guests, kernel and chaosrun binary that the project's check
+    /// needs.
     fn packages(&self) {
-        let store = ArtifactStore::open(ArtifactProgress::Silent).expect("there is a cache");
+        let store = ArtifactStore::open(ArtifactProgress::Silent).expect("open the artifact store");
         let [net, demo] = ["net", "demo"].map(|name| {
             let wanted = GuestCrate {
                 folder: Path::new(PROJECT).join("guests").join(name),
@@ -60,18 +63,19 @@ impl World {
                 features: Vec::new(),
                 sancov: false,
             };
-            guest::build(&store, &wanted).expect("the guest can be built")
+            guest::build(&store, &wanted).expect("build the guest")
         });
         self.package("chaosrun-guests/bin/chaosrun-net", &net);
         self.package("chaosrun-guests/bin/chaosrun-demo", &demo);
-        let kernel = store.kernel("tiny").expect("the kernel can be built");
-        let kernel = kernel.read().expect("it is in the cache");
+        let kernel = store.kernel("tiny").expect("build the kernel");
+        let kernel = kernel.read().expect("read the kernel");
         self.package("chaosrun-tiny/vmlinux", &kernel);
-        let chaosrun = fs::read(env!("CARGO_BIN_EXE_chaosrun")).expect("cargo has built it");
+        let chaosrun = fs::read(env!("CARGO_BIN_EXE_chaosrun")).expect("read the chaosrun binary");
         self.package("chaosrun/bin/chaosrun", &chaosrun);
     }
 
-    /// Runs a command of Nix on a flake. Of two inputs that are given, the second one is the first one's.
+    /// Runs a Nix command on a flake, with nixpkgs replaced by the stand-in. With `project`, it
+    /// overrides the flake's `chaosrun` input and that input's nixpkgs instead.
     fn nix(&self, command: &[&str], flake: &str, project: Option<&str>) -> Output {
         let nixpkgs = format!("path:{PROJECT}/runner/tests/nix/nixpkgs");
         let inputs = match project {
@@ -91,7 +95,7 @@ impl World {
         let mut nix = Command::new("nix");
         let settings = "experimental-features = nix-command flakes\nsandbox = false\nsubstitute = false\n\
                         build-users-group =\n";
-        nix.current_dir(self.folder.path())
+        nix.current_dir(self.dir.path())
             .env("NIX_CONFIG", settings)
             .env("NIX_CONF_DIR", self.path("conf"))
             .env("NIX_LOG_DIR", self.path("log"))
@@ -102,7 +106,7 @@ impl World {
         nix
     }
 
-    /// Builds an output of the project that uses the template; `result` is what came of it.
+    /// Builds an output of the user project into the `result` link.
     fn build(&self, output: &str) -> Output {
         let flake = format!("path:{}#{output}", self.path("user").display());
         self.nix(
@@ -113,24 +117,24 @@ impl World {
     }
 }
 
-impl Drop for World {
+impl Drop for NixEnv {
     fn drop(&mut self) {
-        // Nix takes away the right to write to its store, without which it can't be removed.
+        // Nix makes its store read-only, which would prevent its removal.
         let _ = Command::new("chmod")
             .args(["-R", "u+w"])
-            .arg(self.folder.path())
+            .arg(self.dir.path())
             .status();
     }
 }
 
-/// The project as git knows it: what was built in it is of no interest.
+/// Returns the repository's git flake URL, which excludes build outputs.
 fn project() -> String {
-    let folder = fs::canonicalize(PROJECT).expect("it is there");
-    format!("git+file://{}", folder.display())
+    let dir = fs::canonicalize(PROJECT).expect("the path exists");
+    format!("git+file://{}", dir.display())
 }
 
-/// What a command said, if it ended as it should.
-fn said(output: &Output, succeeds: bool) -> String {
+/// Asserts whether the command succeeded, and returns its stderr.
+fn assert_status(output: &Output, succeeds: bool) -> String {
     let text = String::from_utf8_lossy(&output.stderr).into_owned();
     assert_eq!(output.status.success(), succeeds, "{text}");
     text
@@ -139,47 +143,47 @@ fn said(output: &Output, succeeds: bool) -> String {
 #[test]
 #[ignore = "needs Nix; run with --ignored"]
 fn every_output_of_the_flake_can_be_evaluated() {
-    let world = World::new();
-    let checked = world.nix(&["flake", "check", "--no-build"], &project(), None);
-    said(&checked, true);
+    let nix_env = NixEnv::new();
+    let checked = nix_env.nix(&["flake", "check", "--no-build"], &project(), None);
+    assert_status(&checked, true);
 }
 
 #[test]
 #[ignore = "needs Nix, and builds a kernel, which takes minutes the first time; run with --ignored"]
 fn machines_boot_an_initial_ram_disk_whose_init_uses_the_sdk() {
-    let world = World::new();
-    world.packages();
+    let nix_env = NixEnv::new();
+    nix_env.packages();
     let flake = format!("{}#checks.x86_64-linux.initrd", project());
-    let built = world.nix(&["build", "--impure", "--print-build-logs"], &flake, None);
-    said(&built, true);
-    let report = fs::read_to_string(world.path("result/junit.xml")).expect("it is a report");
+    let built = nix_env.nix(&["build", "--impure", "--print-build-logs"], &flake, None);
+    assert_status(&built, true);
+    let report = fs::read_to_string(nix_env.path("result/junit.xml")).expect("read junit.xml");
     assert!(report.contains("no account is overdrawn"), "{report}");
 }
 
 #[test]
 #[ignore = "needs Nix, and builds a kernel, which takes minutes the first time; run with --ignored"]
-fn a_scenario_is_a_check_that_fails_with_its_properties_and_leaves_reports_all_the_same() {
-    let world = World::new();
-    world.packages();
-    let result = |name: &str| fs::read_to_string(world.path("result").join(name)).expect(name);
+fn a_scenario_check_fails_with_its_properties_and_still_leaves_reports() {
+    let nix_env = NixEnv::new();
+    nix_env.packages();
+    let result = |name: &str| fs::read_to_string(nix_env.path("result").join(name)).expect(name);
 
-    said(&world.build("checks.x86_64-linux.answers"), true);
+    assert_status(&nix_env.build("checks.x86_64-linux.answers"), true);
     assert!(result("junit.xml").contains("failures=\"0\""));
 
-    let scenario = world.path("user/answers.kdl");
-    let text = fs::read_to_string(&scenario).expect("the template has it");
+    let scenario = nix_env.path("user/answers.kdl");
+    let text = fs::read_to_string(&scenario).expect("read the template's scenario");
     let broken = text.replace(
         "properties {",
         "properties {\n never \"silence\" console=\"pong\"",
     );
-    fs::write(&scenario, broken).expect("it can be written");
-    let failed = said(&world.build("checks.x86_64-linux.answers"), false);
+    fs::write(&scenario, broken).expect("write the file");
+    let failed = assert_status(&nix_env.build("checks.x86_64-linux.answers"), false);
     assert!(
         failed.contains("silence") && failed.contains("reports: "),
         "{failed}"
     );
 
-    said(&world.build("checks.x86_64-linux.answers.report"), true);
+    assert_status(&nix_env.build("checks.x86_64-linux.answers.report"), true);
     assert_eq!(result("exit-code"), "1\n");
     assert!(result("junit.xml").contains("silence"));
     assert!(result("report.json").contains("silence"));
@@ -188,7 +192,7 @@ fn a_scenario_is_a_check_that_fails_with_its_properties_and_leaves_reports_all_t
 #[test]
 fn the_lock_file_pins_the_input_that_the_flake_names() {
     let read = |name: &str| fs::read_to_string(Path::new(PROJECT).join(name)).expect(name);
-    let lock: serde_json::Value = serde_json::from_str(&read("flake.lock")).expect("it is JSON");
+    let lock: serde_json::Value = serde_json::from_str(&read("flake.lock")).expect("valid JSON");
     let field = |path: &str| lock["nodes"]["nixpkgs"].pointer(path)?.as_str();
     let [kind, owner, repo, branch] =
         ["type", "owner", "repo", "ref"].map(|key| field(&format!("/original/{key}")).expect(key));
@@ -208,8 +212,8 @@ fn the_lock_file_pins_the_input_that_the_flake_names() {
 #[test]
 #[ignore = "needs Nix; run with --ignored"]
 fn nix_accepts_the_lock_file_without_updating_it() {
-    let world = World::new();
-    let mut nix = world.command();
+    let nix_env = NixEnv::new();
+    let mut nix = nix_env.command();
     nix.args(["flake", "metadata", "--no-update-lock-file", &project()]);
-    said(&nix.output().expect("Nix is installed"), true);
+    assert_status(&nix.output().expect("Nix is installed"), true);
 }

@@ -1,11 +1,11 @@
-//! Packages and kernels of an earlier day.
+//! Packages and kernels from a dated snapshot of Debian's archive.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
 use std::process::Command;
 
-/// The archives of this machine's apt, each by the last part of its address.
+/// Returns the archive URLs of the host's apt, without trailing slashes.
 fn archives() -> Vec<String> {
     let mut apt = Command::new("apt-get");
     apt.args(["indextargets", "--format", "$(REPO_URI)"]);
@@ -16,7 +16,7 @@ fn archives() -> Vec<String> {
         .collect()
 }
 
-/// Sends whoever asks for an archive as it was on some day to the archive as it is.
+/// Redirects a request for a dated snapshot to the current archive, and returns the requested date.
 fn redirect(mut stream: TcpStream, archives: &[String]) -> Option<String> {
     let mut lines = BufReader::new(stream.try_clone().ok()?).lines();
     let request = lines.next()?.ok()?;
@@ -28,19 +28,19 @@ fn redirect(mut stream: TcpStream, archives: &[String]) -> Option<String> {
     lines.map_while(Result::ok).find(String::is_empty)?;
     let mut parts = path.splitn(3, '/');
     let (archive, day, rest) = (parts.next()?, parts.next()?, parts.next()?);
-    let place = archives
+    let target = archives
         .iter()
         .find(|uri| uri.rsplit('/').next() == Some(archive))?;
     let head = format!(
-        "HTTP/1.1 302 Found\r\nLocation: {place}/{rest}\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"
+        "HTTP/1.1 302 Found\r\nLocation: {target}/{rest}\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"
     );
     stream.write_all(head.as_bytes()).ok()?;
     Some(day.to_owned())
 }
 
 #[test]
-#[ignore = "asks Debian's archive"]
-fn packages_and_kernel_are_those_of_a_day() {
+#[ignore = "downloads from Debian's archive"]
+fn a_dated_suite_fetches_packages_and_kernel_from_that_date() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
     let (days, asked) = std::sync::mpsc::channel();
@@ -52,7 +52,7 @@ fn packages_and_kernel_are_those_of_a_day() {
             }
         }
     });
-    let place = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let target = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let scenario = r#"scenario "suite" schema=1 {
     suite "bookworm@2026-12-22"
     guest "tool" { packages "hello"; command "/usr/bin/hello"; }
@@ -60,18 +60,21 @@ fn packages_and_kernel_are_those_of_a_day() {
     ready console="Hello, world!"
     run duration="100ms"
 }"#;
-    fs::write(place.path().join("suite.kdl"), scenario).unwrap();
+    fs::write(target.path().join("suite.kdl"), scenario).unwrap();
     let mut command = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
     command
         .args(["run", "suite.kdl", "--replay", "none"])
         .env("CHAOSRUN_SNAPSHOTS", format!("http://{address}"))
-        // What was fetched on another day is not asked for again.
-        .env("XDG_CACHE_HOME", place.path())
-        .current_dir(&place);
+        // Use an empty cache, since cached files would not be requested again.
+        .env("XDG_CACHE_HOME", target.path())
+        .current_dir(&target);
     let output = command.output().unwrap();
     assert_eq!(output.status.code(), Some(0), "{output:?}");
     let asked: Vec<String> = asked.try_iter().collect();
-    assert!(asked.len() > 4, "lists, a kernel and packages: {asked:?}");
+    assert!(
+        asked.len() > 4,
+        "expected requests for lists, a kernel and packages: {asked:?}"
+    );
     assert!(
         asked.iter().all(|day| day == "20261222T000000Z"),
         "{asked:?}"

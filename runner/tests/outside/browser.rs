@@ -1,4 +1,4 @@
-//! A browser that is driven by the Chrome DevTools Protocol, through pipes.
+//! Headless Chromium, driven over pipes with the Chrome DevTools Protocol.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-/// The browser reads commands from its descriptor 3 and answers at 4. Should it hang, it is ended.
+/// The browser reads commands from descriptor 3 and answers on 4. `timeout` kills it if it hangs.
 const START: &str = r#"exec timeout 900 chromium --headless=new --no-sandbox --disable-gpu --disable-dev-shm-usage \
     --remote-debugging-pipe --user-data-dir="$1" about:blank 3<&0 4>&1 </dev/null >/dev/null 2>&1"#;
-/// Where pictures are left for people to look at.
-const PICTURES: &str = concat!(env!("CARGO_TARGET_TMPDIR"), "/pictures");
+/// The directory in which screenshots are saved for manual inspection.
+const SCREENSHOTS: &str = concat!(env!("CARGO_TARGET_TMPDIR"), "/pictures");
 
 /// A browser with one page.
 pub struct Browser {
@@ -26,16 +26,16 @@ pub struct Browser {
 }
 
 impl Browser {
-    /// Starts Debian's Chromium, with a window of this size.
+    /// Starts Debian's Chromium with a window of this size.
     pub fn new(width: u32, height: u32) -> Self {
-        let profile = tempfile::tempdir().expect("a folder can be made");
+        let profile = tempfile::tempdir().expect("create a directory");
         let mut start = Command::new("sh");
         start.args(["-c", START, "sh"]).arg(profile.path());
         let start = start.stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut process = start.spawn().expect("there is a shell");
+        let mut process = start.spawn().expect("start the shell");
         let mut browser = Self {
-            commands: process.stdin.take().expect("it is piped"),
-            answers: BufReader::new(process.stdout.take().expect("it is piped")),
+            commands: process.stdin.take().expect("the stream is piped"),
+            answers: BufReader::new(process.stdout.take().expect("the stream is piped")),
             process,
             session: Value::Null,
             number: 0,
@@ -57,7 +57,7 @@ impl Browser {
         self.call("Emulation.setDeviceMetricsOverride", size);
     }
 
-    /// Shows pages as people see them who like it `dark` or `light`.
+    /// Emulates the preferred color scheme `dark` or `light`.
     pub fn prefer(&mut self, scheme: &str) {
         let feature = json!({ "name": "prefers-color-scheme", "value": scheme });
         self.call(
@@ -66,7 +66,7 @@ impl Browser {
         );
     }
 
-    /// Calls a method of the protocol and returns its result.
+    /// Calls a protocol method and returns its result.
     pub fn call(&mut self, method: &str, params: Value) -> Value {
         self.number += 1;
         let mut command = json!({ "id": self.number, "method": method, "params": params });
@@ -75,7 +75,7 @@ impl Browser {
         }
         let command = command.to_string() + "\0";
         let sent = self.commands.write_all(command.as_bytes());
-        sent.expect("`chromium` has ended; Debian's package is needed");
+        sent.expect("`chromium` exited; install Debian's package");
         loop {
             let mut answer = self.answer();
             if answer["id"] == self.number {
@@ -89,13 +89,13 @@ impl Browser {
     fn answer(&mut self) -> Value {
         let mut answer = Vec::new();
         let read = self.answers.read_until(0, &mut answer);
-        read.expect("a pipe can be read");
+        read.expect("read from the browser");
         assert_eq!(
             answer.pop(),
             Some(0),
-            "`chromium` has ended; Debian's package is needed"
+            "`chromium` exited; install Debian's package"
         );
-        serde_json::from_slice(&answer).expect("it speaks JSON")
+        serde_json::from_slice(&answer).expect("the browser sends JSON")
     }
 
     /// Opens a page and waits until it has loaded.
@@ -113,7 +113,7 @@ impl Browser {
         }
     }
 
-    /// Runs a script in the page, as the body of an asynchronous function, and returns what it does.
+    /// Runs `script` in the page as the body of an async function, and returns its value.
     pub fn run(&mut self, script: &str) -> Value {
         let script = json!({
             "expression": format!("(async () => {{ {script} }})()"),
@@ -121,10 +121,10 @@ impl Browser {
             "returnByValue": true,
             "userGesture": true,
         });
-        let mut done = self.call("Runtime.evaluate", script);
-        let failed = &done["exceptionDetails"];
+        let mut result = self.call("Runtime.evaluate", script);
+        let failed = &result["exceptionDetails"];
         assert!(failed.is_null(), "{failed:#}");
-        done["result"]["value"].take()
+        result["result"]["value"].take()
     }
 
     /// Waits until an expression is true in the page.
@@ -135,10 +135,10 @@ impl Browser {
             }
             std::thread::sleep(Duration::from_millis(100));
         }
-        panic!("in five minutes, this does not become true: {expression}");
+        panic!("still false after five minutes: {expression}");
     }
 
-    /// Presses a key, on whatever has the focus.
+    /// Presses a key on the focused element.
     pub fn press(&mut self, key: &str) {
         let text = (key.chars().count() == 1).then_some(key);
         for kind in ["keyDown", "keyUp"] {
@@ -150,31 +150,33 @@ impl Browser {
         }
     }
 
-    /// Leaves a picture of the whole page for people.
-    pub fn picture(&mut self, name: &str) {
+    /// Saves a screenshot of the whole page.
+    pub fn screenshot(&mut self, name: &str) {
         let how = json!({ "captureBeyondViewport": true });
-        let picture = self.call("Page.captureScreenshot", how);
-        fs::create_dir_all(PICTURES).expect("a folder can be made");
-        let encoded = picture["data"].as_str().expect("it is base64");
-        let path = Path::new(PICTURES).join(format!("{name}.png"));
+        let screenshot = self.call("Page.captureScreenshot", how);
+        fs::create_dir_all(SCREENSHOTS).expect("create a directory");
+        let encoded = screenshot["data"]
+            .as_str()
+            .expect("the screenshot is a string");
+        let path = Path::new(SCREENSHOTS).join(format!("{name}.png"));
         let mut decode = Command::new("base64");
-        let file = fs::File::create(path).expect("a file can be made");
+        let file = fs::File::create(path).expect("create the file");
         let decode = decode.arg("-d").stdin(Stdio::piped()).stdout(file);
-        let mut decode = decode.spawn().expect("there is coreutils");
+        let mut decode = decode.spawn().expect("start base64");
         let input = decode
             .stdin
             .take()
-            .expect("it is piped")
+            .expect("the stream is piped")
             .write_all(encoded.as_bytes());
-        input.expect("it reads all");
-        assert!(decode.wait().expect("it ends").success());
+        input.expect("write to base64");
+        assert!(decode.wait().expect("wait for the child").success());
     }
 
-    /// What went wrong since the page was opened: errors, exceptions, and requests for anything but `own`.
-    pub fn troubles(&mut self, own: &str) -> Vec<String> {
-        // Whatever was under way is told before the answer to this.
+    /// Returns the errors, exceptions and requests to URLs outside `own` since the page was opened.
+    pub fn errors(&mut self, own: &str) -> Vec<String> {
+        // Pending events are delivered before the reply to this call.
         self.run("await new Promise((done) => setTimeout(done, 50))");
-        let trouble = |event: &Value| {
+        let error = |event: &Value| {
             let params = &event["params"];
             match event["method"].as_str()? {
                 "Runtime.exceptionThrown" => Some(params["exceptionDetails"].to_string()),
@@ -189,37 +191,37 @@ impl Browser {
                     let known = url.starts_with(own)
                         || url.starts_with("data:")
                         || url.starts_with("blob:");
-                    (!known).then(|| format!("asks for {url}"))
+                    (!known).then(|| format!("requested {url}"))
                 }
                 _ => None,
             }
         };
-        self.events.iter().filter_map(trouble).collect()
+        self.events.iter().filter_map(error).collect()
     }
 
-    /// What axe-core finds wrong for people who can't see well, or have no mouse.
-    pub fn barriers(&mut self, axe: &str) -> Vec<String> {
+    /// Returns the accessibility violations that axe-core finds.
+    pub fn accessibility_violations(&mut self, axe: &str) -> Vec<String> {
         self.call("Runtime.evaluate", json!({ "expression": axe }));
         let found = self.run("return (await axe.run()).violations");
-        let barrier = |one: &Value| {
-            let places = one["nodes"].as_array().into_iter().flatten().take(3);
-            let places: Vec<String> = places
-                .map(|place| format!("{} {}", place["target"], place["failureSummary"]))
+        let violation = |one: &Value| {
+            let elements = one["nodes"].as_array().into_iter().flatten().take(3);
+            let elements: Vec<String> = elements
+                .map(|element| format!("{} {}", element["target"], element["failureSummary"]))
                 .collect();
-            format!("{}: {}: {places:?}", one["id"], one["help"])
+            format!("{}: {}: {elements:?}", one["id"], one["help"])
         };
         found
             .as_array()
-            .expect("it is a list")
+            .expect("a JSON array")
             .iter()
-            .map(barrier)
+            .map(violation)
             .collect()
     }
 }
 
 impl Drop for Browser {
     fn drop(&mut self) {
-        // `timeout` passes it on to all that the browser has started.
+        // `timeout` forwards the signal to all of the browser's processes.
         let _ = Command::new("kill")
             .arg(self.process.id().to_string())
             .status();
@@ -227,8 +229,8 @@ impl Drop for Browser {
     }
 }
 
-/// The address of a file.
+/// Returns the `file://` URL of a path.
 pub fn address(path: &Path) -> String {
-    let path: PathBuf = path.canonicalize().expect("it is there");
+    let path: PathBuf = path.canonicalize().expect("the path exists");
     format!("file://{}", path.display())
 }

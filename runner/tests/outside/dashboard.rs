@@ -1,4 +1,4 @@
-//! The dashboard in a browser, while a search goes on.
+//! The live dashboard of a search or sweep, in a browser.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
@@ -6,7 +6,7 @@ use std::thread::JoinHandle;
 
 use crate::browser::Browser;
 
-/// A program that is ended with the test.
+/// A child process that is killed on drop.
 struct Running(Child);
 
 impl Drop for Running {
@@ -16,25 +16,25 @@ impl Drop for Running {
     }
 }
 
-/// Starts a program with a dashboard, and tells where that is. What it says from then on is read, so that it
-/// never waits for a reader.
+/// Starts a command with a dashboard and returns the dashboard's URL. A thread drains the rest of
+/// stderr, so that the process never blocks on it.
 fn started(command: &mut Command) -> (Running, String, JoinHandle<Vec<String>>) {
     let mut running = Running(command.stderr(Stdio::piped()).spawn().unwrap());
     let mut lines = BufReader::new(running.0.stderr.take().unwrap()).lines();
-    let told = lines.find_map(|line| {
+    let text = lines.find_map(|line| {
         let line = line.unwrap();
         line.split_once("the dashboard is at ")
             .map(|(_, url)| url.to_owned())
     });
-    let url = told.expect("it says where the page is");
+    let url = text.expect("chaosrun prints the dashboard's URL");
     let rest = std::thread::spawn(move || lines.map_while(Result::ok).collect());
     (running, url, rest)
 }
 
 #[test]
 #[ignore = "needs Chromium"]
-fn a_search_is_followed_from_its_beginning_to_its_report() {
-    let place = tempfile::tempdir().unwrap();
+fn the_dashboard_follows_a_search_from_start_to_report() {
+    let dir = tempfile::tempdir().unwrap();
     let scenario = concat!(
         env!("CARGO_MANIFEST_DIR"),
         "/../scenarios/bugs/raft-bugs.kdl"
@@ -47,10 +47,10 @@ fn a_search_is_followed_from_its_beginning_to_its_report() {
         "scenario(=raft-bugs[double_vote])",
     ]);
     explore
-        // It goes on until it is interrupted.
+        // The search runs until it is interrupted.
         .args(["--rounds", "100000", "--stop-after", "0"])
         .args(["--dashboard=127.0.0.1:0", "--out"])
-        .arg(place.path().join("out"));
+        .arg(dir.path().join("out"));
     let (mut search, url, rest) = started(&mut explore);
 
     let mut browser = Browser::new(1280, 900);
@@ -59,11 +59,11 @@ fn a_search_is_followed_from_its_beginning_to_its_report() {
     browser.wait(&format!("{rounds} >= 1"));
     let before = browser.run(&format!("return {rounds}"));
     browser.wait(&format!("{rounds} > {before}"));
-    browser.picture("dashboard");
-    assert_eq!(browser.troubles(&url), [""; 0]);
-    // What happened is told while the search goes on, and stays open when there is other news.
+    browser.screenshot("dashboard");
+    assert_eq!(browser.errors(&url), [""; 0]);
+    // A finding's description appears during the search, and later updates do not re-render it.
     browser.wait("document.querySelector('#findings .story')");
-    // Another finding is shown with it, so that this may take more than one look.
+    // A new finding does re-render the section, so this may take several attempts.
     let stays_open = |browser: &mut Browser| {
         browser.run("document.querySelector('#findings').id = 'untouched'");
         let before = browser.run(&format!("return {rounds}"));
@@ -72,14 +72,14 @@ fn a_search_is_followed_from_its_beginning_to_its_report() {
     };
     assert!((0..5).any(|_| stays_open(&mut browser)));
     let before = browser.run(&format!("return {rounds}"));
-    browser.picture("dashboard-finding");
+    browser.screenshot("dashboard-finding");
     let page = browser.run("return document.querySelector('a[href$=\"001/report.html\"]').href");
     let page = page.as_str().unwrap();
     browser.open(page);
     browser.wait("document.querySelector('#timeline canvas')");
-    assert_eq!(browser.troubles(page), [""; 0]);
+    assert_eq!(browser.errors(page), [""; 0]);
 
-    // It survives a reload, and shows the report when there is one.
+    // The page survives a reload, and links to the report once it exists.
     browser.open(&url);
     browser.wait(&format!("{rounds} > {before}"));
     let id = search.0.id().to_string();
@@ -100,14 +100,14 @@ fn a_search_is_followed_from_its_beginning_to_its_report() {
 #[test]
 #[ignore = "needs Chromium"]
 fn runs_with_many_seeds_are_shown_as_they_end() {
-    let place = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let scenario = concat!(
         env!("CARGO_MANIFEST_DIR"),
         "/../scenarios/bugs/raft-bugs.kdl"
     );
     let mut run = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
     run.args(["run", scenario, "-E", "scenario(=raft-bugs[double_vote])"]);
-    // It goes on until it is interrupted.
+    // The sweep runs until it is interrupted.
     run.args([
         "--seeds",
         "1..5000",
@@ -115,20 +115,20 @@ fn runs_with_many_seeds_are_shown_as_they_end() {
         "none",
         "--dashboard=127.0.0.1:0",
     ]);
-    let (mut runs, url, rest) = started(run.arg("--out").arg(place.path().join("out")));
+    let (mut runs, url, rest) = started(run.arg("--out").arg(dir.path().join("out")));
     let mut browser = Browser::new(1280, 900);
     browser.open(&url);
     browser.wait("document.querySelectorAll('.square').length > 2");
     browser.wait("document.querySelector('.square.fail')");
     browser.run("document.querySelector('.square.fail').click()");
-    let told = browser.run("return document.querySelector('#run').textContent");
+    let text = browser.run("return document.querySelector('#run').textContent");
     assert!(
-        told.as_str()
-            .is_some_and(|told| told.contains("chaosrun debug ")),
-        "{told}"
+        text.as_str()
+            .is_some_and(|text| text.contains("chaosrun debug ")),
+        "{text}"
     );
-    browser.picture("dashboard-runs");
-    assert_eq!(browser.troubles(&url), [""; 0]);
+    browser.screenshot("dashboard-runs");
+    assert_eq!(browser.errors(&url), [""; 0]);
     let id = runs.0.id().to_string();
     let interrupted = Command::new("kill").args(["-INT", &id]).status();
     assert!(interrupted.unwrap().success());

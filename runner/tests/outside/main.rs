@@ -1,6 +1,6 @@
-//! What takes programs that a machine with Rust alone does not have: pages in a browser, recipes of CI
-//! systems held against their schemas, packages as crates.io takes them, Debian's archive of a day.
-//! `.ci/run` installs what is needed and runs them; by hand, that is
+//! Tests that need more than a Rust toolchain: HTML pages in a browser, CI recipes against their
+//! schemas, publishing to crates.io, and Debian's real archive. `.ci/run` installs the tools and
+//! runs them. To run them by hand:
 //!
 //! ```sh
 //! cargo test --workspace --release --test outside -- --ignored

@@ -1,4 +1,5 @@
-//! Debian's real archive, with its real signatures, gives a host without apt what it gives one with apt.
+//! Debian's real archive, with its real signatures: a host without apt must get the same plan and
+//! run as a host with apt.
 //!
 //! apt fetches the files, and a server on loopback presents them as a mirror.
 
@@ -8,43 +9,43 @@ use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::process::Command;
 
-fn apt(folder: &Path, args: &[&str]) {
+fn apt(dir: &Path, args: &[&str]) {
     let mut apt = Command::new("apt-get");
     for option in [
-        format!("Dir::State::lists={}/lists", folder.display()),
-        format!("Dir::Cache={}", folder.display()),
+        format!("Dir::State::lists={}/lists", dir.display()),
+        format!("Dir::Cache={}", dir.display()),
         "APT::Sandbox::User=root".to_owned(),
-        // The lists as the Release files hash them.
+        // Keep the lists compressed, as the Release files hash them.
         "Acquire::IndexTargets::deb::Packages::KeepCompressed=true".to_owned(),
         "Acquire::IndexTargets::deb::Packages::KeepCompressedAs=xz".to_owned(),
     ] {
         apt.args(["-o", &option]);
     }
-    // A source that has nothing to do with Debian may fail; what is missing shows later.
-    apt.args(args).current_dir(folder).output().unwrap();
+    // A non-Debian source may fail. Anything that is really missing fails later.
+    apt.args(args).current_dir(dir).output().unwrap();
 }
 
-/// The file that apt has or can download for a path of the mirror.
-fn file(folder: &Path, path: &str) -> Option<Vec<u8>> {
-    let find = |folder: &Path, is_it: &dyn Fn(&str) -> bool| {
-        let mut entries = fs::read_dir(folder).ok()?.flatten();
+/// Returns the content of a mirror path, from apt's lists or by downloading the package.
+fn file(dir: &Path, path: &str) -> Option<Vec<u8>> {
+    let find = |dir: &Path, is_it: &dyn Fn(&str) -> bool| {
+        let mut entries = fs::read_dir(dir).ok()?.flatten();
         let found = entries.find(|entry| is_it(&entry.file_name().to_string_lossy()))?;
         fs::read(found.path()).ok()
     };
     if let Some((_, list)) = path.split_once("/dists/") {
         let end = format!("_dists_{}", list.replace('/', "_"));
-        return find(&folder.join("lists"), &|name| name.ends_with(&end));
+        return find(&dir.join("lists"), &|name| name.ends_with(&end));
     }
     let package = path.rsplit('/').next()?.split('_').next()?;
-    apt(folder, &["download", package]);
-    find(folder, &|name| name.starts_with(&format!("{package}_")))
+    apt(dir, &["download", package]);
+    find(dir, &|name| name.starts_with(&format!("{package}_")))
 }
 
-fn answer(mut stream: TcpStream, folder: &Path) -> Option<()> {
+fn answer(mut stream: TcpStream, dir: &Path) -> Option<()> {
     let mut lines = BufReader::new(stream.try_clone().ok()?).lines();
     let request = lines.next()?.ok()?;
     lines.map_while(Result::ok).find(String::is_empty)?;
-    let body = file(folder, request.split(' ').nth(1)?);
+    let body = file(dir, request.split(' ').nth(1)?);
     let (status, body) = body.map_or((404, Vec::new()), |body| (200, body));
     let length = body.len();
     let head =
@@ -53,20 +54,20 @@ fn answer(mut stream: TcpStream, folder: &Path) -> Option<()> {
 }
 
 #[test]
-#[ignore = "asks Debian's archive"]
+#[ignore = "downloads from Debian's archive"]
 fn a_host_without_apt_runs_the_same_as_one_with_apt() {
-    let place = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
-    let folder = place.path().join("mirror");
-    fs::create_dir_all(folder.join("lists/partial")).unwrap();
-    apt(&folder, &["update"]);
+    let scratch = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let dir = scratch.path().join("mirror");
+    fs::create_dir_all(dir.join("lists/partial")).unwrap();
+    apt(&dir, &["update"]);
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let mirror = format!("http://{}/debian", listener.local_addr().unwrap());
     std::thread::spawn(move || {
         for stream in listener.incoming().flatten() {
-            answer(stream, &folder);
+            answer(stream, &dir);
         }
     });
-    // apt has the lists of the host's own suite.
+    // apt has only the lists of the host's own suite.
     let system = fs::read_to_string("/etc/os-release").unwrap();
     let suite = (system.lines()).find_map(|line| line.strip_prefix("VERSION_CODENAME="));
     let scenario = r#"scenario "hello" schema=1 {
@@ -77,21 +78,24 @@ fn a_host_without_apt_runs_the_same_as_one_with_apt() {
     run duration="100ms"
 }"#;
     fs::write(
-        place.path().join("hello.kdl"),
+        scratch.path().join("hello.kdl"),
         scenario.replace("SUITE", suite.unwrap()),
     )
     .unwrap();
     let run = |name: &str, variables: &[(&str, &str)]| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
         command.args(["hello.kdl", "--replay", "none", "--out", name]);
-        command.env("XDG_CACHE_HOME", place.path().join(format!("{name}-cache")));
+        command.env(
+            "XDG_CACHE_HOME",
+            scratch.path().join(format!("{name}-cache")),
+        );
         let output = command
             .envs(variables.to_vec())
-            .current_dir(&place)
+            .current_dir(&scratch)
             .output()
             .unwrap();
         assert_eq!(output.status.code(), Some(0), "{output:?}");
-        let report = fs::read(place.path().join(name).join("report.json")).unwrap();
+        let report = fs::read(scratch.path().join(name).join("report.json")).unwrap();
         let report: serde_json::Value = serde_json::from_slice(&report).unwrap();
         ["plan_hash", "state_hash"].map(|key| {
             report["reports"][0]["run"][key]

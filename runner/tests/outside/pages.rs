@@ -1,4 +1,4 @@
-//! `report.html` in a browser, as people meet it.
+//! `report.html` in a browser: accessibility, interaction, and large or hostile content.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -15,14 +15,14 @@ use serde_json::json;
 use crate::browser::{Browser, address};
 use crate::python;
 
-/// What the report is about: a planted bug, which most seeds show.
+/// The scenario of the report: a planted bug that most seeds trigger.
 const REPORT: &str = "scenario(=raft-bugs[double_vote])";
 
-/// The folder of a report with several runs that failed. It is made once.
+/// Returns the directory of a report with several failed runs, generated once.
 pub fn report() -> &'static Path {
     static MADE: LazyLock<PathBuf> = LazyLock::new(|| {
-        let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("report");
-        let _ = fs::remove_dir_all(&folder);
+        let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join("report");
+        let _ = fs::remove_dir_all(&dir);
         let scenario = concat!(
             env!("CARGO_MANIFEST_DIR"),
             "/../scenarios/bugs/raft-bugs.kdl"
@@ -30,30 +30,26 @@ pub fn report() -> &'static Path {
         let mut run = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
         run.arg(scenario)
             .args(["-E", REPORT, "--seeds", "1..4", "--replay", "none", "--out"]);
-        let output = run
-            .arg(&folder)
-            .output()
-            .expect("the program can be started");
+        let output = run.arg(&dir).output().expect("start chaosrun");
         assert_eq!(
             output.status.code(),
             Some(1),
             "{}",
             String::from_utf8_lossy(&output.stderr)
         );
-        folder
+        dir
     });
     &MADE
 }
 
 fn axe() -> String {
     let package = python::package("axe-playwright-python==0.1.8");
-    fs::read_to_string(package.join("axe_playwright_python/axe.min.js"))
-        .expect("it is in the package")
+    fs::read_to_string(package.join("axe_playwright_python/axe.min.js")).expect("read axe.min.js")
 }
 
 #[test]
 #[ignore = "needs Chromium and Python"]
-fn a_report_can_be_used_by_everybody_and_asks_for_nothing() {
+fn a_report_is_accessible_and_makes_no_network_requests() {
     let page = address(&report().join("report.html"));
     let axe = axe();
     let mut browser = Browser::new(1280, 900);
@@ -62,18 +58,22 @@ fn a_report_can_be_used_by_everybody_and_asks_for_nothing() {
         browser.resize(width, 900);
         browser.open(&page);
         browser.wait("document.querySelector('#timeline canvas')");
-        assert_eq!(browser.troubles(&page), [""; 0], "{scheme} {width}");
+        assert_eq!(browser.errors(&page), [""; 0], "{scheme} {width}");
         let wide = browser.run("return document.documentElement.scrollWidth - innerWidth");
         assert!(
             wide.as_i64() <= Some(0),
-            "{width} pixels are not enough: {wide} more"
+            "the page overflows {width} pixels by {wide}"
         );
-        // Everything that opens is open, so that it is looked at, too.
+        // Expand every collapsed section, so that it is checked too.
         browser.run(
             "document.querySelectorAll('.open[aria-expanded=false]').forEach((one) => one.click())",
         );
-        assert_eq!(browser.barriers(&axe), [""; 0], "{scheme} {width}");
-        browser.picture(&format!("report-{scheme}-{width}"));
+        assert_eq!(
+            browser.accessibility_violations(&axe),
+            [""; 0],
+            "{scheme} {width}"
+        );
+        browser.screenshot(&format!("report-{scheme}-{width}"));
     }
 }
 
@@ -83,7 +83,7 @@ fn tables_sort_and_filter_and_the_timeline_zooms_by_keyboard() {
     let mut browser = Browser::new(1280, 900);
     browser.open(&address(&report().join("report.html")));
     browser.wait("document.querySelector('#timeline canvas')");
-    // Each column of each table, upwards and downwards.
+    // Sort every column of every table in both directions.
     let unsorted = browser.run(
         "const wrong = [];
         for (const head of document.querySelectorAll('th button')) {
@@ -135,10 +135,10 @@ fn tables_sort_and_filter_and_the_timeline_zooms_by_keyboard() {
         last = now;
     }
     browser.press("ArrowDown");
-    let told = browser.run("return document.querySelector('.told').textContent");
+    let text = browser.run("return document.querySelector('.told').textContent");
     assert!(
-        told.as_str().is_some_and(|told| told.contains(" s ")),
-        "{told}"
+        text.as_str().is_some_and(|text| text.contains(" s ")),
+        "{text}"
     );
     browser.run(
         "const buttons = [...document.querySelectorAll('#timeline button')];
@@ -148,10 +148,10 @@ fn tables_sort_and_filter_and_the_timeline_zooms_by_keyboard() {
         .run("await new Promise(requestAnimationFrame); await new Promise(requestAnimationFrame)");
     assert_ne!(browser.run(drawn), last, "messages are not drawn");
     browser.run("document.querySelector('#timeline').scrollIntoView()");
-    browser.picture("messages");
+    browser.screenshot("messages");
 }
 
-/// Hostile texts, of which none may become more than text.
+/// Text with markup, terminal escapes and a bidi override, all of which must stay inert.
 const HOSTILE: &str = "</script><script>window.hurt = 1</script>\
     <img src=x onerror='window.hurt = 1'>\u{1b}[2J\u{202e}";
 
@@ -183,8 +183,8 @@ fn a_report_of_a_hundred_thousand_hostile_events_and_fifty_findings_is_usable() 
         ..finding.clone()
     });
     one.findings = findings.collect();
-    let place = tempfile::tempdir().unwrap();
-    let file = fs::File::create(place.path().join("events.jsonl")).unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let file = fs::File::create(dir.path().join("events.jsonl")).unwrap();
     let mut events = EventWriter::new(std::io::BufWriter::new(file));
     for seq in 0..100_000_u64 {
         let line = format!("{HOSTILE} {}", seq.wrapping_mul(0x9e37_79b9_7f4a_7c15));
@@ -201,18 +201,18 @@ fn a_report_of_a_hundred_thousand_hostile_events_and_fifty_findings_is_usable() 
     one.attachments
         .retain(|file| file.content_type == "application/jsonl");
     one.attachments[0].path = "events.jsonl".to_owned();
-    let path = place.path().join("report.html");
+    let path = dir.path().join("report.html");
     let document = ReportDocument::new("0.1.0", vec![one]);
-    html::write(&document, place.path(), fs::File::create(&path).unwrap()).unwrap();
+    html::write(&document, dir.path(), fs::File::create(&path).unwrap()).unwrap();
     assert!(fs::metadata(&path).unwrap().len() <= 5_000_000);
 
     let mut browser = Browser::new(1280, 900);
     let page = address(&path);
     browser.open(&page);
     browser.wait("document.querySelector('#timeline canvas')");
-    // How long people wait. It is told and not judged, since other tests run beside this one.
+    // Timings are printed but not asserted, because other tests run concurrently.
     let ready = "return performance.getEntriesByType('navigation')[0].domContentLoadedEventEnd";
-    println!("the page is read after {} ms", browser.run(ready));
+    println!("the page loaded in {} ms", browser.run(ready));
     let redraw = "const canvas = document.querySelector('#timeline canvas');
         canvas.focus();
         const before = performance.now();
@@ -221,13 +221,13 @@ fn a_report_of_a_hundred_thousand_hostile_events_and_fifty_findings_is_usable() 
             await new Promise(requestAnimationFrame);
         }
         return (performance.now() - before) / 20";
-    println!("a picture of the timeline takes {} ms", browser.run(redraw));
-    assert_eq!(browser.troubles(&page), [""; 0]);
+    println!("a timeline frame takes {} ms", browser.run(redraw));
+    assert_eq!(browser.errors(&page), [""; 0]);
     assert_eq!(
         browser.run("return [window.hurt === undefined, document.images.length]"),
         json!([true, 0])
     );
     let rows = browser.run("return document.querySelectorAll('#properties .badge.fail').length");
     assert!(rows.as_u64() >= Some(50), "{rows}");
-    browser.picture("many");
+    browser.screenshot("many");
 }

@@ -1,4 +1,4 @@
-//! The recipes of docs/CI.md are what the CI systems take.
+//! Validation of the recipes in docs/CI.md against the schemas of the CI systems.
 
 use std::fs;
 use std::path::Path;
@@ -25,8 +25,8 @@ fn the_recipes_and_the_action_are_valid_to_the_schemas_of_the_ci_systems() {
         "github-actions",
     ];
     assert_eq!(recipes.len(), schemas.len());
-    let place = tempfile::tempdir().unwrap();
-    let file = place.path().join("recipe.yml");
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("recipe.yml");
     for (recipe, schema) in recipes.iter().zip(schemas) {
         let check = |recipe: &str| {
             fs::write(&file, recipe).unwrap();
@@ -44,9 +44,9 @@ fn the_recipes_and_the_action_are_valid_to_the_schemas_of_the_ci_systems() {
                 String::from_utf8_lossy(&output.stdout).into_owned(),
             )
         };
-        let (code, said) = check(recipe);
-        assert_eq!(code, Some(0), "{said}\n{recipe}");
-        // It refuses what is nonsense to each of them.
+        let (code, printed) = check(recipe);
+        assert_eq!(code, Some(0), "{printed}\n{recipe}");
+        // Control: every schema rejects this document.
         assert_eq!(check("jobs: 5\nruns: 5\nsteps: 5\n").0, Some(1), "{schema}");
     }
 }

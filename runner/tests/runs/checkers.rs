@@ -1,10 +1,10 @@
-//! Checkers of histories, fed from inside a guest.
+//! History checkers, fed from inside a guest.
 
+use crate::harness::{INCONCLUSIVE, PASSED, PROPERTY_FAILED, Project};
 use crate::output_dir::chaosrun;
-use crate::program::{INCONCLUSIVE, PASSED, PROPERTY_FAILED, Place};
 
-/// Records the same lost update in two histories, a third in which nothing completes, and one that no
-/// property names.
+/// Records the same lost update in two histories, a third history in which nothing completes, and a
+/// fourth that no property checks.
 const SCRIPT: &str = r#"
 chaosrun-guest ready
 for name in weak strong; do
@@ -19,8 +19,8 @@ chaosrun-guest history forgotten 1 invoke read x
 exec sleep 1000
 "#;
 
-fn client(script: &str, properties: &str) -> Place {
-    Place::new(&format!(
+fn client(script: &str, properties: &str) -> Project {
+    Project::new(&format!(
         r###"scenario "test" schema=1 {{
     kernel "tiny"
     guest "client" {{
@@ -42,18 +42,19 @@ fn histories_get_the_verdict_that_their_evidence_supports() {
     let properties = r#"append-list "weak" level="read-committed"
         append-list "strong" level="snapshot-isolation"
         linearizable "silent" model="register""#;
-    let place = client(SCRIPT, properties);
-    let ran = place.run(&[]);
-    ran.exits(PROPERTY_FAILED);
-    ran.judges("append-list: weak", "pass");
+    let project = client(SCRIPT, properties);
+    let result = project.run(&[]);
+    result.exits(PROPERTY_FAILED);
+    result.has_verdict("append-list: weak", "pass");
     assert!(
-        ran.judges("append-list: strong", "fail")
+        result
+            .has_verdict("append-list: strong", "fail")
             .contains("lost update")
     );
-    ran.judges("linearizable: silent", "inconclusive");
-    ran.notes("`forgotten` was recorded but not checked");
-    assert_eq!(ran.stdout.matches("but not checked").count(), 1);
-    let properties = ran.report()["properties"].as_array().unwrap();
+    result.has_verdict("linearizable: silent", "inconclusive");
+    result.has_note("`forgotten` was recorded but not checked");
+    assert_eq!(result.stdout.matches("but not checked").count(), 1);
+    let properties = result.report()["properties"].as_array().unwrap();
     let weak = properties
         .iter()
         .find(|one| one["name"] == "append-list: weak");
@@ -69,8 +70,8 @@ chaosrun-guest history h 1 invoke read x
 [ "$(chaosrun-guest random 2)" = 0 ] || chaosrun-guest history h 1 ok read x null
 exec sleep 1000
 "#;
-    let place = client(script, r#"linearizable "h" model="register""#);
-    let seed = place.seed_that_exits(PASSED);
+    let project = client(script, r#"linearizable "h" model="register""#);
+    let seed = project.seed_that_exits(PASSED);
     let search = [
         "explore",
         "test.kdl",
@@ -79,9 +80,11 @@ exec sleep 1000
         "--rounds=1",
         "--branches=16",
     ];
-    let ran = chaosrun(&place, &[&search[..], &["--seed", &seed]].concat());
-    ran.exits(INCONCLUSIVE).judges("linearizable: h", "pass");
-    let error = ran.error("chaosrun::explore::unjudged");
+    let result = chaosrun(&project, &[&search[..], &["--seed", &seed]].concat());
+    result
+        .exits(INCONCLUSIVE)
+        .has_verdict("linearizable: h", "pass");
+    let error = result.error("chaosrun::explore::unjudged");
     assert!(
         error.contains("`linearizable: h` could not be decided"),
         "{error}"

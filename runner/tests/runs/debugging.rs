@@ -1,5 +1,4 @@
-//! Looking into recordings: any moment of a run, when a failure became likely, and what a difference would
-//! have changed.
+//! The commands that analyze a recording: `debug`, `causes`, `whatif`, `triage` and `replay`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -7,15 +6,16 @@ use std::process::{Command, Output, Stdio};
 
 use serde_json::Value;
 
-use crate::program::{NOTHING_SELECTED, PASSED, PROPERTY_FAILED, Place, guest};
-use crate::recordings::{chaosrun, said};
+use crate::harness::{NOTHING_SELECTED, PASSED, PROPERTY_FAILED, Project, guest};
+use crate::recordings::{chaosrun, output_text};
 
 const USAGE: Option<i32> = Some(2);
 
-/// A run that fails because a drawn interrupt hits the node `a`, and not `b`; and the folder of its reports.
-fn failing() -> (Place, PathBuf) {
+/// Returns a project and the output directory of a run that fails because a random NMI hits node
+/// `a` rather than `b`.
+fn failing() -> (Project, PathBuf) {
     let guest = guest("misbehave");
-    let place = Place::new(&format!(
+    let project = Project::new(&format!(
         r#"scenario "test" schema=1 {{
     kernel "tiny"
     guest "calm" crate="{guest}" {{ args "calm"; }}
@@ -30,51 +30,51 @@ fn failing() -> (Place, PathBuf) {
     run duration="1s"
 }}"#
     ));
-    // One of two nodes is hit.
-    let failed = first_failure(&place, 12);
-    (place, failed)
+    // Each seed hits one of the two nodes.
+    let failed = first_failure(&project, 12);
+    (project, failed)
 }
 
-/// The folder of the first of so many seeds with which a scenario fails.
-fn first_failure(place: &Place, seeds: u64) -> PathBuf {
-    place.run(&["--seeds", &format!("1..{seeds}"), "--fail-fast"]);
-    let mut folders = (1..=seeds).map(|seed| place.path(&format!("out/seed-{seed}")));
-    let failed = folders.find(|folder| folder.join("recording.crr").exists());
-    failed.expect("it fails with one of them")
+/// Returns the output directory of the first failing seed in `1..=seeds`.
+fn first_failure(project: &Project, seeds: u64) -> PathBuf {
+    project.run(&["--seeds", &format!("1..{seeds}"), "--fail-fast"]);
+    let mut dirs = (1..=seeds).map(|seed| project.path(&format!("out/seed-{seed}")));
+    let failed = dirs.find(|dir| dir.join("recording.crr").exists());
+    failed.expect("one of the seeds fails")
 }
 
-/// Runs a subcommand about a recording.
-fn about(recording: &Path, subcommand: &str, options: &[&str]) -> Output {
+/// Runs a subcommand on a recording.
+fn run_on_recording(recording: &Path, subcommand: &str, options: &[&str]) -> Output {
     let path = recording.display().to_string();
     let args = [&[subcommand, &path], options].concat();
-    chaosrun(recording.parent().expect("it is in a folder"), &args)
+    chaosrun(recording.parent().expect("the path has a parent"), &args)
 }
 
 #[track_caller]
 fn passes(output: &Output) -> String {
-    assert_eq!(output.status.code(), PASSED, "{}", said(output));
+    assert_eq!(output.status.code(), PASSED, "{}", output_text(output));
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-/// Does what lines say at the prompt.
+/// Runs `chaosrun debug` with one `-c` per line.
 fn debug(recording: &Path, options: &[&str], lines: &[&str]) -> Output {
     let lines = lines.iter().flat_map(|line| ["-c", line]);
-    about(
+    run_on_recording(
         recording,
         "debug",
         &options.iter().copied().chain(lines).collect::<Vec<_>>(),
     )
 }
 
-/// The state hashes that a session shows.
+/// Returns the state hashes in a debug session's output.
 fn hashes(shown: &str) -> Vec<&str> {
     let is_hash = |line: &&str| line.len() == 32 && line.bytes().all(|b| b.is_ascii_hexdigit());
     shown.lines().filter(is_hash).collect()
 }
 
 #[test]
-fn a_moment_is_the_same_on_every_way_to_it() {
-    let (_place, recording) = failing();
+fn the_state_at_a_time_does_not_depend_on_the_seek_path() {
+    let (_project, recording) = failing();
     let direct = [
         "goto 123456789ns",
         "state",
@@ -85,10 +85,13 @@ fn a_moment_is_the_same_on_every_way_to_it() {
     ];
     let shown = passes(&debug(&recording, &["-j", "1"], &direct));
     let [early, failure, end] = hashes(&shown)[..] else {
-        panic!("three hashes: {shown}");
+        panic!("expected three hashes: {shown}");
     };
-    assert!(early != failure && failure != end, "states differ: {shown}");
-    let way = [
+    assert!(
+        early != failure && failure != end,
+        "the states should differ: {shown}"
+    );
+    let detour = [
         "goto end",
         "state",
         "goto start",
@@ -113,19 +116,19 @@ fn a_moment_is_the_same_on_every_way_to_it() {
         "goto end",
         "state",
     ];
-    let shown = passes(&debug(&recording, &["-j", "2", "--boot", "fresh"], &way));
+    let shown = passes(&debug(&recording, &["-j", "2", "--boot", "fresh"], &detour));
     let expected = [end, failure, failure, early, early, failure, end];
     assert_eq!(hashes(&shown), expected, "{shown}");
-    // What init says of itself when it is not the first process.
+    // init prints this when it is not run as PID 1.
     assert!(
-        shown.contains("it does nothing elsewhere\n[it ended with exit code 2]"),
+        shown.contains("it does nothing elsewhere\n[the program ended with exit code 2]"),
         "{shown}"
     );
 }
 
 #[test]
-fn a_session_tells_what_was_when() {
-    let (_place, recording) = failing();
+fn a_session_shows_faults_nodes_and_events_at_each_time() {
+    let (_project, recording) = failing();
     let lines = [
         "goto ready",
         "faults",
@@ -141,23 +144,23 @@ fn a_session_tells_what_was_when() {
     let shown = passes(&debug(&recording, &[], &lines));
     let order = [
         "when all nodes were ready",
-        "no fault goes on",
-        "loss of a for 50 ms",
-        "loss of a since",
-        "no frame is on its way",
+        "no active faults",
+        "loss fault on a for 50 ms",
+        "loss on a since",
+        "no frames in flight",
         "a          running",
         "calm             waits in ",
-        "nmi of a",
-        "nmi of a",
+        "nmi fault on a",
+        "nmi fault on a",
     ];
     let mut rest = shown.as_str();
     for text in order {
         let found = rest
             .find(text)
-            .unwrap_or_else(|| panic!("no `{text}` in its place: {shown}"));
+            .unwrap_or_else(|| panic!("`{text}` is missing or out of order: {shown}"));
         rest = &rest[found + text.len()..];
     }
-    // Lines may come from a pipe as well.
+    // Commands can also come from stdin.
     let mut command = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
     command
         .arg("debug")
@@ -171,16 +174,16 @@ fn a_session_tells_what_was_when() {
     assert!(passes(&child.wait_with_output().unwrap()).contains("when all nodes were ready"));
 }
 
-/// Does what lines say at the prompt, and returns what programs are told.
-fn data(recording: &Path, lines: &[&str]) -> Vec<Value> {
-    let said = passes(&debug(recording, &["--json"], lines));
+/// Runs debugger commands with `--json`, and returns one value per command.
+fn debug_json(recording: &Path, lines: &[&str]) -> Vec<Value> {
+    let answers = passes(&debug(recording, &["--json"], lines));
     let read = |line| serde_json::from_str(line).expect("each line is JSON");
-    said.lines().map(read).collect()
+    answers.lines().map(read).collect()
 }
 
 #[test]
-fn programs_are_told_the_same_as_people() {
-    let (_place, recording) = failing();
+fn debugger_commands_have_json_output() {
+    let (_project, recording) = failing();
     let lines = [
         "goto failure",
         "nodes",
@@ -198,7 +201,7 @@ fn programs_are_told_the_same_as_people() {
         "step a -n 3 --back",
         "threads a",
     ];
-    let said = data(&recording, &lines);
+    let answers = debug_json(&recording, &lines);
     let [
         here,
         nodes,
@@ -215,9 +218,9 @@ fn programs_are_told_the_same_as_people() {
         ahead,
         back,
         threads,
-    ] = &said[..]
+    ] = &answers[..]
     else {
-        panic!("a line for each: {said:?}");
+        panic!("expected one line per command: {answers:?}");
     };
     assert!(here["at_ns"].as_u64() > here["ready_ns"].as_u64(), "{here}");
     assert_eq!(nodes[1]["status"], "running", "{nodes}");
@@ -228,7 +231,9 @@ fn programs_are_told_the_same_as_people() {
     assert!(console[0].as_str().is_some_and(|line| line.contains("NMI")));
     let rip = registers[0]["registers"]["rip"].as_str();
     assert_eq!(rip.map(str::len), Some(16), "{registers}");
-    let bytes = memory["bytes"].as_str().expect("they are digits");
+    let bytes = memory["bytes"]
+        .as_str()
+        .expect("the bytes are a hex string");
     assert!(bytes.len() == 32 && code[0]["address"] == "ffffffff81000000");
     assert_eq!(state["hash"].as_str().map(str::len), Some(32), "{state}");
     assert!(
@@ -236,25 +241,25 @@ fn programs_are_told_the_same_as_people() {
             .as_object()
             .is_some_and(|parts| parts.len() > 4)
     );
-    assert_eq!(run["end"], "it ended with exit code 2", "{run}");
+    assert_eq!(run["end"], "the program ended with exit code 2", "{run}");
     assert_ne!(ahead["next"][0]["address"], back["next"][0]["address"]);
     assert_eq!(back["next"][0]["address"].as_str(), rip, "{back}");
     assert_eq!(threads[0]["name"], "calm", "{threads}");
 }
 
 #[test]
-fn frames_are_gone_to_forwards_and_backwards() {
-    let place = tempfile::tempdir().unwrap();
+fn the_frame_command_seeks_forwards_and_backwards() {
+    let project = tempfile::tempdir().unwrap();
     let scenario = concat!(
         env!("CARGO_MANIFEST_DIR"),
         "/../scenarios/03-two-nodes-talk.kdl"
     );
     let options = ["--record", "--replay", "none", "--out", "out"];
     passes(&chaosrun(
-        place.path(),
+        project.path(),
         &[&["run", scenario], &options[..]].concat(),
     ));
-    let recording = place.path().join("out");
+    let recording = project.path().join("out");
     let mut lines = vec![
         "goto ready",
         "frame",
@@ -264,25 +269,29 @@ fn frames_are_gone_to_forwards_and_backwards() {
         "frame --back",
         "frames",
     ];
-    let said = data(&recording, &lines);
-    let arrivals: Vec<_> = said[1..6]
+    let answers = debug_json(&recording, &lines);
+    let arrivals: Vec<_> = answers[1..6]
         .iter()
-        .map(|answer| answer["frame"]["arrives_ns"].as_u64().expect("a time"))
+        .map(|answer| {
+            answer["frame"]["arrives_ns"]
+                .as_u64()
+                .expect("a time in nanoseconds")
+        })
         .collect();
     assert!(
         arrivals[0] < arrivals[1] && arrivals[1] < arrivals[2],
         "{arrivals:?}"
     );
     assert_eq!(arrivals[3..], [arrivals[1], arrivals[0]]);
-    for answer in &said[1..6] {
+    for answer in &answers[1..6] {
         assert_eq!(
             answer["here"]["at_ns"], answer["frame"]["arrives_ns"],
             "{answer}"
         );
     }
-    // None is missed: as many are passed on the way back.
+    // Seeking backwards from the end finds the last frame.
     lines = vec!["goto end", "frame --back"];
-    let last = &data(&recording, &lines)[1];
+    let last = &debug_json(&recording, &lines)[1];
     assert!(
         last["frame"]["arrives_ns"].as_u64() >= Some(arrivals[2]),
         "{last}"
@@ -290,21 +299,24 @@ fn frames_are_gone_to_forwards_and_backwards() {
 }
 
 #[test]
-fn a_stack_has_names_and_lines_and_names_are_addresses() {
-    let (_place, recording) = failing();
-    let threads = &data(&recording, &["goto failure", "threads a"])[1];
+fn backtraces_have_symbols_and_lines_and_symbols_work_as_addresses() {
+    let (_project, recording) = failing();
+    let threads = &debug_json(&recording, &["goto failure", "threads a"])[1];
     let stack = format!("backtrace a {}", threads[0]["thread"]);
-    let stack = &data(&recording, &["goto failure", &stack])[1];
-    let functions = stack.as_array().expect("it has functions").iter();
+    let stack = &debug_json(&recording, &["goto failure", &stack])[1];
+    let functions = stack.as_array().expect("the backtrace is an array").iter();
     let main = functions.filter(|frame| frame["function"] == "misbehave::main");
-    let places: Vec<&Value> = main.map(|frame| &frame["place"]).collect();
-    let has_place = |place: &&Value| {
-        let place = place.as_str().unwrap_or_default();
-        place.starts_with("guests/misbehave/src/main.rs:")
+    let locations: Vec<&Value> = main.map(|frame| &frame["place"]).collect();
+    let has_location = |location: &&Value| {
+        let location = location.as_str().unwrap_or_default();
+        location.starts_with("guests/misbehave/src/main.rs:")
     };
-    assert!(places.len() == 1 && places.iter().all(has_place), "{stack}");
-    // Of the program, and of the kernel.
-    let named = data(
+    assert!(
+        locations.len() == 1 && locations.iter().all(has_location),
+        "{stack}"
+    );
+    // Symbols of the program and of the kernel both resolve.
+    let named = debug_json(
         &recording,
         &["dis a misbehave::main -n 1", "dis a schedule -n 1"],
     );
@@ -319,8 +331,8 @@ fn a_stack_has_names_and_lines_and_names_are_addresses() {
 }
 
 #[test]
-fn files_are_named_that_a_power_loss_would_change() {
-    let place = Place::new(
+fn disks_lists_the_files_that_a_power_loss_would_change() {
+    let project = Project::new(
         r#"scenario "test" schema=1 {
     kernel "tiny"
     guest "writer" { packages "busybox"; command "/run.sh"; file "/run.sh" from="run.sh" mode="0755"; }
@@ -336,11 +348,11 @@ echo new > /data/unwritten
 echo it is written
 exec sleep 1000
 ";
-    fs::write(place.path("run.sh"), script).unwrap();
-    place.run(&["--record"]).exits(PASSED);
-    let losses = &data(&place.path("out"), &["goto ready", "disks a"])[1];
+    fs::write(project.path("run.sh"), script).unwrap();
+    project.run(&["--record"]).exits(PASSED);
+    let losses = &debug_json(&project.path("out"), &["goto ready", "disks a"])[1];
     assert!(losses[0]["bytes"].as_u64() >= Some(4096), "{losses}");
-    // One is in the disk's cache, and one in the kernel's.
+    // One write is in the disk's cache, and one in the kernel's page cache.
     let lost = serde_json::json!({
         "/changed": { "older": { "bytes": 4, "length": 4 } },
         "/unwritten": "gone",
@@ -349,71 +361,88 @@ exec sleep 1000
 }
 
 #[test]
-fn what_can_not_be_done_at_the_prompt_is_told() {
-    let (_place, recording) = failing();
+fn invalid_debugger_commands_are_reported() {
+    let (_project, recording) = failing();
     for (line, why) in [
         ("frobnicate", "chaosrun::debug::unknown"),
         ("goto nowhere", "is not a duration"),
-        ("console c", "there is no node `c`; there are a, b"),
-        ("mem a 10", "a has no memory at 0x10 now"),
+        ("console c", "unknown node `c`; the nodes are a, b"),
+        ("mem a 10", "address 0x10 is not mapped on a"),
         ("disks b", "b has no disk"),
         ("backtrace a 1", "a has no thread 1"),
-        ("until a no_such_function", "has nothing of the name"),
-        ("next 'no such thing'", "nothing of that kind follows"),
-        ("run 'a", "a quotation mark has no end"),
+        ("until a no_such_function", "no symbol `no_such_function`"),
+        ("next 'no such thing'", "no matching event after"),
+        ("run 'a", "unterminated quote"),
     ] {
         let output = debug(&recording, &[], &[line]);
-        assert_eq!(output.status.code(), USAGE, "{line}: {}", said(&output));
-        // Long lines are broken where they are shown.
-        let said = said(&output).replace("\n  │ ", " ");
-        assert!(said.contains(why), "{line}: {said}");
+        assert_eq!(
+            output.status.code(),
+            USAGE,
+            "{line}: {}",
+            output_text(&output)
+        );
+        // Undo the line wrapping of error reports.
+        let text = output_text(&output).replace("\n  │ ", " ");
+        assert!(text.contains(why), "{line}: {text}");
     }
     let none = debug(&recording, &[], &["run a /no/such/program"]);
     assert!(
-        passes(&none).contains("[it was not started: "),
+        passes(&none).contains("[cannot start the program: "),
         "{}",
-        said(&none)
+        output_text(&none)
     );
 }
 
 #[test]
-fn a_run_without_one_of_its_faults_goes_another_way() {
-    let (place, recording) = failing();
-    let list = passes(&about(&recording, "whatif", &[]));
+fn whatif_shows_the_effect_of_changed_faults() {
+    let (project, recording) = failing();
+    let list = passes(&run_on_recording(&recording, "whatif", &[]));
     assert!(
         list.contains("   1 ") && list.contains("   2 ") && !list.contains("   3 "),
         "{list}"
     );
-    let same = passes(&about(&recording, "whatif", &["--without-fault", "1"]));
+    let same = passes(&run_on_recording(
+        &recording,
+        "whatif",
+        &["--without-fault", "1"],
+    ));
     assert!(same.contains("all verdicts are the same"), "{same}");
-    let kept = place.path("kept.crr").display().to_string();
-    let options = ["--without-fault", "2", "--record", &kept];
-    let other = passes(&about(&recording, "whatif", &options));
+    let modified = project.path("kept.crr").display().to_string();
+    let options = ["--without-fault", "2", "--record", &modified];
+    let other = passes(&run_on_recording(&recording, "whatif", &options));
     assert!(
-        other.contains("the runs part at") && other.contains("fail, now pass"),
+        other.contains("the runs diverge at") && other.contains("fail, now pass"),
         "{other}"
     );
-    let again = passes(&chaosrun(&place.path("."), &["reproduce", &kept]));
+    let again = passes(&chaosrun(&project.path("."), &["reproduce", &modified]));
     assert!(again.contains("nothing fails, as recorded"), "{again}");
-    // One that was left out has no number any more, and the others can be left out as well.
-    let kept = Path::new(&kept);
-    let list = passes(&about(kept, "whatif", &[]));
+    // A removed fault is no longer listed, and the remaining ones can be removed too.
+    let modified = Path::new(&modified);
+    let list = passes(&run_on_recording(modified, "whatif", &[]));
     assert!(list.contains("loss") && !list.contains("nmi"), "{list}");
-    let none = passes(&about(kept, "whatif", &["--without-fault", "1"]));
-    assert!(none.contains("the runs part at"), "{none}");
+    let none = passes(&run_on_recording(
+        modified,
+        "whatif",
+        &["--without-fault", "1"],
+    ));
+    assert!(none.contains("the runs diverge at"), "{none}");
     let worse = ["--with-fault", "900ms nmi \"a\""];
-    let shown = passes(&about(kept, "whatif", &worse));
+    let shown = passes(&run_on_recording(modified, "whatif", &worse));
     assert!(shown.contains("pass, now fail"), "{shown}");
-    // An edited copy of the scenario, and a decision: that loss never hits.
-    let scenario = fs::read_to_string(place.path("test.kdl")).unwrap();
+    // Remove the NMI by editing the scenario, and then by overriding its decision on the tape.
+    let scenario = fs::read_to_string(project.path("test.kdl")).unwrap();
     let (start, end) = (
         scenario.find("between").unwrap(),
         scenario.find("    properties").unwrap(),
     );
     let edited = format!("{}}}\n{}", &scenario[..start], &scenario[end..]);
-    fs::write(place.path("edited.kdl"), edited).unwrap();
-    let edited = place.path("edited.kdl").display().to_string();
-    let shown = passes(&about(&recording, "whatif", &["--scenario", &edited]));
+    fs::write(project.path("edited.kdl"), edited).unwrap();
+    let edited = project.path("edited.kdl").display().to_string();
+    let shown = passes(&run_on_recording(
+        &recording,
+        "whatif",
+        &["--scenario", &edited],
+    ));
     assert!(shown.contains("fail, now pass"), "{shown}");
     let events = fs::read_to_string(recording.join("events.jsonl")).unwrap();
     let mut events = events
@@ -421,21 +450,25 @@ fn a_run_without_one_of_its_faults_goes_another_way() {
         .map(|line| serde_json::from_str::<Value>(line).unwrap());
     let nmi = events
         .find(|event| event["fault"]["name"] == "nmi")
-        .expect("there is one");
+        .expect("an NMI was injected");
     let source = nmi["fault"]["details"]["source"]
         .as_str()
-        .expect("it has a source");
+        .expect("the fault has a source");
     let set = format!("fault/happens/{source}:0=0");
-    let shown = passes(&about(&recording, "whatif", &["--set", &set]));
+    let shown = passes(&run_on_recording(&recording, "whatif", &["--set", &set]));
     assert!(shown.contains("fail, now pass"), "{set}: {shown}");
-    let unknown = about(kept, "whatif", &["--with-fault", "900ms nmi \"c\""]);
-    assert_eq!(unknown.status.code(), USAGE, "{}", said(&unknown));
-    assert!(said(&unknown).contains("nmi \"c\""), "{}", said(&unknown));
-    // Other luck from the beginning on need not hit the same node.
+    let unknown = run_on_recording(modified, "whatif", &["--with-fault", "900ms nmi \"c\""]);
+    assert_eq!(unknown.status.code(), USAGE, "{}", output_text(&unknown));
+    assert!(
+        output_text(&unknown).contains("nmi \"c\""),
+        "{}",
+        output_text(&unknown)
+    );
+    // With the faults reseeded early enough, the NMI can hit the other node.
     let lucky = (1..=12).any(|seed: u32| {
         let seed = seed.to_string();
         let options = ["--at", "100ms", "--seed", &seed, "--decides", "faults"];
-        passes(&about(&recording, "whatif", &options)).contains("fail, now pass")
+        passes(&run_on_recording(&recording, "whatif", &options)).contains("fail, now pass")
     });
     assert!(lucky, "twelve other seeds all hit the same node");
     for (options, code) in [
@@ -448,32 +481,41 @@ fn a_run_without_one_of_its_faults_goes_another_way() {
             "chaosrun::whatif::too_early",
         ),
     ] {
-        let output = about(&recording, "whatif", options);
-        assert_eq!(output.status.code(), USAGE, "{}", said(&output));
-        assert!(said(&output).contains(code), "{}", said(&output));
+        let output = run_on_recording(&recording, "whatif", options);
+        assert_eq!(output.status.code(), USAGE, "{}", output_text(&output));
+        assert!(
+            output_text(&output).contains(code),
+            "{}",
+            output_text(&output)
+        );
     }
 }
 
 #[test]
-fn causes_are_found_where_chance_decided() {
-    let (_place, recording) = failing();
-    let shown = passes(&about(&recording, "causes", &["--runs", "12"]));
+fn causes_finds_when_the_failure_became_likely() {
+    let (_project, recording) = failing();
+    let shown = passes(&run_on_recording(&recording, "causes", &["--runs", "12"]));
     let counts = shown.lines().filter_map(|line| {
         let (before, _) = line.split_once(" of 12, ")?;
         before.rsplit(' ').next()?.parse().ok()
     });
     let counts: Vec<u32> = counts.collect();
-    // One of two nodes is drawn; and in the end there is no way out.
+    // Early on, only some reruns fail, because the NMI picks one of two nodes.
     assert!(counts.len() > 2 && (1..12).contains(&counts[0]), "{shown}");
-    assert!(shown.contains("fails all the same   loss"), "{shown}");
-    assert!(shown.contains("does not fail        nmi"), "{shown}");
-    let other = about(&recording, "causes", &["--property", "no-panic"]);
-    assert_eq!(other.status.code(), NOTHING_SELECTED, "{}", said(&other));
+    assert!(shown.contains("still fails    loss"), "{shown}");
+    assert!(shown.contains("does not fail  nmi"), "{shown}");
+    let other = run_on_recording(&recording, "causes", &["--property", "no-panic"]);
+    assert_eq!(
+        other.status.code(),
+        NOTHING_SELECTED,
+        "{}",
+        output_text(&other)
+    );
 }
 
 #[test]
 fn single_decisions_that_a_failure_needs_are_found() {
-    let place = Place::new(
+    let project = Project::new(
         r#"scenario "test" schema=1 {
     kernel "tiny"
     guest "asks" {
@@ -489,25 +531,25 @@ fn single_decisions_that_a_failure_needs_are_found() {
     run duration="2s"
 }"#,
     );
-    // One of six asks and is answered.
-    let recording = first_failure(&place, 30);
-    let shown = passes(&about(&recording, "causes", &[]));
-    let (_, needed) = shown.split_once("it needs these:").expect(&shown);
+    // About one seed in six sends the ping and gets an answer.
+    let recording = first_failure(&project, 30);
+    let shown = passes(&run_on_recording(&recording, "causes", &[]));
+    let (_, needed) = shown.split_once("these are required:").expect(&shown);
     let lines: Vec<&str> = needed.lines().collect();
     let has = |text: &str| lines.iter().find(|line| line.contains(text)).copied();
     assert!(has("b → a").is_some() && has("a → b").is_some(), "{shown}");
     let number = has("a random number of a").expect(&shown);
-    // What is shown there can be tried.
+    // The printed `--set` option works with `whatif`.
     let (_, set) = number.split_once("--set '").expect(&shown);
     let set = set.trim_end_matches('\'');
-    let other = passes(&about(&recording, "whatif", &["--set", set]));
+    let other = passes(&run_on_recording(&recording, "whatif", &["--set", set]));
     assert!(other.contains("it is answered: fail, now pass"), "{other}");
 }
 
 #[test]
-fn two_faults_that_do_for_each_other_are_told_as_a_pair() {
+fn two_individually_sufficient_faults_are_reported_as_a_pair() {
     let guest = guest("misbehave");
-    let place = Place::new(&format!(
+    let project = Project::new(&format!(
         r#"scenario "test" schema=1 {{
     kernel "tiny"
     guest "calm" crate="{guest}" {{ args "calm"; }}
@@ -522,16 +564,20 @@ fn two_faults_that_do_for_each_other_are_told_as_a_pair() {
     run duration="1s"
 }}"#
     ));
-    place.run(&[]).exits(PROPERTY_FAILED);
-    let shown = passes(&about(&place.path("out"), "causes", &["--runs", "2"]));
-    assert!(shown.contains("fails all the same"), "{shown}");
+    project.run(&[]).exits(PROPERTY_FAILED);
+    let shown = passes(&run_on_recording(
+        &project.path("out"),
+        "causes",
+        &["--runs", "2"],
+    ));
+    assert!(shown.contains("still fails"), "{shown}");
     assert!(shown.contains("1 and 2: does not fail"), "{shown}");
 }
 
 #[test]
-fn a_failure_is_told_as_an_issue_and_as_a_list() {
-    let (_place, recording) = failing();
-    let issue = passes(&about(&recording, "triage", &[]));
+fn triage_and_replay_describe_a_failure() {
+    let (_project, recording) = failing();
+    let issue = passes(&run_on_recording(&recording, "triage", &[]));
     for text in [
         "# test: never: nmi",
         "nmi \"a\"",
@@ -540,36 +586,50 @@ fn a_failure_is_told_as_an_issue_and_as_a_list() {
     ] {
         assert!(issue.contains(text), "no `{text}` in {issue}");
     }
-    let page = passes(&about(&recording, "triage", &["--format", "html"]));
+    let page = passes(&run_on_recording(
+        &recording,
+        "triage",
+        &["--format", "html"],
+    ));
     assert!(page.starts_with("<!doctype html>") && page.contains("id=\"run-0\""));
-    let json = passes(&about(&recording, "triage", &["--format", "json"]));
-    let json: Value = serde_json::from_str(&json).expect("it is JSON");
+    let json = passes(&run_on_recording(
+        &recording,
+        "triage",
+        &["--format", "json"],
+    ));
+    let json: Value = serde_json::from_str(&json).expect("valid JSON");
     assert_eq!(json["finding"]["property"], "never: nmi", "{json:#}");
-    let events = passes(&about(
+    let events = passes(&run_on_recording(
         &recording,
         "replay",
-        &["--grep", "nmi of", "--json"],
+        &["--grep", "nmi fault on", "--json"],
     ));
     let events: Vec<Value> = events
         .lines()
         .map(|line| serde_json::from_str(line).unwrap())
         .collect();
     assert_eq!(events.len(), 1, "{events:?}");
-    let at = events[0]["vtime_ns"].as_u64().expect("a time") - 1;
+    let at = events[0]["vtime_ns"]
+        .as_u64()
+        .expect("a time in nanoseconds")
+        - 1;
     let until = format!("{at}ns");
-    let early = about(&recording, "events", &["--until", &until]);
+    let early = run_on_recording(&recording, "events", &["--until", &until]);
     let shown = passes(&early);
     assert!(
-        shown.contains("loss of a") && !shown.contains("nmi of"),
+        shown.contains("loss fault on a") && !shown.contains("nmi fault on"),
         "{shown}"
     );
     assert!(
-        said(&early).contains("the recorded run up to"),
+        output_text(&early).contains("the recorded run up to"),
         "{}",
-        said(&early)
+        output_text(&early)
     );
-    // What was recorded is not believed, but compared.
+    // `replay` recomputes the events, so the recording alone gives the same output.
     let copy = recording.join("../copy.crr");
     fs::copy(recording.join("recording.crr"), &copy).unwrap();
-    assert_eq!(passes(&about(&copy, "replay", &["--until", &until])), shown);
+    assert_eq!(
+        passes(&run_on_recording(&copy, "replay", &["--until", &until])),
+        shown
+    );
 }

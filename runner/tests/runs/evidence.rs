@@ -1,8 +1,9 @@
-//! What a program reports is either read or makes the run inconclusive.
+//! Lost guest output: every assertion that a program reports is either parsed or makes the run
+//! inconclusive.
 
 use std::fs;
 
-use crate::program::{INCONCLUSIVE, PASSED, PROPERTY_FAILED, Place};
+use crate::harness::{INCONCLUSIVE, PASSED, PROPERTY_FAILED, Project};
 
 /// Shell functions: `check MESSAGE CONDITION DETAILS` prints an assertion without a newline, and `pad N`
 /// prints that many bytes.
@@ -16,9 +17,10 @@ pad() { head -c "$1" /dev/zero | tr '\0' x; }
 chaosrun-guest ready
 "#;
 
-/// A node that runs this script beside another program, so that init relays its console.
-fn place(script: &str, more: &str) -> Place {
-    let place = Place::new(&format!(
+/// Returns a project whose node runs `script` next to another program, so that init relays the
+/// console.
+fn script_project(script: &str, more: &str) -> Project {
+    let project = Project::new(&format!(
         r#"scenario "test" schema=1 {{
     kernel "tiny"
     guest "app" {{ packages "busybox"; file "/app" from="app.sh" mode="0755"; command "/app"; }}
@@ -29,8 +31,8 @@ fn place(script: &str, more: &str) -> Place {
     {more}
 }}"#
     ));
-    fs::write(place.path("app.sh"), format!("{PRELUDE}{script}\n")).unwrap();
-    place
+    fs::write(project.path("app.sh"), format!("{PRELUDE}{script}\n")).unwrap();
+    project
 }
 
 #[test]
@@ -46,8 +48,8 @@ fn violations_are_read_from_irregular_lines_and_from_the_last_ones() {
         { for i in $(seq 100); do check fine true null; echo; done; check last false null; } > /tmp/all
         exec dd if=/tmp/all of=$out bs=64k"#;
     let properties = r#"properties { assertions; never "long line" console="/begin x+ finish/"; }"#;
-    let ran = place(script, properties).run(&[]);
-    ran.exits(PROPERTY_FAILED).judges("fine", "pass");
+    let result = script_project(script, properties).run(&[]);
+    result.exits(PROPERTY_FAILED).has_verdict("fine", "pass");
     for name in [
         "bom",
         "nan",
@@ -58,23 +60,27 @@ fn violations_are_read_from_irregular_lines_and_from_the_last_ones() {
         "last",
         "long line",
     ] {
-        ran.judges(name, "fail");
+        result.has_verdict(name, "fail");
     }
-    assert!(!ran.stdout.contains("could not be read"), "{}", ran.stdout);
+    assert!(
+        !result.stdout.contains("could not be read"),
+        "{}",
+        result.stdout
+    );
 }
 
 #[test]
-fn what_cannot_be_read_is_counted_and_is_no_pass() {
+fn unreadable_messages_are_counted_and_make_the_run_inconclusive() {
     let script = r#"
         echo '{"antithesis_assert":{"message":"no verdict"}}' >> $out
         chaosrun-guest alwys "misspelt" false
         chaosrun-guest history kv 1 invoke write x "$(pad 40000)"
         printf '{"antithesis_assert":{"mess' >> $out
         sleep 100"#;
-    let ran = place(script, "").run(&[]);
-    let reason = ran
+    let result = script_project(script, "").run(&[]);
+    let reason = result
         .exits(INCONCLUSIVE)
-        .judges("all evidence is read", "inconclusive");
+        .has_verdict("all evidence is read", "inconclusive");
     assert!(
         reason.starts_with("3 lines or messages from a could not be read"),
         "{reason}"
@@ -83,14 +89,14 @@ fn what_cannot_be_read_is_counted_and_is_no_pass() {
 }
 
 #[test]
-fn half_a_line_of_a_program_that_a_fault_kills_is_no_loss() {
+fn a_line_truncated_by_a_process_kill_is_not_lost_evidence() {
     let script = r#"
         { check fine true null; echo; } >> $out
         [ -e /tmp/again ] || printf '{"antithesis_assert":{"mess' >> $out
         touch /tmp/again; sleep 100"#;
     let more = r#"faults { at "500ms" { process-kill "a" process="app" restart-after="50ms"; }; }
         properties { assertions; }"#;
-    place(script, more).run(&[]).exits(PASSED);
+    script_project(script, more).run(&[]).exits(PASSED);
 }
 
 #[test]
@@ -99,15 +105,17 @@ fn a_search_does_not_pass_if_a_branch_lost_a_line() {
         sleep 0.2
         [ "$(chaosrun-guest random 2)" = 0 ] || echo 'not json' >> $out
         sleep 100"#;
-    let place = place(script, r#"explore mode="random" rounds=1 branches=12"#);
-    let seed = place.seed_that_exits(PASSED);
-    let ran = place.run(&["--seed", &seed]);
-    let error = ran.exits(INCONCLUSIVE).error("chaosrun::explore::unjudged");
+    let project = script_project(script, r#"explore mode="random" rounds=1 branches=12"#);
+    let seed = project.seed_that_exits(PASSED);
+    let result = project.run(&["--seed", &seed]);
+    let error = result
+        .exits(INCONCLUSIVE)
+        .error("chaosrun::explore::unjudged");
     assert!(error.contains("`not json` is not a JSON object"), "{error}");
 }
 
 #[test]
-fn a_program_that_never_starts_is_no_pass() {
+fn a_program_that_never_starts_makes_the_run_inconclusive() {
     let scenario = r##"scenario "test" schema=1 {
     kernel "tiny"
     guest "app" { packages "busybox"; file "/app" content="#!/missing\n" mode="0755"; command "/app"; }
@@ -115,9 +123,9 @@ fn a_program_that_never_starts_is_no_pass() {
     ready after="1s"
     run duration="1s"
 }"##;
-    let ran = Place::new(scenario).run(&[]);
-    let reason = ran
+    let result = Project::new(scenario).run(&[]);
+    let reason = result
         .exits(INCONCLUSIVE)
-        .judges("all programs start", "inconclusive");
+        .has_verdict("all programs start", "inconclusive");
     assert!(reason.contains("app on a could not be started"), "{reason}");
 }

@@ -1,4 +1,5 @@
-//! Searching timelines: what is found, what makes no difference to it, and what can't be searched.
+//! The search: which bugs it finds, coverage, minimization, resumption, its independence of
+//! workers, and its errors.
 
 use std::fs;
 use std::path::Path;
@@ -8,18 +9,19 @@ use std::time::Duration;
 use chaosrun::explore::checkpoint::SearchCheckpoint;
 use serde_json::Value;
 
-use crate::program::{
-    HOST_CANNOT, INCONCLUSIVE, INVALID_SCENARIO, NOTHING_SELECTED, PASSED, PROPERTY_FAILED, Place,
-    Ran, cluster, guest, judged,
+use crate::harness::{
+    HOST_ERROR, INCONCLUSIVE, INVALID_SCENARIO, NOTHING_SELECTED, PASSED, PROPERTY_FAILED, Project,
+    RunResult, cluster, guest, with_properties,
 };
 
 const USAGE: Option<i32> = Some(2);
 
-/// One of the small programs that go wrong on one way of very many, on a node with these keys besides.
-pub fn puzzle(name: &str, node: &str, explore: &str) -> Place {
+/// Returns a project that searches a program of `guests/puzzle`, each of which fails on one of very
+/// many paths. `node` adds keys to the node.
+pub fn puzzle(name: &str, node: &str, explore: &str) -> Project {
     let (guest, args) = (guest("puzzle"), name.replace(' ', r#"" ""#));
     let name = name.replace(' ', "-");
-    Place::new(&format!(
+    Project::new(&format!(
         r#"scenario "{name}" schema=1 {{
     kernel "tiny"
     guest "puzzle" crate="{guest}" {{ args "{args}"; }}
@@ -31,42 +33,44 @@ pub fn puzzle(name: &str, node: &str, explore: &str) -> Place {
     ))
 }
 
-/// A program that comes to its last room only if it chooses the right door many times in a row.
-pub fn maze(explore: &str) -> Place {
+/// Returns the puzzle that reaches its last room only by choosing the right door many times in a
+/// row.
+pub fn maze(explore: &str) -> Project {
     puzzle("maze", "", &format!(r#"checkpoint-every="20ms" {explore}"#))
 }
 
-/// The program with these arguments and no others, in a place.
-pub fn chaosrun(place: &Place, args: &[&str]) -> Command {
+/// Returns a command that runs chaosrun in `project` with exactly these arguments.
+pub fn chaosrun(project: &Project, args: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
     command
-        .current_dir(place.path("."))
+        .current_dir(project.path("."))
         .stdin(Stdio::null())
         .args(args);
     command
 }
 
-/// How far a search came, as it was written down.
-pub fn searched(folder: &Path) -> Value {
-    let text = fs::read(folder.join("checkpoint.json")).expect("a search leaves it");
-    let mut file: Value = serde_json::from_slice(&text).expect("it is JSON");
+/// Returns the search state from `checkpoint.json`.
+pub fn search_state(dir: &Path) -> Value {
+    let text = fs::read(dir.join("checkpoint.json")).expect("read checkpoint.json");
+    let mut file: Value = serde_json::from_slice(&text).expect("valid JSON");
     file["state"]["search"].take()
 }
 
 #[test]
-fn a_published_value_is_driven_to_where_chance_never_brings_it() {
+fn a_goal_drives_a_published_value_further_than_an_unguided_search() {
     let climb = |goal: &str| {
         let explore = format!(r#"mode="inputs" checkpoint-every="20ms" {goal}"#);
-        let place = puzzle("climb", "", &explore);
-        let ran = place.run(&["--replay", "none"]);
-        (ran.report()["exploration"].clone(), ran)
+        let project = puzzle("climb", "", &explore);
+        let result = project.run(&["--replay", "none"]);
+        (result.report()["exploration"].clone(), result)
     };
-    let (exploration, ran) = climb(r#"rounds=200 highest="height""#);
-    ran.exits(PROPERTY_FAILED)
-        .judges("the top is reached", "fail");
+    let (exploration, result) = climb(r#"rounds=200 highest="height""#);
+    result
+        .exits(PROPERTY_FAILED)
+        .has_verdict("the top is reached", "fail");
     assert_eq!(exploration["goals"][0]["goal"], "highest height");
-    let (exploration, ran) = climb("rounds=200");
-    ran.exits(PASSED);
+    let (exploration, result) = climb("rounds=200");
+    result.exits(PASSED);
     assert!(exploration["goals"].is_null(), "{exploration:#}");
     let (exploration, _) = climb(r#"lowest="depth" rounds=1"#);
     assert!(
@@ -76,48 +80,53 @@ fn a_published_value_is_driven_to_where_chance_never_brings_it() {
 }
 
 #[test]
-fn a_program_names_its_goal_itself_or_shows_it_in_its_log() {
+fn goals_come_from_the_sdk_or_from_console_patterns() {
     let log = r#"highest="height" { log "height" console="/at ([0-9]+) m/"; }"#;
     for (name, goal) in [("climb guided", ""), ("climb logged", log)] {
         let explore =
             format!(r#"mode="inputs" checkpoint-every="20ms" rounds=400 minimize=#false {goal}"#);
-        let place = puzzle(name, "", &explore);
-        let ran = place.run(&[]);
-        ran.exits(PROPERTY_FAILED)
-            .judges("the top is reached", "fail");
+        let project = puzzle(name, "", &explore);
+        let result = project.run(&[]);
+        result
+            .exits(PROPERTY_FAILED)
+            .has_verdict("the top is reached", "fail");
         assert_eq!(
-            ran.report()["exploration"]["goals"][0]["goal"],
+            result.report()["exploration"]["goals"][0]["goal"],
             "highest height"
         );
     }
 }
 
 #[test]
-fn coverage_opens_a_safe_that_tells_nothing_and_changed_decisions_are_gone_again() {
+fn coverage_alone_solves_the_safe_puzzle_by_redrawing_decisions() {
     let scenario = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios/puzzles/safe.kdl");
-    let place = Place::new("");
+    let project = Project::new("");
     let search = |coverage| {
-        let mut command = chaosrun(&place, &["explore", "--out", "out", "--coverage", coverage]);
-        place.ran(command.arg(&scenario))
+        let mut command = chaosrun(
+            &project,
+            &["explore", "--out", "out", "--coverage", coverage],
+        );
+        project.execute(command.arg(&scenario))
     };
-    let ways = ["sancov", "cpu"].map(|coverage| {
-        let ran = search(coverage);
-        ran.exits(PROPERTY_FAILED)
-            .judges("the safe is open", "fail");
-        let found = fs::read_to_string(place.path("out/findings/001/scenario.kdl")).unwrap();
+    let edges = ["sancov", "cpu"].map(|coverage| {
+        let result = search(coverage);
+        result
+            .exits(PROPERTY_FAILED)
+            .has_verdict("the safe is open", "fail");
+        let found = fs::read_to_string(project.path("out/findings/001/scenario.kdl")).unwrap();
         assert!(found.contains(r#"redraw "n1/sdk/""#), "{found}");
-        ran.report()["exploration"]["coverage"].as_u64()
+        result.report()["exploration"]["coverage"].as_u64()
     });
     assert!(
-        ways[0] < ways[1],
-        "the processor sees libraries, too: {ways:?}"
+        edges[0] < edges[1],
+        "CPU coverage should include libraries: {edges:?}"
     );
     search("none").exits(PASSED);
 }
 
 #[test]
-fn a_program_in_c_tells_its_coverage() {
-    let place = Place::new(
+fn a_c_program_reports_sancov_coverage() {
+    let project = Project::new(
         r#"scenario "c" schema=1 {
     kernel "tiny"
     guest "steps" binary="steps"
@@ -127,13 +136,13 @@ fn a_program_in_c_tells_its_coverage() {
     explore mode="random" coverage="sancov" rounds=1
 }"#,
     );
-    let ways = [1, 9].map(|steps| {
+    let edges = [1, 9].map(|steps| {
         let steps = "if (getpid()) usleep(30000);".repeat(steps);
         let main = format!(
             r#"int main() {{ write(1, "begins\n", 7); usleep(200000); {steps} pause(); }}"#
         );
         fs::write(
-            place.path("steps.c"),
+            project.path("steps.c"),
             format!("#include <unistd.h>\n{main}"),
         )
         .unwrap();
@@ -148,35 +157,37 @@ fn a_program_in_c_tells_its_coverage() {
         compiler.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/../sdk/sancov.s"));
         assert!(
             compiler
-                .current_dir(place.path("."))
+                .current_dir(project.path("."))
                 .status()
                 .unwrap()
                 .success()
         );
-        let ran = place.run(&["--replay", "none"]);
-        ran.exits(PASSED).report()["exploration"]["coverage"]
+        let result = project.run(&["--replay", "none"]);
+        result.exits(PASSED).report()["exploration"]["coverage"]
             .as_u64()
             .unwrap()
     });
-    // Each step has two blocks, and the processor would count one way for it, and those of the library.
-    assert!(ways[0] < 8 && ways[1] >= ways[0] + 14, "{ways:?}");
+    // Each step has two instrumented blocks. CPU coverage would count one edge per step, plus the
+    // library's edges.
+    assert!(edges[0] < 8 && edges[1] >= edges[0] + 14, "{edges:?}");
 }
 
 #[test]
-fn coverage_that_nobody_tells_is_the_processors_and_a_plateau_ends_a_search() {
-    let ways = [("sancov", "cpu"), ("kcov", "kernel")].map(|(asked, instead)| {
-        let place = puzzle(
+fn missing_instrumentation_falls_back_to_cpu_coverage_and_a_plateau_ends_the_search() {
+    let edges = [("sancov", "cpu"), ("kcov", "kernel")].map(|(asked, instead)| {
+        let project = puzzle(
             "safe",
             "",
             &format!(r#"mode="random" coverage="{asked}" plateau=3"#),
         );
-        let ran = place.run(&["--replay", "none"]);
-        ran.exits(PASSED)
-            .says(&format!("so coverage is `{instead}`"))
-            .says("3 rounds brought nothing new");
-        ran.report()["exploration"]["coverage"].as_u64()
+        let result = project.run(&["--replay", "none"]);
+        result
+            .exits(PASSED)
+            .prints(&format!("so coverage is `{instead}`"))
+            .prints("3 rounds found nothing new");
+        result.report()["exploration"]["coverage"].as_u64()
     });
-    assert!(Some(0) < ways[0] && ways[0] < ways[1], "{ways:?}");
+    assert!(Some(0) < edges[0] && edges[0] < edges[1], "{edges:?}");
 }
 
 #[test]
@@ -186,22 +197,23 @@ fn only_the_coverage_of_chosen_nodes_counts() {
         r#"guest "busy" crate="{}" {{ args "climb" "logged"; }}; {busy}"#,
         guest("puzzle")
     );
-    let ways = ["n1", "all"].map(|on| {
-        let place = puzzle(
+    let edges = ["n1", "all"].map(|on| {
+        let project = puzzle(
             "safe",
             "",
             &format!(r#"rounds=1 coverage-on="{on}"; {busy}"#),
         );
-        place.run(&["--replay", "none"]).exits(PASSED).report()["exploration"]["coverage"].as_u64()
+        project.run(&["--replay", "none"]).exits(PASSED).report()["exploration"]["coverage"]
+            .as_u64()
     });
-    assert!(Some(0) < ways[0] && ways[0] < ways[1], "{ways:?}");
+    assert!(Some(0) < edges[0] && edges[0] < edges[1], "{edges:?}");
 }
 
 #[test]
 fn only_the_coverage_of_chosen_programs_counts_however_they_are_executed() {
-    let ways = |covered: [bool; 2], options: &[&str]| {
+    let edges = |covered: [bool; 2], options: &[&str]| {
         let ([first, second], puzzle) = (covered, guest("puzzle"));
-        let place = Place::new(&format!(
+        let project = Project::new(&format!(
             r#"scenario "chosen" schema=1 {{
     kernel "tiny"
     guest "safe" crate="{puzzle}" covered=#{first} {{ args "safe"; }}
@@ -211,92 +223,100 @@ fn only_the_coverage_of_chosen_programs_counts_however_they_are_executed() {
     explore rounds=1
 }}"#
         ));
-        place.run(options).exits(PASSED).report()["exploration"]["coverage"].as_u64()
+        project.run(options).exits(PASSED).report()["exploration"]["coverage"].as_u64()
     };
-    let [one, both, all] = [[true, false], [true; 2], [false; 2]].map(|covered| ways(covered, &[]));
+    let [one, both, all] =
+        [[true, false], [true; 2], [false; 2]].map(|covered| edges(covered, &[]));
     assert!(
         Some(0) < one && one < both && both < all,
-        "init is one, too: {one:?} {both:?} {all:?}"
+        "unrestricted coverage should include init: {one:?} {both:?} {all:?}"
     );
-    assert_eq!(ways([true, false], &["--interpret"]), one);
+    assert_eq!(edges([true, false], &["--interpret"]), one);
 }
 
 #[test]
-fn a_lost_update_is_found_by_few_turns_that_end_in_front_of_stores() {
+fn a_lost_update_is_found_by_preempting_before_stores() {
     let explore = r#"mode="schedule" rounds=6 checkpoint-every="100ms""#;
-    let place = puzzle("lost-update", r#"vcpus 2; interleave "pct""#, explore);
-    place.run(&[]).exits(PROPERTY_FAILED);
+    let project = puzzle("lost-update", r#"vcpus 2; interleave "pct""#, explore);
+    project.run(&[]).exits(PROPERTY_FAILED);
     let events = |options: &[&str]| {
-        let mut again = chaosrun(&place, &["out/findings/001/scenario.kdl", "--out", "again"]);
-        place.ran(again.args(options)).exits(PROPERTY_FAILED);
-        fs::read(place.path("again/events.jsonl")).unwrap()
+        let mut again = chaosrun(
+            &project,
+            &["out/findings/001/scenario.kdl", "--out", "again"],
+        );
+        project.execute(again.args(options)).exits(PROPERTY_FAILED);
+        fs::read(project.path("again/events.jsonl")).unwrap()
     };
     assert!(events(&[]) == events(&["--interpret"]));
 }
 
 #[test]
 #[ignore = "builds the kernel tiny-kcov, which takes minutes"]
-fn a_kernel_with_kcov_tells_what_it_does_for_a_program() {
-    let ways = ["climb", "climb logged"].map(|name| {
-        let place = puzzle(name, r#"kernel "tiny-kcov""#, r#"coverage="kcov" rounds=2"#);
-        place.run(&[]).exits(PASSED);
-        let all = searched(&place.path("out"))["corpus"]["ways"].take();
+fn a_kcov_kernel_reports_the_coverage_of_system_calls() {
+    let edges = ["climb", "climb logged"].map(|name| {
+        let project = puzzle(name, r#"kernel "tiny-kcov""#, r#"coverage="kcov" rounds=2"#);
+        project.run(&[]).exits(PASSED);
+        let all = search_state(&project.path("out"))["corpus"]["ways"].take();
         let all = all.as_object().unwrap();
         assert!(
-            all.keys().all(|way| way.parse::<u32>().unwrap() >> 16 == 3),
-            "the kernel told all"
+            all.keys()
+                .all(|edge| edge.parse::<u32>().unwrap() >> 16 == 3),
+            "all edges should come from kcov"
         );
         all.len()
     });
-    assert!(ways[1] > ways[0] + 50, "a console takes code: {ways:?}");
+    assert!(
+        edges[1] > edges[0] + 50,
+        "console output should cover more kernel code: {edges:?}"
+    );
 }
 
-/// Searches for a race that violates a property, and returns the finding's scenario. That comes to the same
-/// from power-on, and wherever it is interrupted.
-pub fn race(place: &Place, property: &str) -> String {
-    let ran = place.run(&[]);
-    ran.exits(PROPERTY_FAILED).judges(property, "fail");
+/// Searches for a race that violates `property`, and returns the finding's scenario. Asserts that
+/// the finding reproduces from power-on and across snapshot restores.
+pub fn race(project: &Project, property: &str) -> String {
+    let result = project.run(&[]);
+    result.exits(PROPERTY_FAILED).has_verdict(property, "fail");
     let finding = "out/findings/001/scenario.kdl";
     let again = ["reproduce", "out/findings/001", "--boot", "fresh"];
     for args in [&again[..], &["verify", finding, "--restore", "-n", "2"]] {
-        place.ran(&mut chaosrun(place, args)).exits(PASSED);
+        project.execute(&mut chaosrun(project, args)).exits(PASSED);
     }
-    fs::read_to_string(place.path(finding)).unwrap()
+    fs::read_to_string(project.path(finding)).unwrap()
 }
 
 #[test]
-fn a_race_that_needs_two_turns_to_end_at_the_right_instruction_is_found() {
-    // Turns of any length need a hundred branches and more.
+fn a_race_that_needs_two_exact_preemptions_is_found() {
+    // Time slices of random length would need a hundred branches or more.
     let explore = r#"mode="schedule" rounds=2 checkpoint-every="100ms""#;
-    let place = puzzle("reuse", r#"vcpus 2; interleave "races""#, explore);
-    race(&place, "a thing belongs to one thread");
+    let project = puzzle("reuse", r#"vcpus 2; interleave "races""#, explore);
+    race(&project, "a thing belongs to one thread");
 }
 
 #[test]
-fn a_race_is_found_by_priorities_wherever_the_run_is_interrupted() {
+fn pct_finds_a_deadlock_that_reproduces_across_restores() {
     let explore = r#"mode="schedule" rounds=20 checkpoint-every="100ms""#;
-    let place = puzzle("lock-order", r#"vcpus 3; interleave "pct""#, explore);
-    race(&place, "two threads wait for each other");
+    let project = puzzle("lock-order", r#"vcpus 3; interleave "pct""#, explore);
+    race(&project, "two threads wait for each other");
 }
 
 #[test]
-fn a_race_that_is_come_by_once_is_found_by_a_second_pass() {
+fn a_race_in_code_that_runs_once_is_found_by_a_second_pass() {
     let explore = r#"mode="schedule" rounds=500 checkpoint-every="2s""#;
-    let place = puzzle("closed", r#"vcpus 2; interleave "races""#, explore);
-    let text = race(&place, "what is used is open");
+    let project = puzzle("closed", r#"vcpus 2; interleave "races""#, explore);
+    let text = race(&project, "what is used is open");
     let is_second = text.contains(" steps=") && !text.contains(" steps=0");
     assert!(is_second, "{text}");
-    let unsown = text.replace(" schedule=", " inputs=");
+    let unseeded = text.replace(" schedule=", " inputs=");
     let file = "out/findings/001/unsown.kdl";
-    fs::write(place.path(file), unsown).unwrap();
-    let checked = place.ran(&mut chaosrun(&place, &["check", file]));
-    checked.exits(INVALID_SCENARIO).says("but no `schedule`");
+    fs::write(project.path(file), unseeded).unwrap();
+    let checked = project.execute(&mut chaosrun(&project, &["check", file]));
+    checked.exits(INVALID_SCENARIO).prints("but no `schedule`");
     let is_warned_of = |text: &str| {
-        fs::write(place.path(file), text).unwrap();
-        let checked = place.ran(&mut chaosrun(&place, &["check", file]));
+        fs::write(project.path(file), text).unwrap();
+        let checked = project.execute(&mut chaosrun(&project, &["check", file]));
         checked
             .stderr
-            .contains("no node has vCPUs that run by priorities")
+            .contains("no node schedules its vCPUs by priority")
     };
     assert!(!is_warned_of(&text));
     assert!(is_warned_of(
@@ -305,15 +325,16 @@ fn a_race_that_is_come_by_once_is_found_by_a_second_pass() {
 }
 
 #[test]
-fn a_maze_is_solved_by_its_inputs_and_the_way_is_left_as_a_scenario() {
-    let place = maze(r#"mode="inputs" rounds=400 branches=8"#);
-    let ran = place.run(&[]);
-    ran.exits(PROPERTY_FAILED)
-        .judges("the last room is reached", "fail");
-    let exploration = &ran.report()["exploration"];
-    assert_eq!(exploration["ended"], "enough was found", "{exploration:#}");
-    let again = place.ran(&mut chaosrun(
-        &place,
+fn input_search_solves_a_maze_and_writes_a_reproducer() {
+    let project = maze(r#"mode="inputs" rounds=400 branches=8"#);
+    let result = project.run(&[]);
+    result
+        .exits(PROPERTY_FAILED)
+        .has_verdict("the last room is reached", "fail");
+    let exploration = &result.report()["exploration"];
+    assert_eq!(exploration["ended"], "the `stop-after` limit was reached");
+    let again = project.execute(&mut chaosrun(
+        &project,
         &[
             "out/findings/001/scenario.kdl",
             "--out",
@@ -324,40 +345,41 @@ fn a_maze_is_solved_by_its_inputs_and_the_way_is_left_as_a_scenario() {
     ));
     again
         .exits(PROPERTY_FAILED)
-        .says("the last room is reached");
-    let recorded = chaosrun(&place, &["reproduce", "out/findings/001"])
+        .prints("the last room is reached");
+    let recorded = chaosrun(&project, &["reproduce", "out/findings/001"])
         .output()
         .unwrap();
     assert_eq!(recorded.status.code(), PASSED, "{recorded:?}");
-    // As many steps by chance lead nowhere.
+    // A random search with the same budget finds nothing.
     let random = ["explore", "test.kdl", "--mode", "random", "--out", "out"];
-    place
-        .ran(&mut chaosrun(&place, &random))
+    project
+        .execute(&mut chaosrun(&project, &random))
         .exits(PASSED)
-        .says("all rounds were done");
+        .prints("all rounds were completed");
 }
 
 #[test]
-fn what_is_not_durable_is_lost_in_some_timeline_and_what_is_never() {
+fn a_search_finds_data_loss_only_in_stores_that_are_not_durable() {
     let scenario = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios/puzzles/stores.kdl");
-    let place = Place::new("");
+    let project = Project::new("");
     let search = |variant: &str, rounds: &str| {
         let filter = format!("scenario({variant})");
-        let mut command = chaosrun(&place, &["explore", "--out", "out", "--rounds", rounds]);
-        place.ran(command.args(["-E", &filter]).arg(&scenario))
+        let mut command = chaosrun(&project, &["explore", "--out", "out", "--rounds", rounds]);
+        project.execute(command.args(["-E", &filter]).arg(&scenario))
     };
     for wrong in ["unsynced", "directory", "early"] {
         let lost = search(wrong, "50");
         lost.exits(PROPERTY_FAILED)
-            .judges("monotonic: kept", "fail");
+            .has_verdict("monotonic: kept", "fail");
     }
     search("right", "3").exits(PASSED);
 }
 
-/// A store that loses what it has told of, whichever of two kinds of faults hits it.
-pub fn forgetful(until: &str, rest: &str) -> Place {
+/// Returns a project with a store that loses acknowledged writes after either a kill or a power
+/// loss.
+pub fn lossy_store(until: &str, rest: &str) -> Project {
     let stores = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios/puzzles/stores.kdl");
-    Place::new(&format!(
+    Project::new(&format!(
         r#"scenario "forgetful" schema=1 {{
     include {stores:?} variant="directory" without="faults,run,explore"
     faults {{
@@ -372,7 +394,7 @@ pub fn forgetful(until: &str, rest: &str) -> Place {
 
 #[test]
 fn a_property_is_found_once_for_each_kind_of_fault_that_breaks_it() {
-    let place = forgetful(
+    let project = lossy_store(
         "400ms",
         r#"run duration="1s"; explore mode="random" rounds=1 branches=4 stop-after=0"#,
     );
@@ -385,16 +407,16 @@ fn a_property_is_found_once_for_each_kind_of_fault_that_breaks_it() {
             "--search-seed",
             &seed.to_string(),
         ];
-        let ran = place.ran(&mut chaosrun(&place, &args));
+        let result = project.execute(&mut chaosrun(&project, &args));
         let is_by_kill = |number| {
-            let text = ran.file(&format!("findings/{number:03}/scenario.kdl"));
+            let text = result.file(&format!("findings/{number:03}/scenario.kdl"));
             String::from_utf8(text).unwrap().contains("{ kill ")
         };
-        (1..=ran.exits(PROPERTY_FAILED).reports().len())
+        (1..=result.exits(PROPERTY_FAILED).reports().len())
             .map(is_by_kill)
             .collect::<Vec<_>>()
     };
-    // Now and then all timelines that are kept have the same one.
+    // With some search seeds, all failing timelines have the same kind of fault.
     let several = (1..8).map(kinds).find(|kinds| kinds.len() > 1);
     assert!(
         matches!(several.as_deref(), Some([a, b]) if a != b),
@@ -403,41 +425,44 @@ fn a_property_is_found_once_for_each_kind_of_fault_that_breaks_it() {
 }
 
 #[test]
-fn what_is_reduced_goes_where_it_is_wanted_but_not_over_its_recording() {
-    let place = forgetful("400ms", r#"run duration="1s""#);
-    place.run(&[]).exits(PROPERTY_FAILED);
-    let seeded = place.ran(&mut chaosrun(&place, &["minimize", "out", "--seed", "2"]));
-    seeded.exits(USAGE).says("chaosrun::minimize::seeds");
+fn minimize_honors_out_but_never_overwrites_its_recording() {
+    let project = lossy_store("400ms", r#"run duration="1s""#);
+    project.run(&[]).exits(PROPERTY_FAILED);
+    let seeded = project.execute(&mut chaosrun(&project, &["minimize", "out", "--seed", "2"]));
+    seeded.exits(USAGE).prints("chaosrun::minimize::seeds");
     for (out, used) in [("out", "out/minimal"), ("elsewhere", "elsewhere")] {
-        place.ran(&mut chaosrun(&place, &["minimize", "out", "--out", out]));
+        project.execute(&mut chaosrun(&project, &["minimize", "out", "--out", out]));
         assert!(
-            place.path(used).join("findings/001/scenario.kdl").exists(),
+            project
+                .path(used)
+                .join("findings/001/scenario.kdl")
+                .exists(),
             "{out}"
         );
     }
 }
 
 #[test]
-fn a_finding_does_without_nodes_that_have_no_part_in_it() {
-    let place = forgetful(
+fn minimize_removes_unrelated_nodes() {
+    let project = lossy_store(
         "400ms",
         r#"run duration="1s"; node "idle" replicas=2 { memory "64MiB"; }"#,
     );
-    place.run(&[]).exits(PROPERTY_FAILED);
-    place
-        .ran(&mut chaosrun(&place, &["minimize", "out"]))
-        .says("does not need idle1");
-    let found = place.path("out/minimal/findings/001");
+    project.run(&[]).exits(PROPERTY_FAILED);
+    project
+        .execute(&mut chaosrun(&project, &["minimize", "out"]))
+        .prints("does not need idle1");
+    let found = project.path("out/minimal/findings/001");
     let has = |node: &str| found.join(format!("consoles/{node}.log")).exists();
     assert_eq!(["n1", "idle1", "idle2"].map(has), [true, false, false]);
-    place
-        .ran(chaosrun(&place, &["reproduce"]).arg(&found))
+    project
+        .execute(chaosrun(&project, &["reproduce"]).arg(&found))
         .exits(PASSED);
 }
 
 #[test]
-fn a_node_stays_without_which_it_fails_anyway() {
-    let place = Place::new(
+fn minimize_keeps_a_node_whose_absence_causes_the_failure() {
+    let project = Project::new(
         r#"scenario "lonely" schema=1 {
     kernel "tiny"
     network "lan"
@@ -453,29 +478,29 @@ fn a_node_stays_without_which_it_fails_anyway() {
     run duration="4s"
 }"#,
     );
-    place.run(&[]).exits(PROPERTY_FAILED);
-    place
-        .ran(&mut chaosrun(&place, &["minimize", "out"]))
-        .says("needs 1 of 1");
+    project.run(&[]).exits(PROPERTY_FAILED);
+    project
+        .execute(&mut chaosrun(&project, &["minimize", "out"]))
+        .prints("needs 1 of 1");
     assert!(
-        place
+        project
             .path("out/minimal/findings/001/consoles/n2.log")
             .exists()
     );
 }
 
 #[test]
-fn storms_and_ambushes_are_the_same_wherever_the_run_is_interrupted() {
-    let moments = ["", "storms=#true", "ambushes=#true"].map(|manner| {
-        let place = forgetful("3s", &format!(
+fn storms_and_ambushes_are_deterministic_across_restores() {
+    let times = ["", "storms=#true", "ambushes=#true"].map(|manner| {
+        let project = lossy_store("3s", &format!(
             r#"run duration="3500ms" stop-on-failure=#false {{ fork "30ms" faults=3 {manner}; }}"#
         ));
         let verify = ["verify", "test.kdl", "--restore", "-n", "2"];
-        place.ran(&mut chaosrun(&place, &verify)).exits(PASSED);
-        let events = String::from_utf8(place.run(&[]).file("events.jsonl")).unwrap();
-        place
-            .ran(&mut chaosrun(
-                &place,
+        project.execute(&mut chaosrun(&project, &verify)).exits(PASSED);
+        let events = String::from_utf8(project.run(&[]).file("events.jsonl")).unwrap();
+        project
+            .execute(&mut chaosrun(
+                &project,
                 &["reproduce", "out", "--boot", "fresh"],
             ))
             .exits(PASSED);
@@ -486,28 +511,28 @@ fn storms_and_ambushes_are_the_same_wherever_the_run_is_interrupted() {
         serde_json::from_str::<Value>(first).unwrap()["vtime_ns"].as_u64()
     });
     assert!(
-        moments[1] < moments[0] && moments[2] < moments[0],
-        "faults come sooner: {moments:?}"
+        times[1] < times[0] && times[2] < times[0],
+        "faults should come sooner: {times:?}"
     );
 }
 
 #[test]
-fn neither_workers_nor_pauses_nor_a_kill_make_a_difference_to_a_search() {
-    let place = maze(r#"mode="hybrid" rounds=20 branches=5 stop-after=0 minimize=#false"#);
-    let run = |args: &[&str]| place.ran(&mut chaosrun(&place, args));
+fn a_search_does_not_depend_on_workers_resumption_or_a_kill() {
+    let project = maze(r#"mode="hybrid" rounds=20 branches=5 stop-after=0 minimize=#false"#);
+    let run = |args: &[&str]| project.execute(&mut chaosrun(&project, args));
     run(&["explore", "test.kdl", "-j", "1", "--out", "one"]);
-    let one = searched(&place.path("one"));
+    let one = search_state(&project.path("one"));
     assert_eq!(one["rounds"].as_array().map(Vec::len), Some(20), "{one}");
     run(&["explore", "test.kdl", "-j", "2", "--out", "two"]);
     assert!(
-        searched(&place.path("two")) == one,
-        "two workers find something else"
+        search_state(&project.path("two")) == one,
+        "two workers changed the search"
     );
     run(&["explore", "test.kdl", "--rounds", "7", "--out", "parts"]);
     run(&["resume", "parts", "--rounds", "20"]);
     assert!(
-        searched(&place.path("parts")) == one,
-        "a pause makes a difference"
+        search_state(&project.path("parts")) == one,
+        "resuming changed the search"
     );
     run(&[
         "explore",
@@ -518,25 +543,30 @@ fn neither_workers_nor_pauses_nor_a_kill_make_a_difference_to_a_search() {
         "other",
     ]);
     assert!(
-        searched(&place.path("other")) != one,
-        "the search's seed makes none"
+        search_state(&project.path("other")) != one,
+        "the search seed had no effect"
     );
 
-    // However it ends, it goes on from what was written last.
+    // A killed search resumes from its last checkpoint.
     let endless = [
         "explore", "test.kdl", "--rounds", "1000000", "--out", "killed",
     ];
-    let mut child = chaosrun(&place, &endless)
+    let mut child = chaosrun(&project, &endless)
         .stderr(Stdio::null())
         .spawn()
         .unwrap();
-    while !SearchCheckpoint::read(&place.path("killed")).is_ok_and(|saved| saved.search.is_some()) {
-        assert_eq!(child.try_wait().unwrap(), None, "it has ended by itself");
+    while !SearchCheckpoint::read(&project.path("killed")).is_ok_and(|saved| saved.search.is_some())
+    {
+        assert_eq!(
+            child.try_wait().unwrap(),
+            None,
+            "the search ended by itself"
+        );
         std::thread::sleep(Duration::from_millis(50));
     }
     child.kill().unwrap();
     child.wait().unwrap();
-    let rounds = searched(&place.path("killed"))["rounds"]
+    let rounds = search_state(&project.path("killed"))["rounds"]
         .as_array()
         .unwrap()
         .len()
@@ -544,53 +574,58 @@ fn neither_workers_nor_pauses_nor_a_kill_make_a_difference_to_a_search() {
     let rounds = rounds.to_string();
     run(&["resume", "killed", "--rounds", &rounds]);
     run(&["explore", "test.kdl", "--rounds", &rounds, "--out", "whole"]);
-    let equal = searched(&place.path("killed")) == searched(&place.path("whole"));
-    assert!(equal, "a kill makes a difference");
+    let equal = search_state(&project.path("killed")) == search_state(&project.path("whole"));
+    assert!(equal, "a kill changed the search");
 }
 
 #[test]
-fn a_search_that_had_no_time_for_a_branch_does_not_pass_and_leaves_no_older_one() {
-    let place = maze(r#"mode="inputs" rounds=1"#);
-    place.run(&[]).exits(PASSED);
+fn a_search_without_branches_is_inconclusive_and_replaces_the_old_checkpoint() {
+    let project = maze(r#"mode="inputs" rounds=1"#);
+    project.run(&[]).exits(PASSED);
     let hasty = ["explore", "test.kdl", "--out", "out", "--wall-limit", "1ns"];
-    let ran = place.ran(&mut chaosrun(&place, &hasty));
-    let why = ran
+    let result = project.execute(&mut chaosrun(&project, &hasty));
+    let why = result
         .exits(INCONCLUSIVE)
         .error("chaosrun::explore::no_branch");
     assert!(why.contains("wall-limit"), "{why}");
-    let saved = SearchCheckpoint::read(&place.path("out")).unwrap();
-    assert!(saved.search.is_none(), "the older one is gone");
-    // It is as if it had been killed before its nodes were ready.
-    let ran = place.ran(&mut chaosrun(
-        &place,
+    let saved = SearchCheckpoint::read(&project.path("out")).unwrap();
+    assert!(
+        saved.search.is_none(),
+        "the older search state should be gone"
+    );
+    // It resumes like a search that was killed before its nodes were ready.
+    let result = project.execute(&mut chaosrun(
+        &project,
         &["resume", "out", "--wall-limit", "10m"],
     ));
     assert_eq!(
-        ran.exits(PASSED).report()["exploration"]["ended"],
-        "all rounds were done"
+        result.exits(PASSED).report()["exploration"]["ended"],
+        "all rounds were completed"
     );
 }
 
 #[test]
-fn what_was_found_outlives_going_on_from_elsewhere_and_ending_at_once() {
-    let place = forgetful("400ms", r#"run duration="1s"; explore minimize=#false"#);
-    place.run(&[]).exits(PROPERTY_FAILED);
-    let hint = place.ran(&mut chaosrun(&place, &["reproduce", "out"]));
-    hint.exits(USAGE).says("`out/findings/001` has one");
-    let folder = place.path("out");
-    fs::write(folder.join("findings/notes.txt"), "mine").unwrap();
-    let ran =
-        place.ran(chaosrun(&place, &["resume", ".", "--wall-limit", "1ns"]).current_dir(&folder));
-    ran.exits(PROPERTY_FAILED).judges("monotonic: kept", "fail");
-    assert_eq!(ran.file("findings/notes.txt"), b"mine");
+fn findings_survive_a_resume_from_another_directory_that_stops_at_once() {
+    let project = lossy_store("400ms", r#"run duration="1s"; explore minimize=#false"#);
+    project.run(&[]).exits(PROPERTY_FAILED);
+    let hint = project.execute(&mut chaosrun(&project, &["reproduce", "out"]));
+    hint.exits(USAGE).prints("try `out/findings/001`");
+    let dir = project.path("out");
+    fs::write(dir.join("findings/notes.txt"), "mine").unwrap();
+    let result = project
+        .execute(chaosrun(&project, &["resume", ".", "--wall-limit", "1ns"]).current_dir(&dir));
+    result
+        .exits(PROPERTY_FAILED)
+        .has_verdict("monotonic: kept", "fail");
+    assert_eq!(result.file("findings/notes.txt"), b"mine");
 }
 
 #[test]
-fn what_can_not_go_on_is_refused_by_name() {
-    let place = maze(r#"mode="inputs" rounds=1 branches=2"#);
+fn invalid_searches_and_resumptions_are_refused_with_their_code() {
+    let project = maze(r#"mode="inputs" rounds=1 branches=2"#);
     let says = |args: &[&str], code, text: &str| {
-        let ran: Ran = place.ran(&mut chaosrun(&place, args));
-        ran.exits(code).says(text);
+        let result: RunResult = project.execute(&mut chaosrun(&project, args));
+        result.exits(code).prints(text);
     };
     says(&["resume", "."], USAGE, "chaosrun::resume::unusable");
     says(
@@ -600,48 +635,55 @@ fn what_can_not_go_on_is_refused_by_name() {
     );
     let seeds = ["explore", "test.kdl", "--seeds", "1..3"];
     says(&seeds, USAGE, "chaosrun::explore::seeds");
-    place.run(&[]).exits(PASSED);
+    project.run(&[]).exits(PASSED);
     says(&["resume", "out", "--seed", "2"], USAGE, "resume::begun");
     let none = ["resume", "out", "-E", "scenario(none)"];
     says(&none, NOTHING_SELECTED, "nothing is selected");
-    let path = place.path("out/checkpoint.json");
+    let path = project.path("out/checkpoint.json");
     let good = fs::read_to_string(&path).unwrap();
     fs::write(&path, good.replace("\"seed\":1", "\"seed\":2")).unwrap();
-    says(&["resume", "out"], USAGE, "it is damaged");
+    says(&["resume", "out"], USAGE, "checkpoint is damaged");
     fs::write(&path, &good).unwrap();
-    let scenario = fs::read_to_string(place.path("test.kdl")).unwrap();
-    fs::write(place.path("test.kdl"), scenario.replace("64MiB", "65MiB")).unwrap();
+    let scenario = fs::read_to_string(project.path("test.kdl")).unwrap();
+    fs::write(project.path("test.kdl"), scenario.replace("64MiB", "65MiB")).unwrap();
     says(&["resume", "out"], PASSED, "line 4 was `node \"n1\"");
     fs::write(&path, good).unwrap();
-    fs::remove_file(place.path("out/start.snap")).unwrap();
-    says(&["resume", "out"], HOST_CANNOT, "resume::other_scenario");
+    fs::remove_file(project.path("out/start.snap")).unwrap();
+    says(&["resume", "out"], HOST_ERROR, "resume::other_scenario");
 }
 
 #[test]
 fn a_search_without_anything_to_change_says_what_to_add() {
-    let place = maze(r#"mode="schedule" rounds=1"#);
-    place.run(&[]).exits(INVALID_SCENARIO).says("interleave");
+    let project = maze(r#"mode="schedule" rounds=1"#);
+    project
+        .run(&[])
+        .exits(INVALID_SCENARIO)
+        .prints("interleave");
 }
 
 #[test]
 fn a_search_of_one_branch_says_that_it_does_not_fork() {
-    let place = maze(r#"mode="inputs" rounds=1 branches=1"#);
-    place.run(&[]).exits(PASSED).says("forking takes two");
+    let project = maze(r#"mode="inputs" rounds=1 branches=1"#);
+    project
+        .run(&[])
+        .exits(PASSED)
+        .prints("forking needs at least two");
 }
 
 #[test]
-fn a_search_tells_how_often_a_property_could_not_be_decided() {
+fn a_search_reports_how_often_a_property_was_inconclusive() {
     let more = r#"run duration="200ms"; explore mode="random" rounds=1 branches=3"#;
-    let text = judged(&cluster("calm", "", more), r#"monotonic "nothing""#);
-    let ran = Place::new(&text).run(&[]);
-    ran.exits(INCONCLUSIVE)
-        .notes("`monotonic: nothing` could not be decided in 3 of 3 timelines");
+    let text = with_properties(&cluster("calm", "", more), r#"monotonic "nothing""#);
+    let result = Project::new(&text).run(&[]);
+    result
+        .exits(INCONCLUSIVE)
+        .has_note("`monotonic: nothing` was inconclusive in 3 of 3 complete timelines");
 }
 
-/// A node with `misbehave` that is searched by branches of which none comes to the end of the run.
-fn briefly(args: &str, property: &str) -> Place {
+/// Returns a project that searches `misbehave` with branches too short to reach the end of the run.
+fn short_branches(args: &str, property: &str) -> Project {
     let guest = guest("misbehave");
-    Place::new(&format!(
+    Project::new(&format!(
         r#"scenario "brief" schema=1 {{
     kernel "tiny"
     guest "g" crate="{guest}" {{ args {args}; }}
@@ -654,25 +696,27 @@ fn briefly(args: &str, property: &str) -> Place {
 }
 
 #[test]
-fn what_has_to_happen_once_may_do_so_in_a_branch_that_never_ends() {
-    let place = briefly(r#""maybe" "calm""#, r#"sometimes "the calm node goes on""#);
-    let seed = place.seed_that_exits(PROPERTY_FAILED);
-    let ran = place.run(&["--seed", &seed]);
-    let why = ran.exits(PASSED).judges("the calm node goes on", "pass");
-    assert!(why.contains("though not in this one"), "{why}");
+fn a_partial_branch_can_satisfy_a_sometimes_property() {
+    let project = short_branches(r#""maybe" "calm""#, r#"sometimes "the calm node goes on""#);
+    let seed = project.seed_that_exits(PROPERTY_FAILED);
+    let result = project.run(&["--seed", &seed]);
+    let why = result
+        .exits(PASSED)
+        .has_verdict("the calm node goes on", "pass");
+    assert!(why.contains("though not in this run"), "{why}");
 }
 
 #[test]
-fn half_a_line_at_the_end_of_a_branch_is_no_finding() {
-    let place = briefly(r#""stammer""#, r#"never console="/^x+$/""#);
-    place.run(&[]).exits(PASSED);
-    let place = briefly(r#""stammer""#, r#"never console="/^x+y$/""#);
-    place.run(&[]).exits(PROPERTY_FAILED);
+fn a_partial_line_at_the_end_of_a_branch_is_not_a_finding() {
+    let project = short_branches(r#""stammer""#, r#"never console="/^x+$/""#);
+    project.run(&[]).exits(PASSED);
+    let project = short_branches(r#""stammer""#, r#"never console="/^x+y$/""#);
+    project.run(&[]).exits(PROPERTY_FAILED);
 }
 
 #[test]
-fn only_a_node_that_there_is_can_be_left_out() {
-    let place = maze(r#"; leave-out "n2""#);
-    let ran = place.run(&[]);
-    ran.exits(INVALID_SCENARIO).says("there is no node `n2`");
+fn leave_out_refuses_an_unknown_node() {
+    let project = maze(r#"; leave-out "n2""#);
+    let result = project.run(&[]);
+    result.exits(INVALID_SCENARIO).prints("unknown node `n2`");
 }

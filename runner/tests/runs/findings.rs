@@ -1,30 +1,36 @@
-//! What a search leaves, what can be done with it, and what it does where it can't begin or can't write.
+//! The outputs of a search (findings, reports, recordings), the search API, and searches that
+//! cannot start or cannot write.
 
 use std::fs;
 use std::path::Path;
 use std::process::Command;
+use std::sync::{Arc, Mutex};
 
+use chaosrun::campaign::{
+    Campaign, CampaignEvent, CampaignOptions, ErrorClass, ResumeOptions, RunOptions, SearchEvent,
+    SearchOptions,
+};
 use chaosrun::outcome::Verdict;
 use chaosrun::recording::{self, Recording};
 use serde_json::Value;
 
-use crate::exploring::{chaosrun, forgetful, maze, puzzle, race, searched};
-use crate::program::{HOST_CANNOT, INCONCLUSIVE, PASSED, PROPERTY_FAILED, Place, cluster, guest};
+use crate::exploring::{chaosrun, lossy_store, maze, puzzle, race, search_state};
+use crate::harness::{HOST_ERROR, INCONCLUSIVE, PASSED, PROPERTY_FAILED, Project, cluster, guest};
 
 const NONDETERMINISM: Option<i32> = Some(6);
 const SEARCH: &str = r#"run duration="1s"; explore mode="hybrid" rounds=3 branches=8"#;
 
 #[test]
-fn what_is_used_before_it_is_made_is_found() {
+fn a_use_before_initialization_is_found() {
     let explore = r#"mode="schedule" rounds=10 checkpoint-every="100ms""#;
-    let place = puzzle("half-made", r#"vcpus 2; interleave "races""#, explore);
-    race(&place, "what is said to be there is there");
+    let project = puzzle("half-made", r#"vcpus 2; interleave "races""#, explore);
+    race(&project, "what is said to be there is there");
 }
 
 #[test]
-fn a_queue_whose_counters_come_round_gives_a_slot_twice() {
+fn a_race_on_wrapping_queue_counters_is_found() {
     let demo = |bits| {
-        Place::new(&format!(
+        Project::new(&format!(
             r#"scenario "queue" schema=1 {{
     kernel "tiny"
     guest "demo" crate="{}" {{ args "--iterations" "2000" "--threads" "4" "--position-bits" "{bits}"; }}
@@ -45,11 +51,11 @@ fn a_queue_whose_counters_come_round_gives_a_slot_twice() {
 
 #[test]
 fn findings_and_reports_are_the_same_with_any_number_of_workers() {
-    let place = forgetful("400ms", SEARCH);
+    let project = lossy_store("400ms", SEARCH);
     let [one, two, eight] = ["1", "2", "8"].map(|jobs| {
-        let ran = place.run(&["--jobs", jobs]);
-        let mut report = ran.exits(PROPERTY_FAILED).report().clone();
-        // These are about the host.
+        let result = project.run(&["--jobs", jobs]);
+        let mut report = result.exits(PROPERTY_FAILED).report().clone();
+        // These fields depend on the host.
         for key in ["wall", "command"] {
             report["run"][key].take();
         }
@@ -60,8 +66,8 @@ fn findings_and_reports_are_the_same_with_any_number_of_workers() {
         ];
         (
             report,
-            files.map(|file| ran.file(file)),
-            searched(&place.path("out")),
+            files.map(|file| result.file(file)),
+            search_state(&project.path("out")),
         )
     });
     assert_eq!((&one.0, &one.0), (&two.0, &eight.0));
@@ -69,13 +75,14 @@ fn findings_and_reports_are_the_same_with_any_number_of_workers() {
 }
 
 #[test]
-fn a_search_tells_of_its_rounds_its_arms_and_all_assertions() {
-    let place = maze(r#"mode="inputs" rounds=3 branches=4"#);
-    let ran = place.run(&[]);
-    ran.exits(PASSED)
-        .says("12 branches")
-        .says("% of ends are new");
-    let text = String::from_utf8(ran.file("report.txt")).unwrap();
+fn a_search_reports_its_rounds_strategies_and_assertions() {
+    let project = maze(r#"mode="inputs" rounds=3 branches=4"#);
+    let result = project.run(&[]);
+    result
+        .exits(PASSED)
+        .prints("12 branches")
+        .prints("% chance of a new one");
+    let text = String::from_utf8(result.file("report.txt")).unwrap();
     let column = |head: &str, column: usize| -> Vec<String> {
         let table = text
             .lines()
@@ -86,15 +93,15 @@ fn a_search_tells_of_its_rounds_its_arms_and_all_assertions() {
     };
     assert_eq!(column("round ", 0), ["1", "2", "3"], "{text}");
     assert_eq!(
-        column("changed ", 0),
+        column("strategy ", 0),
         ["decisions", "fresh", "inputs"],
         "{text}"
     );
-    let branches = column("changed ", 1)
+    let branches = column("strategy ", 1)
         .into_iter()
         .map(|count| count.parse::<u64>().unwrap());
     assert_eq!(branches.sum::<u64>(), 12, "{text}");
-    let all: Vec<Value> = serde_json::from_slice(&ran.file("assertions.json")).unwrap();
+    let all: Vec<Value> = serde_json::from_slice(&result.file("assertions.json")).unwrap();
     let goal = all
         .iter()
         .find(|one| one["name"] == "the last room is reached");
@@ -103,19 +110,19 @@ fn a_search_tells_of_its_rounds_its_arms_and_all_assertions() {
 
 #[test]
 fn the_command_that_replays_a_failure_works_when_it_is_pasted() {
-    let place = forgetful("400ms", SEARCH);
-    let text = fs::read_to_string(place.path("test.kdl")).unwrap();
+    let project = lossy_store("400ms", SEARCH);
+    let text = fs::read_to_string(project.path("test.kdl")).unwrap();
     fs::write(
-        place.path("it's plain.kdl"),
+        project.path("it's plain.kdl"),
         text.replace(SEARCH, r#"run duration="1s""#),
     )
     .unwrap();
-    let folder = Path::new(env!("CARGO_BIN_EXE_chaosrun")).parent().unwrap();
-    let path = format!("{}:{}", folder.display(), std::env::var("PATH").unwrap());
+    let dir = Path::new(env!("CARGO_BIN_EXE_chaosrun")).parent().unwrap();
+    let path = format!("{}:{}", dir.display(), std::env::var("PATH").unwrap());
     for file in ["test.kdl", "it's plain.kdl"] {
-        let ran = place.ran(&mut chaosrun(&place, &[file, "--out", "my $out"]));
-        ran.exits(PROPERTY_FAILED);
-        let report = fs::read(place.path("my $out/report.json")).unwrap();
+        let result = project.execute(&mut chaosrun(&project, &[file, "--out", "my $out"]));
+        result.exits(PROPERTY_FAILED);
+        let report = fs::read(project.path("my $out/report.json")).unwrap();
         let report: Value = serde_json::from_slice(&report).unwrap();
         let line = report["reports"][0]["findings"][0]["replay_command"]
             .as_str()
@@ -123,60 +130,102 @@ fn the_command_that_replays_a_failure_works_when_it_is_pasted() {
         let mut shell = Command::new("sh");
         let shell = shell
             .args(["-c", line])
-            .current_dir(place.path("."))
+            .current_dir(project.path("."))
             .env("PATH", &path);
-        place
-            .ran(shell)
+        project
+            .execute(shell)
             .exits(PROPERTY_FAILED)
-            .says("monotonic: kept");
+            .prints("monotonic: kept");
     }
 }
 
 #[test]
-fn a_recording_has_events_and_is_told_from_a_run_that_diverges_or_is_judged_otherwise() {
-    let place = Place::new(&cluster(
+fn a_recording_has_events_and_reproduce_detects_changed_hashes_and_verdicts() {
+    let project = Project::new(&cluster(
         "panic",
         "",
         r#"run duration="1s" stop-on-failure=#false"#,
     ));
-    let ran = place.run(&[]);
-    let events = String::from_utf8(ran.exits(PROPERTY_FAILED).file("events.jsonl")).unwrap();
-    let shown = place.ran(&mut chaosrun(&place, &["info", "out", "--events"]));
+    let result = project.run(&[]);
+    let events = String::from_utf8(result.exits(PROPERTY_FAILED).file("events.jsonl")).unwrap();
+    let shown = project.execute(&mut chaosrun(&project, &["info", "out", "--events"]));
     let values =
         |text: &str| Vec::from_iter(text.lines().map(|line| line.parse::<Value>().unwrap()));
     assert_eq!(values(&shown.exits(PASSED).stdout), values(&events));
 
     let reproduce = |change: &dyn Fn(&mut Recording)| {
-        let mut recording = recording::read(&place.path("out/recording.crr")).unwrap();
+        let mut recording = recording::read(&project.path("out/recording.crr")).unwrap();
         change(&mut recording);
-        recording::write(&place.path("other.crr"), &recording).unwrap();
-        place.ran(&mut chaosrun(&place, &["reproduce", "other.crr"]))
+        recording::write(&project.path("other.crr"), &recording).unwrap();
+        project.execute(&mut chaosrun(&project, &["reproduce", "other.crr"]))
     };
     reproduce(&|_| {}).exits(PASSED);
     let diverged = reproduce(&|recording| recording.chain[2].chain ^= 1);
-    diverged.exits(NONDETERMINISM).says("300 ms");
+    diverged.exits(NONDETERMINISM).prints("300 ms");
     let other = reproduce(&|recording| {
         recording
             .verdicts
             .extend([("gone".to_owned(), Verdict::Fail)])
     });
-    other.exits(INCONCLUSIVE).says("judged differently: gone");
+    other.exits(INCONCLUSIVE).prints("verdicts changed: gone");
+}
+
+#[test]
+fn the_library_searches_and_resumes_like_the_command_line() {
+    let project = maze(r#"mode="inputs" rounds=200"#);
+    let result = project.run(&[]);
+    result.exits(PROPERTY_FAILED);
+
+    let events = Arc::new(Mutex::new(Vec::new()));
+    let log = Arc::clone(&events);
+    let campaign = Campaign::new(CampaignOptions::default()).with_observer(move |event| {
+        let name = match event {
+            CampaignEvent::Search(SearchEvent::Started { .. }) => "started",
+            CampaignEvent::Search(SearchEvent::Round { .. }) => "round",
+            CampaignEvent::Search(SearchEvent::Found { .. }) => "found",
+            CampaignEvent::Search(SearchEvent::Finished { .. }) => "finished",
+            _ => return,
+        };
+        log.lock().unwrap().push(name);
+    });
+    let (dir, mut options) = (project.path("library"), RunOptions::default());
+    options.out = Some(dir.clone());
+    let search = |rounds, branches| {
+        let mut search = SearchOptions::default();
+        (search.rounds, search.branches) = (Some(rounds), branches);
+        let scenarios = campaign.load(&[project.path("test.kdl")]).unwrap();
+        campaign.search(scenarios, &search, &options)
+    };
+    assert_eq!(search(1, Some(0)).unwrap_err().class(), ErrorClass::Usage);
+    assert!(search(1, None).unwrap().passed());
+    let first = std::mem::take(&mut *events.lock().unwrap());
+    assert_eq!(first, ["started", "round", "round", "finished"]);
+
+    let mut limits = ResumeOptions::default();
+    limits.rounds = Some(200);
+    let results = campaign.resume(&dir, &limits, &RunOptions::default());
+    let results = results.unwrap();
+    assert!(events.lock().unwrap().ends_with(&["found", "finished"]));
+    assert_eq!(results.document.reports[0].findings.len(), 1);
+    assert!(dir.join("findings/001/scenario.kdl").is_file());
+    assert!(search_state(&dir) == search_state(&project.path("out")));
 }
 
 #[test]
 fn a_search_whose_guest_is_never_ready_says_so() {
-    let place = maze(r#"mode="inputs" rounds=3; ready console="never shown" within="200ms""#);
-    let ran = place.run(&[]);
-    let why = ran.exits(PROPERTY_FAILED).judges("no-hang", "fail");
+    let project = maze(r#"mode="inputs" rounds=3; ready console="never shown" within="200ms""#);
+    let result = project.run(&[]);
+    let why = result.exits(PROPERTY_FAILED).has_verdict("no-hang", "fail");
     assert_eq!(why, "not ready 200 ms after power-on: n1");
-    assert!(ran.report()["exploration"].is_null());
+    assert!(result.report()["exploration"].is_null());
 }
 
 #[test]
-fn a_search_without_room_on_the_disk_does_not_pass() {
-    let place = maze(r#"mode="inputs" rounds=2"#);
-    place.run(&[]).exits(PASSED);
-    let ran = place.ran(&mut place.limited("ulimit -f 1", &[]));
-    ran.exits(HOST_CANNOT)
-        .says("how far the search came was not written");
+fn a_search_on_a_full_disk_does_not_pass() {
+    let project = maze(r#"mode="inputs" rounds=2"#);
+    project.run(&[]).exits(PASSED);
+    let result = project.execute(&mut project.limited("ulimit -f 1", &[]));
+    result
+        .exits(HOST_ERROR)
+        .prints("cannot save the search's progress");
 }

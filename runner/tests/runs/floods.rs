@@ -1,50 +1,53 @@
-//! Guests that send too much of something, or nonsense: the run ends, neither memory nor disk of the host
-//! fills, what is cut is told, and what could not be judged is no pass.
+//! Guests that flood the console, network, disk, memory or SDK channel. The run must end with
+//! bounded host memory and disk use, report what it dropped, and not pass if evidence was dropped.
 
 use crate::exploring::chaosrun;
-use crate::program::{INCONCLUSIVE, PASSED, PROPERTY_FAILED, Place, Ran, cluster, judged, run};
+use crate::harness::{
+    INCONCLUSIVE, PASSED, PROPERTY_FAILED, Project, RunResult, cluster, run, with_properties,
+};
 
-/// The memory that a run may take, in KiB of address space. Most of it is only reserved, for compiled code
-/// and by the allocator, and each of two boots is mapped once more for reading.
+/// The address space limit of a run, in KiB. Most of it is only reserved, by the JIT and the
+/// allocator, and each of the two boot snapshots has an extra read-only mapping.
 const MEMORY: &str = "ulimit -v 3631072";
-/// What its reports may take on the disk, in bytes.
+/// The maximum size of the output directory, in bytes.
 const DISK: u64 = 400 << 20;
 
-/// Runs a flood under the limit of memory.
-fn flood(scenario: &str) -> (Place, Ran) {
-    let place = Place::new(scenario);
-    let ran = place.ran(&mut place.limited(MEMORY, &[]));
-    assert!(ran.out.is_dir(), "{}", ran.stderr);
-    assert!(ran.size() < DISK, "{} bytes of reports", ran.size());
-    (place, ran)
+/// Runs a scenario under the memory limit, and checks the size of its output.
+fn flood(scenario: &str) -> (Project, RunResult) {
+    let project = Project::new(scenario);
+    let result = project.execute(&mut project.limited(MEMORY, &[]));
+    assert!(result.out.is_dir(), "{}", result.stderr);
+    assert!(result.size() < DISK, "{} bytes of reports", result.size());
+    (project, result)
 }
 
 #[test]
-fn a_console_is_kept_up_to_its_limit() {
+fn a_console_log_is_truncated_at_its_limit() {
     let text = cluster(
         "console",
         r#"console limit="64KiB""#,
         r#"run duration="500ms""#,
     );
-    let (_place, ran) = flood(&text);
-    ran.exits(PASSED).spared_the_others();
-    ran.notes("the console of bad showed")
-        .notes("of which 65,536 are kept");
-    let console = ran.file("consoles/bad.log");
+    let (_project, result) = flood(&text);
+    result.exits(PASSED).others_unaffected();
+    result
+        .has_note("the console of bad printed")
+        .has_note("of which 65,536 were saved");
+    let console = result.file("consoles/bad.log");
     assert_eq!(console.len(), 64 << 10);
     assert!(String::from_utf8_lossy(&console).contains(" bytes left out]"));
 }
 
 #[test]
-fn a_network_drops_what_does_not_fit() {
+fn a_network_drops_frames_when_its_queue_is_full() {
     let text = cluster("network calm", "speed 200", r#"run duration="600ms""#);
     let text = text.replace(
         r#"latency="1ms""#,
         r#"latency="1ms" bandwidth="10Mbit" queue="64KiB""#,
     );
-    let (_place, ran) = flood(&text);
-    ran.exits(PASSED).spared_the_others();
-    let network = &ran.report()["networks"][0];
+    let (_project, result) = flood(&text);
+    result.exits(PASSED).others_unaffected();
+    let network = &result.report()["networks"][0];
     assert!(network["frames_dropped"].as_u64() > Some(100), "{network}");
     assert!(
         network["bytes_delivered"].as_u64() < Some(2_000_000),
@@ -53,12 +56,12 @@ fn a_network_drops_what_does_not_fit() {
 }
 
 #[test]
-fn a_full_disk_is_the_guests_business() {
+fn a_guest_that_fills_its_disk_gets_enospc() {
     let disk = r#"disk "data" size="4MiB""#;
     let text = cluster("disk /dev/vda", disk, r#"run duration="500ms""#);
-    let (_place, ran) = flood(&text);
-    ran.exits(PASSED).spared_the_others();
-    let (_, details) = &ran.events("bad", "disk is full")[0];
+    let (_project, result) = flood(&text);
+    result.exits(PASSED).others_unaffected();
+    let (_, details) = &result.events("bad", "disk is full")[0];
     assert_eq!(details["enospc"], true);
     assert_eq!(details["written"], 4 << 20);
 }
@@ -66,27 +69,31 @@ fn a_full_disk_is_the_guests_business() {
 #[test]
 fn a_program_without_memory_dies_and_fails_no_panic() {
     let more = r#"run duration="800ms" stop-on-failure=#false"#;
-    let (_place, ran) = flood(&cluster("memory", "", more));
-    ran.exits(PROPERTY_FAILED).spared_the_others();
-    let reason = ran.judges("no-panic", "fail");
-    assert!(reason.contains("bad on bad died by signal 9"), "{reason}");
+    let (_project, result) = flood(&cluster("memory", "", more));
+    result.exits(PROPERTY_FAILED).others_unaffected();
+    let reason = result.has_verdict("no-panic", "fail");
+    assert!(
+        reason.contains("bad on bad was killed by signal 9"),
+        "{reason}"
+    );
 }
 
 #[test]
-fn nonsense_on_the_sdk_port_is_refused_and_the_program_goes_on() {
+fn garbage_on_the_sdk_port_is_refused_and_the_program_continues() {
     let text = cluster("garbage", "", r#"run duration="600ms""#);
-    let (_place, ran) = flood(&text);
-    ran.exits(INCONCLUSIVE).spared_the_others();
-    let reason = ran.judges("all evidence is read", "inconclusive");
+    let (_project, result) = flood(&text);
+    result.exits(INCONCLUSIVE).others_unaffected();
+    let reason = result.has_verdict("all evidence is read", "inconclusive");
     assert!(reason.contains("from bad could not be read"), "{reason}");
-    assert_eq!(ran.events("bad", "garbage is over").len(), 1);
-    assert!(ran.events("bad", "bad SDK message").len() > 1000);
-    assert!(ran.events("calm", "bad SDK message").is_empty());
+    assert_eq!(result.events("bad", "garbage is over").len(), 1);
+    assert!(result.events("bad", "bad SDK message").len() > 1000);
+    assert!(result.events("calm", "bad SDK message").is_empty());
 }
 
-/// Sends messages of a kind at full speed, with properties that look at them.
-fn messages(kind: &str, properties: &str) -> (Place, Ran) {
-    // Small messages need a faster processor to be too many.
+/// Runs a node that sends SDK messages of one kind at full speed, with extra properties that
+/// consume them.
+fn messages(kind: &str, properties: &str) -> (Project, RunResult) {
+    // Small messages exceed the rate limit only on a faster vCPU.
     let speed = match kind {
         "publish" | "point" => "speed 400",
         _ => "speed 100",
@@ -98,88 +105,97 @@ fn messages(kind: &str, properties: &str) -> (Place, Ran) {
     );
     let text = match properties {
         "" => text,
-        more => judged(&text, more),
+        more => with_properties(&text, more),
     };
-    let (place, ran) = flood(&text);
-    ran.spared_the_others();
-    (place, ran)
+    let (project, result) = flood(&text);
+    result.others_unaffected();
+    (project, result)
 }
 
-/// Makes sure that what was not looked at is told, and that it is no pass.
+/// Asserts that the run reports the dropped messages and is inconclusive.
 #[track_caller]
-fn is_cut(ran: &Ran) {
-    ran.exits(INCONCLUSIVE).says("not looked at");
-    let error = ran.error("chaosrun::run::flood");
+fn assert_rate_limited(result: &RunResult) {
+    result
+        .exits(INCONCLUSIVE)
+        .prints("the dropped output was not checked");
+    let error = result.error("chaosrun::run::flood");
     assert!(error.starts_with("bad sent more than"), "{error}");
-    assert_eq!(ran.report()["verdict"], "inconclusive");
+    assert_eq!(result.report()["verdict"], "inconclusive");
     assert!(
-        ran.errors()
+        result
+            .errors()
             .iter()
             .all(|(_, message)| !message.contains("calm"))
     );
 }
 
 #[test]
-fn a_search_does_not_pass_if_only_some_of_its_branches_were_cut() {
+fn a_search_is_inconclusive_if_some_branches_were_rate_limited() {
     let more = r#"run duration="400ms"; explore mode="random" rounds=1 branches=12"#;
-    let place = Place::new(&cluster("maybe messages event", "speed 100", more));
-    let seed = place.seed_that_exits(PASSED);
-    let ran = place.run(&["--seed", &seed]);
-    let error = ran.exits(INCONCLUSIVE).error("chaosrun::explore::unjudged");
+    let project = Project::new(&cluster("maybe messages event", "speed 100", more));
+    let seed = project.seed_that_exits(PASSED);
+    let result = project.run(&["--seed", &seed]);
+    let error = result
+        .exits(INCONCLUSIVE)
+        .error("chaosrun::explore::unjudged");
     assert!(
         error.contains("of 12 branches") && error.contains("bad sent more"),
         "{error}"
     );
-    assert_eq!(ran.errors().len(), 1, "its own run has none");
+    assert_eq!(
+        result.errors().len(),
+        1,
+        "the scenario's own run should have no error"
+    );
     let again = ["out/unjudged.kdl", "--replay", "none", "--out", "again"];
-    place
-        .ran(&mut chaosrun(&place, &again))
+    project
+        .execute(&mut chaosrun(&project, &again))
         .exits(INCONCLUSIVE)
-        .says("bad sent more than");
+        .prints("bad sent more than");
 }
 
 #[test]
-fn events_without_end_are_cut() {
-    let (_place, ran) = messages("event", "");
-    is_cut(&ran);
-    ran.notes("events of bad, and keeps the first, the last");
+fn an_event_flood_is_rate_limited() {
+    let (_project, result) = messages("event", "");
+    assert_rate_limited(&result);
+    result.has_note("events of bad; it keeps the first, the last");
 }
 
 #[test]
-fn assertions_without_end_are_cut() {
-    is_cut(&messages("assert", "").1);
+fn an_assertion_flood_is_rate_limited() {
+    assert_rate_limited(&messages("assert", "").1);
 }
 
 #[test]
-fn catalogues_without_end_are_cut() {
-    is_cut(&messages("catalog", "").1);
+fn a_catalog_flood_is_rate_limited() {
+    assert_rate_limited(&messages("catalog", "").1);
 }
 
 #[test]
-fn set_ups_without_end_are_cut() {
-    is_cut(&messages("setup", "").1);
+fn a_setup_flood_is_rate_limited() {
+    assert_rate_limited(&messages("setup", "").1);
 }
 
 #[test]
-fn publications_without_end_are_cut() {
-    is_cut(&messages("publish", r#"unique "value""#).1);
+fn a_publish_flood_is_rate_limited() {
+    assert_rate_limited(&messages("publish", r#"unique "value""#).1);
 }
 
 #[test]
-fn histories_without_end_are_cut() {
-    let (_place, ran) = messages("history", r#"linearizable "kv" model="register""#);
-    is_cut(&ran);
+fn a_history_flood_is_rate_limited() {
+    let (_project, result) = messages("history", r#"linearizable "kv" model="register""#);
+    assert_rate_limited(&result);
 }
 
 #[test]
-fn fault_points_without_end_are_cut() {
-    is_cut(&messages("point", "").1);
+fn a_fault_point_flood_is_rate_limited() {
+    assert_rate_limited(&messages("point", "").1);
 }
 
 #[test]
-fn who_sends_little_is_not_cut() {
-    let (_place, ran) = run(&cluster("calm", "", r#"run duration="400ms""#), &[]);
-    ran.exits(PASSED);
-    assert!(ran.errors().is_empty());
-    assert_eq!(ran.report()["notes"], serde_json::json!([]));
+fn a_quiet_node_is_not_rate_limited() {
+    let (_project, result) = run(&cluster("calm", "", r#"run duration="400ms""#), &[]);
+    result.exits(PASSED);
+    assert!(result.errors().is_empty());
+    assert_eq!(result.report()["notes"], serde_json::json!([]));
 }

@@ -1,39 +1,38 @@
-//! A host on which something is not as it should be: sources that do not compile, files that are missing,
-//! folders that cannot be written, a disk that is full, a terminal that went away.
+//! Failures on the host: sources that do not compile, missing files, unwritable directories, a full
+//! disk, and closed output streams.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
-use crate::program::{HOST_CANNOT, INVALID_SCENARIO, PASSED, PROPERTY_FAILED, Place, cluster};
+use crate::harness::{HOST_ERROR, INVALID_SCENARIO, PASSED, PROPERTY_FAILED, Project, cluster};
 
 const SHORT: &str = r#"run duration="200ms""#;
 
-/// The folder of a crate that is not of the project. It has the same place each time, so that the cache
-/// does not get a new entry for each run of the tests.
-pub fn folder_of(name: &str) -> PathBuf {
+/// Returns the directory of a generated test crate. The path is fixed, so that test runs do not
+/// keep adding cache entries.
+pub fn crate_dir(name: &str) -> PathBuf {
     Path::new(env!("CARGO_TARGET_TMPDIR")).join(name)
 }
 
 fn package(name: &str, main: &str, build: &str) -> PathBuf {
-    let folder = folder_of(name);
-    fs::create_dir_all(folder.join("src")).expect("it can be made");
+    let dir = crate_dir(name);
+    fs::create_dir_all(dir.join("src")).expect("create a directory");
     let manifest = format!(
         "[package]\nname = \"{name}\"\nversion = \"0.1.0\"\nedition = \"2024\"\n\n[workspace]\n"
     );
     let lock = format!("version = 4\n\n[[package]]\nname = \"{name}\"\nversion = \"0.1.0\"\n");
-    let write =
-        |file: &str, text: &str| fs::write(folder.join(file), text).expect("it can be written");
+    let write = |file: &str, text: &str| fs::write(dir.join(file), text).expect("write the file");
     write("Cargo.toml", &manifest);
     write("Cargo.lock", &lock);
     write("src/main.rs", main);
     write("build.rs", build);
-    folder
+    dir
 }
 
-/// A scenario of one node with a crate.
-pub fn of_package(name: &str, main: &str, build: &str) -> String {
-    let folder = package(name, main, build);
+/// Writes a crate and returns a one-node scenario that runs it.
+pub fn crate_scenario(name: &str, main: &str, build: &str) -> String {
+    let dir = package(name, main, build);
     format!(
         r#"scenario "test" schema=1 {{
     kernel "tiny"
@@ -41,108 +40,120 @@ pub fn of_package(name: &str, main: &str, build: &str) -> String {
     node "n1" {{ guest "g"; }}
     run duration="1s"
 }}"#,
-        folder.display()
+        dir.display()
     )
 }
 
 #[test]
 fn a_crate_that_does_not_compile_shows_what_cargo_says() {
     let main = "fn main() { let x: u32 = \"no number\"; }";
-    let place = Place::new(&of_package("chaosrun-test-broken", main, "fn main() {}"));
-    let ran = place.run(&[]);
-    ran.exits(HOST_CANNOT);
-    ran.says("mismatched types").says("src/main.rs:1");
+    let project = Project::new(&crate_scenario(
+        "chaosrun-test-broken",
+        main,
+        "fn main() {}",
+    ));
+    let result = project.run(&[]);
+    result.exits(HOST_ERROR);
+    result.prints("mismatched types").prints("src/main.rs:1");
 }
 
 #[test]
-fn a_kernel_that_is_not_there_is_an_error_of_the_scenario() {
+fn a_missing_kernel_is_a_scenario_error() {
     let text = cluster("calm", "", SHORT).replace("\"tiny\"", "\"no/such/kernel\"");
-    let place = Place::new(&text);
-    let ran = place.run(&[]);
-    ran.exits(INVALID_SCENARIO).says("no/such/kernel");
+    let project = Project::new(&text);
+    let result = project.run(&[]);
+    result.exits(INVALID_SCENARIO).prints("no/such/kernel");
 }
 
 #[test]
-fn a_file_where_the_reports_should_go_is_told_before_anything_runs() {
-    let place = Place::new(&cluster("calm", "", SHORT));
-    fs::write(place.path("taken"), "mine").expect("it can be written");
+fn a_file_at_the_output_path_is_reported_before_anything_runs() {
+    let project = Project::new(&cluster("calm", "", SHORT));
+    fs::write(project.path("taken"), "mine").expect("write the file");
     for out in ["taken", "taken/below"] {
-        let ran = place.run(&["--out", out]);
-        ran.exits(HOST_CANNOT)
-            .says("chaosrun::run::unwritable")
-            .says("taken");
-        assert!(!ran.stderr.contains("begins"), "{}", ran.stderr);
+        let result = project.run(&["--out", out]);
+        result
+            .exits(HOST_ERROR)
+            .prints("chaosrun::run::unwritable")
+            .prints("taken");
+        assert!(!result.stderr.contains(" started"), "{}", result.stderr);
     }
-    assert_eq!(fs::read(place.path("taken")).expect("it is there"), b"mine");
+    assert_eq!(
+        fs::read(project.path("taken")).expect("the path exists"),
+        b"mine"
+    );
 }
 
 #[test]
-fn an_old_report_is_not_taken_for_the_one_of_a_run_that_did_not_end() {
-    let place = Place::new(&cluster("exit 0", "", SHORT));
-    place.run(&[]).exits(PASSED);
-    assert!(place.path("out/report.json").exists());
-    // The next run is killed before it ends.
+fn a_killed_run_leaves_no_stale_report() {
+    let project = Project::new(&cluster("exit 0", "", SHORT));
+    project.run(&[]).exits(PASSED);
+    assert!(project.path("out/report.json").exists());
+    // The next run is killed before it finishes.
     let endless = cluster("spin", "", r#"run duration="1000s""#);
-    fs::write(place.path("test.kdl"), endless).expect("it can be written");
-    let mut child = place
+    fs::write(project.path("test.kdl"), endless).expect("write the file");
+    let mut child = project
         .command(&[])
         .stderr(Stdio::piped())
         .stdout(Stdio::null())
         .spawn()
-        .expect("it can be started");
-    crate::signals::wait_for(&mut child, "begins");
-    child.kill().expect("it is there");
-    child.wait().expect("it is there");
-    assert!(!place.path("out/report.json").exists());
-    assert!(!place.path("out/junit.xml").exists());
+        .expect("start the command");
+    crate::signals::wait_for(&mut child, " started");
+    child.kill().expect("kill the child");
+    child.wait().expect("wait for the child");
+    assert!(!project.path("out/report.json").exists());
+    assert!(!project.path("out/junit.xml").exists());
 }
 
 #[test]
-fn a_full_disk_loses_what_does_not_fit_and_nothing_else() {
+fn a_full_disk_loses_only_the_files_that_do_not_fit() {
     let text = cluster("console", "", r#"run duration="300ms""#);
-    let place = Place::new(&text);
-    // Files of more than so many blocks of 512 bytes cannot be written: the console's is larger.
-    let ran = place.ran(&mut place.limited("ulimit -f 100", &[]));
-    ran.exits(HOST_CANNOT).says("consoles/bad.log");
-    let error = ran.error("chaosrun::run::unwritable");
+    let project = Project::new(&text);
+    // Limit files to 100 blocks of 512 bytes, which the console log exceeds.
+    let result = project.execute(&mut project.limited("ulimit -f 100", &[]));
+    result.exits(HOST_ERROR).prints("consoles/bad.log");
+    let error = result.error("chaosrun::run::unwritable");
     assert!(error.contains("consoles/bad.log"), "{error}");
-    assert_eq!(ran.report()["verdict"], "inconclusive");
-    ran.judges("the calm node goes on", "pass");
-    ran.file("consoles/calm.log");
-    ran.file("junit.xml");
+    assert_eq!(result.report()["verdict"], "inconclusive");
+    result.has_verdict("the calm node goes on", "pass");
+    result.file("consoles/calm.log");
+    result.file("junit.xml");
 }
 
 #[test]
-fn a_failure_stays_one_when_its_report_cannot_be_written() {
+fn a_failure_keeps_its_exit_code_when_its_report_cannot_be_written() {
     let more = r#"ready within="500ms"; run duration="1s""#;
-    let place = Place::new(&cluster("silent", "", more));
-    let ran = place.run(&["--junit", "/dev/full"]);
-    ran.exits(PROPERTY_FAILED).says("/dev/full").says("no-hang");
-    let place = Place::new(&cluster("exit 0", "", SHORT));
-    let ran = place.run(&["--junit", "/dev/full"]);
-    ran.exits(HOST_CANNOT)
-        .says("/dev/full")
-        .says("properties hold");
-    ran.file("junit.xml");
+    let project = Project::new(&cluster("silent", "", more));
+    let result = project.run(&["--junit", "/dev/full"]);
+    result
+        .exits(PROPERTY_FAILED)
+        .prints("/dev/full")
+        .prints("no-hang");
+    let project = Project::new(&cluster("exit 0", "", SHORT));
+    let result = project.run(&["--junit", "/dev/full"]);
+    result
+        .exits(HOST_ERROR)
+        .prints("/dev/full")
+        .prints("properties passed");
+    result.file("junit.xml");
 }
 
 #[test]
-fn nobody_listens_and_the_reports_are_written() {
-    let place = Place::new(&cluster("exit 0", "", SHORT));
-    let program = place.command(&[]);
+fn reports_are_written_when_stdout_and_stderr_are_broken() {
+    let project = Project::new(&cluster("exit 0", "", SHORT));
+    let program = project.command(&[]);
     let mut shell = std::process::Command::new("sh");
-    shell.current_dir(place.path(".")).args([
+    shell.current_dir(project.path(".")).args([
         "-c",
         "\"$0\" \"$@\" 2>&1 >/dev/full | true; \"$0\" \"$@\" 2>/dev/full | true",
     ]);
     shell.arg(program.get_program()).args(program.get_args());
-    let ran = place.ran(&mut shell);
-    assert_eq!(ran.report()["verdict"], "pass");
-    // Neither a reader that went away nor a full disk behind stderr makes it fail.
+    let result = project.execute(&mut shell);
+    assert_eq!(result.report()["verdict"], "pass");
+    // Neither a closed stdout nor a full disk under stderr changes the exit code.
     let mut shell = std::process::Command::new("sh");
     shell
-        .current_dir(place.path("."))
+        .current_dir(project.path("."))
         .args(["-c", "\"$0\" \"$@\" 2>/dev/full >&-"]);
     shell.arg(program.get_program()).args(program.get_args());
-    place.ran(&mut shell).exits(PASSED);
+    project.execute(&mut shell).exits(PASSED);
 }

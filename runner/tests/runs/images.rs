@@ -1,4 +1,4 @@
-//! Images of containers as guests, with their file systems in memory and on disks.
+//! Container images as guests, with the root file system in memory or on a disk.
 
 use std::fs;
 use std::process::Command;
@@ -6,9 +6,10 @@ use std::process::Command;
 use serde_json::json;
 use tar::{Builder, Header};
 
-use crate::program::{PASSED, Place};
+use crate::harness::{PASSED, Project};
 
-/// A program that looks around, and tells by lines of JSON. What it writes must be gone in its next life.
+/// A C program that checks its environment and reports with Antithesis JSON lines. The file that it
+/// writes must be gone after a reboot.
 const PROGRAM: &str = r#"
 #include <stdio.h>
 #include <stdlib.h>
@@ -41,7 +42,7 @@ int main(int count, char **words) {
 }
 "#;
 
-/// An entry of a layer: its path, its mode, and the user and group that it belongs to.
+/// Appends an entry to a tar layer. `owner` is the uid and gid.
 fn entry(layer: &mut Builder<Vec<u8>>, path: &str, mode: u32, owner: (u64, u64), content: &[u8]) {
     let mut header = Header::new_gnu();
     if path.ends_with('/') {
@@ -54,7 +55,7 @@ fn entry(layer: &mut Builder<Vec<u8>>, path: &str, mode: u32, owner: (u64, u64),
     layer.append_data(&mut header, path, content).unwrap();
 }
 
-/// An image as `docker save` writes it, with this program.
+/// Returns an image in the format of `docker save`, with `program` as its entry point.
 fn image(program: &[u8]) -> Vec<u8> {
     let mut below = Builder::new(Vec::new());
     entry(&mut below, "etc/old", 0o644, (0, 0), b"old");
@@ -88,8 +89,8 @@ fn image(program: &[u8]) -> Vec<u8> {
     image.into_inner().unwrap()
 }
 
-fn place(kernel: &str, root: &str) -> Place {
-    let place = Place::new(&format!(
+fn image_project(kernel: &str, root: &str) -> Project {
+    let project = Project::new(&format!(
         r#"scenario "test" schema=1 {{
     kernel "{kernel}"
     guest "app" image="app.tar" {{ root "{root}"; }}
@@ -100,7 +101,7 @@ fn place(kernel: &str, root: &str) -> Place {
     run duration="3s"
 }}"#
     ));
-    let (source, program) = (place.path("entry.c"), place.path("entry"));
+    let (source, program) = (project.path("entry.c"), project.path("entry"));
     fs::write(&source, PROGRAM).unwrap();
     let mut compiler = Command::new("cc");
     compiler
@@ -108,31 +109,31 @@ fn place(kernel: &str, root: &str) -> Place {
         .arg(&program)
         .arg(&source);
     assert!(compiler.status().unwrap().success());
-    fs::write(place.path("app.tar"), image(&fs::read(program).unwrap())).unwrap();
-    place
+    fs::write(project.path("app.tar"), image(&fs::read(program).unwrap())).unwrap();
+    project
 }
 
-fn is_as_in_a_container(kernel: &str, root: &str) {
-    let done = place(kernel, root).run(&["--seed", "1"]);
-    assert_eq!(done.code, PASSED, "{done:?}");
-    let text = done.document.to_string();
-    let told = "what a node writes is gone when it restarts";
-    assert!(text.contains(told), "{text}");
+fn assert_runs_like_a_container(kernel: &str, root: &str) {
+    let result = image_project(kernel, root).run(&["--seed", "1"]);
+    assert_eq!(result.code, PASSED, "{result:?}");
+    let text = result.document.to_string();
+    let assertion = "what a node writes is gone when it restarts";
+    assert!(text.contains(assertion), "{text}");
 }
 
 #[test]
 fn an_image_runs_from_a_disk() {
-    is_as_in_a_container("debian", "auto");
+    assert_runs_like_a_container("debian", "auto");
 }
 
 #[test]
 fn an_image_runs_in_memory() {
-    is_as_in_a_container("tiny", "auto");
+    assert_runs_like_a_container("tiny", "auto");
 }
 
 #[test]
 fn a_kernel_without_the_drivers_is_refused() {
-    let done = place("tiny", "disk").run(&["--seed", "1"]);
-    assert_ne!(done.code, PASSED, "{done:?}");
-    assert!(done.stderr.contains("squashfs"), "{done:?}");
+    let result = image_project("tiny", "disk").run(&["--seed", "1"]);
+    assert_ne!(result.code, PASSED, "{result:?}");
+    assert!(result.stderr.contains("squashfs"), "{result:?}");
 }

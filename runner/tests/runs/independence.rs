@@ -1,10 +1,10 @@
-//! A run depends on the scenario and the seed, and on nothing of the host.
+//! Host independence: a run depends only on the scenario and the seed.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::program::{PASSED, Place, Ran, cluster};
+use crate::harness::{PASSED, Project, RunResult, cluster};
 
-/// Faults, random numbers and traffic, so that there is something that could differ.
+/// Returns a scenario with faults, random numbers and traffic, all of which could diverge.
 pub fn scenario() -> String {
     let more = r#"
     faults {
@@ -18,36 +18,40 @@ pub fn scenario() -> String {
     text.replace(r#"latency="1ms""#, lossy)
 }
 
-/// All that has to be equal.
-fn facts(ran: &Ran) -> (String, u64, Vec<u8>, Vec<u8>) {
-    ran.exits(PASSED);
-    let run = &ran.report()["run"];
-    let hash = run["state_hash"].as_str().expect("there is one").to_owned();
-    let instructions = run["instructions"].as_u64().expect("a number");
+/// Returns what must be equal between runs: the state hash, instruction count, events and packet
+/// capture.
+fn facts(result: &RunResult) -> (String, u64, Vec<u8>, Vec<u8>) {
+    result.exits(PASSED);
+    let run = &result.report()["run"];
+    let hash = run["state_hash"]
+        .as_str()
+        .expect("the report has a state hash")
+        .to_owned();
+    let instructions = run["instructions"].as_u64().expect("a JSON number");
     (
         hash,
         instructions,
-        ran.file("events.jsonl"),
-        ran.file("lan.pcapng"),
+        result.file("events.jsonl"),
+        result.file("lan.pcapng"),
     )
 }
 
 #[test]
-fn threads_folders_environment_and_load_make_no_difference_and_the_seed_does() {
+fn a_run_depends_on_the_seed_but_not_on_threads_directory_environment_or_load() {
     let text = scenario();
-    let place = Place::new(&text);
-    let reference = facts(&place.run(&[]));
+    let project = Project::new(&text);
+    let reference = facts(&project.run(&[]));
 
-    // The same folder again, in which the reports of the first run are, and two threads.
-    assert!(facts(&place.run(&["--jobs", "2"])) == reference);
+    // Two threads, and an output directory that holds the first run's reports.
+    assert!(facts(&project.run(&["--jobs", "2"])) == reference);
 
-    // A thread for each node and more, with the second run beside the first, which has to end like it.
-    let replayed = place.run(&["--jobs", "8", "--replay", "first"]);
-    replayed.judges("replay-is-identical", "pass");
+    // More threads than nodes, with the determinism check running concurrently.
+    let replayed = project.run(&["--jobs", "8", "--replay", "first"]);
+    replayed.has_verdict("replay-is-identical", "pass");
     assert!(facts(&replayed) == reference);
 
-    // Several runs on two threads: whichever is the last has both of them.
-    let seeds = place.run(&["--jobs", "2", "--seeds", "1..3"]);
+    // Three runs on two threads, so that the last run gets both.
+    let seeds = project.run(&["--jobs", "2", "--seeds", "1..3"]);
     let hashes = seeds.exits(PASSED).reports().iter();
     let hashes: Vec<&serde_json::Value> =
         hashes.map(|report| &report["run"]["state_hash"]).collect();
@@ -57,9 +61,9 @@ fn threads_folders_environment_and_load_make_no_difference_and_the_seed_does() {
         "{hashes:?}"
     );
 
-    // Another folder, another environment, and processors that are busy with something else.
+    // Another directory, another environment, and busy host CPUs.
     let busy = AtomicBool::new(true);
-    let elsewhere = Place::new(&text);
+    let elsewhere = Project::new(&text);
     let loaded = std::thread::scope(|scope| {
         for _ in 0..3 {
             scope.spawn(|| {
@@ -80,13 +84,13 @@ fn threads_folders_environment_and_load_make_no_difference_and_the_seed_does() {
             ("RUST_BACKTRACE", "1"),
             ("SOURCE_DATE_EPOCH", "1"),
         ]);
-        let ran = elsewhere.ran(&mut command);
+        let result = elsewhere.execute(&mut command);
         busy.store(false, Ordering::Relaxed);
-        ran
+        result
     });
     assert!(facts(&loaded) == reference);
 
-    let other = facts(&place.run(&["--seed", "7"]));
+    let other = facts(&project.run(&["--seed", "7"]));
     assert_ne!(other.0, reference.0);
     assert_ne!(other.2, reference.2);
 }

@@ -1,4 +1,4 @@
-//! The limits in docs/LIMITS.md, and what happens when the host's memory is not enough.
+//! The limits in docs/LIMITS.md, and the behavior when the host has too little memory.
 
 mod memory;
 mod table;
@@ -10,21 +10,21 @@ use chaosrun::recording::{self, HashChainLink};
 use chaosrun_vmm::machine::StateHash;
 use chaosrun_vmm::time::VirtTime;
 
-use crate::program::{Place, Ran};
+use crate::harness::{Project, RunResult};
 
-/// The address space that a refusal may need.
+/// The address space within which chaosrun must be able to refuse an input.
 const MEMORY_CAP: &str = "ulimit -v 1000000";
 
-/// Runs chaosrun in a place after the shell command `limit`, with a cap on processor time.
-fn capped<S: AsRef<std::ffi::OsStr>>(place: &Place, limit: &str, args: &[S]) -> Ran {
+/// Runs chaosrun in `project` after the shell command `limit`, with a cap on CPU time.
+fn capped<S: AsRef<std::ffi::OsStr>>(project: &Project, limit: &str, args: &[S]) -> RunResult {
     let script = format!("ulimit -c 0; ulimit -t 120; {limit}; exec \"$0\" \"$@\"");
     let mut command = Command::new("sh");
-    command.current_dir(place.path(".")).stdin(Stdio::null());
+    command.current_dir(project.path(".")).stdin(Stdio::null());
     command.args(["-c", &script, env!("CARGO_BIN_EXE_chaosrun")]);
-    place.ran(command.args(args))
+    project.execute(command.args(args))
 }
 
-/// A search for each link from the start of the chain would take hours here.
+/// Guards against quadratic matching, which would take hours on this chain.
 #[test]
 fn a_replay_is_compared_with_a_recording_of_a_million_state_hashes() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released/678e370/plain.crr");

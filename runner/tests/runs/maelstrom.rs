@@ -1,10 +1,10 @@
-//! Nodes that speak Maelstrom's protocol, correct ones and broken ones.
+//! Maelstrom workloads against correct and broken nodes, written in awk.
 
-use crate::program::{PASSED, PROPERTY_FAILED, Place, Ran};
+use crate::harness::{PASSED, PROPERTY_FAILED, Project, RunResult};
 
 const REPLICATED: &str = "acknowledged updates reach every node";
 
-/// What the nodes below have in common.
+/// The awk functions that all test nodes share.
 const PRELUDE: &str = r#"
 function value(key, rest) {
     rest = substr($0, index($0, "\"" key "\":") + length(key) + 3)
@@ -21,7 +21,8 @@ function answer(more) {
 { me = value("dest"); type = value("type"); gsub(/"/, "", type); other = "\"" others "\"" }
 "#;
 
-/// A node that echoes, makes identifiers, and passes each update on once, unless `wrong` is set.
+/// A node that echoes, generates ids, and forwards each update once. With `wrong` set, it does each
+/// of these incorrectly.
 const NODE: &str = r#"
 type == "init" { answer("") }
 type == "topology" { neighbor = other; answer("") }
@@ -42,9 +43,9 @@ type == "broadcast" || type == "add" || type == "pass" {
 "#;
 
 /// Runs a workload on two nodes. `rest` has the scenario's faults and duration.
-fn run(node: &str, workload: &str, wrong: bool, rest: &str) -> Ran {
+fn run(node: &str, workload: &str, wrong: bool, rest: &str) -> RunResult {
     let wrong = if wrong { "1" } else { "" };
-    let place = Place::new(&format!(
+    let project = Project::new(&format!(
         r###"scenario "test" schema=1 {{
     kernel "tiny"
     guest "node" {{
@@ -64,11 +65,11 @@ fn run(node: &str, workload: &str, wrong: bool, rest: &str) -> Ran {
     {rest}
 }}"###
     ));
-    place.run(&["--seed", "1", "--replay", "none"])
+    project.run(&["--seed", "1", "--replay", "none"])
 }
 
 #[test]
-fn right_nodes_pass_and_wrong_ones_do_not() {
+fn correct_nodes_pass_and_broken_ones_do_not() {
     for (workload, property) in [
         ("echo", "an echo is what was sent"),
         ("unique-ids", "an id is a new one"),
@@ -77,10 +78,10 @@ fn right_nodes_pass_and_wrong_ones_do_not() {
         ("pn-counter", REPLICATED),
     ] {
         let run = |wrong| run(NODE, workload, wrong, r#"run duration="1s""#);
-        run(false).exits(PASSED).judges(property, "pass");
+        run(false).exits(PASSED).has_verdict(property, "pass");
         let wrong = run(true);
         assert_ne!(wrong.code, PASSED, "{workload}: {wrong:?}");
-        wrong.says(property);
+        wrong.prints(property);
     }
 }
 
@@ -91,8 +92,10 @@ fn a_broadcast_that_a_partition_loses_fails() {
         quiet "10s"
     }
     run duration="11s""#;
-    let ran = run(NODE, "broadcast", false, rest);
-    ran.exits(PROPERTY_FAILED).judges(REPLICATED, "fail");
+    let result = run(NODE, "broadcast", false, rest);
+    result
+        .exits(PROPERTY_FAILED)
+        .has_verdict(REPLICATED, "fail");
 }
 
 /// A node that answers `init` only after it has a timestamp, has stored a megabyte in `lin-kv`, and has

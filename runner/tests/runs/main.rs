@@ -1,37 +1,38 @@
-//! The program as people and CI jobs meet it: `chaosrun run` on small scenarios with guests that misbehave
-//! (`guests/misbehave`), on hosts that fail, with Ctrl-C, and with the options that choose what runs. What
-//! counts is the exit code, what is printed, and what is in the files.
+//! End-to-end tests of `chaosrun run` and the commands around it, on small scenarios with
+//! misbehaving guests (`guests/misbehave`), failing hosts, signals and selection options. They
+//! check exit codes, printed output and output files.
 //!
-//! One target for all, so that there is one program to link; kernel and guest come from chaosrun's cache.
+//! All modules share one test target, so that only one binary is linked. Kernels and guests come
+//! from chaosrun's cache.
 
 mod checkers;
-mod commands;
+mod cpu_models;
 mod debugging;
-mod ends;
 mod evidence;
 mod exploring;
 mod findings;
 mod floods;
-mod hoards;
+mod guest_exits;
+mod harness;
 mod host;
 mod images;
 mod independence;
-mod kept_root;
 mod limits;
 mod logging;
 mod maelstrom;
 mod node_setup;
 mod operators;
 mod output_dir;
-mod processors;
-mod program;
+mod persistent_root;
 mod recordings;
 mod selection;
 mod services;
 mod signals;
+mod snapshot_cache;
 mod snapshots;
 mod starter;
 mod test_commands;
+mod test_composer;
 mod text;
 mod trust;
 

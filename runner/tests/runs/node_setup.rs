@@ -1,11 +1,12 @@
-//! What a program finds on its node: files, routes, disks, the date, random numbers and scripts.
+//! The environment of a program on its node: files, routes, disks, the date, random numbers and
+//! scripts.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
-use crate::program::{PASSED, PROPERTY_FAILED, Place, Ran, run};
+use crate::harness::{PASSED, PROPERTY_FAILED, Project, RunResult, run};
 
-/// A scenario whose guest `g` has busybox and the keys in `guest`.
+/// Returns a scenario whose guest `g` has busybox and the keys in `guest`.
 fn scenario(guest: &str, rest: &str) -> String {
     format!(
         "scenario \"test\" schema=1 {{\nguest \"g\" {{\npackages \"busybox\"\n{guest}\n}}\n{rest}\n}}"
@@ -14,15 +15,15 @@ fn scenario(guest: &str, rest: &str) -> String {
 
 const ONE_NODE: &str = r#"node "a" { guest "g"; }; ready within="20s"; run duration="300ms""#;
 
-/// The rest of each line of a console that starts with `seen `.
-fn seen(ran: &Ran, node: &str) -> Vec<String> {
-    let console = String::from_utf8(ran.file(&format!("consoles/{node}.log"))).unwrap();
+/// Returns the text after `seen ` on each console line of `node` that has it.
+fn seen(result: &RunResult, node: &str) -> Vec<String> {
+    let console = String::from_utf8(result.file(&format!("consoles/{node}.log"))).unwrap();
     let lines = console.lines().filter_map(|line| line.split_once("seen "));
     lines.map(|(_, rest)| rest.to_owned()).collect()
 }
 
-fn write(place: &Place, name: &str, mode: u32, content: impl AsRef<[u8]>) {
-    let path = place.path(name);
+fn write(project: &Project, name: &str, mode: u32, content: impl AsRef<[u8]>) {
+    let path = project.path(name);
     fs::create_dir_all(path.parent().unwrap()).unwrap();
     fs::write(&path, content).unwrap();
     fs::set_permissions(path, fs::Permissions::from_mode(mode)).unwrap();
@@ -39,10 +40,10 @@ fn added_files_in_tmp_and_run_are_visible_and_only_a_root_disk_keeps_tmp() {
         ready within="20s"
         faults { at "10ms" { power-loss "a" "b" restart-after="10ms"; }; }
         run duration="3s""#;
-    let (_place, ran) = run(&scenario(guest, rest), &[]);
-    ran.exits(PASSED);
-    assert_eq!(seen(&ran, "a"), ["tr 1777", "tr 1777 /tmp/new"]);
-    assert_eq!(seen(&ran, "b"), ["tr 1777", "tr 1777"]);
+    let (_project, result) = run(&scenario(guest, rest), &[]);
+    result.exits(PASSED);
+    assert_eq!(seen(&result, "a"), ["tr 1777", "tr 1777 /tmp/new"]);
+    assert_eq!(seen(&result, "b"), ["tr 1777", "tr 1777"]);
 }
 
 #[test]
@@ -56,10 +57,10 @@ fn multicast_and_broadcast_reach_peers_and_other_networks_stay_unreachable() {
         node "a" { guest "g"; network "front"; }
         node "b" { guest "g"; network "front"; network "back"; }
         ready within="20s"; run duration="5s""#;
-    let (_place, ran) = run(&scenario(guest, rest), &[]);
-    ran.exits(PASSED);
+    let (_project, result) = run(&scenario(guest, rest), &[]);
+    result.exits(PASSED);
     assert_eq!(
-        seen(&ran, "a"),
+        seen(&result, "a"),
         ["224.0.0.1 1", "255.255.255.255 1", "b.back 0"]
     );
 }
@@ -71,22 +72,25 @@ fn a_disk_carries_out_the_largest_requests_that_linux_makes() {
         dd of=/dev/null if=/dev/vda bs=16M count=2 iflag=direct; \
         echo seen $? $(cat /sys/block/vda/queue/max_segment_size); chaosrun-guest ready; sleep 100""#;
     let rest = ONE_NODE.replacen(';', r#"; disk "data" size="64MiB";"#, 1);
-    let (_place, ran) = run(&scenario(guest, &rest), &[]);
-    assert_eq!(seen(ran.exits(PASSED), "a"), ["0 32768"]);
+    let (_project, result) = run(&scenario(guest, &rest), &[]);
+    assert_eq!(seen(result.exits(PASSED), "a"), ["0 32768"]);
 }
 
 #[test]
 fn a_disk_with_a_torn_superblock_is_mounted_after_a_restart() {
-    // The mount count in the superblock's first sector changes, and the checksum in its second does not.
+    // Change the mount count in the superblock's first sector, but not the checksum in its second.
     let guest = r#"command "sh" "-c" "echo seen $(ls /data); touch /data/a; umount /data; \
         printf x | dd of=/dev/vda bs=1 seek=1076 conv=fsync; chaosrun-guest ready; sleep 100""#;
     let rest = r#"node "a" { guest "g"; disk "data" size="16MiB" filesystem="ext4" mount="/data"; }
         ready within="20s"
         faults { at "10ms" { power-loss "a" restart-after="10ms"; }; }
         run duration="3s""#;
-    let (_place, ran) = run(&scenario(guest, rest), &[]);
-    assert_eq!(seen(ran.exits(PASSED), "a"), ["lost+found", "a lost+found"]);
-    ran.notes("superblock checksum of the disk data");
+    let (_project, result) = run(&scenario(guest, rest), &[]);
+    assert_eq!(
+        seen(result.exits(PASSED), "a"),
+        ["lost+found", "a lost+found"]
+    );
+    result.has_note("superblock checksum of the disk data");
 }
 
 #[test]
@@ -98,27 +102,30 @@ fn the_date_sets_the_clock_and_only_a_failure_hints_at_it() {
         )
     };
     let dated = format!("date \"2031-05-06T07:08:00Z\"; {ONE_NODE}");
-    let (_place, ran) = run(&scenario(&guest("true"), &dated), &[]);
-    assert_eq!(seen(ran.exits(PASSED), "a"), ["2031-05-06.07:08"]);
-    assert!(!ran.report()["notes"].to_string().contains("`date`"));
+    let (_project, result) = run(&scenario(&guest("true"), &dated), &[]);
+    assert_eq!(seen(result.exits(PASSED), "a"), ["2031-05-06.07:08"]);
+    assert!(!result.report()["notes"].to_string().contains("`date`"));
 
     let rest = format!("properties {{ assertions; }}; {ONE_NODE}");
-    let (_place, ran) = run(
+    let (_project, result) = run(
         &scenario(&guest("chaosrun-guest always tls false"), &rest),
         &[],
     );
-    assert_eq!(seen(ran.exits(PROPERTY_FAILED), "a"), ["2024-01-01.00:00"]);
-    ran.notes("starts at 2024-01-01").says("`date`");
+    assert_eq!(
+        seen(result.exits(PROPERTY_FAILED), "a"),
+        ["2024-01-01.00:00"]
+    );
+    result.has_note("starts at 2024-01-01").prints("`date`");
 }
 
 #[test]
 fn the_seed_decides_the_kernels_random_numbers_after_a_shared_start() {
-    // The loop makes getting ready slow enough for the ready cluster to be cached.
+    // The loop slows startup enough for the ready snapshot to be cached.
     let guest = r#"command "sh" "-c" "echo seen $(cat /proc/sys/kernel/random/uuid); \
         for i in $(seq 30000); do :; done; chaosrun-guest ready; sleep 0.02; \
         echo seen $(cat /proc/sys/kernel/random/uuid); sleep 100""#;
-    let place = Place::new(&scenario(guest, &ONE_NODE.replace("ready", "ready seed=1")));
-    let numbers = |options: &[&str]| seen(place.run(options).exits(PASSED), "a");
+    let project = Project::new(&scenario(guest, &ONE_NODE.replace("ready", "ready seed=1")));
+    let numbers = |options: &[&str]| seen(project.run(options).exits(PASSED), "a");
     let runs = ["1", "2", "3"].map(|seed| numbers(&["--seed", seed]));
     for (one, other) in [(0, 1), (0, 2), (1, 2)] {
         assert_eq!(runs[one][0], runs[other][0]);
@@ -131,24 +138,24 @@ fn the_seed_decides_the_kernels_random_numbers_after_a_shared_start() {
 fn scripts_from_windows_run_directly_through_sh_and_as_test_commands() {
     let guest = r#"file "/main" from="main"; file "/lib.sh" from="lib.sh"; file "/data" from="data"
         file "/tests" from="tests"; command "/main"; tests "/tests""#;
-    let place = Place::new(&scenario(guest, ONE_NODE));
+    let project = Project::new(&scenario(guest, ONE_NODE));
     let main = "\u{feff}#!/bin/sh\nsh /lib.sh\necho seen $(wc -c < /data)\nchaosrun-guest ready\nsleep 100\n";
-    write(&place, "main", 0o755, main.replace('\n', "\r\n"));
+    write(&project, "main", 0o755, main.replace('\n', "\r\n"));
     write(
-        &place,
+        &project,
         "lib.sh",
         0o644,
         "if true; then\r\necho seen lib\r\nfi\r\n",
     );
-    write(&place, "data", 0o644, "a\r\n");
+    write(&project, "data", 0o644, "a\r\n");
     write(
-        &place,
+        &project,
         "tests/singleton_driver_a",
         0o755,
         "#!/usr/bin/env sh\r\necho seen test\r\n",
     );
-    let ran = place.run(&[]);
-    assert_eq!(seen(ran.exits(PASSED), "a")[..3], ["lib", "3", "test"]);
+    let result = project.run(&[]);
+    assert_eq!(seen(result.exits(PASSED), "a")[..3], ["lib", "3", "test"]);
 }
 
 #[test]
@@ -186,17 +193,17 @@ fn a_program_that_cannot_start_is_reported_with_the_cause() {
     let on_node = cases
         .map(|(name, ..)| format!("guest \"{name}\";"))
         .join(" ");
-    let place = Place::new(&format!(
+    let project = Project::new(&format!(
         "scenario \"test\" schema=1 {{\n{guests}\nnode \"a\" {{ {on_node} }}\nrun duration=\"1s\"\n}}"
     ));
     for (name, mode, content, _) in cases {
-        write(&place, name, mode, content);
+        write(&project, name, mode, content);
     }
-    let ran = place.run(&[]);
-    ran.exits(PROPERTY_FAILED);
-    let report = ran.report().to_string();
+    let result = project.run(&[]);
+    result.exits(PROPERTY_FAILED);
+    let report = result.report().to_string();
     for (.., cause) in cases {
         assert!(report.contains(cause), "no `{cause}` in {report}");
     }
-    ran.notes("`ruby`");
+    result.has_note("`ruby`");
 }

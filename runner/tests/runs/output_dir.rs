@@ -1,39 +1,43 @@
-//! The output folder: the user's files and earlier findings survive, and two runs do not share one.
+//! The output directory: the user's files and earlier findings survive, and two runs cannot use it
+//! at once.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
-use crate::exploring::forgetful;
-use crate::program::{HOST_CANNOT, PASSED, PROPERTY_FAILED, Place, Ran, cluster, judged, unjudged};
+use crate::exploring::lossy_store;
+use crate::harness::{
+    HOST_ERROR, PASSED, PROPERTY_FAILED, Project, RunResult, cluster, with_properties,
+    without_properties,
+};
 use crate::signals::wait_for;
 
 const SHORT: &str = r#"run duration="200ms""#;
 const SEARCH: &str = r#"run duration="1s"; explore mode="hybrid" rounds=3 branches=8"#;
 
-pub fn chaosrun(place: &Place, args: &[&str]) -> Ran {
-    place.ran(&mut crate::exploring::chaosrun(place, args))
+pub fn chaosrun(project: &Project, args: &[&str]) -> RunResult {
+    project.execute(&mut crate::exploring::chaosrun(project, args))
 }
 
 /// A scenario that fails with every seed.
 pub fn failing() -> String {
-    judged(&cluster("say FATAL", "", SHORT), r#"never console="FATAL""#)
+    with_properties(&cluster("say FATAL", "", SHORT), r#"never console="FATAL""#)
 }
 
-fn put(place: &Place, name: &str) {
-    let path = place.path(name);
+fn put(project: &Project, name: &str) {
+    let path = project.path(name);
     fs::create_dir_all(path.parent().unwrap()).unwrap();
     fs::write(path, "mine").unwrap();
 }
 
-/// The scenario and the recording of a finding.
-fn finding(folder: PathBuf) -> [Vec<u8>; 2] {
-    ["scenario.kdl", "recording.crr"].map(|name| fs::read(folder.join(name)).unwrap())
+/// Reads the scenario and the recording of a finding.
+fn finding(dir: PathBuf) -> [Vec<u8>; 2] {
+    ["scenario.kdl", "recording.crr"].map(|name| fs::read(dir.join(name)).unwrap())
 }
 
-fn entries(folder: &Path, prefix: &str) -> Vec<String> {
-    let names = fs::read_dir(folder)
+fn entries(dir: &Path, prefix: &str) -> Vec<String> {
+    let names = fs::read_dir(dir)
         .unwrap()
         .map(|entry| entry.unwrap().file_name());
     let names = names.map(|name| name.into_string().unwrap());
@@ -44,7 +48,7 @@ fn entries(folder: &Path, prefix: &str) -> Vec<String> {
 
 #[test]
 fn files_of_the_user_are_neither_deleted_nor_overwritten() {
-    let place = Place::new(&cluster("calm", "", SHORT));
+    let project = Project::new(&cluster("calm", "", SHORT));
     let mine = [
         "files/bad/a.txt",
         "findings/001.json",
@@ -52,76 +56,77 @@ fn files_of_the_user_are_neither_deleted_nor_overwritten() {
         "checkpoint.json",
     ];
     mine.iter()
-        .for_each(|name| put(&place, &format!("out/{name}")));
+        .for_each(|name| put(&project, &format!("out/{name}")));
     for _ in 0..2 {
-        let ran = place.run(&[]);
-        ran.exits(PASSED);
-        assert_eq!(mine.map(|name| ran.file(name)), [b"mine"; 4]);
+        let result = project.run(&[]);
+        result.exits(PASSED);
+        assert_eq!(mine.map(|name| result.file(name)), [b"mine"; 4]);
     }
     for (number, name) in ["report.json", "recording.crr", "lan.pcapng"]
         .iter()
         .enumerate()
     {
         let out = format!("other-{number}");
-        put(&place, &format!("{out}/{name}"));
-        let ran = place.run(&["--out", &out]);
-        ran.exits(HOST_CANNOT).says(name);
-        assert!(!ran.stderr.contains("begins"), "{}", ran.stderr);
-        assert_eq!(fs::read(place.path(&out).join(name)).unwrap(), b"mine");
+        put(&project, &format!("{out}/{name}"));
+        let result = project.run(&["--out", &out]);
+        result.exits(HOST_ERROR).prints(name);
+        assert!(!result.stderr.contains(" started"), "{}", result.stderr);
+        assert_eq!(fs::read(project.path(&out).join(name)).unwrap(), b"mine");
     }
 }
 
 #[test]
-fn a_scenario_named_like_the_parent_folder_stays_in_its_own() {
-    let place = Place::new(&cluster("calm", "", SHORT).replace("\"test\"", "\"..\""));
-    put(&place, "files/a.txt");
-    chaosrun(&place, &["test.kdl", "--replay", "none"]).exits(PASSED);
+fn a_scenario_named_dot_dot_stays_in_the_output_directory() {
+    let project = Project::new(&cluster("calm", "", SHORT).replace("\"test\"", "\"..\""));
+    put(&project, "files/a.txt");
+    chaosrun(&project, &["test.kdl", "--replay", "none"]).exits(PASSED);
     assert_eq!(
-        entries(&place.path("."), ""),
+        entries(&project.path("."), ""),
         ["chaosrun-out", "files", "test.kdl"]
     );
-    assert!(place.path("chaosrun-out/--/report.json").exists());
+    assert!(project.path("chaosrun-out/--/report.json").exists());
 }
 
 #[test]
-fn a_folder_in_use_is_refused() {
-    let place = Place::new(&cluster("spin", "", r#"run duration="1000s""#));
-    let mut command = place.command(&[]);
+fn an_output_directory_in_use_is_refused() {
+    let project = Project::new(&cluster("spin", "", r#"run duration="1000s""#));
+    let mut command = project.command(&[]);
     let mut first = command
         .stderr(Stdio::piped())
         .stdout(Stdio::null())
         .spawn()
         .unwrap();
-    wait_for(&mut first, "begins");
-    fs::write(place.path("test.kdl"), cluster("calm", "", SHORT)).unwrap();
-    let second = place.run(&[]);
+    wait_for(&mut first, " started");
+    fs::write(project.path("test.kdl"), cluster("calm", "", SHORT)).unwrap();
+    let second = project.run(&[]);
     first.kill().unwrap();
     first.wait().unwrap();
-    second.exits(HOST_CANNOT).says("another chaosrun");
-    place.run(&[]).exits(PASSED);
+    second.exits(HOST_ERROR).prints("another chaosrun");
+    project.run(&[]).exits(PASSED);
 }
 
 #[test]
 fn findings_survive_everything_but_a_request_to_discard_them() {
-    let place = forgetful("400ms", SEARCH);
-    place.run(&[]).exits(PROPERTY_FAILED);
-    let first = place.path("out/findings/001");
+    let project = lossy_store("400ms", SEARCH);
+    project.run(&[]).exits(PROPERTY_FAILED);
+    let first = project.path("out/findings/001");
     let found = finding(first.clone());
 
-    // Plain runs, also those that `replay` makes of a scenario.
-    place.run(&["--seeds", "1..1"]);
-    fs::create_dir(place.path("chaosrun-out")).unwrap();
+    // Findings survive plain runs, including the one that `replay` makes of a scenario.
+    project.run(&["--seeds", "1..1"]);
+    fs::create_dir(project.path("chaosrun-out")).unwrap();
     let default = "chaosrun-out/forgetful";
-    fs::rename(place.path("out"), place.path(default)).unwrap();
-    chaosrun(&place, &["replay", "test.kdl", "--until", "1ms"]).exits(PASSED);
-    fs::rename(place.path(default), place.path("out")).unwrap();
+    fs::rename(project.path("out"), project.path(default)).unwrap();
+    chaosrun(&project, &["replay", "test.kdl", "--until", "1ms"]).exits(PASSED);
+    fs::rename(project.path(default), project.path("out")).unwrap();
     assert_eq!(finding(first.clone()), found);
 
-    // A resumed search that is killed, and one that is interrupted before it can minimize.
+    // They survive a resumed search that is killed, and one that is interrupted before it can
+    // minimize.
     for signal in ["KILL", "INT"] {
         let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_chaosrun"));
         command.args(["resume", "out", "-j1", "--stop-after=0", "--rounds=100000"]);
-        command.current_dir(place.path(".")).stdout(Stdio::null());
+        command.current_dir(project.path(".")).stdout(Stdio::null());
         let mut child = command.stderr(Stdio::piped()).spawn().unwrap();
         wait_for(&mut child, "round");
         let kill = format!("kill -{signal} {}", child.id());
@@ -137,62 +142,64 @@ fn findings_survive_everything_but_a_request_to_discard_them() {
     }
 
     let found = finding(first.clone());
-    put(&place, "out/findings/001/notes.txt");
-    place.run(&[]).exits(PROPERTY_FAILED).says("earlier-1");
-    assert_eq!(finding(place.path("out/earlier-1/001")), found);
-    assert!(place.path("out/earlier-1/001/notes.txt").exists());
-    assert!(place.path("out/earlier-1/checkpoint.json").exists());
+    put(&project, "out/findings/001/notes.txt");
+    project.run(&[]).exits(PROPERTY_FAILED).prints("earlier-1");
+    assert_eq!(finding(project.path("out/earlier-1/001")), found);
+    assert!(project.path("out/earlier-1/001/notes.txt").exists());
+    assert!(project.path("out/earlier-1/checkpoint.json").exists());
     let moved = [
         "out/earlier-1/001/scenario.kdl",
         "--out",
         "again",
         "--replay=none",
     ];
-    chaosrun(&place, &moved).exits(PROPERTY_FAILED);
+    chaosrun(&project, &moved).exits(PROPERTY_FAILED);
 
-    put(&place, "out/findings/001/notes.txt");
-    place.run(&["--seeds", "1..1", "--discard-findings"]);
+    put(&project, "out/findings/001/notes.txt");
+    project.run(&["--seeds", "1..1", "--discard-findings"]);
     assert_eq!(entries(&first, ""), ["notes.txt"]);
-    assert_eq!(entries(&place.path("out"), "earlier"), ["earlier-1"]);
+    assert_eq!(entries(&project.path("out"), "earlier"), ["earlier-1"]);
 }
 
 #[test]
-fn seeds_that_never_run_leave_no_folder() {
-    let place = Place::new(&failing());
-    place
+fn seeds_that_never_run_leave_no_directory() {
+    let project = Project::new(&failing());
+    project
         .run(&["--seeds", "1..500", "--fail-fast"])
         .exits(PROPERTY_FAILED);
-    assert_eq!(entries(&place.path("out"), "seed-"), ["seed-1"]);
-    let verified = chaosrun(&place, &["verify", "test.kdl", "-n", "2", "-j1"]);
-    verified.exits(PASSED).says("run 2");
+    assert_eq!(entries(&project.path("out"), "seed-"), ["seed-1"]);
+    let verified = chaosrun(&project, &["verify", "test.kdl", "-n", "2", "-j1"]);
+    verified.exits(PASSED).prints("run 2");
 }
 
 #[test]
 fn seeds_that_make_no_difference_are_reported() {
     let scenario = |faults: &str| {
         let more = format!(r#"ready within="10s" seed=1; run duration="300ms"; {faults}"#);
-        unjudged(&cluster("calm", "", &more))
+        without_properties(&cluster("calm", "", &more))
     };
-    let place = Place::new(&scenario(""));
-    let ran = place.run(&["--seeds", "1..3"]);
-    ran.exits(PASSED).says("2 of 3 seeds made no difference");
-    let notes = ran.reports()[2]["notes"].to_string();
+    let project = Project::new(&scenario(""));
+    let result = project.run(&["--seeds", "1..3"]);
+    result
+        .exits(PASSED)
+        .prints("2 of 3 seeds had no observable effect");
+    let notes = result.reports()[2]["notes"].to_string();
     assert!(notes.contains("output as seed 1"), "{notes}");
-    place.run(&["--seeds", "20"]).says("`--seeds 1..20`");
+    project.run(&["--seeds", "20"]).prints("`--seeds 1..20`");
 
     let faults = r#"faults { between "10ms" "200ms" { pause "bad" for="20ms"; }; }"#;
-    let ran = Place::new(&scenario(faults)).run(&["--seeds", "1..3"]);
-    assert!(!ran.exits(PASSED).stderr.contains("no difference"));
+    let result = Project::new(&scenario(faults)).run(&["--seeds", "1..3"]);
+    assert!(!result.exits(PASSED).stderr.contains("no observable effect"));
 }
 
 #[test]
 fn shards_divide_seeds_and_variants_among_jobs() {
     let more = r#"run duration="200ms" seeds="1..5"; shard count=3"#;
-    let place = Place::new(&cluster("calm", "", more));
+    let project = Project::new(&cluster("calm", "", more));
     let mut jobs = BTreeMap::new();
     for job in ["hash:1/2", "hash:2/2"] {
-        let ran = place.run(&["--partition", job]);
-        for report in ran.exits(PASSED).reports() {
+        let result = project.run(&["--partition", job]);
+        for report in result.exits(PASSED).reports() {
             let seed = report["run"]["seed"].as_str().unwrap().to_owned();
             assert_eq!(jobs.insert(seed, job), None);
         }
@@ -204,7 +211,7 @@ fn shards_divide_seeds_and_variants_among_jobs() {
         node "n1"; run duration="1s"; shard count=2 by="variant"
         matrix { variant "a"; variant "b"; variant "c"; }
     }"#;
-    let place = Place::new(matrix);
+    let project = Project::new(matrix);
     let listed = ["hash:1/2", "hash:2/2"].map(|job| {
         let args = [
             "list",
@@ -213,7 +220,7 @@ fn shards_divide_seeds_and_variants_among_jobs() {
             "--partition",
             job,
         ];
-        chaosrun(&place, &args)
+        chaosrun(&project, &args)
             .exits(PASSED)
             .stdout
             .replace("\ttest.kdl\n", " ")

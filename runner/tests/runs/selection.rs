@@ -1,29 +1,31 @@
-//! The options that choose what runs, and how often.
+//! The options that select scenarios, variants, seeds and determinism checks.
 
 use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use crate::program::{NOTHING_SELECTED, PASSED, PROPERTY_FAILED, Place, Ran, cluster, unjudged};
+use crate::harness::{
+    NOTHING_SELECTED, PASSED, PROPERTY_FAILED, Project, RunResult, cluster, without_properties,
+};
 use crate::recordings::chaosrun;
 
 const SHORT: &str = r#"run duration="50ms""#;
 
-/// A scenario of four variants.
-fn variants() -> Place {
+/// Returns a project with four variants.
+fn variants() -> Project {
     let more = r#"matrix { axis "network.lan.loss" "0%" "1%" "2%" "3%"; }; run duration="50ms""#;
-    Place::new(&unjudged(&cluster("exit 0", "", more)))
+    Project::new(&without_properties(&cluster("exit 0", "", more)))
 }
 
-/// A scenario that passes at once.
-fn passing() -> Place {
-    Place::new(&unjudged(&cluster("exit 0", "", SHORT)))
+/// Returns a project that passes quickly.
+fn passing() -> Project {
+    Project::new(&without_properties(&cluster("exit 0", "", SHORT)))
 }
 
-/// What each report is about: the variant and the seed.
-fn ran(ran: &Ran) -> Vec<(String, String)> {
+/// Returns the variant and seed of each report.
+fn variants_and_seeds(result: &RunResult) -> Vec<(String, String)> {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let reports = ran.reports().iter();
+    let reports = result.reports().iter();
     let names = reports.map(|report| {
         (
             text(&report["run"]["variant"]),
@@ -33,10 +35,10 @@ fn ran(ran: &Ran) -> Vec<(String, String)> {
     names.collect()
 }
 
-fn replays(ran: &Ran) -> Vec<bool> {
-    let reports = ran.reports().iter();
-    let judged = |report: &Value| {
-        let properties = report["properties"].as_array().expect("a list");
+fn replays(result: &RunResult) -> Vec<bool> {
+    let reports = result.reports().iter();
+    let has_replay_check = |report: &Value| {
+        let properties = report["properties"].as_array().expect("a JSON array");
         let replay = properties
             .iter()
             .find(|p| p["kind"] == "replay-is-identical");
@@ -44,15 +46,18 @@ fn replays(ran: &Ran) -> Vec<bool> {
             .inspect(|p| assert_eq!(p["verdict"], "pass", "{p:#}"))
             .is_some()
     };
-    reports.map(judged).collect()
+    reports.map(has_replay_check).collect()
 }
 
 #[test]
-fn seeds_run_in_order_whatever_the_threads_with_a_folder_each() {
-    let place = passing();
-    let of = place.run(&["--seeds", "1..3", "--jobs", "2"]);
-    of.exits(PASSED);
-    let seeds: Vec<String> = ran(&of).into_iter().map(|(_, seed)| seed).collect();
+fn seeds_are_reported_in_order_with_a_directory_each() {
+    let project = passing();
+    let result = project.run(&["--seeds", "1..3", "--jobs", "2"]);
+    result.exits(PASSED);
+    let seeds: Vec<String> = variants_and_seeds(&result)
+        .into_iter()
+        .map(|(_, seed)| seed)
+        .collect();
     assert_eq!(seeds, ["1", "2", "3"]);
     for seed in seeds {
         for file in [
@@ -61,91 +66,100 @@ fn seeds_run_in_order_whatever_the_threads_with_a_folder_each() {
             "consoles/bad.log",
             "lan.pcapng",
         ] {
-            let path = place.path(&format!("out/seed-{seed}/{file}"));
+            let path = project.path(&format!("out/seed-{seed}/{file}"));
             assert!(path.exists(), "{}", path.display());
         }
-        of.says(&format!("seed {seed}"));
+        result.prints(&format!("seed {seed}"));
     }
-    of.says("3 runs of 1 scenario");
-    let chains: BTreeSet<&str> = of
+    result.prints("3 runs of 1 scenario");
+    let chains: BTreeSet<&str> = result
         .reports()
         .iter()
         .filter_map(|r| r["run"]["state_hash"].as_str())
         .collect();
     assert_eq!(chains.len(), 3);
-    let attached = of.reports()[1]["attachments"].to_string();
+    let attached = result.reports()[1]["attachments"].to_string();
     assert!(attached.contains("seed-2/events.jsonl"), "{attached}");
 }
 
 #[test]
 fn replay_chooses_which_runs_are_run_twice() {
-    let place = passing();
+    let project = passing();
     for (which, expected) in [
         ("none", [false, false]),
         ("first", [true, false]),
         ("all", [true, true]),
     ] {
-        let of = place.run(&["--seeds", "1..2", "--jobs", "2", "--replay", which]);
-        of.exits(PASSED);
-        assert_eq!(replays(&of), expected, "--replay {which}");
+        let result = project.run(&["--seeds", "1..2", "--jobs", "2", "--replay", which]);
+        result.exits(PASSED);
+        assert_eq!(replays(&result), expected, "--replay {which}");
     }
 }
 
 #[test]
 fn fail_fast_begins_no_more_runs_after_a_failure() {
     let more = r#"ready within="300ms"; run duration="1s""#;
-    let place = Place::new(&unjudged(&cluster("silent", "", more)));
-    let of = place.run(&["--seeds", "1..4", "--fail-fast"]);
-    of.exits(PROPERTY_FAILED).notes("3 of 4 seeds were not run");
-    let of = place.run(&["--seeds", "1..4"]);
-    of.exits(PROPERTY_FAILED);
-    assert_eq!(of.reports().len(), 4);
-    // Nothing of the scenario failed: its nodes were never there.
-    let told = ("fail".to_owned(), Some("no-hang".to_owned()));
-    assert_eq!(told_meanwhile(&place), vec![told; 4]);
+    let project = Project::new(&without_properties(&cluster("silent", "", more)));
+    let result = project.run(&["--seeds", "1..4", "--fail-fast"]);
+    result
+        .exits(PROPERTY_FAILED)
+        .has_note("3 of 4 seeds were not run");
+    let result = project.run(&["--seeds", "1..4"]);
+    result.exits(PROPERTY_FAILED);
+    assert_eq!(result.reports().len(), 4);
+    // The only failure is `no-hang`, because the nodes never became ready.
+    let entries = ("fail".to_owned(), Some("no-hang".to_owned()));
+    assert_eq!(progress_verdicts(&project), vec![entries; 4]);
 }
 
 #[test]
-fn what_another_seed_may_reach_is_no_failure_before_all_are_over() {
+fn an_unsatisfied_sometimes_fails_only_after_the_last_seed() {
     let more = r#"run duration="50ms"; properties { sometimes "pigs fly"; }"#;
-    let place = Place::new(&unjudged(&cluster("exit 0", "", more)));
-    let of = place.run(&["--seeds", "1..3", "--fail-fast"]);
-    of.exits(PROPERTY_FAILED).says("pigs fly");
-    assert_eq!(of.reports().len(), 3);
-    assert_eq!(told_meanwhile(&place), vec![("pass".to_owned(), None); 3]);
+    let project = Project::new(&without_properties(&cluster("exit 0", "", more)));
+    let result = project.run(&["--seeds", "1..3", "--fail-fast"]);
+    result.exits(PROPERTY_FAILED).prints("pigs fly");
+    assert_eq!(result.reports().len(), 3);
+    assert_eq!(
+        progress_verdicts(&project),
+        vec![("pass".to_owned(), None); 3]
+    );
 }
 
-/// What the dashboard was told of each run when it ended: the verdict, and what failed.
-fn told_meanwhile(place: &Place) -> Vec<(String, Option<String>)> {
-    let text = std::fs::read_to_string(place.path("out/progress.jsonl")).expect("it can be read");
-    let told = text.lines().skip(1).map(|line| {
-        let run: Value = serde_json::from_str(line).expect("it is JSON");
-        let verdict = run["verdict"].as_str().expect("it has one").to_owned();
+/// Returns each run's verdict and first failed property from `progress.jsonl`, which the dashboard
+/// reads.
+fn progress_verdicts(project: &Project) -> Vec<(String, Option<String>)> {
+    let text = std::fs::read_to_string(project.path("out/progress.jsonl")).expect("read the file");
+    let entries = text.lines().skip(1).map(|line| {
+        let run: Value = serde_json::from_str(line).expect("valid JSON");
+        let verdict = run["verdict"]
+            .as_str()
+            .expect("the entry has a verdict")
+            .to_owned();
         (verdict, run["trouble"][0].as_str().map(str::to_owned))
     });
-    told.collect()
+    entries.collect()
 }
 
-/// The variants that a run had, by the folders of their reports.
-fn variants_of(place: &Place, out: &str, options: &[&str]) -> BTreeSet<String> {
+/// Runs the project and returns the names of the variants' output directories.
+fn variants_of(project: &Project, out: &str, options: &[&str]) -> BTreeSet<String> {
     let options = [&["--out", out], options].concat();
-    place.run(&options).exits(PASSED);
-    let entries = std::fs::read_dir(place.path(out)).expect("it is there");
-    let names = entries.map(|entry| entry.expect("it can be listed").file_name());
+    project.run(&options).exits(PASSED);
+    let entries = std::fs::read_dir(project.path(out)).expect("the path exists");
+    let names = entries.map(|entry| entry.expect("list the directory").file_name());
     names
         .map(|name| name.to_string_lossy().into_owned())
         .collect()
 }
 
 #[test]
-fn two_partitions_are_all_and_share_nothing() {
-    let place = variants();
-    let all = variants_of(&place, "all", &[]);
+fn partitions_are_disjoint_and_cover_all_variants() {
+    let project = variants();
+    let all = variants_of(&project, "all", &[]);
     assert_eq!(all.len(), 4);
     let mut parts = Vec::new();
     for part in ["hash:1/2", "hash:2/2"] {
         let out = part.replace(['/', ':'], "-");
-        // A part of four may be empty, or be one, which has no folder of its own.
+        // A partition may be empty, or have a single variant, which gets no subdirectory.
         let options = [
             "--out",
             &out,
@@ -154,13 +168,13 @@ fn two_partitions_are_all_and_share_nothing() {
             "--partition",
             part,
         ];
-        let of = place.run(&options);
+        let result = project.run(&options);
         assert!(
-            of.code == PASSED || of.code == NOTHING_SELECTED,
+            result.code == PASSED || result.code == NOTHING_SELECTED,
             "{}",
-            of.stderr
+            result.stderr
         );
-        let json = std::fs::read(place.path(&format!("{out}.json"))).unwrap_or_default();
+        let json = std::fs::read(project.path(&format!("{out}.json"))).unwrap_or_default();
         let document: Value = serde_json::from_slice(&json).unwrap_or_default();
         for report in document["reports"].as_array().into_iter().flatten() {
             parts.push(
@@ -176,62 +190,65 @@ fn two_partitions_are_all_and_share_nothing() {
 }
 
 #[test]
-fn a_filter_chooses_and_one_that_chooses_nothing_says_so() {
-    let place = variants();
-    let of = place.run(&["-E", "scenario(2%)"]);
-    of.exits(PASSED);
-    assert!(ran(&of)[0].0.contains("2%"), "{:?}", ran(&of));
-    assert_eq!(of.reports().len(), 1);
-    let of = place.run(&["-E", "scenario(nothing-like-this)"]);
-    of.exits(NOTHING_SELECTED).says("nothing is selected");
-    assert!(of.document.is_null() || of.reports().len() == 1);
+fn a_filter_selects_variants_and_an_empty_selection_is_reported() {
+    let project = variants();
+    let result = project.run(&["-E", "scenario(2%)"]);
+    result.exits(PASSED);
+    assert!(
+        variants_and_seeds(&result)[0].0.contains("2%"),
+        "{:?}",
+        variants_and_seeds(&result)
+    );
+    assert_eq!(result.reports().len(), 1);
+    let result = project.run(&["-E", "scenario(nothing-like-this)"]);
+    result.exits(NOTHING_SELECTED).prints("nothing is selected");
+    assert!(result.document.is_null() || result.reports().len() == 1);
 }
 
 #[test]
-fn a_folder_is_run_file_by_file_with_a_folder_of_reports_each() {
-    let place = passing();
-    let text = std::fs::read_to_string(place.path("test.kdl")).expect("it is there");
-    let all = place.path("all");
-    std::fs::create_dir(&all).expect("it can be made");
-    let (head, tail) = text.split_once("kernel \"tiny\"").expect("it has a kernel");
+fn each_scenario_of_a_directory_gets_its_own_output_directory() {
+    let project = passing();
+    let text = std::fs::read_to_string(project.path("test.kdl")).expect("the path exists");
+    let all = project.path("all");
+    std::fs::create_dir(&all).expect("create a directory");
+    let (head, tail) = text
+        .split_once("kernel \"tiny\"")
+        .expect("the scenario names a kernel");
     let base = "scenario schema=1 { kernel \"tiny\"; }\n";
     for (name, text) in [
         ("b.kdl", text.clone()),
         ("a.kdl", format!("{head}include \"base.kdl\"{tail}")),
         ("base.kdl", base.to_owned()),
     ] {
-        std::fs::write(all.join(name), text).expect("it can be written");
+        std::fs::write(all.join(name), text).expect("write the file");
     }
     let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_chaosrun"));
-    command.current_dir(place.path("."));
+    command.current_dir(project.path("."));
     command.args(["all", "--jobs", "1", "--replay", "none", "--out", "out"]);
-    let of = place.ran(&mut command);
-    of.exits(PASSED);
-    let folders: BTreeSet<String> = std::fs::read_dir(place.path("out"))
-        .expect("it is there")
-        .map(|entry| entry.expect("it can be listed").file_name())
+    let result = project.execute(&mut command);
+    result.exits(PASSED);
+    let dirs: BTreeSet<String> = std::fs::read_dir(project.path("out"))
+        .expect("the path exists")
+        .map(|entry| entry.expect("list the directory").file_name())
         .map(|name| name.to_string_lossy().into_owned())
         .collect();
-    assert_eq!(folders, ["test", "test-2"].map(str::to_owned).into());
-    for folder in folders {
-        let report = std::fs::read(place.path(&format!("out/{folder}/report.json")));
-        let report: Value = serde_json::from_slice(&report.expect("it is there")).expect("JSON");
-        assert_eq!(
-            report["reports"].as_array().map(Vec::len),
-            Some(1),
-            "{folder}"
-        );
+    assert_eq!(dirs, ["test", "test-2"].map(str::to_owned).into());
+    for dir in dirs {
+        let report = std::fs::read(project.path(&format!("out/{dir}/report.json")));
+        let report: Value =
+            serde_json::from_slice(&report.expect("the path exists")).expect("JSON");
+        assert_eq!(report["reports"].as_array().map(Vec::len), Some(1), "{dir}");
     }
 }
 
 #[test]
-fn verify_takes_what_is_selected() {
-    let place = variants();
+fn verify_honors_filters() {
+    let project = variants();
     let verify = |only: &str| {
         let args = ["verify", "test.kdl", "-n", "2", "-E", only];
-        let output = chaosrun(&place.path(""), &args);
-        let said = String::from_utf8_lossy(&output.stdout).into_owned();
-        (output.status.code(), said.matches(" run 2: ").count())
+        let output = chaosrun(&project.path(""), &args);
+        let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
+        (output.status.code(), stdout.matches(" run 2: ").count())
     };
     assert_eq!(verify("scenario(~loss)"), (PASSED, 4));
     assert_eq!(verify("scenario(~2%)"), (PASSED, 1));

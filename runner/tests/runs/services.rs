@@ -1,14 +1,14 @@
-//! Programs that know nothing of chaosrun: what nodes tell them, how they are found to be ready, and how
-//! scripts and other SDKs are heard.
+//! Unmodified programs as services: their configuration, readiness, files and packages, and reports
+//! from scripts and other SDKs.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
-use crate::program::{PASSED, PROPERTY_FAILED, Place};
+use crate::harness::{PASSED, PROPERTY_FAILED, Project};
 
-/// A node's script, which knows who it is and tells by every way that there is. `done` is what makes it
-/// ready.
+/// A script that checks its node's settings and uses every reporting channel. Creating `done` makes
+/// it ready.
 const SCRIPT: &str = r#"#!/bin/sh
 chaosrun-guest always "the user is the scenario's" test "$(whoami)" = worker
 chaosrun-guest always "the directory is its own" touch here
@@ -30,8 +30,8 @@ echo '{"last-words":{"n":1}}' > "$ANTITHESIS_SDK_LOCAL_OUTPUT"
 exec sleep 1000
 "#;
 
-fn place(read: &str) -> Place {
-    let place = Place::new(&format!(
+fn script_project(read: &str) -> Project {
+    let project = Project::new(&format!(
         r#"scenario "test" schema=1 {{
     kernel "tiny"
     guest "script" {{
@@ -60,16 +60,16 @@ fn place(read: &str) -> Place {
     run duration="1s"
 }}"#
     ));
-    fs::write(place.path("run.sh"), SCRIPT).unwrap();
-    place
+    fs::write(project.path("run.sh"), SCRIPT).unwrap();
+    project
 }
 
 #[test]
-fn scripts_know_their_node_and_are_heard() {
-    let place = place("3");
-    let done = place.run(&["--seed", "1"]);
-    assert_eq!(done.code, PASSED, "{done:?}");
-    let text = done.document.to_string();
+fn scripts_see_their_node_settings_and_their_reports_arrive() {
+    let project = script_project("3");
+    let result = project.run(&["--seed", "1"]);
+    assert_eq!(result.code, PASSED, "{result:?}");
+    let text = result.document.to_string();
     for name in [
         "the user is the scenario's",
         "the directory is its own",
@@ -83,20 +83,24 @@ fn scripts_know_their_node_and_are_heard() {
     ] {
         assert!(text.contains(name), "{name}: {text}");
     }
-    let events = fs::read_to_string(place.path("out/events.jsonl")).unwrap();
+    let events = fs::read_to_string(project.path("out/events.jsonl")).unwrap();
     assert!(events.contains("last-words"), "{events}");
 }
 
 #[test]
-fn a_history_that_a_script_tells_is_judged() {
-    let done = place("1").run(&["--seed", "1"]);
-    assert_eq!(done.code, PROPERTY_FAILED, "{done:?}");
-    assert!(done.stdout.contains("linearizable: register"), "{done:?}");
+fn a_history_that_a_script_records_is_checked() {
+    let result = script_project("1").run(&["--seed", "1"]);
+    assert_eq!(result.code, PROPERTY_FAILED, "{result:?}");
+    assert!(
+        result.stdout.contains("linearizable: register"),
+        "{result:?}"
+    );
 }
 
-/// A node whose guest has busybox and these keys, and what else the scenario says.
-fn app(guest: &str, rest: &str) -> Place {
-    Place::new(&format!(
+/// Returns a project with one busybox guest. `guest` adds keys to the guest, and `rest` to the
+/// scenario.
+fn app(guest: &str, rest: &str) -> Project {
+    Project::new(&format!(
         r#"scenario "test" schema=1 {{
     kernel "tiny"
     guest "app" {{
@@ -110,8 +114,8 @@ fn app(guest: &str, rest: &str) -> Place {
 }
 
 #[test]
-fn a_directory_is_added_with_all_that_is_in_it() {
-    let place = app(
+fn a_directory_is_added_recursively() {
+    let project = app(
         r#"file "/srv/app" from="app"; command "/srv/app/bin/run.sh""#,
         r#"ready console="the app has its data" within="10s"; run duration="100ms""#,
     );
@@ -120,54 +124,54 @@ fn a_directory_is_added_with_all_that_is_in_it() {
         ("bin/run.sh", script, 0o755),
         ("share/text", "the app has its data\n", 0o644),
     ] {
-        let path = place.path("app").join(name);
+        let path = project.path("app").join(name);
         fs::create_dir_all(path.parent().unwrap()).unwrap();
         fs::write(&path, text).unwrap();
         fs::set_permissions(&path, fs::Permissions::from_mode(mode)).unwrap();
     }
-    place.run(&["--seed", "1"]).exits(PASSED);
+    project.run(&["--seed", "1"]).exits(PASSED);
 }
 
-/// The one is a program, at a place to which a link leads; the other is a directory.
+/// One command builds a program at a path behind a symlink; the other builds a directory.
 #[test]
-fn files_are_made_by_commands_of_the_host() {
-    let place = app(
+fn build_commands_produce_guest_files() {
+    let project = app(
         r##"file "/bin/app" from="word" \
             build="(echo '#!/bin/sh'; echo cat /srv/$(cat word)/text) > $OUT; chmod +x $OUT"
         file "/srv" build="mkdir -p $OUT/here; echo made by a command > $OUT/here/text"
         command "app""##,
         r#"ready console="made by a command" within="10s"; run duration="100ms""#,
     );
-    fs::write(place.path("word"), "here\n").unwrap();
-    place.run(&["--seed", "1"]).exits(PASSED);
-    // The folder of the scenario is where the reports come, too.
+    fs::write(project.path("word"), "here\n").unwrap();
+    project.run(&["--seed", "1"]).exits(PASSED);
+    // `from` may be the scenario's own directory, which also receives the reports.
     let whole =
         r#"file "/all" from="." build="ls > $OUT"; command "sh" "-c" "cat /all; exec sleep 9""#;
     let all = app(whole, r#"ready console="test.kdl"; run duration="100ms""#);
     all.run(&["--seed", "1"]).exits(PASSED);
-    fs::write(place.path("word"), "there\n").unwrap();
-    let other = place.run(&["--seed", "1"]);
+    fs::write(project.path("word"), "there\n").unwrap();
+    let other = project.run(&["--seed", "1"]);
     other.exits(PROPERTY_FAILED);
     assert!(other.stdout.contains("/srv/there/text"), "{other:?}");
 }
 
 #[test]
-fn a_scenario_makes_single_choices_whatever_the_seed() {
-    let place = app(
+fn decide_fixes_one_random_number_for_every_seed() {
+    let project = app(
         r#"command "sh" "-c" \
             "chaosrun-guest ready; for n in 1 2 3; do chaosrun-guest random 1000000; done; exec sleep 9""#,
         r#"run duration="1s" { decide "a/sdk/" number=1 value=4611686018427387904; }"#,
     );
     let drawn = |seed: &str| -> Vec<String> {
-        place.run(&["--seed", seed]).exits(PASSED);
-        let console = fs::read_to_string(place.path("out/consoles/a.log")).unwrap();
+        project.run(&["--seed", seed]).exits(PASSED);
+        let console = fs::read_to_string(project.path("out/consoles/a.log")).unwrap();
         let lines = console.lines().map(str::trim);
         let numbers = lines.filter(|line| line.parse::<u32>().is_ok());
         numbers.map(str::to_owned).collect()
     };
     let (one, other) = (drawn("1"), drawn("2"));
     assert_eq!((one.len(), other.len()), (3, 3));
-    // A quarter of what 64 bits can be.
+    // The value is 2^62, a quarter of the 64-bit range.
     assert_eq!((&*one[1], &*other[1]), ("250000", "250000"));
     assert!(
         one[0] != other[0] && one[2] != other[2],
@@ -177,7 +181,7 @@ fn a_scenario_makes_single_choices_whatever_the_seed() {
 
 #[test]
 fn a_service_that_ends_by_itself_fails() {
-    let place = Place::new(
+    let project = Project::new(
         r#"scenario "test" schema=1 {
     kernel "tiny"
     guest "server" {
@@ -190,12 +194,15 @@ fn a_service_that_ends_by_itself_fails() {
     run duration="1s"
 }"#,
     );
-    let done = place.run(&["--seed", "1"]);
-    assert_eq!(done.code, PROPERTY_FAILED, "{done:?}");
-    assert!(done.stdout.contains("ended with exit code 3"), "{done:?}");
+    let result = project.run(&["--seed", "1"]);
+    assert_eq!(result.code, PROPERTY_FAILED, "{result:?}");
+    assert!(
+        result.stdout.contains("ended with exit code 3"),
+        "{result:?}"
+    );
 }
 
-/// Sums that a compiler makes AVX2 and FMA instructions of.
+/// A C program that gcc vectorizes with AVX2 and FMA.
 const VECTORS: &str = r#"
 #include <stdio.h>
 static float a[1024], b[1024]; static unsigned char s[4096];
@@ -213,8 +220,8 @@ int main(void) {
 "#;
 
 #[test]
-fn programs_for_x86_64_v3_compute_what_they_compute_here() {
-    if !crate::processors::host_is_v3() {
+fn programs_for_x86_64_v3_compute_the_same_as_on_the_host() {
+    if !crate::cpu_models::host_is_v3() {
         return;
     }
     let scenario = |level: &str| {
@@ -228,31 +235,34 @@ fn programs_for_x86_64_v3_compute_what_they_compute_here() {
 }}"#
         )
     };
-    let place = Place::new(&scenario("v3"));
-    fs::write(place.path("vectors.c"), VECTORS).unwrap();
+    let project = Project::new(&scenario("v3"));
+    fs::write(project.path("vectors.c"), VECTORS).unwrap();
     let built = Command::new("gcc")
         .args(["-O3", "-march=x86-64-v3", "-ffast-math", "-static", "-o"])
-        .args([place.path("vectors"), place.path("vectors.c")])
+        .args([project.path("vectors"), project.path("vectors.c")])
         .status();
     assert!(built.unwrap().success());
-    let here = Command::new(place.path("vectors")).output().unwrap().stdout;
+    let here = Command::new(project.path("vectors"))
+        .output()
+        .unwrap()
+        .stdout;
     let here = String::from_utf8(here).unwrap();
-    let done = place.run(&["--seed", "1"]);
-    assert_eq!(done.code, PASSED, "{done:?}");
-    let console = fs::read_to_string(place.path("out/consoles/a.log")).unwrap();
+    let result = project.run(&["--seed", "1"]);
+    assert_eq!(result.code, PASSED, "{result:?}");
+    let console = fs::read_to_string(project.path("out/consoles/a.log")).unwrap();
     assert!(console.contains(here.trim()), "{console} {here}");
 
-    let place_2 = Place::new(&scenario("v2"));
-    fs::copy(place.path("vectors"), place_2.path("vectors")).unwrap();
-    let done = place_2.run(&["--seed", "1"]);
-    assert_eq!(done.code, PROPERTY_FAILED, "{done:?}");
-    assert!(done.stdout.contains("signal"), "{done:?}");
+    let v2_project = Project::new(&scenario("v2"));
+    fs::copy(project.path("vectors"), v2_project.path("vectors")).unwrap();
+    let result = v2_project.run(&["--seed", "1"]);
+    assert_eq!(result.code, PROPERTY_FAILED, "{result:?}");
+    assert!(result.stdout.contains("signal"), "{result:?}");
 }
 
 #[test]
 fn a_large_directory_takes_no_memory() {
     const BYTES: usize = 160 << 20;
-    let place = Place::new(
+    let project = Project::new(
         r#"scenario "test" schema=1 {
     guest "reads" {
         packages "busybox"
@@ -265,16 +275,16 @@ fn a_large_directory_takes_no_memory() {
     run duration="100ms"
 }"#,
     );
-    fs::create_dir(place.path("data")).unwrap();
-    fs::write(place.path("data/large"), vec![b'x'; BYTES]).unwrap();
-    place.run(&["--replay", "none"]).exits(PASSED);
-    let console = fs::read_to_string(place.path("out/consoles/a.log")).unwrap();
+    fs::create_dir(project.path("data")).unwrap();
+    fs::write(project.path("data/large"), vec![b'x'; BYTES]).unwrap();
+    project.run(&["--replay", "none"]).exits(PASSED);
+    let console = fs::read_to_string(project.path("out/consoles/a.log")).unwrap();
     assert!(console.contains("added to it167772160"), "{console}");
 }
 
 #[test]
 fn a_large_program_takes_no_memory() {
-    let place = Place::new(
+    let project = Project::new(
         r#"scenario "test" schema=1 {
     guest "large" binary="large" { file "/copy" from="large"; }
     node "a" { guest "large"; memory "128MiB"; }
@@ -294,19 +304,20 @@ int main(int n, char **words) {
     pause();
 }
 "#;
-    fs::write(place.path("large.c"), source).unwrap();
+    fs::write(project.path("large.c"), source).unwrap();
     let mut compiler = Command::new("cc");
-    compiler.args(["-static", "-o"]).arg(place.path("large"));
-    let compiled = compiler.arg(place.path("large.c")).status().unwrap();
+    compiler.args(["-static", "-o"]).arg(project.path("large"));
+    let compiled = compiler.arg(project.path("large.c")).status().unwrap();
     assert!(compiled.success());
-    let program = fs::File::options().write(true).open(place.path("large"));
+    let program = fs::File::options().write(true).open(project.path("large"));
     program.unwrap().set_len(128 << 20).unwrap();
-    place.run(&["--replay", "none"]).exits(PASSED);
+    project.run(&["--replay", "none"]).exits(PASSED);
 }
 
-/// A node whose programs are units of systemd, these and one that tells what it finds.
-fn with_systemd(units: &str) -> Place {
-    let place = Place::new(&format!(
+/// Returns a project whose node runs `units` under systemd. It also installs `tell.service`, which
+/// checks its environment and redis.
+fn with_systemd(units: &str) -> Project {
+    let project = Project::new(&format!(
         r#"scenario "test" schema=1 {{
     guest "units" {{
         packages "systemd" "redis-server"
@@ -326,7 +337,7 @@ fn with_systemd(units: &str) -> Place {
 }}"#
     ));
     let unit = "[Unit]\nAfter=redis-server.service\n[Service]\nExecStart=/tell.sh\n";
-    fs::write(place.path("tell.service"), unit).unwrap();
+    fs::write(project.path("tell.service"), unit).unwrap();
     let script = r#"#!/bin/sh
 chaosrun-guest always "the environment is the guest's" test "$GREETING" = '50% of "you"'
 chaosrun-guest always "redis answers" redis-cli set x 1
@@ -337,34 +348,35 @@ while sleep 0.2; do
     chaosrun-guest publish told $n
 done
 "#;
-    fs::write(place.path("tell.sh"), script).unwrap();
-    place
+    fs::write(project.path("tell.sh"), script).unwrap();
+    project
 }
 
 #[test]
-fn units_of_systemd_run_under_faults_and_are_heard() {
-    let place = with_systemd(r#""redis-server" "tell""#);
-    let done = place.run(&[]);
-    done.exits(PASSED);
-    done.judges("redis answers", "pass");
-    let console = done.file("consoles/n.log");
-    let told = String::from_utf8_lossy(&console)
+fn systemd_units_run_under_faults_and_their_reports_arrive() {
+    let project = with_systemd(r#""redis-server" "tell""#);
+    let result = project.run(&[]);
+    result.exits(PASSED);
+    result.has_verdict("redis answers", "pass");
+    let console = result.file("consoles/n.log");
+    let count = String::from_utf8_lossy(&console)
         .matches("I am told")
         .count();
-    assert_eq!(told, 3, "once in each life of systemd");
+    assert_eq!(count, 3, "expected one line per start of systemd");
 }
 
 #[test]
-fn a_unit_that_is_not_there_fails_the_run() {
-    let place = with_systemd(r#""redis""#);
-    let done = place.run(&[]);
-    done.exits(PROPERTY_FAILED)
-        .says("there is no unit redis.service");
+fn a_missing_unit_fails_the_run() {
+    let project = with_systemd(r#""redis""#);
+    let result = project.run(&[]);
+    result
+        .exits(PROPERTY_FAILED)
+        .prints("there is no unit redis.service");
 }
 
 #[test]
 fn guests_of_packages_share_a_node() {
-    let place = Place::new(
+    let project = Project::new(
         r#"scenario "test" schema=1 {
     kernel "tiny"
     guest "sum" { packages "bc"; command "sh" "-c" "echo 6*7 | bc && chaosrun-guest ready"; }
@@ -374,15 +386,15 @@ fn guests_of_packages_share_a_node() {
     run duration="1s"
 }"#,
     );
-    let done = place.run(&["--seed", "1"]);
-    assert_eq!(done.code, PASSED, "{done:?}");
-    let console = fs::read_to_string(place.path("out/consoles/a.log")).unwrap();
+    let result = project.run(&["--seed", "1"]);
+    assert_eq!(result.code, PASSED, "{result:?}");
+    let console = fs::read_to_string(project.path("out/consoles/a.log")).unwrap();
     assert!(console.contains("word: Hello, world!"), "{console}");
 }
 
 #[test]
-fn other_file_systems_are_made_by_nodes_and_outlive_them() {
-    let place = Place::new(
+fn xfs_and_btrfs_are_formatted_by_the_node_and_survive_a_power_loss() {
+    let project = Project::new(
         r#"scenario "test" schema=1 {
     guest "writer" {
         packages "busybox"
@@ -400,21 +412,21 @@ fn other_file_systems_are_made_by_nodes_and_outlive_them() {
     run duration="12s"
 }"#,
     );
-    let done = place.run(&["--seed", "1"]);
-    assert_eq!(done.code, PASSED, "{done:?}");
-    let console = fs::read_to_string(place.path("out/consoles/a.log")).unwrap();
+    let result = project.run(&["--seed", "1"]);
+    assert_eq!(result.code, PASSED, "{result:?}");
+    let console = fs::read_to_string(project.path("out/consoles/a.log")).unwrap();
     let count = |text: &str| console.matches(text).count();
     assert_eq!(
         (count(" /x xfs "), count(" /b btrfs ")),
         (2, 2),
         "{console}"
     );
-    // There was nothing before the power loss.
+    // Only the first boot finds the files missing.
     assert_eq!((count("No such file"), count("kept")), (2, 2), "{console}");
 }
 
 #[test]
-fn programs_tell_as_to_systemd_that_they_are_ready() {
+fn sd_notify_makes_a_program_ready() {
     let redis = |args: &str| {
         let guest = format!(
             r#"guest "redis" {{
@@ -426,33 +438,34 @@ fn programs_tell_as_to_systemd_that_they_are_ready() {
         let rest = r#"node "a" { guest "redis"; memory "128MiB"; }
     ready within="3s"
     run duration="100ms""#;
-        Place::new(&format!(
+        Project::new(&format!(
             "scenario \"test\" schema=1 {{\n    kernel \"tiny\"\n    {guest}\n    {rest}\n}}"
         ))
         .run(&["--seed", "1"])
     };
     redis(r#""--supervised" "systemd""#).exits(PASSED);
-    redis("").exits(PROPERTY_FAILED).says("not ready");
+    redis("").exits(PROPERTY_FAILED).prints("not ready");
 }
 
 #[test]
-fn what_an_exception_says_is_shown_and_not_only_its_calls() {
+fn an_exception_message_is_shown_instead_of_the_end_of_its_stack_trace() {
     let script =
         "echo Exception: no room; for n in $(seq 30); do echo; echo \"  at call $n\"; done; exit 1";
-    let place = app(
+    let project = app(
         &format!(r##"command "sh" "-c" #"{script}"#; ready port=80"##),
         r#"run duration="1s""#,
     );
-    let done = place.run(&[]);
-    done.exits(PROPERTY_FAILED)
-        .says("Exception: no room")
-        .says("at call 1\n");
-    assert!(!done.stdout.contains("at call 2"), "{done:?}");
+    let result = project.run(&[]);
+    result
+        .exits(PROPERTY_FAILED)
+        .prints("Exception: no room")
+        .prints("at call 1\n");
+    assert!(!result.stdout.contains("at call 2"), "{result:?}");
 }
 
 #[test]
-fn what_an_exception_says_is_shown_where_programs_share_a_console() {
-    let place = Place::new(
+fn an_exception_message_is_shown_when_programs_share_a_console() {
+    let project = Project::new(
         r#"scenario "test" schema=1 {
     kernel "tiny"
     guest "server" {
@@ -465,47 +478,48 @@ fn what_an_exception_says_is_shown_where_programs_share_a_console() {
     ready within="2s"
 }"#,
     );
-    let done = place.run(&[]);
-    done.exits(PROPERTY_FAILED)
-        .says("server: Panic: no room")
-        .says("at call 1\n");
-    assert!(!done.stdout.contains("at call 2\n"), "{done:?}");
+    let result = project.run(&[]);
+    result
+        .exits(PROPERTY_FAILED)
+        .prints("server: Panic: no room")
+        .prints("at call 1\n");
+    assert!(!result.stdout.contains("at call 2\n"), "{result:?}");
 }
 
 #[test]
-fn who_makes_a_file_makes_no_difference_to_its_permissions() {
-    let place = app(
+fn the_hosts_umask_does_not_affect_built_guest_files() {
+    let project = app(
         r##"file "/srv" from="new" build="mkdir -p $OUT/here; cp new $OUT/here/text"
         command "sh" "-c" "stat -c '%a %n' /srv/here /srv/here/text; exec sleep 9""##,
         r#"ready console="644 /srv/here/text" within="10s"; run duration="100ms""#,
     );
-    // It must not have been made by an earlier test.
-    let new = place.path(".").display().to_string();
-    fs::write(place.path("new"), new).unwrap();
-    let ran = place.ran(&mut place.limited("umask 077", &["--seed", "1"]));
-    ran.exits(PASSED);
-    let console = fs::read_to_string(place.path("out/consoles/a.log")).unwrap();
+    // Make the input unique, so that the build is not cached from an earlier test run.
+    let new = project.path(".").display().to_string();
+    fs::write(project.path("new"), new).unwrap();
+    let result = project.execute(&mut project.limited("umask 077", &["--seed", "1"]));
+    result.exits(PASSED);
+    let console = fs::read_to_string(project.path("out/consoles/a.log")).unwrap();
     assert!(console.contains("755 /srv/here"), "{console}");
-    // What the user gets is the user's alone.
-    let report = fs::metadata(place.path("out/report.json")).unwrap();
+    // The umask still applies to the reports.
+    let report = fs::metadata(project.path("out/report.json")).unwrap();
     assert_eq!(report.permissions().mode() & 0o777, 0o600);
 }
 
 #[test]
-fn what_every_debian_system_has_is_there() {
-    let look =
+fn guests_have_a_locale_a_linker_cache_and_a_passwd_file() {
+    let check =
         "test $(locale charmap) = UTF-8 && ldconfig -p | grep -q libc.so.6 && getent passwd root";
-    let place = app(
-        &format!(r#"command "sh" "-c" "{look} && exec sleep 9"; env LANG="C.UTF-8""#),
+    let project = app(
+        &format!(r#"command "sh" "-c" "{check} && exec sleep 9"; env LANG="C.UTF-8""#),
         r#"ready console="root:x:0:0" within="10s"; run duration="100ms""#,
     );
-    place.run(&["--seed", "1"]).exits(PASSED);
+    project.run(&["--seed", "1"]).exits(PASSED);
 }
 
 #[test]
 fn names_are_served_to_programs_that_read_no_hosts_file() {
     let asks = |resolv: &str| {
-        let place = Place::new(&format!(
+        let project = Project::new(&format!(
             r#"scenario "test" schema=1 {{
     kernel "tiny"
     guest "asker" {{
@@ -519,38 +533,38 @@ fn names_are_served_to_programs_that_read_no_hosts_file() {
     run duration="100ms"
 }}"#
         ));
-        place.run(&["--seed", "1"]).exits(PASSED);
-        let console = fs::read_to_string(place.path("out/consoles/a.log")).unwrap();
+        project.run(&["--seed", "1"]).exits(PASSED);
+        let console = fs::read_to_string(project.path("out/consoles/a.log")).unwrap();
         let lines = console.lines().filter(|line| !line.starts_with('['));
         let words = lines.flat_map(str::split_whitespace);
         words.collect::<Vec<_>>().join(" ")
     };
     assert_eq!(asks(""), "1 10.1.0.2 b none 10.1.0.2 b");
-    // Who has servers of his own keeps them, and the port.
+    // A guest with its own resolv.conf keeps it, and port 53 stays free.
     let own = asks(r#"file "/etc/resolv.conf" content="nameserver 127.0.0.1""#);
     assert_eq!(own, "0 none none none");
 }
 
 #[test]
-fn a_node_that_never_idles_is_told_to_be_slower() {
+fn a_node_that_never_idles_gets_a_hint_about_speed() {
     let run = |command: &str| {
-        let place = app(
+        let project = app(
             &format!(r#"command "sh" "-c" "chaosrun-guest ready; {command}""#),
             r#"run duration="5s""#,
         );
-        place.run(&["--seed", "1", "--replay", "none"])
+        project.run(&["--seed", "1", "--replay", "none"])
     };
-    let hint = "a was hardly ever idle";
+    let hint = "a was almost never idle";
     let busy = run("while :; do :; done");
-    busy.exits(PASSED).says(hint).says("`speed 200`");
+    busy.exits(PASSED).prints(hint).prints("`speed 200`");
     let idle = run("exec sleep 100");
     assert!(!idle.exits(PASSED).stdout.contains(hint), "{idle:?}");
 }
 
 #[test]
-fn packages_that_are_not_there_are_shown_in_the_scenario() {
-    let place = |packages: &str| {
-        Place::new(&format!(
+fn missing_packages_are_reported_at_their_source_location() {
+    let project = |packages: &str| {
+        Project::new(&format!(
             r#"scenario "test" schema=1 {{
     guest "redis-servr" {{ packages {packages}; command "sh"; }}
     node "a" {{ guest "redis-servr"; }}
@@ -558,36 +572,38 @@ fn packages_that_are_not_there_are_shown_in_the_scenario() {
         ))
         .run(&[])
     };
-    place(r#""busybox" "redis-servr""#)
+    project(r#""busybox" "redis-servr""#)
         .exits(Some(69))
-        .says("did you mean `redis-server`?")
-        .says("not there");
-    place(r#""hello=0.1""#)
+        .prints("did you mean `redis-server`?")
+        .prints("package not found");
+    project(r#""hello=0.1""#)
         .exits(Some(69))
-        .says("there is no version `0.1` of `hello`; there are ")
-        .says("not there");
+        .prints("there is no version `0.1` of `hello`; there are ")
+        .prints("package not found");
 }
 
 #[test]
-fn a_service_that_goes_into_the_background_is_told_to_stay() {
-    let place = app(
+fn a_service_that_daemonizes_gets_a_hint() {
+    let project = app(
         r#"command "sh" "-c" "sleep 100 &"; ready port=80"#,
         r#"ready within="3s"; run duration="100ms""#,
     );
-    let ran = place.run(&["--seed", "1", "--replay", "none"]);
-    ran.exits(PROPERTY_FAILED)
-        .says("app on a ended with exit code 0 and left others behind: it has to stay");
+    let result = project.run(&["--seed", "1", "--replay", "none"]);
+    result
+        .exits(PROPERTY_FAILED)
+        .prints("app on a ended with exit code 0 and left background processes: run it");
 }
 
 #[test]
-fn a_program_that_only_ends_is_not_ready_unless_the_scenario_says_so() {
+fn a_program_that_just_exits_is_not_ready_unless_the_scenario_says_so() {
     let command = r#"command "sh" "-c" "echo hello""#;
-    let place = app(command, r#"run duration="100ms""#);
-    let ran = place.run(&["--seed", "1", "--replay", "none"]);
-    ran.exits(PROPERTY_FAILED)
-        .says("if app has nothing else to do, `ready after=\"0s\"` says");
-    let place = app(command, r#"ready after="0s"; run duration="100ms""#);
-    place
+    let project = app(command, r#"run duration="100ms""#);
+    let result = project.run(&["--seed", "1", "--replay", "none"]);
+    result
+        .exits(PROPERTY_FAILED)
+        .prints("if app is meant to exit, use `ready after=\"0s\"`");
+    let project = app(command, r#"ready after="0s"; run duration="100ms""#);
+    project
         .run(&["--seed", "1", "--replay", "none"])
         .exits(PASSED);
 }
@@ -595,7 +611,7 @@ fn a_program_that_only_ends_is_not_ready_unless_the_scenario_says_so() {
 #[test]
 fn files_of_images_can_be_put_into_zip_archives() {
     for root in ["memory", "disk"] {
-        let place = Place::new(&format!(
+        let project = Project::new(&format!(
             r#"scenario "test" schema=1 {{
     guest "app" {{
         packages "busybox"
@@ -607,7 +623,7 @@ fn files_of_images_can_be_put_into_zip_archives() {
     run duration="100ms"
 }}"#
         ));
-        place
+        project
             .run(&["--seed", "1", "--replay", "none"])
             .exits(PASSED);
     }
@@ -615,7 +631,7 @@ fn files_of_images_can_be_put_into_zip_archives() {
 
 #[test]
 fn python_finds_its_modules_compiled() {
-    let place = Place::new(
+    let project = Project::new(
         r#"scenario "test" schema=1 {
     guest "app" {
         packages "python3"
@@ -626,7 +642,7 @@ fn python_finds_its_modules_compiled() {
     run duration="100ms"
 }"#,
     );
-    place
+    project
         .run(&["--seed", "1", "--replay", "none"])
         .exits(PASSED);
 }

@@ -1,185 +1,210 @@
-//! Ctrl-C and its kin, at each stage: a word about it, and what ran so far is reported as a part.
+//! SIGINT and SIGTERM at each stage of a command: chaosrun acknowledges the signal and writes a
+//! partial report.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
 use std::thread::sleep;
 use std::time::Duration;
 
-use crate::exploring::{chaosrun, forgetful};
-use crate::host::{folder_of, of_package};
-use crate::program::{INCONCLUSIVE, PASSED, PROPERTY_FAILED, Place, Ran, cluster, judged};
-use crate::recordings::said;
+use crate::exploring::{chaosrun, lossy_store};
+use crate::harness::{
+    INCONCLUSIVE, PASSED, PROPERTY_FAILED, Project, RunResult, cluster, with_properties,
+};
+use crate::host::{crate_dir, crate_scenario};
+use crate::recordings::output_text;
 
-/// Reads stderr until a line has this in it, and goes on reading it elsewhere.
+/// Reads stderr until a line contains `text`, and returns what it read. A thread drains the rest.
 pub fn wait_for(child: &mut Child, text: &str) -> String {
-    let stderr = child.stderr.take().expect("it is piped");
+    let stderr = child.stderr.take().expect("the stream is piped");
     let mut lines = BufReader::new(stderr).lines();
-    let mut said = String::new();
+    let mut output_so_far = String::new();
     for line in &mut lines {
-        let line = line.expect("it is text");
-        said += &(line.clone() + "\n");
+        let line = line.expect("the text is UTF-8");
+        output_so_far += &(line.clone() + "\n");
         if line.contains(text) {
-            // Nobody may find its stderr closed because of this test.
+            // Keep the pipe open, so that the child's later writes do not fail.
             std::thread::spawn(move || lines.count());
-            return said;
+            return output_so_far;
         }
     }
-    panic!("no `{text}` in:\n{said}");
+    panic!("no `{text}` in:\n{output_so_far}");
 }
 
 fn signal(child: &Child, name: &str) {
     let mut kill = Command::new("sh");
     kill.args(["-c", "kill -s \"$0\" \"$1\"", name, &child.id().to_string()]);
-    assert!(kill.status().expect("there is `kill`").success());
+    assert!(kill.status().expect("run `kill`").success());
 }
 
-/// Runs a scenario, and does something to the process as soon as its stderr has a text.
-fn while_it_runs(place: &Place, options: &[&str], text: &str, act: impl FnOnce(&Child)) -> Ran {
-    let mut command = place.command(options);
-    let log = place.path("stderr.txt");
-    let file = std::fs::File::create(&log).expect("it can be made");
+/// Runs a scenario, and calls `act` on the process as soon as its stderr contains `text`.
+fn while_it_runs(
+    project: &Project,
+    options: &[&str],
+    text: &str,
+    act: impl FnOnce(&Child),
+) -> RunResult {
+    let mut command = project.command(options);
+    let log = project.path("stderr.txt");
+    let file = std::fs::File::create(&log).expect("create the file");
     command.stdout(Stdio::piped()).stderr(file);
-    let child = command.spawn().expect("it can be started");
-    let said = || std::fs::read_to_string(&log).unwrap_or_default();
-    let comes = within(PATIENCE, || said().contains(text));
-    assert!(comes, "no `{text}` in:\n{}", said());
+    let child = command.spawn().expect("start the command");
+    let output_so_far = || std::fs::read_to_string(&log).unwrap_or_default();
+    let comes = within(TIMEOUT_SECS, || output_so_far().contains(text));
+    assert!(comes, "no `{text}` in:\n{}", output_so_far());
     act(&child);
-    let mut output = child.wait_with_output().expect("it ends");
-    output.stderr = said().into_bytes();
-    place.left(&output)
+    let mut output = child.wait_with_output().expect("wait for the child");
+    output.stderr = output_so_far().into_bytes();
+    project.collect(&output)
 }
 
-/// The report is marked as one of a part.
+/// Asserts that the run was interrupted and left an inconclusive, partial report.
 #[track_caller]
-fn is_partial(ran: &Ran) {
-    ran.exits(INCONCLUSIVE).says("chaosrun: interrupted");
-    let stopped = ran.error("chaosrun::run::stopped");
+fn assert_partial(result: &RunResult) {
+    result.exits(INCONCLUSIVE).prints("chaosrun: interrupted");
+    let stopped = result.error("chaosrun::run::stopped");
     assert!(stopped.contains("interrupted"), "{stopped}");
-    assert_eq!(ran.report()["verdict"], "inconclusive");
-    let junit = String::from_utf8(ran.file("junit.xml")).expect("it is text");
+    assert_eq!(result.report()["verdict"], "inconclusive");
+    let junit = String::from_utf8(result.file("junit.xml")).expect("the text is UTF-8");
     assert!(junit.contains("chaosrun::run::stopped"), "{junit}");
-    ran.file("events.jsonl");
-    ran.file("consoles/calm.log");
+    result.file("events.jsonl");
+    result.file("consoles/calm.log");
 }
 
 const ENDLESS: &str = r#"run duration="1000s" wall-limit="10m""#;
 
 #[test]
-fn ctrl_c_while_it_runs_reports_what_ran() {
-    let place = Place::new(&cluster("spin", "", ENDLESS));
-    let ran = while_it_runs(&place, &[], "begins", |child| {
+fn ctrl_c_during_a_run_leaves_a_partial_report() {
+    let project = Project::new(&cluster("spin", "", ENDLESS));
+    let result = while_it_runs(&project, &[], " started", |child| {
         sleep(Duration::from_secs(2));
         signal(child, "INT");
     });
-    is_partial(&ran);
+    assert_partial(&result);
 }
 
 #[test]
-fn sigterm_is_as_good_and_seeds_that_did_not_run_are_told() {
-    let place = Place::new(&cluster("spin", "", ENDLESS));
+fn sigterm_leaves_a_partial_report_that_counts_the_skipped_seeds() {
+    let project = Project::new(&cluster("spin", "", ENDLESS));
     let options = ["--seeds", "1..5"];
-    let ran = while_it_runs(&place, &options, "begins", |child| {
+    let result = while_it_runs(&project, &options, " started", |child| {
         sleep(Duration::from_millis(500));
         signal(child, "TERM");
     });
-    ran.exits(INCONCLUSIVE).says("4 of 5 seeds were not run");
-    ran.error("chaosrun::run::stopped");
-    ran.error("chaosrun::run::interrupted");
-    assert!(place.path("out/seed-1/events.jsonl").exists());
-    // The dashboard has not shown the one that was interrupted as passed.
-    let told = String::from_utf8(ran.file("progress.jsonl")).expect("it is text");
-    let seeds: Vec<&str> = told.lines().skip(1).collect();
-    assert_eq!(seeds.len(), 1, "{told}");
-    assert!(seeds[0].contains(r#""verdict":"inconclusive""#), "{told}");
+    result
+        .exits(INCONCLUSIVE)
+        .prints("4 of 5 seeds were not run");
+    result.error("chaosrun::run::stopped");
+    result.error("chaosrun::run::interrupted");
+    assert!(project.path("out/seed-1/events.jsonl").exists());
+    // The dashboard must not show the interrupted run as passed.
+    let progress = String::from_utf8(result.file("progress.jsonl")).expect("the text is UTF-8");
+    let seeds: Vec<&str> = progress.lines().skip(1).collect();
+    assert_eq!(seeds.len(), 1, "{progress}");
+    assert!(
+        seeds[0].contains(r#""verdict":"inconclusive""#),
+        "{progress}"
+    );
 }
 
 #[test]
-fn a_finding_outlives_a_signal_while_it_is_reduced() {
-    let place = forgetful("400ms", r#"run duration="1s"; explore mode="random""#);
+fn a_finding_survives_a_signal_during_minimization() {
+    let project = lossy_store("400ms", r#"run duration="1s"; explore mode="random""#);
     let is_cut_short = || {
-        let ran = while_it_runs(&place, &[], "minimizing the faults", |child| {
+        let result = while_it_runs(&project, &[], "minimizing the faults", |child| {
             signal(child, "TERM")
         });
-        ran.exits(PROPERTY_FAILED).judges("monotonic", "fail");
-        let mut again = chaosrun(&place, &["reproduce", "out/findings/001"]);
-        place.ran(&mut again).exits(PASSED);
-        ran.stdout.contains("chaosrun was interrupted; the finding")
+        result
+            .exits(PROPERTY_FAILED)
+            .has_verdict("monotonic", "fail");
+        let mut again = chaosrun(&project, &["reproduce", "out/findings/001"]);
+        project.execute(&mut again).exits(PASSED);
+        result
+            .stdout
+            .contains("chaosrun was interrupted; the finding")
     };
-    // On a busy host it may be reduced before the signal is sent.
+    // On a busy host, minimization may finish before the signal is sent, so retry.
     assert!((0..20).any(|_| is_cut_short()));
 }
 
 #[test]
-fn a_signal_during_a_search_keeps_the_next_one_from_beginning() {
+fn a_signal_during_a_search_skips_the_remaining_scenarios() {
     let more = r#"run duration="1s"; explore rounds=1000000 wall-limit="5m"
     matrix { variant "one"; variant "two"; }"#;
-    let place = Place::new(&cluster("calm", "", more));
-    let ran = while_it_runs(&place, &[], "exploring", |child| signal(child, "TERM"));
-    ran.exits(INCONCLUSIVE)
-        .says("1 of 2 scenarios were not run");
-    assert!(!ran.stderr.contains("[two]"), "{}", ran.stderr);
+    let project = Project::new(&cluster("calm", "", more));
+    let result = while_it_runs(&project, &[], "exploring", |child| signal(child, "TERM"));
+    result
+        .exits(INCONCLUSIVE)
+        .prints("1 of 2 scenarios were not run");
+    assert!(!result.stderr.contains("[two]"), "{}", result.stderr);
 }
 
 #[test]
-fn nothing_is_concluded_from_a_recording_that_was_not_run_to_its_end() {
-    // A node computes for seconds before it fails.
+fn an_interrupted_analysis_of_a_recording_is_inconclusive() {
+    // A node computes for several seconds before the failure.
     let more = r#"faults { at "3s" { nmi "calm"; }; quiet "0s"; }; run duration="4s""#;
     let never = r#"never console="NMI received""#;
-    let place = Place::new(&judged(&cluster("spin", "", more), never));
-    place.run(&[]).exits(PROPERTY_FAILED);
+    let project = Project::new(&with_properties(&cluster("spin", "", more), never));
+    project.run(&[]).exits(PROPERTY_FAILED);
     for subcommand in ["triage", "causes", "whatif"] {
         let after = |millis| {
-            let mut command = chaosrun(&place, &[subcommand, "out"]);
+            let mut command = chaosrun(&project, &[subcommand, "out"]);
             command.stdout(Stdio::piped()).stderr(Stdio::piped());
-            let child = command.spawn().expect("it can be started");
+            let child = command.spawn().expect("start the command");
             sleep(Duration::from_millis(millis));
             signal(&child, "TERM");
-            child.wait_with_output().expect("it ends")
+            child.wait_with_output().expect("wait for the child")
         };
-        // A signal that comes before the run has begun ends it by other means, so later ones are tried.
+        // A signal before the run starts takes another code path, so retry with longer delays.
         let mut outputs = (0..10).map(|doublings| after(50 << doublings));
         let output = outputs.find(|output| {
-            output.status.code().is_some() && !said(output).contains("before anything was run")
+            output.status.code().is_some()
+                && !output_text(output).contains("before any run started")
         });
-        let output = output.expect("it begins to run");
-        assert_eq!(output.status.code(), INCONCLUSIVE, "{}", said(&output));
-        assert!(said(&output).contains("the run was ended before there was an answer"));
+        let output = output.expect("the replay starts");
+        assert_eq!(
+            output.status.code(),
+            INCONCLUSIVE,
+            "{}",
+            output_text(&output)
+        );
+        assert!(output_text(&output).contains("the run was stopped before it produced a result"));
     }
 }
 
 #[test]
-fn ctrl_c_during_the_boot_reports_what_booted() {
-    // A node that computes with interrupts off never becomes ready.
+fn ctrl_c_during_the_boot_leaves_a_partial_report() {
+    // The silent node never becomes ready.
     let more = r#"ready within="1000s"; run duration="1s" wall-limit="10m""#;
-    let place = Place::new(&cluster("silent", "", more));
-    let ran = while_it_runs(&place, &[], "begins", |child| signal(child, "INT"));
-    is_partial(&ran);
+    let project = Project::new(&cluster("silent", "", more));
+    let result = while_it_runs(&project, &[], " started", |child| signal(child, "INT"));
+    assert_partial(&result);
 }
 
 #[test]
-fn a_signal_that_comes_twice_as_from_timeout_is_one() {
-    let place = Place::new(&cluster("spin", "", ENDLESS));
+fn two_signals_in_quick_succession_count_as_one() {
+    let project = Project::new(&cluster("spin", "", ENDLESS));
     let twice = |child: &Child| {
-        // Two kinds, because a signal that is still pending is not sent again (signal(7)).
+        // Two different signals, because a second instance of a pending signal is discarded
+        // (signal(7)).
         let mut kill = Command::new("sh");
         kill.args([
             "-c",
             "kill -s INT $0; kill -s TERM $0",
             &child.id().to_string(),
         ]);
-        kill.status().expect("there is `kill`");
+        kill.status().expect("run `kill`");
     };
-    // On a busy host they may come far apart.
-    let mut runs = (0..5).map(|_| while_it_runs(&place, &[], "begins", twice));
-    let ran = runs.find(|ran| !ran.stderr.contains("interrupted again"));
-    is_partial(&ran.expect("the second one is not heeded"));
+    // On a busy host the signals may arrive far apart, so retry.
+    let mut runs = (0..5).map(|_| while_it_runs(&project, &[], " started", twice));
+    let result = runs.find(|result| !result.stderr.contains("interrupted again"));
+    assert_partial(&result.expect("the second signal is ignored"));
 }
 
 #[test]
-fn a_second_signal_ends_it_at_once() {
-    // A processor that does nothing but write CR0, which empties its TLB, a hundred thousand instructions per
-    // microsecond: the first window, a billion instructions long, takes the better part of a minute.
-    let place = Place::new(
+fn a_second_signal_exits_immediately() {
+    // The vCPU only writes CR0, which flushes its TLB, at 100,000 instructions per microsecond. The
+    // first window has a billion instructions and takes most of a minute.
+    let project = Project::new(
         r#"scenario "test" schema=1 {
     node "deaf" { kernel path="deaf.elf"; memory "16MiB"; speed 100000; }
     run duration="1000s" hash-every="1000s"
@@ -187,68 +212,73 @@ fn a_second_signal_ends_it_at_once() {
     );
     // again: mov %cr0, %rax; mov %rax, %cr0; jmp again
     let code = [0x0f, 0x20, 0xc0, 0x0f, 0x22, 0xc0, 0xeb, 0xf8];
-    std::fs::write(place.path("deaf.elf"), crate::elf::executable(&code))
-        .expect("it can be written");
-    let ran = while_it_runs(&place, &["--replay", "none"], "begins", |child| {
-        has_computed(child, Duration::from_millis(500));
+    std::fs::write(project.path("deaf.elf"), crate::elf::executable(&code))
+        .expect("write the file");
+    let result = while_it_runs(&project, &["--replay", "none"], " started", |child| {
+        wait_for_cpu_time(child, Duration::from_millis(500));
         signal(child, "INT");
-        let said = || std::fs::read_to_string(place.path("stderr.txt")).unwrap_or_default();
-        assert!(within(PATIENCE, || said().contains("interrupted")));
-        // One that follows at once is taken for the same.
+        let output_so_far =
+            || std::fs::read_to_string(project.path("stderr.txt")).unwrap_or_default();
+        assert!(within(TIMEOUT_SECS, || output_so_far().contains("interrupted")));
+        // A second signal that follows immediately would count as a duplicate.
         sleep(Duration::from_secs(2));
         signal(child, "INT");
     });
-    ran.exits(INCONCLUSIVE).says("interrupted again");
-    assert!(ran.document.is_null());
+    result.exits(INCONCLUSIVE).prints("interrupted again");
+    assert!(result.document.is_null());
 }
 
-/// Waits until a process has had so much of the host's processors: unlike the time of day, that is the same
-/// however loaded the host is.
-fn has_computed(child: &Child, time: Duration) {
+/// Waits until a process has used `time` of user CPU time, which unlike wall time does not depend
+/// on host load.
+fn wait_for_cpu_time(child: &Child, time: Duration) {
     let path = format!("/proc/{}/stat", child.id());
-    // The fourteenth field, in hundredths of a second (proc_pid_stat(5)); the second one ends with the last
+    // utime is field 14, in hundredths of a second (proc_pid_stat(5)). Field 2 ends with the last
     // parenthesis.
     let user = || -> Option<u64> {
         let stat = std::fs::read_to_string(&path).ok()?;
         let fields = stat.rsplit_once(')')?.1;
         fields.split_whitespace().nth(11)?.parse().ok()
     };
-    let has = || u128::from(user().expect("it runs")) * 10 >= time.as_millis();
-    assert!(within(PATIENCE, has), "it does not compute");
+    let has = || u128::from(user().expect("the process is running")) * 10 >= time.as_millis();
+    assert!(within(TIMEOUT_SECS, has), "the process uses no CPU time");
 }
 
 #[test]
-fn ctrl_c_while_a_guest_is_built_ends_it_at_once_and_the_build_with_it() {
-    // Cargo is not told by anybody else: the signal goes to chaosrun alone.
+fn ctrl_c_during_a_guest_build_exits_immediately_and_kills_the_build() {
+    // The signal goes to chaosrun alone, so chaosrun has to stop cargo.
     let build = r#"fn main() {
         std::fs::write("started", std::process::id().to_string()).unwrap();
         std::fs::rename("started", "pid").unwrap();
         std::thread::sleep(std::time::Duration::from_secs(600));
     }"#;
-    let scenario = of_package("chaosrun-test-slow", "fn main() {}", build);
-    let pid = folder_of("chaosrun-test-slow").join("pid");
+    let scenario = crate_scenario("chaosrun-test-slow", "fn main() {}", build);
+    let pid = crate_dir("chaosrun-test-slow").join("pid");
     let _ = std::fs::remove_file(&pid);
-    let place = Place::new(&scenario);
-    let ran = while_it_runs(&place, &[], "building", |child| {
-        assert!(within(PATIENCE, || pid.exists()), "nothing is built");
+    let project = Project::new(&scenario);
+    let result = while_it_runs(&project, &[], "building", |child| {
+        assert!(
+            within(TIMEOUT_SECS, || pid.exists()),
+            "the build script did not start"
+        );
         signal(child, "INT");
     });
-    ran.exits(INCONCLUSIVE)
-        .says("interrupted before anything was run");
-    assert!(ran.document.is_null());
-    let pid = std::fs::read_to_string(&pid).expect("it is there");
-    // Nobody may have asked yet how it ended.
+    result
+        .exits(INCONCLUSIVE)
+        .prints("interrupted before any run started");
+    assert!(result.document.is_null());
+    let pid = std::fs::read_to_string(&pid).expect("the path exists");
+    // The build script may be an unreaped zombie.
     let ends = within(10, || {
         let stat = std::fs::read_to_string(format!("/proc/{pid}/stat"));
         stat.is_err() || stat.is_ok_and(|stat| stat.contains(") Z "))
     });
-    assert!(ends, "the build goes on");
+    assert!(ends, "the build is still running");
 }
 
-/// How many seconds something may take to begin: a kernel may be built first, on a loaded host.
-const PATIENCE: u64 = 900;
+/// How long a stage may take to start. A kernel may have to be built first, on a loaded host.
+const TIMEOUT_SECS: u64 = 900;
 
-/// Waits for something. False if it does not come in so many seconds.
+/// Polls a condition. Returns false if it does not hold within `seconds`.
 fn within(seconds: u64, is_so: impl Fn() -> bool) -> bool {
     (0..seconds * 50).any(|_| {
         sleep(Duration::from_millis(20));
@@ -259,11 +289,11 @@ fn within(seconds: u64, is_so: impl Fn() -> bool) -> bool {
 #[test]
 fn the_wall_limit_ends_a_run_as_inconclusive() {
     let text = cluster("spin", "", r#"run duration="1000s" wall-limit="1s""#);
-    let place = Place::new(&text);
-    let ran = place.run(&[]);
-    ran.exits(INCONCLUSIVE);
-    let stopped = ran.error("chaosrun::run::stopped");
+    let project = Project::new(&text);
+    let result = project.run(&[]);
+    result.exits(INCONCLUSIVE);
+    let stopped = result.error("chaosrun::run::stopped");
     assert!(stopped.contains("wall-limit"), "{stopped}");
-    ran.file("events.jsonl");
-    ran.file("junit.xml");
+    result.file("events.jsonl");
+    result.file("junit.xml");
 }

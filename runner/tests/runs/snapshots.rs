@@ -1,5 +1,4 @@
-//! Snapshots: a run that is kept in a file and goes on from there, files that are no snapshots, and what
-//! becomes of a file when its writer fails.
+//! Snapshot files: resuming a run from one, refusing invalid ones, and surviving a failed write.
 
 use std::fs;
 use std::path::Path;
@@ -7,63 +6,63 @@ use std::process::{Command, Stdio};
 
 use chaosrun_vmm::envelope::EnvelopeFormat;
 
+use crate::harness::{HOST_ERROR, PASSED, Project};
 use crate::independence::scenario;
-use crate::program::{HOST_CANNOT, PASSED, Place};
-use crate::recordings::{chaosrun, said};
+use crate::recordings::{chaosrun, output_text};
 
 const USAGE: Option<i32> = Some(2);
 
 const NONDETERMINISM: Option<i32> = Some(6);
 
-/// What files of snapshots have in front.
-const KIND: EnvelopeFormat = EnvelopeFormat {
+/// The header of a snapshot file.
+const FORMAT: EnvelopeFormat = EnvelopeFormat {
     magic: *b"CRSNAP\r\n",
     version: 4,
 };
 
-/// Runs a subcommand that has to end so.
+/// Runs a subcommand, asserts its exit code, and returns its output.
 #[track_caller]
-fn ends(folder: &Path, args: &[&str], code: Option<i32>) -> String {
-    let output = chaosrun(folder, args);
-    assert_eq!(output.status.code(), code, "{}", said(&output));
-    said(&output)
+fn assert_exit(dir: &Path, args: &[&str], code: Option<i32>) -> String {
+    let output = chaosrun(dir, args);
+    assert_eq!(output.status.code(), code, "{}", output_text(&output));
+    output_text(&output)
 }
 
 #[test]
-fn a_run_that_goes_on_from_a_snapshot_leaves_the_same_files() {
-    let place = Place::new(&scenario());
-    let whole = place.run(&[]);
+fn a_run_resumed_from_a_snapshot_writes_the_same_files() {
+    let project = Project::new(&scenario());
+    let whole = project.run(&[]);
     whole.exits(PASSED);
     let end_ns = whole.report()["run"]["virtual_time_ns"].as_u64().unwrap();
-    // A node that was killed boots, while the network loses frames.
+    // At this time the killed node is rebooting and the network is losing frames.
     let at = format!("{}ns", end_ns - 380_000_000);
-    let folder = place.path("");
-    ends(
-        &folder,
+    let dir = project.path("");
+    assert_exit(
+        &dir,
         &["snapshot", "take", "test.kdl", "--at", &at, "-o", "a.crs"],
         PASSED,
     );
-    let info = ends(&folder, &["snapshot", "info", "a.crs"], PASSED);
+    let info = assert_exit(&dir, &["snapshot", "info", "a.crs"], PASSED);
     assert!(
-        info.contains("test seed 1") && info.contains("this one"),
+        info.contains("test seed 1") && info.contains("this build"),
         "{info}"
     );
 
-    fs::rename(place.path("out"), place.path("whole")).unwrap();
+    fs::rename(project.path("out"), project.path("whole")).unwrap();
     let mut command = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
     command
-        .current_dir(&folder)
+        .current_dir(&dir)
         .args(["run", "--from", "a.crs", "--out", "out"]);
-    let part = place.ran(&mut command);
-    part.exits(PASSED).says("the run went on from a snapshot");
-    part.judges("replay-is-identical", "pass");
+    let part = project.execute(&mut command);
+    part.exits(PASSED).prints("resumed from a snapshot");
+    part.has_verdict("replay-is-identical", "pass");
     for file in [
         "events.jsonl",
         "lan.pcapng",
         "consoles/bad.log",
         "consoles/calm.log",
     ] {
-        let before = fs::read(place.path("whole").join(file)).unwrap();
+        let before = fs::read(project.path("whole").join(file)).unwrap();
         assert!(!before.is_empty() && part.file(file) == before, "{file}");
     }
     for fact in ["state_hash", "instructions", "virtual_time_ns", "plan_hash"] {
@@ -77,9 +76,9 @@ fn a_run_that_goes_on_from_a_snapshot_leaves_the_same_files() {
     assert_eq!(part.report()["nodes"], whole.report()["nodes"]);
 }
 
-/// A node that sends a byte to a port that nothing listens at, and halts for ever.
-fn bare() -> Place {
-    let place = Place::new(
+/// Returns a project with a bare-metal node that writes to an unused port and then idles forever.
+fn bare() -> Project {
+    let project = Project::new(
         r#"scenario "test" schema=1 {
             kernel path="kernel"
             node "n1" { memory "64MiB"; }
@@ -87,16 +86,16 @@ fn bare() -> Place {
             run duration="100ms"
         }"#,
     );
-    write_kernel(&place, &[]);
-    place
+    write_kernel(&project, &[]);
+    project
 }
 
-fn write_kernel(place: &Place, more: &[u8]) {
+fn write_kernel(project: &Project, more: &[u8]) {
     let mut code = crate::elf::out(0x80, 1);
-    // It waits with interrupts on, so that it does not end.
+    // Halt with interrupts on, which does not stop the machine.
     code.extend([0xfb, 0xf4, 0xeb, 0xfd]);
     code.extend(more);
-    fs::write(place.path("kernel"), crate::elf::executable(&code)).unwrap();
+    fs::write(project.path("kernel"), crate::elf::executable(&code)).unwrap();
 }
 
 const TAKE: [&str; 7] = [
@@ -104,21 +103,21 @@ const TAKE: [&str; 7] = [
 ];
 
 #[test]
-fn what_is_no_snapshot_is_refused_with_the_reason() {
-    let place = bare();
-    let folder = place.path("");
-    ends(&folder, &TAKE, PASSED);
-    let good = fs::read(place.path("a.crs")).unwrap();
+fn invalid_snapshots_are_refused_with_the_reason() {
+    let project = bare();
+    let dir = project.path("");
+    assert_exit(&dir, &TAKE, PASSED);
+    let good = fs::read(project.path("a.crs")).unwrap();
     let refused = |bytes: &[u8], why: &str| {
-        fs::write(place.path("bad.crs"), bytes).unwrap();
+        fs::write(project.path("bad.crs"), bytes).unwrap();
         for args in [
             &["snapshot", "info", "bad.crs"][..],
             &["run", "--from", "bad.crs"],
         ] {
-            let said = ends(&folder, args, USAGE);
+            let text = assert_exit(&dir, args, USAGE);
             assert!(
-                said.contains(why) && said.contains("bad.crs"),
-                "{why}: {said}"
+                text.contains(why) && text.contains("bad.crs"),
+                "{why}: {text}"
             );
         }
     };
@@ -127,118 +126,121 @@ fn what_is_no_snapshot_is_refused_with_the_reason() {
         bytes[at] ^= 0x10;
         bytes
     };
-    refused(&flipped(3), "it is a file of another kind");
-    refused(&flipped(9), "of the format");
-    // The hash, the length of the text, the text, and the run.
+    refused(&flipped(3), "unexpected magic bytes");
+    refused(&flipped(9), "has format version");
+    // Offsets in the checksum, the JSON's length, the JSON and the saved state.
     for at in [20, 45, 60, good.len() / 3, good.len() / 2, good.len() - 1] {
-        refused(&flipped(at), "it is damaged");
+        refused(&flipped(at), "the file is damaged");
     }
     for length in [12, 50, good.len() / 2, good.len() - 1] {
-        refused(&good[..length], "it is damaged");
+        refused(&good[..length], "the file is damaged");
     }
-    refused(&[], "it is a file of another kind");
+    refused(&[], "unexpected magic bytes");
 }
 
 #[test]
-fn another_build_restores_a_snapshot_by_replay_whatever_became_of_the_project() {
-    let place = bare();
-    let folder = place.path("");
-    ends(&folder, &TAKE, PASSED);
-    let good = fs::read(place.path("a.crs")).unwrap();
-    fs::write(place.path("other.crs"), of_another_build(&good, &[])).unwrap();
-    let said = ends(&folder, &["snapshot", "info", "other.crs"], PASSED);
-    assert!(said.contains("another one"), "{said}");
-    write_kernel(&place, &[0x90]);
+fn another_build_restores_a_snapshot_by_replay_even_if_the_project_changed() {
+    let project = bare();
+    let dir = project.path("");
+    assert_exit(&dir, &TAKE, PASSED);
+    let good = fs::read(project.path("a.crs")).unwrap();
+    fs::write(project.path("other.crs"), of_another_build(&good, &[])).unwrap();
+    let text = assert_exit(&dir, &["snapshot", "info", "other.crs"], PASSED);
+    assert!(text.contains("another build"), "{text}");
+    write_kernel(&project, &[0x90]);
     let hashes = ["a.crs", "other.crs"].map(|name| {
-        let ran = place.ran(&mut from(&folder, name));
-        assert_eq!(ran.stderr.contains("by replaying"), name == "other.crs");
-        ran.report()["run"]["state_hash"].clone()
+        let result = project.execute(&mut from(&dir, name));
+        assert_eq!(result.stderr.contains("by replaying"), name == "other.crs");
+        result.report()["run"]["state_hash"].clone()
     });
     assert!(
         hashes[0].is_string() && hashes[0] == hashes[1],
         "{hashes:?}"
     );
 
-    // A replay that leads elsewhere is not continued.
+    // A replay that diverges from the snapshot is not continued.
     let more_memory = (":67108864", ":134217728");
     let other = of_another_build(&good, &[more_memory]);
-    fs::write(place.path("other.crs"), other).unwrap();
-    let said = ends(&folder, &["run", "--from", "other.crs"], NONDETERMINISM);
-    assert!(said.contains("not the recorded one"), "{said}");
-    // Under a model that may have changed since, that is no nondeterminism.
+    fs::write(project.path("other.crs"), other).unwrap();
+    let text = assert_exit(&dir, &["run", "--from", "other.crs"], NONDETERMINISM);
+    assert!(text.contains("diverges from the recording"), "{text}");
+    // If the machine model is unreleased, it may have changed between builds, so this is not
+    // nondeterminism.
     let edits = [more_memory, (r#""build":""#, r#""build":"earlier"#)];
-    fs::write(place.path("other.crs"), of_another_build(&good, &edits)).unwrap();
+    fs::write(project.path("other.crs"), of_another_build(&good, &edits)).unwrap();
     let expected = match chaosrun_vmm::model::MachineModel::NEWEST.is_released() {
         true => NONDETERMINISM,
-        false => HOST_CANNOT,
+        false => HOST_ERROR,
     };
-    ends(&folder, &["run", "--from", "other.crs"], expected);
+    assert_exit(&dir, &["run", "--from", "other.crs"], expected);
 }
 
-fn from(folder: &Path, snapshot: &str) -> Command {
+fn from(dir: &Path, snapshot: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
-    command.current_dir(folder);
+    command.current_dir(dir);
     command.args(["run", "--from", snapshot, "--out", "out"]);
     command
 }
 
-/// The snapshot as another build of chaosrun would have written it.
+/// Rewrites a snapshot file with another build id, and applies `edits` to its JSON.
 fn of_another_build(file: &[u8], edits: &[(&str, &str)]) -> Vec<u8> {
-    let content = KIND.decode(file).unwrap();
+    let content = FORMAT.decode(file).unwrap();
     let (length, rest) = content.split_first_chunk().unwrap();
-    let (text, kept) = rest.split_at(u64::from_le_bytes(*length) as usize);
+    let (text, state) = rest.split_at(u64::from_le_bytes(*length) as usize);
     let text = String::from_utf8(zstd::decode_all(text).unwrap()).unwrap();
     let front = r#"{"build":""#;
-    let rest = text.strip_prefix(front).expect("the build comes first");
+    let rest = text
+        .strip_prefix(front)
+        .expect("the JSON starts with the build id");
     let text = format!("{front}0{}", &rest[1..]).replacen("\"0", "\"another", 1);
     let text = (edits.iter()).fold(text, |text, (from, to)| text.replace(from, to));
     let text = zstd::encode_all(text.as_bytes(), 1).unwrap();
     let length = (text.len() as u64).to_le_bytes();
-    KIND.encode(&[&length, &text[..], kept].concat())
+    FORMAT.encode(&[&length, &text[..], state].concat())
 }
 
 #[test]
-fn what_can_not_be_kept_as_it_is_asked_for_is_refused() {
-    let place = bare();
-    let folder = place.path("");
+fn impossible_snapshot_requests_are_refused() {
+    let project = bare();
+    let dir = project.path("");
     let args = ["snapshot", "take", "test.kdl", "--at", "60s", "-o", "a.crs"];
-    let said = ends(&folder, &args, USAGE);
-    assert!(said.contains("the run was over at"), "{said}");
+    let text = assert_exit(&dir, &args, USAGE);
+    assert!(text.contains("the run ended at"), "{text}");
     for (what, why) in [
-        (&["kernel", "-E", "all()"][..], "`kernel` is no scenario"),
-        (&["test.kdl", "kernel"], "says itself what its nodes boot"),
+        (&["kernel", "-E", "all()"][..], "`kernel` is not a scenario"),
+        (&["test.kdl", "kernel"], "does not take an initrd"),
     ] {
         let args = [&["snapshot", "take", "--at", "1s", "-o", "a.crs"], what].concat();
-        let said = ends(&folder, &args, USAGE);
-        assert!(said.contains(why), "{said}");
+        let text = assert_exit(&dir, &args, USAGE);
+        assert!(text.contains(why), "{text}");
     }
-    assert!(!place.path("a.crs").exists());
+    assert!(!project.path("a.crs").exists());
 }
 
 #[test]
-fn a_snapshot_stays_when_there_is_no_room_for_the_next_or_its_writer_is_killed() {
-    let place = bare();
-    let folder = place.path("");
-    ends(&folder, &TAKE, PASSED);
-    let good = fs::read(place.path("a.crs")).unwrap();
+fn a_snapshot_survives_a_failed_or_killed_overwrite() {
+    let project = bare();
+    let dir = project.path("");
+    assert_exit(&dir, &TAKE, PASSED);
+    let good = fs::read(project.path("a.crs")).unwrap();
     let program = env!("CARGO_BIN_EXE_chaosrun");
     let mut full = Command::new("sh");
-    full.current_dir(&folder);
+    full.current_dir(&dir);
     full.args(["-c", "ulimit -f 1; exec \"$0\" \"$@\"", program]);
     let output = full.args(TAKE).output().unwrap();
-    assert_eq!(output.status.code(), HOST_CANNOT, "{}", said(&output));
+    assert_eq!(output.status.code(), HOST_ERROR, "{}", output_text(&output));
     assert!(
-        said(&output).contains("can't write `a.crs`"),
+        output_text(&output).contains("cannot write `a.crs`"),
         "{}",
-        said(&output)
+        output_text(&output)
     );
-    assert!(fs::read(place.path("a.crs")).unwrap() == good);
+    assert!(fs::read(project.path("a.crs")).unwrap() == good);
 
-    let count = || fs::read_dir(&folder).unwrap().count();
+    let count = || fs::read_dir(&dir).unwrap().count();
     let before = count();
     for _ in 0..5 {
         let mut command = Command::new(program);
-        command.current_dir(&folder).args(TAKE);
+        command.current_dir(&dir).args(TAKE);
         let mut child = command
             .stderr(Stdio::null())
             .stdout(Stdio::null())
@@ -249,13 +251,9 @@ fn a_snapshot_stays_when_there_is_no_room_for_the_next_or_its_writer_is_killed()
         }
         child.kill().unwrap();
         child.wait().unwrap();
-        ends(
-            &folder,
-            &["run", "--from", "a.crs", "--out", "out"],
-            Some(0),
-        );
-        fs::remove_dir_all(place.path("out")).unwrap();
-        for entry in fs::read_dir(&folder).unwrap().flatten() {
+        assert_exit(&dir, &["run", "--from", "a.crs", "--out", "out"], Some(0));
+        fs::remove_dir_all(project.path("out")).unwrap();
+        for entry in fs::read_dir(&dir).unwrap().flatten() {
             if entry.file_name().to_string_lossy().starts_with(".tmp") {
                 fs::remove_file(entry.path()).unwrap();
             }

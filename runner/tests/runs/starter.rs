@@ -1,17 +1,17 @@
-//! `chaosrun new`: what docs/QUICKSTART.md says of it is done, command by command.
+//! `chaosrun new` and the quick start: executes the commands of docs/QUICKSTART.md and docs/CI.md.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use crate::program::{PASSED, PROPERTY_FAILED};
-use crate::recordings::{chaosrun, said};
+use crate::harness::{PASSED, PROPERTY_FAILED};
+use crate::recordings::{chaosrun, output_text};
 
 const USAGE: Option<i32> = Some(2);
 const PROPERTY: &str = "the counter keeps what it has acknowledged";
 
-/// The commands in the blocks of a text that are for a shell.
+/// Returns the commands in the `sh` code blocks of a Markdown text.
 fn commands(text: &str) -> Vec<&str> {
     let blocks = text.split("```sh\n").skip(1);
     let lines = blocks.flat_map(|block| block.split("```").next().unwrap_or_default().lines());
@@ -21,45 +21,51 @@ fn commands(text: &str) -> Vec<&str> {
 }
 
 #[test]
-fn who_follows_the_quick_start_finds_keeps_and_mends_the_mistake() {
+fn the_quick_start_finds_minimizes_and_fixes_the_bug() {
     let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/QUICKSTART.md");
     let page = fs::read_to_string(page).unwrap();
-    let place = tempfile::tempdir().unwrap();
-    let project = place.path().join("demo");
-    let run = |folder: &Path, line: &str, code: Option<i32>| {
+    let parent = tempfile::tempdir().unwrap();
+    let project = parent.path().join("demo");
+    let run = |dir: &Path, line: &str, code: Option<i32>| {
         let args: Vec<&str> = line.split(' ').skip(1).collect();
-        let output = chaosrun(folder, &args);
-        assert_eq!(output.status.code(), code, "{line}: {}", said(&output));
-        said(&output)
+        let output = chaosrun(dir, &args);
+        assert_eq!(
+            output.status.code(),
+            code,
+            "{line}: {}",
+            output_text(&output)
+        );
+        output_text(&output)
     };
 
     let [install, new, enter, all, minimize, again, seeds] = commands(&page)[..] else {
-        panic!("the page has other commands");
+        panic!("QUICKSTART.md does not have the expected commands");
     };
     assert!(install.starts_with("cargo install ") && enter == "cd demo");
-    run(place.path(), new, PASSED);
+    run(parent.path(), new, PASSED);
     let found = run(&project, all, PROPERTY_FAILED);
     assert!(found.contains(PROPERTY), "{found}");
     run(&project, minimize, PROPERTY_FAILED);
-    let kept = fs::read_to_string(project.join("regressions/lost.kdl")).unwrap();
+    let regression = fs::read_to_string(project.join("regressions/lost.kdl")).unwrap();
     let shown = page.split("```kdl\n").nth(1).unwrap();
     let shown = shown.split("```").next().unwrap();
-    // When the power goes may be another moment with another kernel of Debian's, and the run longer.
+    // Ignore the time of the power loss and the run's duration, which depend on Debian's current
+    // kernel.
     let lines = |text: &str| -> Vec<String> {
         let lines = text.lines().skip_while(|line| line.starts_with("//"));
         let lines = lines.map(|line| match line.split_once(" { power-loss ") {
-            Some((_, behind)) => behind.to_owned(),
+            Some((_, rest)) => rest.to_owned(),
             None => match line.split_once(" seed=") {
-                Some((_, behind)) => behind.to_owned(),
+                Some((_, rest)) => rest.to_owned(),
                 None => line.to_owned(),
             },
         });
         lines.collect()
     };
-    assert_eq!(lines(&kept), lines(shown));
-    // It is not written over.
+    assert_eq!(lines(&regression), lines(shown));
+    // An existing regression file is not overwritten.
     run(&project, minimize, USAGE);
-    // The project says the same of itself.
+    // The generated README has the same commands.
     let own = fs::read_to_string(project.join("README.md")).unwrap();
     assert_eq!(commands(&own), [all, minimize]);
 
@@ -67,27 +73,27 @@ fn who_follows_the_quick_start_finds_keeps_and_mends_the_mistake() {
     let text = fs::read_to_string(&main).unwrap();
     let (before, added) = ("log.write_all(b\"+\")?;\n", "        log.sync_data()?;\n");
     assert!(page.contains(&format!("         {before}+{added}")));
-    let mended = text.replace(before, &format!("{before}{added}"));
-    assert_ne!(text, mended);
-    fs::write(&main, mended).unwrap();
+    let fixed = text.replace(before, &format!("{before}{added}"));
+    assert_ne!(text, fixed);
+    fs::write(&main, fixed).unwrap();
     let passed = run(&project, again, PASSED);
     assert!(passed.contains("PASS  lost"), "{passed}");
     run(&project, seeds, PASSED);
     in_ci(&project);
 }
 
-/// Runs what docs/CI.md has CI systems run, with the variables that they set.
+/// Runs the commands of the recipes in docs/CI.md, with the variables that the CI systems set.
 fn in_ci(project: &Path) {
     let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/CI.md");
     let page = fs::read_to_string(page).unwrap();
     let workflow = fs::read_to_string(project.join(".github/workflows/chaosrun.yml")).unwrap();
     assert!(page.contains(&format!("```yaml\n{workflow}```")));
-    // What is in the text and not in a recipe has backticks.
+    // Lines with backticks are prose, not recipes.
     let recipes = page.lines().filter(|line| !line.contains('`'));
     let commands = recipes.filter_map(|line| line.find("chaosrun .").map(|at| &line[at..]));
     let commands: BTreeSet<&str> = commands.map(|line| line.trim_end_matches('\'')).collect();
     assert_eq!(commands.len(), 5, "{commands:?}");
-    // What the action does, and the search that goes on each night.
+    // Also run the GitHub action's command and the nightly search.
     let action = Path::new(env!("CARGO_MANIFEST_DIR")).join("../.github/actions/run/action.yml");
     let action = fs::read_to_string(action).unwrap();
     let action = action
@@ -95,15 +101,15 @@ fn in_ci(project: &Path) {
         .find_map(|line| line.trim().strip_prefix("run: chaosrun "));
     let action = format!("chaosrun {}", action.expect("the action runs scenarios"));
     let nightly = page
-        .split("## At night")
+        .split("## Nightly searches")
         .nth(1)
-        .expect("there is a recipe for the night");
+        .expect("docs/CI.md has a nightly recipe");
     let nightly = nightly
         .split("```")
         .nth(1)
         .unwrap()
         .trim_start_matches("sh\n");
-    // Two rounds tell as much as twenty.
+    // Two rounds test the recipe as well as twenty.
     let nightly = nightly.replace("20", "2");
     let commands = commands.into_iter().chain([action.as_str(), &nightly]);
     let programs = Path::new(env!("CARGO_BIN_EXE_chaosrun")).parent().unwrap();
@@ -122,6 +128,11 @@ fn in_ci(project: &Path) {
         let mut shell = Command::new("sh");
         shell.args(["-euc", line]).current_dir(project);
         let output = shell.envs(variables).output().unwrap();
-        assert_eq!(output.status.code(), PASSED, "{line}: {}", said(&output));
+        assert_eq!(
+            output.status.code(),
+            PASSED,
+            "{line}: {}",
+            output_text(&output)
+        );
     }
 }

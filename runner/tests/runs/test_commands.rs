@@ -1,8 +1,10 @@
-//! A test command that does not run is never a silent pass, and faults do not break what commands may assume.
+//! Guarantees of test commands: a command that does not run never passes silently, and faults
+//! respect what commands may assume.
 
-use crate::program::{INCONCLUSIVE, PASSED, Place, Ran};
+use crate::harness::{INCONCLUSIVE, PASSED, Project, RunResult};
 
-/// A guest with these commands, as names and scripts. A name that ends with `-` lacks the execute permission.
+/// Returns a guest with these commands, given as names and scripts. A name that ends with `-` lacks
+/// the execute permission.
 fn guest(name: &str, commands: &[(&str, &str)], more: &str) -> String {
     let file = |(file, script): &(&str, &str)| {
         let (file, mode) = file
@@ -14,8 +16,8 @@ fn guest(name: &str, commands: &[(&str, &str)], more: &str) -> String {
     format!(r#"guest "{name}" {{ packages "busybox"; tests "/{name}"; {files}{more} }}"#)
 }
 
-/// Runs the guests `one` and `two`, as far as they are defined, on one node.
-fn run(guests: &[String], more: &str) -> Ran {
+/// Runs the guest `one`, and `two` if it is given, on one node.
+fn run(guests: &[String], more: &str) -> RunResult {
     let names = ["guest \"one\"; ", "guest \"two\"; "][..guests.len()].concat();
     let guests = guests.join("\n");
     let scenario = format!(
@@ -27,7 +29,7 @@ fn run(guests: &[String], more: &str) -> Ran {
     {more}
 }}"#
     );
-    Place::new(&scenario).run(&[])
+    Project::new(&scenario).run(&[])
 }
 
 #[test]
@@ -43,12 +45,13 @@ fn commands_that_cannot_run_are_named() {
         &[("helper_only", "")],
         r#"command "sh" "-c" "chaosrun-guest ready; sleep 9";"#,
     );
-    let ran = run(&[guest("one", &commands, ""), empty], "");
-    ran.exits(INCONCLUSIVE)
-        .says("/one/eventualy_sum never runs: start its name with `eventually_`")
-        .says("/two: there is no test command")
-        .says("finally_sum did not run, because there is no quiet period")
-        .notes("not test commands, by their names: /one/library.sh");
+    let result = run(&[guest("one", &commands, ""), empty], "");
+    result
+        .exits(INCONCLUSIVE)
+        .prints("/one/eventualy_sum never runs: start its name with `eventually_`")
+        .prints("/two: there is no test command")
+        .prints("finally_sum did not run, because there is no quiet period")
+        .has_note("no test command prefix: /one/library.sh");
 }
 
 #[test]
@@ -56,8 +59,8 @@ fn a_command_without_the_execute_permission_is_named_even_if_it_is_not_drawn() {
     let commands = [("singleton_driver_a", "sleep 9"), ("finally_sum-", "")];
     run(&[guest("one", &commands, "")], r#"faults { quiet "1s"; }"#)
         .exits(INCONCLUSIVE)
-        .says("/one/finally_sum is not executable")
-        .says("it still waited for singleton_driver_a");
+        .prints("/one/finally_sum is not executable")
+        .prints("it still waited for singleton_driver_a");
 }
 
 #[test]
@@ -71,20 +74,20 @@ fn first_finishes_before_faults_and_all_guests_of_a_node_take_part() {
         ("serial_driver_use", "sleep 0.1; test -e /data/loaded"),
         ("eventually_look", "test -e /data/loaded"),
     ];
-    // The node is ready before its guests have listed anything.
+    // The node is ready before its guests have listed their commands.
     let more = r#"ready after="0s"
         faults { at "100ms" { power-loss "a" restart-after="50ms"; }; quiet "500ms"; }
         properties { assertions; }"#;
-    let ran = run(&[setup, guest("two", &commands, "")], more);
-    ran.exits(PASSED);
+    let result = run(&[setup, guest("two", &commands, "")], more);
+    result.exits(PASSED);
     for command in ["first_load", "serial_driver_use", "eventually_look"] {
-        ran.judges(command, "pass");
+        result.has_verdict(command, "pass");
     }
-    assert_eq!(ran.report()["nodes"][0]["crashes"], 1);
+    assert_eq!(result.report()["nodes"][0]["crashes"], 1);
 }
 
 #[test]
-fn finally_does_not_judge_the_work_of_a_killed_driver() {
+fn finally_is_skipped_after_a_driver_was_killed() {
     let commands = [
         (
             "singleton_driver_move",
@@ -96,7 +99,7 @@ fn finally_does_not_judge_the_work_of_a_killed_driver() {
     let kill = r#"faults { at "500ms" { process-kill "a" restart-after="50ms"; }; quiet "1s"; }"#;
     run(&guests, kill)
         .exits(INCONCLUSIVE)
-        .says("finally_closed did not run, because singleton_driver_move was killed");
+        .prints("finally_closed did not run, because singleton_driver_move was killed");
     let calm = run(&guests, r#"faults { quiet "1s"; }"#);
-    calm.exits(PASSED).judges("a final check runs", "pass");
+    calm.exits(PASSED).has_verdict("a final check runs", "pass");
 }

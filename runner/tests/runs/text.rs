@@ -1,25 +1,28 @@
-//! Text from guests and scenarios stays text in every output, and reports claim only what was checked.
+//! Escaping of untrusted text from guests and scenarios in every output, and the accuracy of what
+//! reports claim to have checked.
 
 use std::fs;
 
 use crate::exploring::chaosrun;
-use crate::program::{INVALID_SCENARIO, PASSED, PROPERTY_FAILED, Place, Ran, cluster};
+use crate::harness::{INVALID_SCENARIO, PASSED, PROPERTY_FAILED, Project, RunResult, cluster};
 
-/// The body of a JSON string that would end a KDL comment, retitle a terminal and command a CI runner.
+/// The body of a JSON string that, unescaped, would end a KDL comment, retitle a terminal and send
+/// commands to a CI runner.
 const MESSAGE: &str = concat!(
     r"lost\rguest x build=y\u2028\u001b]2;t\u0007\u009b2J\u202e",
     r"\n::warning::a ##[group]b [[ATTACHMENT|/c]]"
 );
 
-/// A scenario with an active name and description, whose guest violates an assertion with [`MESSAGE`].
-fn noisy() -> Place {
+/// Returns a project with escape sequences in its name and description, whose guest fails an
+/// assertion named [`MESSAGE`].
+fn noisy() -> Project {
     let assertion = format!(
         r#"{{"antithesis_assert":{{"hit":true,"must_hit":true,"assert_type":"always","condition":false,
         "display_type":"Always","id":"1","message":"{MESSAGE}","details":null,
         "location":{{"class":"","function":"","file":"f","begin_line":1,"begin_column":1}}}}}}"#
     )
     .replace('\n', "");
-    Place::new(&format!(
+    Project::new(&format!(
         r####"scenario "n\u{{1b}}[2J\n::warning::a ##[group]b" schema=1 {{
     description "d\u{{1b}}]2;t\u{{7}}\r::warning::a"
     kernel "tiny"
@@ -35,7 +38,8 @@ fn noisy() -> Place {
     ))
 }
 
-/// Makes sure that nothing in `output` acts, other than chaosrun's own error annotations.
+/// Asserts that `output` has no control characters or CI commands, other than chaosrun's own error
+/// annotations.
 #[track_caller]
 fn assert_inert(output: &str) {
     for line in output.split('\n') {
@@ -48,20 +52,20 @@ fn assert_inert(output: &str) {
     }
 }
 
-/// Runs a subcommand as on GitHub, and checks both of its streams.
+/// Runs a subcommand as in GitHub Actions, and asserts that stdout and stderr are inert.
 #[track_caller]
-fn run_inert(place: &Place, args: &[&str]) -> Ran {
-    let mut command = chaosrun(place, args);
+fn run_inert(project: &Project, args: &[&str]) -> RunResult {
+    let mut command = chaosrun(project, args);
     command.env("GITHUB_ACTIONS", "true").env("NO_COLOR", "1");
-    let ran = place.ran(command.env_remove("GITHUB_STEP_SUMMARY"));
-    assert_inert(&ran.stdout);
-    assert_inert(&ran.stderr);
-    ran
+    let result = project.execute(command.env_remove("GITHUB_STEP_SUMMARY"));
+    assert_inert(&result.stdout);
+    assert_inert(&result.stderr);
+    result
 }
 
 #[test]
 fn a_guests_message_is_text_in_a_finding_and_in_every_subcommand() {
-    let place = noisy();
+    let project = noisy();
     let explore = [
         "explore",
         "test.kdl",
@@ -73,9 +77,9 @@ fn a_guests_message_is_text_in_a_finding_and_in_every_subcommand() {
         "--out",
         "out",
     ];
-    let ran = run_inert(&place, &explore);
-    ran.exits(PROPERTY_FAILED).says("\n::error file=");
-    let text = |name: &str| String::from_utf8(ran.file(name)).unwrap();
+    let result = run_inert(&project, &explore);
+    result.exits(PROPERTY_FAILED).prints("\n::error file=");
+    let text = |name: &str| String::from_utf8(result.file(name)).unwrap();
     assert_inert(&text("report.txt"));
     assert!(!text("junit.xml").contains("[[ATTACHMENT|/c"));
     let scenario = text("findings/001/scenario.kdl");
@@ -99,9 +103,9 @@ fn a_guests_message_is_text_in_a_finding_and_in_every_subcommand() {
         &["replay", finding, "-j1"],
         &["triage", finding, "-j1"],
     ] {
-        run_inert(&place, args).exits(PASSED);
+        run_inert(&project, args).exits(PASSED);
     }
-    let json = run_inert(&place, &["info", finding, "--json"]).stdout;
+    let json = run_inert(&project, &["info", finding, "--json"]).stdout;
     let recording: serde_json::Value = serde_json::from_str(&json).unwrap();
     let name = recording["plan"]["name"].as_str().unwrap();
     assert!(
@@ -112,26 +116,26 @@ fn a_guests_message_is_text_in_a_finding_and_in_every_subcommand() {
 
 #[test]
 fn file_names_and_source_lines_are_text_in_errors() {
-    let place = Place::new("");
+    let project = Project::new("");
     let name = "a\u{1b}[8m\n::warning::b ##[group].kdl";
     let source = "scenario \"s\" schema=1 {\n::warning::c \"\u{1b}]2;t\u{7} ##[group]\"\n}\n";
-    fs::write(place.path(name), source).unwrap();
+    fs::write(project.path(name), source).unwrap();
     for format in ["human", "narrated", "json", "github"] {
-        run_inert(&place, &["check", name, "--message-format", format]).exits(INVALID_SCENARIO);
+        run_inert(&project, &["check", name, "--message-format", format]).exits(INVALID_SCENARIO);
     }
     for subcommand in ["list", "fmt", "info", "new", "doctor"] {
         assert_ne!(
-            run_inert(&place, &[subcommand, name]).code,
+            run_inert(&project, &[subcommand, name]).code,
             PASSED,
             "{subcommand}"
         );
     }
 }
 
-/// A store that is damaged by its first restart. Whether that is noticed depends on a number that each
-/// boot draws.
-fn damaged_by_a_restart(later_faults: &str) -> Place {
-    Place::new(&format!(
+/// Returns a project with a store that its first restart damages. Whether the damage is noticed
+/// depends on a random number drawn at each boot.
+fn damaged_by_a_restart(later_faults: &str) -> Project {
+    Project::new(&format!(
         r##"scenario "late" schema=1 {{
     kernel "tiny"
     guest "store" {{
@@ -154,11 +158,11 @@ fn damaged_by_a_restart(later_faults: &str) -> Place {
 #[test]
 fn a_crash_that_only_helps_by_chance_is_dropped_and_the_claim_says_what_was_tried() {
     let one_crash = damaged_by_a_restart("");
-    let place = damaged_by_a_restart(r#"at "1s" { kill "n1" restart-after="10ms"; };"#);
+    let project = damaged_by_a_restart(r#"at "1s" { kill "n1" restart-after="10ms"; };"#);
     // With this seed, simply removing the second crash hides the failure.
     let misleads = |seed: &String| {
         one_crash.run(&["--seed", seed]).code == PASSED
-            && place.run(&["--seed", seed]).code == PROPERTY_FAILED
+            && project.run(&["--seed", seed]).code == PROPERTY_FAILED
     };
     assert!(
         (1..40)
@@ -166,9 +170,10 @@ fn a_crash_that_only_helps_by_chance_is_dropped_and_the_claim_says_what_was_trie
             .any(|seed| misleads(&seed))
     );
 
-    let ran = place.ran(&mut chaosrun(&place, &["minimize", "out", "-j1"]));
-    ran.says("1 of 2 faults; removing any one made this run stop failing");
-    let scenario = fs::read_to_string(place.path("out/minimal/findings/001/scenario.kdl")).unwrap();
+    let result = project.execute(&mut chaosrun(&project, &["minimize", "out", "-j1"]));
+    result.prints("1 of 2 faults; removing any one made this run stop failing");
+    let scenario =
+        fs::read_to_string(project.path("out/minimal/findings/001/scenario.kdl")).unwrap();
     assert!(
         scenario.contains("// It needs 1 of 2 faults in this run"),
         "{scenario}"
@@ -177,15 +182,17 @@ fn a_crash_that_only_helps_by_chance_is_dropped_and_the_claim_says_what_was_trie
 
 #[test]
 fn a_passing_run_says_how_much_each_property_checked() {
-    let place = Place::new(&cluster("calm", "", r#"run duration="200ms""#));
-    let ran = place.run(&[]);
-    let properties = ran.exits(PASSED).report()["properties"].as_array().unwrap();
+    let project = Project::new(&cluster("calm", "", r#"run duration="200ms""#));
+    let result = project.run(&[]);
+    let properties = result.exits(PASSED).report()["properties"]
+        .as_array()
+        .unwrap();
     let no_panic = properties.iter().find(|one| one["name"] == "no-panic");
     let checked = no_panic.unwrap()["checked"].as_str().unwrap();
-    ran.says(checked);
+    result.prints(checked);
     for file in ["report.txt", "junit.xml"] {
         assert!(
-            String::from_utf8_lossy(&ran.file(file)).contains(checked),
+            String::from_utf8_lossy(&result.file(file)).contains(checked),
             "{file}"
         );
     }

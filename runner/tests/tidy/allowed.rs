@@ -1,15 +1,16 @@
-//! Findings that are let through by name, and names that let nothing through any more.
+//! The allowlist mechanism: suppresses listed findings, and reports entries that no longer match
+//! anything.
 
 use crate::Finding;
 
-/// Findings that are let through, and why.
+/// An allowlist entry, with its reason.
 #[derive(Clone, Copy)]
 pub struct Allowed {
     pub rule: &'static str,
-    /// What the findings are about.
+    /// The [`Finding::what`] to allow.
     pub what: &'static str,
-    /// Files, or folders for all in them; a folder that these are in may be left out, so that moving it
-    /// changes nothing here.
+    /// Files or directories. Leading directories may be omitted, so that moving a crate does not
+    /// affect the entry.
     pub paths: &'static [&'static str],
     pub why: &'static str,
 }
@@ -22,7 +23,7 @@ impl Allowed {
     }
 }
 
-/// The findings that are not let through, and one for each path that is not needed.
+/// Returns the findings that no entry allows, plus one finding for each unused path.
 pub fn apply(findings: Vec<Finding>, allowed: &[Allowed]) -> Vec<Finding> {
     let entries = || {
         allowed
@@ -36,7 +37,7 @@ pub fn apply(findings: Vec<Finding>, allowed: &[Allowed]) -> Vec<Finding> {
         path: path.to_owned(),
         line: 0,
         what: format!("{}: {}", entry.rule, entry.what),
-        advice: "that is not there any more, so take the path out of its list".to_owned(),
+        advice: "this exception matches nothing; remove the path from its list".to_owned(),
     });
     let mut left: Vec<_> = unneeded.collect();
     left.extend(
@@ -73,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_lets_its_findings_through_and_no_others() {
+    fn an_entry_allows_only_its_own_findings() {
         for paths in [
             &["a/src/b.rs"],
             &["a/src"],
@@ -98,14 +99,14 @@ mod tests {
     }
 
     #[test]
-    fn a_path_that_lets_nothing_through_is_a_finding() {
+    fn an_unused_path_is_a_finding() {
         let left = apply(vec![finding()], &[entry("functions", "long", &["a", "b"])]);
         assert_eq!(left.len(), 1);
         assert_eq!((left[0].rule, left[0].path.as_str()), ("allowed", "b"));
     }
 
     #[test]
-    fn every_entry_has_its_reason_and_what_is_known_its_date() {
+    fn every_entry_has_a_reason_and_known_violations_have_a_date() {
         assert!(EXCEPTIONS.iter().all(|entry| !entry.why.is_empty()));
         for entry in KNOWN {
             let (date, reason) = entry.why.split_once(": ").expect("a date and a reason");

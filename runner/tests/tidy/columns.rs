@@ -1,14 +1,14 @@
-//! Lines fit beside each other on a screen, also those that rustfmt gives up on.
+//! Rule: the maximum line length in Rust files, including lines that rustfmt cannot break.
 
 use crate::Finding;
 use crate::sources::{File, Sources};
 use crate::tokens::{Tree, levels};
 
-/// Lines may have this many characters.
+/// The maximum number of characters per line.
 const LIMIT: usize = 110;
 
-/// Lines of Rust that are too long. A line of a raw string over several lines is as long as what is written
-/// down in it; an address and the row of a docstring's table cannot be broken.
+/// Reports overlong lines of Rust. Multi-line raw strings, URLs and table rows in doc comments are
+/// exempt, because they cannot be broken.
 pub fn findings(sources: &Sources) -> Vec<Finding> {
     sources.rust().flat_map(in_file).collect()
 }
@@ -42,7 +42,7 @@ fn in_file(file: &File) -> Vec<Finding> {
     long.into_iter().map(finding).collect()
 }
 
-/// The first and last lines of raw strings that have more than one.
+/// Returns the first and last line of each multi-line raw string.
 fn quoted(code: &[Tree]) -> Vec<(usize, usize)> {
     let mut found = Vec::new();
     levels(code, &mut |level| {
@@ -68,7 +68,7 @@ fn a_line_may_have_110_characters_and_no_more() {
 }
 
 #[test]
-fn what_is_quoted_and_addresses_may_be_longer() {
+fn raw_strings_urls_and_table_rows_may_be_longer() {
     let found = |text: &str| findings(&Sources::sample(&[("a.rs", text)])).len();
     let long = "x".repeat(LIMIT);
     assert_eq!(found(&format!("// https://example.com/{long}")), 0);

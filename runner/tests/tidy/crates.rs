@@ -1,11 +1,12 @@
-//! Arrows between packages go down, which is stricter than what cargo refuses.
+//! Rule: packages depend only on lower layers, which is stricter than cargo's ban on cycles.
 
 use crate::Finding;
 use crate::layers::{OTHERS, PACKAGES};
-use crate::manifest::{self, Kind};
+use crate::manifest::{self, DependencyKind};
 use crate::sources::Sources;
 
-/// Dependencies on packages of the repository that the order does not have. Tests may use what they like.
+/// Reports dependencies between workspace packages that [`PACKAGES`] does not allow.
+/// Dev-dependencies are unrestricted.
 pub fn findings(sources: &Sources) -> Vec<Finding> {
     let packages = manifest::packages(sources);
     let ours = |name: &str| packages.iter().any(|package| package.name == name);
@@ -14,26 +15,26 @@ pub fn findings(sources: &Sources) -> Vec<Finding> {
         let entry = |name: &str| PACKAGES.iter().find(|(listed, _)| *listed == name);
         let (_, below) = entry(&package.name)
             .or_else(|| entry(OTHERS))
-            .expect("others are listed");
+            .expect("PACKAGES has an entry for other packages");
         let normal = package
             .dependencies
             .iter()
-            .filter(|dependency| dependency.kind != Kind::Development);
+            .filter(|dependency| dependency.kind != DependencyKind::Development);
         let up = normal.filter(|d| ours(&d.name) && !below.contains(&d.name.as_str()));
         found.extend(up.map(|dependency| Finding {
             rule: "crates",
             path: package.path.to_owned(),
             line: 0,
             what: format!("{} -> {}", package.name, dependency.name),
-            advice: "the order in layers.rs has no such arrow".to_owned(),
+            advice: "layers.rs does not allow this dependency".to_owned(),
         }));
     }
     found
 }
 
 #[test]
-fn a_package_stands_on_lower_ones_only() {
-    let arrows = |x86: &str, guest: &str| {
+fn a_package_depends_only_on_lower_layers() {
+    let violations = |x86: &str, guest: &str| {
         let package = |name: &str, rest: &str| format!("[package]\nname = \"{name}\"\n{rest}");
         let sources = Sources::sample(&[
             ("a/Cargo.toml", &package("chaosrun-x86", x86)),
@@ -51,13 +52,13 @@ fn a_package_stands_on_lower_ones_only() {
     };
     let guest = "[dependencies]\nchaosrun-sdk = \"1\"";
     assert_eq!(
-        arrows("[dev-dependencies]\nchaosrun-vmm = \"1\"", guest),
+        violations("[dev-dependencies]\nchaosrun-vmm = \"1\"", guest),
         [""; 0]
     );
     assert_eq!(
-        arrows("[dependencies]\nchaosrun-vmm = \"1\"", guest),
+        violations("[dependencies]\nchaosrun-vmm = \"1\"", guest),
         ["chaosrun-x86 -> chaosrun-vmm"]
     );
     let guest = "[target.'cfg(unix)'.dependencies]\nchaosrun-vmm.workspace = true";
-    assert_eq!(arrows("", guest), ["some-guest -> chaosrun-vmm"]);
+    assert_eq!(violations("", guest), ["some-guest -> chaosrun-vmm"]);
 }

@@ -1,17 +1,18 @@
-//! Packages ask for what they use, and the workspace offers what packages ask for.
+//! Rule: every dependency of a package or of the workspace is used.
 //!
-//! This goes by names: a dependency is used where a path begins with its name, also in the string of an
-//! attribute as serde's `with`. A module of the same name can hide that it is not.
+//! The check is by name: a dependency counts as used if a path starts with its name, including a
+//! path in an attribute string such as serde's `with`. A module of the same name can therefore hide
+//! an unused dependency.
 
 use std::collections::BTreeSet;
 
 use crate::Finding;
-use crate::manifest::{self, Kind, Manifest};
+use crate::manifest::{self, DependencyKind, Manifest};
 use crate::modules;
 use crate::sources::Sources;
 use crate::tokens::{Tree, levels, without_tests};
 
-/// Dependencies that nobody uses, or only tests.
+/// Reports unused dependencies, and normal dependencies that only tests use.
 pub fn findings(sources: &Sources) -> Vec<Finding> {
     let packages = manifest::packages(sources);
     let mut found = Vec::new();
@@ -19,17 +20,17 @@ pub fn findings(sources: &Sources) -> Vec<Finding> {
         let used = Used::by(package, &packages, sources);
         for dependency in &package.dependencies {
             let name = dependency.name.replace('-', "_");
-            let (places, others) = match dependency.kind {
-                Kind::Normal => (&used.source, Some(&used.tests)),
-                Kind::Development => (&used.tests, None),
-                Kind::Build => (&used.build, None),
+            let (names, others) = match dependency.kind {
+                DependencyKind::Normal => (&used.source, Some(&used.tests)),
+                DependencyKind::Development => (&used.tests, None),
+                DependencyKind::Build => (&used.build, None),
             };
-            if !places.contains(&name) {
+            if !names.contains(&name) {
                 let advice = match others {
                     Some(tests) if tests.contains(&name) => {
-                        "only tests use it, so it is a dev-dependency"
+                        "only tests use this dependency; make it a dev-dependency"
                     }
-                    _ => "nothing in the package names it",
+                    _ => "the package does not use this dependency",
                 };
                 found.push(finding(package.path, &dependency.name, advice));
             }
@@ -42,8 +43,7 @@ pub fn findings(sources: &Sources) -> Vec<Finding> {
         .collect();
     let (path, offered) = manifest::workspace(sources).unwrap_or_default();
     let unasked = offered.iter().filter(|name| !asked.contains(name));
-    found
-        .extend(unasked.map(|name| finding(path, name, "no package of the workspace asks for it")));
+    found.extend(unasked.map(|name| finding(path, name, "no package uses this dependency")));
     found
 }
 
@@ -57,10 +57,10 @@ fn finding(path: &str, what: &str, advice: &str) -> Finding {
     }
 }
 
-/// The names with which paths begin.
+/// The first segments of the paths in a package's code.
 #[derive(Default)]
 struct Used {
-    /// In what is built for users.
+    /// In production code.
     source: BTreeSet<String>,
     /// In tests, benches and examples.
     tests: BTreeSet<String>,
@@ -70,21 +70,21 @@ struct Used {
 
 impl Used {
     fn by(package: &Manifest, packages: &[Manifest], sources: &Sources) -> Self {
-        let folder = package.folder();
+        let dir = package.dir();
         let below: Vec<_> = packages
             .iter()
-            .map(Manifest::folder)
-            .filter(|f| f.len() > folder.len())
+            .map(Manifest::dir)
+            .filter(|f| f.len() > dir.len())
             .collect();
         let mut used = Self::default();
-        let source = format!("{folder}/src");
+        let source = format!("{dir}/src");
         for module in modules::of_crate(sources, &source) {
             if !module.test {
                 used.source.extend(roots(&without_tests(&module.file.code)));
             }
         }
-        for file in sources.rust_in(folder) {
-            let inside = file.path[folder.len()..].trim_start_matches('/');
+        for file in sources.rust_in(dir) {
+            let inside = file.path[dir.len()..].trim_start_matches('/');
             if below
                 .iter()
                 .any(|other| std::path::Path::new(&file.path).starts_with(other))
@@ -94,7 +94,8 @@ impl Used {
                 used.build.extend(roots(&file.code));
             } else {
                 used.tests.extend(roots(&file.code));
-                // Where targets are elsewhere, such as cargo-fuzz has them.
+                // Targets outside the standard directories, as with cargo-fuzz, count as production
+                // code.
                 if !["src/", "tests/", "benches/", "examples/"]
                     .iter()
                     .any(|at| inside.starts_with(at))
@@ -111,7 +112,8 @@ fn roots(code: &[Tree]) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
     levels(code, &mut |level| {
         for (at, tree) in level.iter().enumerate() {
-            if let [Tree::Mark('='), Tree::Literal { text, .. }] = &level[at.saturating_sub(1)..=at]
+            if let [Tree::Punct('='), Tree::Literal { text, .. }] =
+                &level[at.saturating_sub(1)..=at]
             {
                 found.extend(text.trim_matches('"').split("::").next().map(str::to_owned));
             }
@@ -119,9 +121,9 @@ fn roots(code: &[Tree]) -> BTreeSet<String> {
             let before = |word: &str| at.checked_sub(1).is_some_and(|at| level[at].is_word(word));
             let path = matches!(
                 level.get(at + 1..),
-                Some([Tree::Mark(':'), Tree::Mark(':'), ..])
+                Some([Tree::Punct(':'), Tree::Punct(':'), ..])
             );
-            let begins = at < 2 || level[at - 2..at] != [Tree::Mark(':'), Tree::Mark(':')];
+            let begins = at < 2 || level[at - 2..at] != [Tree::Punct(':'), Tree::Punct(':')];
             if begins && (path || before("use") || before("crate")) {
                 found.insert(name.clone());
             }
@@ -159,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_used_is_not_found() {
+    fn used_dependencies_are_not_reported() {
         let source = "use b_c::{x}; #[derive(d::X)] struct Y; fn z() -> u8 { 1 } #[serde(with = \
             \"f::x\")] struct A;";
         assert_eq!(
@@ -169,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_used_by_nobody_or_tests_only_is_found() {
+    fn unused_and_test_only_dependencies_are_reported() {
         let source =
             "/// b_c::x\nfn b_c() { x::d::y() } #[cfg(test)] mod tests { use e::x; use f::x; }";
         assert_eq!(
@@ -179,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_package_asks_for_is_found() {
+    fn unused_workspace_dependencies_are_reported() {
         let workspace = format!("{WORKSPACE}h = \"1\"\n");
         let source = "use b_c::x; use d::x; use f::x;";
         assert_eq!(unused(&workspace, source, "use e::x;", "use g::x;"), ["h"]);

@@ -1,8 +1,8 @@
-//! What is against a rule for good, and why.
+//! Permanent exceptions to the tidy rules, each with its reason.
 
 use crate::allowed::Allowed;
 
-/// Findings that are let through.
+/// The findings that are allowed permanently.
 pub const EXCEPTIONS: &[Allowed] = &[
     up_from_cpu("cpu -> block"),
     up_from_cpu("cpu -> jit"),
@@ -18,13 +18,13 @@ pub const EXCEPTIONS: &[Allowed] = &[
             "schemas/report.schema.json",
             "CHANGELOG.md",
         ],
-        why: "release a544e72 spelt two JSON fields like this",
+        why: "release a544e72 used this spelling in two JSON fields",
     },
     Allowed {
         rule: "plan_fields",
         what: "Recipe.name",
         paths: &["language/src/plan/model.rs"],
-        why: "it labels a hash for people; no key sets it",
+        why: "it is a human-readable label for a hash; no key sets it",
     },
     Allowed {
         rule: "plan_fields",
@@ -39,6 +39,6 @@ const fn up_from_cpu(what: &'static str) -> Allowed {
         rule: "order",
         what,
         paths: &["x86/src/cpu.rs"],
-        why: "later parts add methods to the one CPU, which has fields for what belongs to them",
+        why: "higher layers add methods to `Cpu`, which holds their state in its fields",
     }
 }

@@ -1,6 +1,6 @@
-//! `src` has code only: what tests compare with is in `tests`.
+//! Rule: `src` holds only code, and test data belongs in `tests`.
 //!
-//! Files are judged, and not what is written down in code for tests.
+//! Only files are checked, not data that is inlined in test code.
 
 use std::collections::BTreeSet;
 use std::path::{Component, Path, PathBuf};
@@ -10,27 +10,27 @@ use crate::modules;
 use crate::sources::Sources;
 use crate::tokens::{Tree, levels, without_tests};
 
-/// Files in a package's `src` that are not Rust, unless code that is not for tests includes them.
+/// Reports non-Rust files in a package's `src` that no production code includes.
 pub fn findings(sources: &Sources) -> Vec<Finding> {
     let others: Vec<_> = sources
         .all()
-        .filter(|file| !file.is_rust() && source_folder(&file.path).is_some())
+        .filter(|file| !file.is_rust() && source_dir(&file.path).is_some())
         .collect();
-    let folders: BTreeSet<_> = sources
+    let dirs: BTreeSet<_> = sources
         .rust()
-        .filter_map(|file| source_folder(&file.path))
+        .filter_map(|file| source_dir(&file.path))
         .collect();
     let mut included = BTreeSet::new();
-    for folder in folders {
-        for module in modules::of_crate(sources, folder)
+    for dir in dirs {
+        for module in modules::of_crate(sources, dir)
             .iter()
             .filter(|module| !module.test)
         {
             let beside = Path::new(&module.file.path)
                 .parent()
-                .expect("it is in `src`");
+                .expect("the file is in `src`");
             let names = includes(&without_tests(&module.file.code));
-            included.extend(names.iter().map(|name| plain(&beside.join(name))));
+            included.extend(names.iter().map(|name| normalize(&beside.join(name))));
         }
     }
     let fixtures = others
@@ -41,24 +41,24 @@ pub fn findings(sources: &Sources) -> Vec<Finding> {
         path: file.path.clone(),
         line: 0,
         what: "file".to_owned(),
-        advice: "only tests read it, so it belongs in the package's `tests`".to_owned(),
+        advice: "only tests read this file; move it to the package's `tests`".to_owned(),
     };
     fixtures.map(finding).collect()
 }
 
-/// The folder `src` that a file is in.
-fn source_folder(path: &str) -> Option<&str> {
+/// Returns the `src` directory that contains a file.
+fn source_dir(path: &str) -> Option<&str> {
     path.find("/src/").map(|at| &path[..at + "/src".len()])
 }
 
-/// What `include_str!` and `include_bytes!` name.
+/// Returns the arguments of all `include_str!` and `include_bytes!` calls.
 fn includes(code: &[Tree]) -> Vec<String> {
     let mut found = Vec::new();
     levels(code, &mut |level| {
         found.extend(level.windows(3).filter_map(|trees| {
             let [
                 Tree::Word(name, _),
-                Tree::Mark('!'),
+                Tree::Punct('!'),
                 Tree::Group { inner, .. },
             ] = trees
             else {
@@ -77,8 +77,8 @@ fn includes(code: &[Tree]) -> Vec<String> {
     found
 }
 
-/// The path without `..`.
-fn plain(path: &Path) -> PathBuf {
+/// Resolves `..` lexically.
+fn normalize(path: &Path) -> PathBuf {
     let mut plain = PathBuf::new();
     for part in path.components() {
         match part {

@@ -1,13 +1,13 @@
-//! Functions are short enough to be seen at once.
+//! Rule: the maximum length of a function.
 
 use crate::Finding;
 use crate::sources::Sources;
 use crate::tokens::{Tree, levels};
 
-/// From the line of `fn` to that of the closing brace; about 70 are a reason to think.
+/// The maximum number of lines from `fn` to the closing brace. Consider splitting at about 70.
 const LIMIT: usize = 80;
 
-/// Functions with too many lines, also those of tests and in macros.
+/// Reports overlong functions, including those in tests and macros.
 pub fn findings(sources: &Sources) -> Vec<Finding> {
     let mut found = Vec::new();
     for file in sources.rust() {
@@ -25,7 +25,7 @@ pub fn findings(sources: &Sources) -> Vec<Finding> {
                         path: file.path.clone(),
                         line: first,
                         what: name.to_owned(),
-                        advice: format!("it has {lines} lines; name a part of it (limit {LIMIT})"),
+                        advice: format!("it has {lines} lines; extract a function (limit {LIMIT})"),
                     });
                 }
             }
@@ -34,19 +34,20 @@ pub fn findings(sources: &Sources) -> Vec<Finding> {
     found
 }
 
-/// A function's name, first and last line; nothing, if it has no body or is a type.
+/// Returns a function's name, first line and last line, or `None` for a declaration without a body
+/// or a function pointer type.
 fn function(trees: &[Tree]) -> Option<(&str, usize, usize)> {
     let [Tree::Word(_, first), rest @ ..] = trees else {
         return None;
     };
-    // In a macro, a name may be a parameter.
-    let rest = rest.strip_prefix(&[Tree::Mark('$')]).unwrap_or(rest);
+    // In a macro, the name may be a metavariable.
+    let rest = rest.strip_prefix(&[Tree::Punct('$')]).unwrap_or(rest);
     let [Tree::Word(name, _), rest @ ..] = rest else {
         return None;
     };
     let end = rest
         .iter()
-        .find(|tree| **tree == Tree::Mark(';') || tree.group('{').is_some())?;
+        .find(|tree| **tree == Tree::Punct(';') || tree.group('{').is_some())?;
     match end {
         Tree::Group { last, .. } => Some((name, *first, *last)),
         _ => None,

@@ -1,8 +1,8 @@
-//! What is public is used somewhere, which the compiler does not tell of a library.
+//! Rule: every public item is used, which rustc does not check for libraries.
 //!
-//! This goes by names: an item is used if its name appears as an identifier anywhere else. So a name that
-//! is common (`new`, `len`) is never found, whoever else has it; what is found is unused for sure,
-//! unless a macro puts its name together.
+//! The check is by name: an item counts as used if its name appears as an identifier anywhere else.
+//! An unused item with a common name (`new`, `len`) is therefore missed, but a reported item is
+//! really unused, unless a macro assembles its name.
 
 use std::collections::BTreeSet;
 
@@ -10,19 +10,19 @@ use crate::Finding;
 use crate::sources::{File, Sources};
 use crate::tokens::{Tree, levels};
 
-/// Folders whose items are for programs outside of the repository.
+/// Directories whose public items serve programs outside the repository.
 const PUBLISHED: [&str; 2] = ["sdk/src", "sdk/c/src"];
 
-/// What serde's `with` calls in the module that it names.
+/// The functions that serde's `with` attribute calls implicitly.
 const CALLED_BY_MACROS: [&str; 2] = ["serialize", "deserialize"];
 
-/// Public functions, types, traits and constants that nobody names. Neither declaring, importing and passing
-/// on, nor implementing something for a type is naming it.
+/// Reports public functions, types, traits and constants that are never used. Declarations,
+/// imports, re-exports and `impl` headers do not count as uses.
 pub fn findings(sources: &Sources) -> Vec<Finding> {
     let mut found = Vec::new();
     let mut uses = Uses::default();
     for file in sources.rust() {
-        let published = PUBLISHED.iter().any(|folder| file.path.starts_with(folder));
+        let published = PUBLISHED.iter().any(|dir| file.path.starts_with(dir));
         levels(&file.code, &mut |level| {
             if !published && !file.is_test() && !file.is_compat() {
                 found.extend(public(level).map(|item| (file, item)));
@@ -39,7 +39,7 @@ pub fn findings(sources: &Sources) -> Vec<Finding> {
         path: file.path.clone(),
         line: item.line,
         what: item.name.to_owned(),
-        advice: format!("this {} is public, and nobody uses it", item.keyword),
+        advice: format!("this {} is public but unused", item.keyword),
     };
     unused.map(finding).collect()
 }
@@ -48,14 +48,14 @@ const KEYWORDS: [&str; 8] = [
     "fn", "struct", "enum", "union", "trait", "const", "static", "type",
 ];
 
-/// Something that is declared.
+/// A declared item.
 struct Item<'a> {
     keyword: &'a str,
     name: &'a str,
     line: usize,
 }
 
-/// What is declared public at this level.
+/// Returns the `pub` items at this nesting level.
 fn public(level: &[Tree]) -> impl Iterator<Item = Item<'_>> {
     level.iter().enumerate().filter_map(|(at, tree)| {
         let rest = level[at..]
@@ -66,7 +66,8 @@ fn public(level: &[Tree]) -> impl Iterator<Item = Item<'_>> {
             Tree::Literal { .. } => Some(("extern", 0)),
             _ => None,
         });
-        // `pub const unsafe extern "C" fn name`: the last keyword in front of the name tells.
+        // In `pub const unsafe extern "C" fn name`, the last keyword before the name is the item's
+        // kind.
         let words: Vec<_> = words.take(6).collect();
         let at = words.windows(2).position(|pair| {
             KEYWORDS.contains(&pair[0].0)
@@ -83,12 +84,12 @@ fn public(level: &[Tree]) -> impl Iterator<Item = Item<'_>> {
     })
 }
 
-/// Where names appear other than where they are declared.
+/// The identifiers that appear outside their own declarations.
 #[derive(Default)]
 struct Uses<'a> {
     named: BTreeSet<&'a str>,
-    /// In a `use`, which is a use of a trait only: what is imported otherwise is named again, or is
-    /// merely passed on.
+    /// Identifiers in `use` declarations. These count as uses only for traits: any other import is
+    /// either named again or just re-exported.
     imported: BTreeSet<&'a str>,
 }
 
@@ -98,13 +99,13 @@ impl<'a> Uses<'a> {
         let mut item = true;
         // `'static` and `*const` declare nothing.
         let mut sigil = false;
-        while let Some((tree, behind)) = rest.split_first() {
-            rest = behind;
+        while let Some((tree, after)) = rest.split_first() {
+            rest = after;
             match tree {
                 Tree::Word(word, _) if word == "use" => {
                     let end = rest
                         .iter()
-                        .position(|tree| *tree == Tree::Mark(';'))
+                        .position(|tree| *tree == Tree::Punct(';'))
                         .unwrap_or(rest.len());
                     self.import(&rest[..end]);
                     rest = &rest[end..];
@@ -124,10 +125,10 @@ impl<'a> Uses<'a> {
                 Tree::Word(word, _) => drop(self.named.insert(word)),
                 Tree::Literal { text, .. } => self.named.extend(named(text)),
                 Tree::Group { inner, .. } => self.add(inner),
-                Tree::Mark(_) => {}
+                Tree::Punct(_) => {}
             }
-            sigil = matches!(tree, Tree::Mark('\'' | '*'));
-            item = tree.is_word("unsafe") || matches!(tree, Tree::Group { .. } | Tree::Mark(';'));
+            sigil = matches!(tree, Tree::Punct('\'' | '*'));
+            item = tree.is_word("unsafe") || matches!(tree, Tree::Group { .. } | Tree::Punct(';'));
         }
     }
 
@@ -144,16 +145,17 @@ impl<'a> Uses<'a> {
     }
 }
 
-/// Where behind `impl` the type is whose methods follow; nothing, if this begins no such block.
+/// Returns the index of the self type in the tokens after `impl`, or `None` if they do not start an
+/// `impl` block.
 fn implementer(trees: &[Tree]) -> Option<usize> {
     let end = trees.iter().position(|tree| tree.group('{').is_some())?;
     let mut depth = 0;
     let mut found = None;
     for (at, tree) in trees[..end].iter().enumerate() {
         match tree {
-            Tree::Mark('<') => depth += 1,
-            Tree::Mark('>') if at > 0 && trees[at - 1] != Tree::Mark('-') => depth -= 1,
-            Tree::Mark(';') => return None,
+            Tree::Punct('<') => depth += 1,
+            Tree::Punct('>') if at > 0 && trees[at - 1] != Tree::Punct('-') => depth -= 1,
+            Tree::Punct(';') => return None,
             Tree::Word(word, _) if word == "where" => break,
             Tree::Word(..) if depth == 0 => found = Some(at),
             _ => {}
@@ -162,8 +164,8 @@ fn implementer(trees: &[Tree]) -> Option<usize> {
     found
 }
 
-/// The identifiers that a string names: those that a format string takes, and a path that is alone in an
-/// attribute's string, such as serde's `with`.
+/// Returns the identifiers in a string literal: inline format arguments, or the segments of a
+/// string that is just a path, as in serde's `with`.
 fn named(text: &str) -> impl Iterator<Item = &str> {
     let plain = |c: char| c.is_alphanumeric() || c == '_';
     let alone = text.trim_matches('"');
@@ -189,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_names_is_found() {
+    fn unused_public_items_are_reported() {
         let text = "pub fn a() {}
             pub const unsafe fn b() {}
             pub extern \"C\" fn c() {}
@@ -206,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_named_somewhere_is_not_found() {
+    fn used_public_items_are_not_reported() {
         let text = "pub fn a() {} pub struct B; pub trait C {} pub fn d() {} pub const E: u8 = \
             1; pub fn f() {}
             pub fn serialize() {} pub struct G; pub struct H;";

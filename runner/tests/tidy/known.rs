@@ -1,9 +1,9 @@
-//! What is against a rule until somebody has put it right: since when it is written down here, and what it
-//! waits for.
+//! Temporary violations of the tidy rules, each with the date on which it was listed and what
+//! blocks the fix.
 //!
-//! An entry that is not needed any more fails the test, so that this list only gets shorter.
+//! An entry that no longer matches anything fails the test, so fixed violations leave the list.
 
 use crate::allowed::Allowed;
 
-/// Findings that are let through.
+/// The findings that are allowed for now.
 pub const KNOWN: &[Allowed] = &[];

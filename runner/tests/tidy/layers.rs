@@ -1,7 +1,8 @@
-//! Who may use whom, between packages and between the folders of one. docs/ARCHITECTURE.md says why.
+//! The layering of packages, and of the modules within each crate. docs/ARCHITECTURE.md explains
+//! it.
 
-/// Packages, and the packages of the workspace that they may stand on. What is not listed is a guest's
-/// program and may stand on the last.
+/// Each package with the workspace packages that it may depend on. Unlisted packages are guest
+/// programs, and use the last entry.
 pub const PACKAGES: &[(&str, &[&str])] = &[
     ("chaosrun-chance", &[]),
     ("chaosrun-x86", &[]),
@@ -45,13 +46,14 @@ pub const PACKAGES: &[(&str, &[&str])] = &[
     (OTHERS, &["chaosrun-sdk", "chaosrun-protocol"]),
 ];
 
-/// Stands for the packages that are not listed.
+/// The entry name for all unlisted packages.
 pub const OTHERS: &str = "others";
 
-/// A crate's folder, and its modules from low to high: one may use those that stand before it. A folder that
-/// is not there does not matter; one that is there has to be here. With a `+` between them they may use each
-/// other. Files that have no place are not judged.
-pub const FOLDERS: &[(&str, &str)] = &[
+/// Each crate's source directory with its top-level modules, from the lowest layer to the highest.
+/// A module may use those before it, and modules joined by `+` may use each other. Every
+/// subdirectory must be listed. Unlisted single files are not checked, and listed names that do not
+/// exist are ignored.
+pub const MODULES: &[(&str, &str)] = &[
     (
         "vmm/x86/src",
         "word+flags+state+model+cpuid+bus+exit fpu simd native memory+tlb cpu+mode+reset \
@@ -68,7 +70,7 @@ pub const FOLDERS: &[(&str, &str)] = &[
     ("runner/judge/src", "outcome report property schema"),
     (
         "runner/src",
-        "scenario plan outcome property report artifact crash_report allocator kdl_writer starter filter \
+        "scenario plan outcome property report artifact allocator crash_report kdl_writer starter filter \
          guest_exec host_memory run replay recording executor explore debug dashboard doctor campaign boot \
          cli",
     ),

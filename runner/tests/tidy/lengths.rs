@@ -1,12 +1,12 @@
-//! Files of code are short enough to be read as one thought.
+//! Rule: the maximum length of a Rust file.
 
 use crate::Finding;
 use crate::sources::Sources;
 
-/// More lines than this are too many; about 600 are a reason to look for a second idea.
+/// The maximum number of lines. Consider splitting at about 600.
 const LIMIT: usize = 700;
 
-/// Files of Rust with too many lines.
+/// Reports overlong Rust files.
 pub fn findings(sources: &Sources) -> Vec<Finding> {
     let long = sources.rust().filter_map(|file| {
         let lines = file.text.lines().count();
@@ -15,9 +15,7 @@ pub fn findings(sources: &Sources) -> Vec<Finding> {
             path: file.path.clone(),
             line: 0,
             what: "file".to_owned(),
-            advice: format!(
-                "it has {lines} lines; split it where a second idea begins (limit {LIMIT})"
-            ),
+            advice: format!("it has {lines} lines; split it by topic (limit {LIMIT})"),
         })
     });
     long.collect()

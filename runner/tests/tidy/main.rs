@@ -1,9 +1,10 @@
-//! The sources are as CONTRIBUTING.md asks: sizes, words, dependencies, and arrows that only go down.
+//! Source checks for the rules in CONTRIBUTING.md: sizes, wording, unused code and dependencies,
+//! and layering.
 //!
-//! Nothing but the sources is read, so that a finding is the same on every machine and at every
-//! commit with the same files. Each rule is a file with a function from sources to findings, a
-//! sample that breaks it and one that does not. What is let through is named, with its reason, in
-//! `exceptions` (for good) or `known` (until somebody has the time).
+//! The checks read only the sources, so the same files give the same findings on every machine.
+//! Each rule is a module with a function from sources to findings, and with tests for a violating
+//! and a conforming sample. Allowed violations are listed with their reasons in `exceptions`
+//! (permanent) and `known` (temporary).
 
 mod allowed;
 mod columns;
@@ -29,17 +30,17 @@ use std::fmt;
 
 use sources::Sources;
 
-/// Something that is not as it should be.
+/// A violation of a rule.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Finding {
     rule: &'static str,
-    /// The file, from the repository's folder.
+    /// The file, relative to the repository root.
     path: String,
-    /// The line, from 1; 0 if it is about the whole file.
+    /// The 1-based line, or 0 for the whole file.
     line: usize,
-    /// What it is about: a function, a word, a dependency. By this and the path it is let through.
+    /// The offending function, word or dependency. Allowlist entries match on this and the path.
     what: String,
-    /// What to do about it.
+    /// How to fix the violation.
     advice: String,
 }
 
@@ -56,7 +57,7 @@ impl fmt::Display for Finding {
     }
 }
 
-/// What every rule says.
+/// Runs all rules.
 fn findings(sources: &Sources) -> Vec<Finding> {
     let rules = [
         lengths::findings,
@@ -81,7 +82,7 @@ fn the_sources_are_tidy() {
     let sources = Sources::of_repository();
     assert!(
         sources.get("runner/tests/tidy/main.rs").is_some(),
-        "read nothing"
+        "the repository's files were not found"
     );
     let lists = [exceptions::EXCEPTIONS, known::KNOWN];
     let left = allowed::apply(findings(&sources), &lists.concat());

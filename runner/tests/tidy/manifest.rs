@@ -1,4 +1,4 @@
-//! What the packages' `Cargo.toml` say.
+//! Parsing of the repository's `Cargo.toml` files.
 
 use toml::{Table, Value};
 
@@ -15,27 +15,27 @@ pub struct Manifest<'a> {
 /// A dependency of a package.
 pub struct Dependency {
     pub name: String,
-    pub kind: Kind,
-    /// Whether it is the workspace's.
+    pub kind: DependencyKind,
+    /// Whether it is declared with `workspace = true`.
     pub inherited: bool,
 }
 
-/// What needs a dependency.
+/// The manifest section that declares a dependency.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum DependencyKind {
     Normal,
     Development,
     Build,
 }
 
 impl Manifest<'_> {
-    /// The package's folder.
-    pub fn folder(&self) -> &str {
-        self.path.rsplit_once('/').map_or("", |(folder, _)| folder)
+    /// The package's directory.
+    pub fn dir(&self) -> &str {
+        self.path.rsplit_once('/').map_or("", |(dir, _)| dir)
     }
 }
 
-/// All packages, also those that are in no workspace.
+/// Returns all packages, including those outside the workspace.
 pub fn packages(sources: &Sources) -> Vec<Manifest<'_>> {
     manifests(sources)
         .filter_map(|(path, table)| {
@@ -49,7 +49,8 @@ pub fn packages(sources: &Sources) -> Vec<Manifest<'_>> {
         .collect()
 }
 
-/// The path of the workspace's `Cargo.toml`, and the dependencies that packages can take from there.
+/// Returns the path of the workspace's `Cargo.toml` and the names in its
+/// `[workspace.dependencies]`.
 pub fn workspace(sources: &Sources) -> Option<(&str, Vec<String>)> {
     manifests(sources).find_map(|(path, table)| {
         let offered = table.get("workspace")?.get("dependencies")?.as_table()?;
@@ -79,9 +80,9 @@ fn dependencies(table: &Table) -> Vec<Dependency> {
     let mut found = Vec::new();
     for table in targets.chain([table]) {
         for (section, kind) in [
-            ("dependencies", Kind::Normal),
-            ("dev-dependencies", Kind::Development),
-            ("build-dependencies", Kind::Build),
+            ("dependencies", DependencyKind::Normal),
+            ("dev-dependencies", DependencyKind::Development),
+            ("build-dependencies", DependencyKind::Build),
         ] {
             let section = table.get(section).and_then(Value::as_table);
             found.extend(

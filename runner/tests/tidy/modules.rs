@@ -1,28 +1,28 @@
-//! The modules of a crate, as far as they are files.
+//! The mapping from a crate's files to its modules. Inline modules are not included.
 
 use std::path::Path;
 
 use crate::sources::{File, Sources};
 use crate::tokens::{Tree, attribute, is_for_tests};
 
-/// A file of a crate.
+/// A module that has its own file.
 pub struct Module<'a> {
     pub file: &'a File,
-    /// From the crate's root; nothing for the root.
+    /// The module path from the crate root; empty for the root.
     pub path: Vec<&'a str>,
     /// Whether it is compiled for tests only.
     pub test: bool,
 }
 
-/// The modules of the crate whose root is in a folder.
-pub fn of_crate<'a>(sources: &'a Sources, folder: &'a str) -> Vec<Module<'a>> {
+/// Returns the modules of the crate whose root is in `dir`.
+pub fn of_crate<'a>(sources: &'a Sources, dir: &'a str) -> Vec<Module<'a>> {
     let module = |file: &'a File| {
         let inside = Path::new(&file.path)
-            .strip_prefix(folder)
-            .expect("it is in the folder");
+            .strip_prefix(dir)
+            .expect("the file is in the directory");
         let names = inside
             .to_str()
-            .expect("it was a string")
+            .expect("the path is UTF-8")
             .trim_end_matches(".rs");
         let mut path: Vec<_> = names.split('/').collect();
         if path
@@ -37,7 +37,7 @@ pub fn of_crate<'a>(sources: &'a Sources, folder: &'a str) -> Vec<Module<'a>> {
             test: file.is_test(),
         }
     };
-    let mut modules: Vec<_> = sources.rust_in(folder).map(module).collect();
+    let mut modules: Vec<_> = sources.rust_in(dir).map(module).collect();
     let mut for_tests = Vec::new();
     for module in &modules {
         for name in declared_for_tests(&module.file.code) {
@@ -50,7 +50,7 @@ pub fn of_crate<'a>(sources: &'a Sources, folder: &'a str) -> Vec<Module<'a>> {
     modules
 }
 
-/// The modules in other files that are declared for tests only.
+/// Returns the names in `#[cfg(test)] mod name;` declarations.
 fn declared_for_tests(code: &[Tree]) -> Vec<&str> {
     let declared = (0..code.len()).filter_map(|at| {
         let mut rest = &code[at..];
@@ -60,7 +60,7 @@ fn declared_for_tests(code: &[Tree]) -> Vec<&str> {
         }
         let at = rest.iter().take(3).position(|tree| tree.is_word("mod"))?;
         match &rest[at + 1..] {
-            [Tree::Word(name, _), Tree::Mark(';'), ..] => Some(name.as_str()),
+            [Tree::Word(name, _), Tree::Punct(';'), ..] => Some(name.as_str()),
             _ => None,
         }
     });
@@ -68,7 +68,7 @@ fn declared_for_tests(code: &[Tree]) -> Vec<&str> {
 }
 
 #[test]
-fn modules_for_tests_are_told_by_their_names_and_declarations() {
+fn test_modules_are_recognized_by_name_and_by_cfg() {
     let sources = Sources::sample(&[
         (
             "a/src/lib.rs",
@@ -85,11 +85,11 @@ fn modules_for_tests_are_told_by_their_names_and_declarations() {
         ("a/src/c/g.rs", ""),
     ]);
     let modules = of_crate(&sources, "a/src");
-    let told: Vec<_> = modules
+    let found: Vec<_> = modules
         .iter()
         .map(|module| (module.path.join("::"), module.test))
         .collect();
-    let told: Vec<_> = told
+    let found: Vec<_> = found
         .iter()
         .map(|(path, test)| (path.as_str(), *test))
         .collect();
@@ -102,5 +102,5 @@ fn modules_for_tests_are_told_by_their_names_and_declarations() {
         ("c", true),
         ("c::g", true),
     ];
-    assert_eq!(told, known);
+    assert_eq!(found, known);
 }

@@ -1,37 +1,37 @@
-//! Arrows between the folders of a crate go down.
+//! Rule: a crate's top-level modules depend only on lower layers.
 //!
-//! An arrow is a path that begins with `crate`, `super` or `self`, in code that is not for tests. What the
-//! crate's root passes on belongs to the module that it comes from.
+//! A dependency is a path that starts with `crate`, `super` or `self`, outside test code. An item
+//! that the crate root re-exports counts as part of the module that defines it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::Finding;
-use crate::layers::FOLDERS;
+use crate::layers::MODULES;
 use crate::modules::{self, Module};
 use crate::sources::Sources;
 use crate::tokens::{Tree, without_tests};
 
-/// Arrows that run up, and folders that have no place in the order.
+/// Reports dependencies on higher layers, and directories that have no layer.
 pub fn findings(sources: &Sources) -> Vec<Finding> {
-    FOLDERS
+    MODULES
         .iter()
-        .flat_map(|(folder, order)| in_crate(sources, folder, order))
+        .flat_map(|(dir, order)| in_crate(sources, dir, order))
         .collect()
 }
 
-fn in_crate(sources: &Sources, folder: &str, order: &str) -> Vec<Finding> {
-    let modules = modules::of_crate(sources, folder);
+fn in_crate(sources: &Sources, dir: &str, order: &str) -> Vec<Finding> {
+    let modules = modules::of_crate(sources, dir);
     let root = modules.iter().filter(|module| module.path.is_empty());
-    let passed_on: BTreeMap<_, _> = root
-        .flat_map(|module| passed_on(&module.file.code))
+    let exported: BTreeMap<_, _> = root
+        .flat_map(|module| reexports(&module.file.code))
         .collect();
-    let place = |name: &str| {
+    let layer_of = |name: &str| {
         order
             .split(' ')
             .position(|level| level.split('+').any(|listed| listed == name))
     };
     let mut found = Vec::new();
-    let mut seen = BTreeSet::new();
+    let mut reported = BTreeSet::new();
     for module in modules
         .iter()
         .filter(|module| !module.test && !module.file.is_compat())
@@ -46,36 +46,40 @@ fn in_crate(sources: &Sources, folder: &str, order: &str) -> Vec<Finding> {
             what,
             advice: advice.to_owned(),
         };
-        let Some(height) = place(own) else {
-            if module.path.len() > 1 && seen.insert(*own) {
-                let advice = "give this folder a place in layers.rs";
+        let Some(height) = layer_of(own) else {
+            if module.path.len() > 1 && reported.insert(*own) {
+                let advice = "assign this directory a layer in layers.rs";
                 found.push(finding(0, own.to_string(), advice));
             }
             continue;
         };
-        for (target, line) in arrows(module) {
-            let target = passed_on
+        for (target, line) in dependencies(module) {
+            let target = exported
                 .get(&target)
-                .filter(|_| place(&target).is_none())
+                .filter(|_| layer_of(&target).is_none())
                 .unwrap_or(&target);
-            if place(target).is_some_and(|other| other > height) {
+            if layer_of(target).is_some_and(|other| other > height) {
                 let what = format!("{own} -> {target}");
-                found.push(finding(line, what, "what both need belongs below both"));
+                found.push(finding(
+                    line,
+                    what,
+                    "this dependency is on a higher layer; move the shared code to a lower one",
+                ));
             }
         }
     }
     found
 }
 
-/// Names that the crate's root has from its modules, and the modules.
-fn passed_on(code: &[Tree]) -> Vec<(String, String)> {
+/// Returns the names that the crate root imports, each with its source module.
+fn reexports(code: &[Tree]) -> Vec<(String, String)> {
     let uses = code
         .iter()
         .enumerate()
         .filter(|(_, tree)| tree.is_word("use"));
     let modules = uses.filter_map(|(at, _)| match &code[at + 1..] {
         [Tree::Word(first, _), rest @ ..] => {
-            let end = rest.iter().position(|tree| *tree == Tree::Mark(';'))?;
+            let end = rest.iter().position(|tree| *tree == Tree::Punct(';'))?;
             Some((first, &rest[..end]))
         }
         _ => None,
@@ -93,8 +97,8 @@ fn passed_on(code: &[Tree]) -> Vec<(String, String)> {
     found
 }
 
-/// The first names behind the crate's root of all paths in a module, with their lines.
-fn arrows(module: &Module) -> Vec<(String, usize)> {
+/// Returns the top-level module and line of every crate-relative path in `module`.
+fn dependencies(module: &Module) -> Vec<(String, usize)> {
     let mut found = Vec::new();
     let path: Vec<_> = module.path.iter().map(|name| name.to_string()).collect();
     in_level(&without_tests(&module.file.code), &path, &mut found);
@@ -103,14 +107,14 @@ fn arrows(module: &Module) -> Vec<(String, usize)> {
 
 fn in_level(level: &[Tree], path: &[String], found: &mut Vec<(String, usize)>) {
     let mut rest = level;
-    while let Some((tree, behind)) = rest.split_first() {
+    while let Some((tree, after)) = rest.split_first() {
         if ["crate", "super", "self"]
             .iter()
             .any(|word| tree.is_word(word))
         {
             resolve(rest, path.to_vec(), found);
         }
-        rest = behind;
+        rest = after;
         match (tree, rest) {
             (
                 Tree::Word(word, _),
@@ -119,11 +123,11 @@ fn in_level(level: &[Tree], path: &[String], found: &mut Vec<(String, usize)>) {
                     Tree::Group {
                         open: '{', inner, ..
                     },
-                    behind @ ..,
+                    after @ ..,
                 ],
             ) if word == "mod" => {
                 in_level(inner, &[path, std::slice::from_ref(name)].concat(), found);
-                rest = behind;
+                rest = after;
             }
             (Tree::Group { inner, .. }, _) => in_level(inner, path, found),
             _ => {}
@@ -131,20 +135,20 @@ fn in_level(level: &[Tree], path: &[String], found: &mut Vec<(String, usize)>) {
     }
 }
 
-/// Follows a path from the module `at` to the names where it branches.
+/// Resolves a path relative to the module `at`, and records the top-level module of each branch.
 fn resolve(trees: &[Tree], mut at: Vec<String>, found: &mut Vec<(String, usize)>) {
     match trees {
         [Tree::Word(word, line), rest @ ..] => {
-            let behind = match rest {
-                [Tree::Mark(':'), Tree::Mark(':'), behind @ ..] => Some(behind),
+            let after = match rest {
+                [Tree::Punct(':'), Tree::Punct(':'), after @ ..] => Some(after),
                 _ => None,
             };
-            match (word.as_str(), behind) {
-                ("crate", Some(behind)) => resolve(behind, Vec::new(), found),
-                ("self", Some(behind)) => resolve(behind, at, found),
-                ("super", Some(behind)) => {
+            match (word.as_str(), after) {
+                ("crate", Some(after)) => resolve(after, Vec::new(), found),
+                ("self", Some(after)) => resolve(after, at, found),
+                ("super", Some(after)) => {
                     at.pop();
-                    resolve(behind, at, found);
+                    resolve(after, at, found);
                 }
                 ("crate" | "self" | "super", None) => {}
                 _ => {
@@ -159,7 +163,7 @@ fn resolve(trees: &[Tree], mut at: Vec<String>, found: &mut Vec<(String, usize)>
             },
             ..,
         ] => {
-            for branch in inner.split(|tree| *tree == Tree::Mark(',')) {
+            for branch in inner.split(|tree| *tree == Tree::Punct(',')) {
                 resolve(branch, at.clone(), found);
             }
         }
@@ -182,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn an_arrow_up_is_found_however_it_is_written() {
+    fn an_upward_dependency_is_found_in_every_path_syntax() {
         for text in [
             "use crate::high;",
             "use crate::{low::x, high::{self, y}};",
@@ -208,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn arrows_down_and_within_and_of_tests_are_not_found() {
+    fn downward_same_layer_and_test_dependencies_are_allowed() {
         for text in [
             "use crate::low; use crate::Valley; use super::low::*;",
             "use crate::beside;",
@@ -225,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_has_a_place_and_a_file_may_have_none() {
+    fn a_directory_needs_a_layer_and_a_single_file_does_not() {
         assert_eq!(up("a/src/new/mod.rs", ""), [""; 0]);
         assert_eq!(up("a/src/new/x.rs", ""), ["0:new"]);
         assert_eq!(up("a/src/new.rs", "use crate::high;"), [""; 0]);

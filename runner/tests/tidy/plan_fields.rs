@@ -1,9 +1,9 @@
-//! Every field of a plan is read outside the crate that writes and prints plans. A field that nothing reads
-//! is a key of the language that does nothing.
+//! Rule: every field of the plan is read outside the crate that writes and prints plans. An unread
+//! field is a scenario key without effect.
 //!
-//! This goes by names. A field is read if a pattern of its type or variant binds it, or if `.field` appears
-//! in a file that also names its type or a field of that type. So it can miss an unread field with a common
-//! name, but what it finds is unread.
+//! The check is by name. A field counts as read if a pattern of its type or variant binds it, or if
+//! `.field` appears in a file that also names its type or a field of that type. The rule can miss
+//! an unread field with a common name, but a reported field is really unread.
 
 use std::collections::BTreeSet;
 
@@ -26,7 +26,7 @@ struct Field<'a> {
     types: BTreeSet<&'a str>,
 }
 
-/// What one file reads.
+/// The names that one file reads.
 #[derive(Default)]
 struct Reads {
     words: BTreeSet<String>,
@@ -43,7 +43,7 @@ pub fn findings(sources: &Sources) -> Vec<Finding> {
     for file in sources.rust_in(PLAN) {
         declared(&file.path, &file.code, &mut fields);
     }
-    let readers = READERS.iter().flat_map(|folder| sources.rust_in(folder));
+    let readers = READERS.iter().flat_map(|dir| sources.rust_in(dir));
     let mut reads: Vec<Reads> = (readers.filter(|file| !file.is_test()))
         .map(|file| {
             let mut reads = Reads::default();
@@ -51,7 +51,7 @@ pub fn findings(sources: &Sources) -> Vec<Finding> {
             reads
         })
         .collect();
-    // A public method of the plan reads for its callers.
+    // A public method of the plan counts as a reader if a reader calls it.
     let mut accessors = Reads::default();
     for file in sources
         .rust_in(PLAN)
@@ -148,7 +148,7 @@ fn fields<'a>(
 
 /// Whether `trees` begin with `name:`, and not with `name::`.
 fn is_key(trees: &[Tree]) -> bool {
-    matches!(trees, [Tree::Word(..), Tree::Mark(':'), next, ..] if *next != Tree::Mark(':'))
+    matches!(trees, [Tree::Word(..), Tree::Punct(':'), next, ..] if *next != Tree::Punct(':'))
 }
 
 fn words(trees: &[Tree]) -> BTreeSet<&str> {
@@ -170,9 +170,9 @@ impl Reads {
                 Tree::Word(word, _) => {
                     self.words.insert(word.clone());
                     let is_call = after.first().is_some_and(|next| next.group('(').is_some());
-                    let is_assigned = matches!(after, [Tree::Mark('='), next, ..]
-                        if !matches!(next, Tree::Mark('=' | '>')));
-                    if before.last() == Some(&Tree::Mark('.')) && !is_assigned {
+                    let is_assigned = matches!(after, [Tree::Punct('='), next, ..]
+                        if !matches!(next, Tree::Punct('=' | '>')));
+                    if before.last() == Some(&Tree::Punct('.')) && !is_assigned {
                         let names = if is_call {
                             &mut self.called
                         } else {
@@ -183,8 +183,8 @@ impl Reads {
                 }
                 Tree::Group { open, inner, .. } => {
                     let is_pattern = in_pattern
-                        || inner.ends_with(&[Tree::Mark('.'), Tree::Mark('.')])
-                        || matches!(after, [Tree::Mark('=' | '|'), ..])
+                        || inner.ends_with(&[Tree::Punct('.'), Tree::Punct('.')])
+                        || matches!(after, [Tree::Punct('=' | '|'), ..])
                         || after
                             .first()
                             .is_some_and(|next| next.is_word("if") || next.is_word("in"));
@@ -195,14 +195,14 @@ impl Reads {
                     }
                     self.add(inner, is_pattern);
                 }
-                Tree::Mark(_) | Tree::Literal { .. } => {}
+                Tree::Punct(_) | Tree::Literal { .. } => {}
             }
         }
     }
 
     fn bind(&mut self, owner: &str, pattern: &[Tree]) {
-        for part in pattern.split(|tree| *tree == Tree::Mark(',')) {
-            let is_ignored = matches!(part, [_, Tree::Mark(':'), last] if last.is_word("_"));
+        for part in pattern.split(|tree| *tree == Tree::Punct(',')) {
+            let is_ignored = matches!(part, [_, Tree::Punct(':'), last] if last.is_word("_"));
             let name = part
                 .iter()
                 .find(|tree| !tree.is_word("ref") && !tree.is_word("mut"));

@@ -1,36 +1,37 @@
-//! The files of the repository, with the tokens of those in Rust.
+//! The repository's files, with tokens for the Rust files.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::tokens::{self, Tree};
 
-/// All files, by path.
+/// All files, sorted by path.
 pub struct Sources {
     files: Vec<File>,
 }
 
-/// A file.
+/// A file of the repository.
 pub struct File {
-    /// From the repository's folder, with `/`.
+    /// Relative to the repository root, with `/` separators.
     pub path: String,
-    /// Nothing, if it is not UTF-8.
+    /// Empty if the file is not UTF-8.
     pub text: String,
-    /// Nothing, if it is not Rust.
+    /// Empty if the file is not Rust.
     pub code: Vec<Tree>,
 }
 
 impl Sources {
-    /// What git knows or would add; without git, everything but what builds and runs leave behind.
+    /// Reads all tracked and unignored files. Without git, reads everything except build and run
+    /// outputs.
     pub fn of_repository() -> Self {
         let root = Path::new(env!("CARGO_MANIFEST_DIR"))
             .ancestors()
-            .find(|folder| folder.join("CONTRIBUTING.md").is_file())
-            .expect("the repository's folder is above the package's");
+            .find(|dir| dir.join("CONTRIBUTING.md").is_file())
+            .expect("the package is inside the repository");
         let mut paths = by_git(root).unwrap_or_else(|| by_walking(root));
         paths.sort();
         let files = paths.into_iter().filter_map(|path| {
-            // What is deleted and not yet committed, git still names.
+            // git still lists files whose deletion is not staged.
             let bytes = std::fs::read(root.join(&path)).ok()?;
             Some(File::new(
                 path,
@@ -42,7 +43,7 @@ impl Sources {
         }
     }
 
-    /// Made-up files for a test of a rule: paths and texts.
+    /// Builds sources from paths and texts, for the tests of a rule.
     pub fn sample(files: &[(&str, &str)]) -> Self {
         let files = files
             .iter()
@@ -57,18 +58,18 @@ impl Sources {
         self.files.iter()
     }
 
-    /// The files in Rust.
+    /// The Rust files.
     pub fn rust(&self) -> impl Iterator<Item = &File> {
         self.files.iter().filter(|file| file.is_rust())
     }
 
-    /// The files in Rust in a folder, and in the folders in it.
-    pub fn rust_in<'a>(&'a self, folder: &'a str) -> impl Iterator<Item = &'a File> {
+    /// The Rust files under `dir`, recursively.
+    pub fn rust_in<'a>(&'a self, dir: &'a str) -> impl Iterator<Item = &'a File> {
         self.rust()
-            .filter(move |file| Path::new(&file.path).starts_with(folder))
+            .filter(move |file| Path::new(&file.path).starts_with(dir))
     }
 
-    /// The file with a path.
+    /// Looks up a file by path.
     pub fn get(&self, path: &str) -> Option<&File> {
         self.files.iter().find(|file| file.path == path)
     }
@@ -84,7 +85,7 @@ impl File {
         Self { path, text, code }
     }
 
-    /// Whether it is in Rust.
+    /// Whether this is a Rust file.
     pub fn is_rust(&self) -> bool {
         self.path.ends_with(".rs")
     }
@@ -94,7 +95,7 @@ impl File {
         self.path.ends_with("/src/compat.rs") || self.path.contains("/src/compat/")
     }
 
-    /// Whether the name or a folder says that it is tests or benches.
+    /// Whether the path marks the file as a test or benchmark.
     pub fn is_test(&self) -> bool {
         self.path.ends_with("/tests.rs")
             || self
@@ -123,19 +124,19 @@ fn by_git(root: &Path) -> Option<Vec<String>> {
 }
 
 fn by_walking(root: &Path) -> Vec<String> {
-    const LEFT_BEHIND: [&str; 4] = [".git", "target", "chaosrun-out", "corpus"];
+    const OUTPUT_DIRS: [&str; 4] = [".git", "target", "chaosrun-out", "corpus"];
     let mut found = Vec::new();
-    let mut folders = vec![PathBuf::new()];
-    while let Some(folder) = folders.pop() {
-        let entries = std::fs::read_dir(root.join(&folder)).expect("the sources can be listed");
+    let mut dirs = vec![PathBuf::new()];
+    while let Some(dir) = dirs.pop() {
+        let entries = std::fs::read_dir(root.join(&dir)).expect("list the sources");
         for entry in entries {
-            let entry = entry.expect("the sources can be listed");
-            let path = folder.join(entry.file_name());
-            let kind = entry.file_type().expect("the sources can be listed");
+            let entry = entry.expect("list the sources");
+            let path = dir.join(entry.file_name());
+            let kind = entry.file_type().expect("list the sources");
             if kind.is_file() {
                 found.extend(path.to_str().map(str::to_owned));
-            } else if kind.is_dir() && !LEFT_BEHIND.iter().any(|name| entry.file_name() == *name) {
-                folders.push(path);
+            } else if kind.is_dir() && !OUTPUT_DIRS.iter().any(|name| entry.file_name() == *name) {
+                dirs.push(path);
             }
         }
     }

@@ -1,24 +1,24 @@
-//! Rust as nested tokens, which is as much of the language as the rules have to understand.
+//! Rust source as token trees, which is all the syntax that the rules need.
 //!
-//! Tokens are also what macros are made of, so that their bodies are read like other code.
+//! Macro bodies are token trees too, so they are checked like other code.
 
 use proc_macro2::{Delimiter, TokenStream, TokenTree};
 
-/// A token, or what is between two brackets.
+/// A token or a bracketed group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Tree {
     /// A keyword or identifier, with its line.
     Word(String, usize),
-    /// A character of punctuation.
-    Mark(char),
-    /// A literal; a comment that is a docstring is one, too.
+    /// A punctuation character.
+    Punct(char),
+    /// A literal or a doc comment, with its first and last line.
     Literal {
         text: String,
         first: usize,
         last: usize,
     },
-    /// What is between two brackets, and the line of the second; `open` is `(`, `[`, `{`, or a space
-    /// where a macro's expansion has no bracket.
+    /// A bracketed group, with the line of its closing bracket. `open` is `(`, `[`, `{`, or a space
+    /// for the invisible delimiter of a macro expansion.
     Group {
         open: char,
         inner: Vec<Tree>,
@@ -27,12 +27,12 @@ pub enum Tree {
 }
 
 impl Tree {
-    /// Whether it is this keyword or identifier.
+    /// Whether the token is this keyword or identifier.
     pub fn is_word(&self, word: &str) -> bool {
         matches!(self, Tree::Word(text, _) if text == word)
     }
 
-    /// What is between brackets that open with `bracket`.
+    /// Returns the contents if this is a group that opens with `bracket`.
     pub fn group(&self, bracket: char) -> Option<&[Tree]> {
         match self {
             Tree::Group { open, inner, .. } if *open == bracket => Some(inner),
@@ -41,16 +41,17 @@ impl Tree {
     }
 }
 
-/// The tokens of a file.
+/// Tokenizes a file.
 ///
 /// # Errors
-/// If it is not Rust, as far as tokens go.
+/// If the text does not lex as Rust.
 pub fn read(text: &str) -> Result<Vec<Tree>, String> {
     let stream: TokenStream = text
         .parse()
         .map_err(|e: proc_macro2::LexError| e.to_string())?;
     let trees = trees(stream);
-    // The text is remembered for the places of its tokens, which have been asked for.
+    // proc_macro2 retains the text to resolve spans. All line numbers have been extracted, so free
+    // it.
     proc_macro2::extra::invalidate_current_thread_spans();
     Ok(trees)
 }
@@ -58,7 +59,7 @@ pub fn read(text: &str) -> Result<Vec<Tree>, String> {
 fn trees(stream: TokenStream) -> Vec<Tree> {
     let tree = |token| match token {
         TokenTree::Ident(ident) => Tree::Word(ident.to_string(), ident.span().start().line),
-        TokenTree::Punct(punct) => Tree::Mark(punct.as_char()),
+        TokenTree::Punct(punct) => Tree::Punct(punct.as_char()),
         TokenTree::Literal(literal) => Tree::Literal {
             text: literal.to_string(),
             first: literal.span().start().line,
@@ -88,18 +89,18 @@ pub fn levels<'a>(trees: &'a [Tree], each: &mut impl FnMut(&'a [Tree])) {
     }
 }
 
-/// The code without what is compiled for tests only.
+/// Returns the code without its `#[cfg(test)]` parts.
 pub fn without_tests(trees: &[Tree]) -> Vec<Tree> {
-    let mut kept = Vec::with_capacity(trees.len());
+    let mut retained = Vec::with_capacity(trees.len());
     let mut rest = trees;
-    while let Some((first, behind)) = rest.split_first() {
+    while let Some((first, after)) = rest.split_first() {
         if let Some(attribute) = attribute(rest)
             && is_for_tests(attribute)
         {
-            rest = behind_item(&rest[2..]);
+            rest = after_item(&rest[2..]);
             continue;
         }
-        kept.push(match first {
+        retained.push(match first {
             Tree::Group { open, inner, last } => Tree::Group {
                 open: *open,
                 inner: without_tests(inner),
@@ -107,20 +108,20 @@ pub fn without_tests(trees: &[Tree]) -> Vec<Tree> {
             },
             other => other.clone(),
         });
-        rest = behind;
+        rest = after;
     }
-    kept
+    retained
 }
 
-/// What an outer attribute says, if one is first.
+/// Returns the contents of the outer attribute at the start of `trees`, if there is one.
 pub fn attribute(trees: &[Tree]) -> Option<&[Tree]> {
     match trees {
-        [Tree::Mark('#'), group, ..] => group.group('['),
+        [Tree::Punct('#'), group, ..] => group.group('['),
         _ => None,
     }
 }
 
-/// Whether an attribute is `cfg` of tests.
+/// Whether an attribute is a `cfg` that requires `test`.
 pub fn is_for_tests(attribute: &[Tree]) -> bool {
     let [cfg, Tree::Group { inner, .. }] = attribute else {
         return false;
@@ -133,8 +134,8 @@ pub fn is_for_tests(attribute: &[Tree]) -> bool {
     cfg.is_word("cfg") && found && !negated
 }
 
-/// What follows the item, field or statement that is first, its other attributes included.
-fn behind_item(mut trees: &[Tree]) -> &[Tree] {
+/// Skips the first item, field or statement, including its remaining attributes.
+fn after_item(mut trees: &[Tree]) -> &[Tree] {
     while attribute(trees).is_some() {
         trees = &trees[2..];
     }
@@ -155,15 +156,15 @@ fn behind_item(mut trees: &[Tree]) -> &[Tree] {
         "unsafe",
         "use",
     ];
-    // A field's visibility is in front of its name and type.
-    let field = matches!(trees, [Tree::Word(..), Tree::Mark(':'), ..]);
+    // A field ends at a comma, but an item can contain commas in its generics.
+    let field = matches!(trees, [Tree::Word(..), Tree::Punct(':'), ..]);
     let item = !field
         && STARTS
             .iter()
             .any(|word| trees.first().is_some_and(|tree| tree.is_word(word)));
     let end = trees.iter().position(|tree| match tree {
-        Tree::Mark(';') => true,
-        Tree::Mark(',') => !item,
+        Tree::Punct(';') => true,
+        Tree::Punct(',') => !item,
         Tree::Group { open, .. } => *open == '{',
         _ => false,
     });
@@ -193,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_for_tests_is_left_out() {
+    fn test_only_code_is_removed() {
         let text = "a! {}
             #[cfg(test)] #[allow(x)] mod tests { b }
             #[cfg(all(test, unix))] pub fn c<T, U>() { d }
@@ -201,16 +202,16 @@ mod tests {
             struct F { #[cfg(test)] g: u8, h: u8 }
             #[cfg(test)] use i::{j, k};
             l";
-        let kept = words(&without_tests(&read(text).unwrap()));
-        let kept: Vec<_> = kept
+        let retained = words(&without_tests(&read(text).unwrap()));
+        let retained: Vec<_> = retained
             .iter()
             .filter_map(|word| word.split(':').next())
             .collect();
         let known = [
             "a", "fn", "e", "struct", "F", "l", "cfg", "test", "not", "h", "u8",
         ];
-        let (kept, known): (std::collections::BTreeSet<_>, _) =
-            (kept.into_iter().collect(), known.into_iter().collect());
-        assert_eq!(kept, known);
+        let (retained, known): (std::collections::BTreeSet<_>, _) =
+            (retained.into_iter().collect(), known.into_iter().collect());
+        assert_eq!(retained, known);
     }
 }

@@ -1,5 +1,5 @@
-//! Each type of the host crates has a name of its own, so that a search or an error message finds one
-//! definition.
+//! Rule: type names are unique across the host crates, so that a search or an error message leads
+//! to one definition.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use crate::Finding;
 use crate::sources::Sources;
 use crate::tokens::{Tree, without_tests};
 
-/// Structs, enums and traits at the top level of a file whose name an earlier one already has.
+/// Reports top-level structs, enums and traits whose name is already used in another file.
 pub fn findings(sources: &Sources) -> Vec<Finding> {
     let mut first = BTreeMap::new();
     let mut found = Vec::new();

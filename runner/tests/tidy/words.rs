@@ -1,10 +1,10 @@
-//! Words that we do not write, and what to write instead.
+//! Rule: banned words and paths, each with a suggested replacement.
 
 use crate::Finding;
 use crate::sources::Sources;
 
-/// What is not to be in any file, and what to do instead. In capitals it is a word by itself, else any part
-/// of a line in large or small letters.
+/// The banned strings with their advice. An uppercase entry matches a whole word; any other matches
+/// a substring, case-insensitively.
 const WORDS: &[(&str, &str)] = &[
     ("artefact", "write `artifact`"),
     ("anew", "write `again`, or a verb such as `rebuild`"),
@@ -19,10 +19,10 @@ const WORDS: &[(&str, &str)] = &[
 ];
 
 const UNFINISHED: &str = "finish the work, or open an issue for it";
-const PATH: &str = "a path of one machine means nothing on others";
+const PATH: &str = "do not use paths that are specific to one machine";
 
-/// Files that are not ours to word, and those that name the words.
-const UNREAD: [&str; 6] = [
+/// Third-party and generated files, and the files that have to name the banned words.
+const SKIPPED: [&str; 6] = [
     "LICENSE-APACHE",
     "LICENSE-MIT",
     "Cargo.lock",
@@ -31,18 +31,20 @@ const UNREAD: [&str; 6] = [
     "runner/tests/tidy/words.rs",
 ];
 
-/// Words in any file, its name included, that should be others.
+/// Reports banned words in the content and the path of every file.
 pub fn findings(sources: &Sources) -> Vec<Finding> {
     let mut found = Vec::new();
     for file in sources
         .all()
-        .filter(|file| !UNREAD.contains(&file.path.as_str()))
+        .filter(|file| !SKIPPED.contains(&file.path.as_str()))
     {
         let lines = std::iter::once(file.path.as_str()).chain(file.text.lines());
         for (line, text) in lines.enumerate() {
             let lower = text.to_lowercase();
-            let said = WORDS.iter().filter(|(word, _)| says(text, &lower, word));
-            found.extend(said.map(|(word, instead)| Finding {
+            let hits = WORDS
+                .iter()
+                .filter(|(word, _)| contains_word(text, &lower, word));
+            found.extend(hits.map(|(word, instead)| Finding {
                 rule: "words",
                 path: file.path.clone(),
                 line,
@@ -54,7 +56,7 @@ pub fn findings(sources: &Sources) -> Vec<Finding> {
     found
 }
 
-fn says(line: &str, lower: &str, word: &str) -> bool {
+fn contains_word(line: &str, lower: &str, word: &str) -> bool {
     if word.chars().all(char::is_uppercase) {
         line.split(|c: char| !c.is_alphanumeric() && c != '_')
             .any(|part| part == word)
@@ -67,7 +69,7 @@ fn says(line: &str, lower: &str, word: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn said(path: &str, text: &str) -> Vec<String> {
+    fn found_in(path: &str, text: &str) -> Vec<String> {
         let found = findings(&Sources::sample(&[(path, text)]));
         found
             .into_iter()
@@ -81,22 +83,22 @@ mod tests {
             for path in ["docs/A.md", "a/src/b.rs", "a/Cargo.toml"] {
                 let text = format!("# 1\n# the {word} here\n");
                 let text = text.replace('#', if path.ends_with(".rs") { "//" } else { "#" });
-                assert_eq!(said(path, &text), [format!("2:{word}")]);
+                assert_eq!(found_in(path, &text), [format!("2:{word}")]);
             }
         }
-        assert_eq!(said("a.rs", "struct Artefacts;"), ["1:artefact"]);
-        assert_eq!(said("src/artefacts.rs", "// x"), ["0:artefact"]);
+        assert_eq!(found_in("a.rs", "struct Artefacts;"), ["1:artefact"]);
+        assert_eq!(found_in("src/artefacts.rs", "// x"), ["0:artefact"]);
     }
 
     #[test]
     fn other_words_are_not_found() {
         assert_eq!(
-            said(
+            found_in(
                 "a.md",
                 "An artifact, a TODOS list, todo, and home/ are fine.\n"
             ),
             [""; 0]
         );
-        assert_eq!(said("LICENSE-MIT", "artefact"), [""; 0]);
+        assert_eq!(found_in("LICENSE-MIT", "artefact"), [""; 0]);
     }
 }

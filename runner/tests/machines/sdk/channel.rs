@@ -1,11 +1,11 @@
-//! The way from programs to the host.
+//! The SDK's message channel from guest programs to the host.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::*;
 use chaosrun_protocol::{Kind, OpKind};
 
-/// The demo's messages, by the seed of the run.
+/// Runs the demo guest to completion with `seed`.
 fn demo_run(seed: u64) -> Node {
     let mut node = Node::boot(
         &[("demo", demo())],
@@ -17,13 +17,13 @@ fn demo_run(seed: u64) -> Node {
 }
 
 #[test]
-fn demo_tells_all_that_the_sdk_can_tell() {
+fn demo_sends_every_kind_of_sdk_message() {
     let node = demo_run(1);
     let mut catalogue = BTreeMap::new();
     let mut evaluated = BTreeSet::new();
     let mut kinds = BTreeSet::new();
-    for (_, told) in &node.told {
-        match &told.message {
+    for (_, envelope) in &node.messages {
+        match &envelope.message {
             Message::Catalog { sites } => {
                 catalogue.extend(sites.iter().map(|site| (site.message.clone(), site.kind)));
             }
@@ -39,7 +39,7 @@ fn demo_tells_all_that_the_sdk_can_tell() {
             _ => {}
         }
     }
-    // Whatever must be reached is, and nothing fails.
+    // Every assertion that must be hit is hit, and none fails.
     assert!(catalogue.len() >= 20, "{catalogue:?}");
     for (message, kind) in &catalogue {
         let held = evaluated.contains(&(message.clone(), true));
@@ -85,11 +85,12 @@ fn demo_tells_all_that_the_sdk_can_tell() {
 #[test]
 fn random_numbers_follow_the_seed_and_nothing_else() {
     let (first, again, other) = (demo_run(1), demo_run(1), demo_run(2));
-    assert_eq!(first.told, again.told);
-    assert_ne!(first.told, other.told);
+    assert_eq!(first.messages, again.messages);
+    assert_ne!(first.messages, other.messages);
     let catalogue = |node: &Node| {
-        let mut told = node.told.iter().map(|(_, told)| &told.message);
-        told.find(|message| matches!(message, Message::Catalog { .. }))
+        let mut envelope = node.messages.iter().map(|(_, envelope)| &envelope.message);
+        envelope
+            .find(|message| matches!(message, Message::Catalog { .. }))
             .cloned()
     };
     assert!(catalogue(&first).is_some());
@@ -97,7 +98,7 @@ fn random_numbers_follow_the_seed_and_nothing_else() {
 }
 
 #[test]
-fn unprivileged_processes_talk_at_the_same_time() {
+fn unprivileged_processes_send_concurrently() {
     let user = |name, id| Workload {
         user: Some((id, id)),
         ..workload(name, "demo", &["--iterations", "300"])
@@ -125,19 +126,19 @@ fn unprivileged_processes_talk_at_the_same_time() {
         .collect();
     assert_eq!(pids.len(), 3);
     let senders: Vec<u32> = node
-        .told
+        .messages
         .iter()
-        .map(|(_, told)| told.pid)
+        .map(|(_, envelope)| envelope.pid)
         .filter(|pid| *pid != 1)
         .collect();
     assert_eq!(senders.iter().copied().collect::<BTreeSet<_>>(), pids);
-    // They take turns, rather than one after the other.
+    // The processes' messages interleave.
     let turns = senders.windows(2).filter(|pair| pair[0] != pair[1]).count();
-    assert!(turns > 3, "{turns} turns");
+    assert!(turns > 3, "{turns} changes of sender");
 }
 
 #[test]
-fn several_processors_talk_at_the_same_time() {
+fn several_vcpus_send_concurrently() {
     let config = NodeConfig {
         workloads: vec![workload("demo", "demo", &["--threads", "4"])],
         ..NodeConfig::default()
@@ -147,16 +148,19 @@ fn several_processors_talk_at_the_same_time() {
         machine.interleaving = chaosrun_vmm::machine::Interleaving::Random { min: 1, max: 500 };
     });
     node.await_end();
-    let wrong = node.told.iter().find(|(_, told)| match &told.message {
-        Message::Assert(assert) => !assert.condition && assert.site.kind != Kind::Sometimes,
-        _ => false,
-    });
+    let wrong = node
+        .messages
+        .iter()
+        .find(|(_, envelope)| match &envelope.message {
+            Message::Assert(assert) => !assert.condition && assert.site.kind != Kind::Sometimes,
+            _ => false,
+        });
     assert_eq!(wrong, None);
     assert_eq!(node.refused, [""; 0]);
 }
 
 #[test]
-fn messages_survive_debians_kernel() {
+fn messages_arrive_with_debians_kernel() {
     let config = NodeConfig {
         workloads: vec![Workload {
             user: Some((1000, 1000)),
@@ -170,12 +174,12 @@ fn messages_survive_debians_kernel() {
         machine.memory = 256 << 20;
     });
     node.await_end();
-    let is_end = |told: &Envelope| match &told.message {
+    let is_end = |envelope: &Envelope| match &envelope.message {
         Message::Assert(assert) => assert.site.message == "the demo comes to its end",
         _ => false,
     };
     assert!(
-        node.told.iter().any(|(_, told)| is_end(told)),
+        node.messages.iter().any(|(_, envelope)| is_end(envelope)),
         "{:?}",
         node.reports()
     );

@@ -1,17 +1,17 @@
-//! What init does: supervision, commands, disks, names.
+//! The guest's init: process supervision, host commands, disks and host names.
 
 use super::*;
 use chaosrun_vmm::disk::VirtualDisk;
 
-/// A node whose workload `net` waits for clients, under this policy.
+/// Boots a node whose workload `net` waits for clients, with this restart policy.
 fn waiting_node(restart: Restart) -> Node {
     let net_workload = Workload {
         restart,
         ..workload("net", "net", &["serve", "7000"])
     };
     let mut node = Node::boot(&[("net", net())], vec![net_workload], 1);
-    node.await_told("the start", |told| {
-        matches!(told.message, Message::SetupComplete { .. }).then_some(())
+    node.await_message("the start", |envelope| {
+        matches!(envelope.message, Message::SetupComplete { .. }).then_some(())
     });
     node
 }
@@ -23,7 +23,8 @@ fn kill(process: Option<&str>, restart_after_ns: Option<u64>) -> Action {
     }
 }
 
-/// The ends of processes: signal, whether a command asked, whether it restarts.
+/// Returns each process exit as its signal, whether a command caused it, and whether the process
+/// restarts.
 fn exits(node: &Node) -> Vec<(Option<i32>, bool, bool)> {
     node.reports()
         .into_iter()
@@ -40,11 +41,11 @@ fn exits(node: &Node) -> Vec<(Option<i32>, bool, bool)> {
 }
 
 fn starts(node: &Node) -> Vec<u64> {
-    node.told
+    node.messages
         .iter()
-        .filter(|(_, told)| {
+        .filter(|(_, envelope)| {
             matches!(
-                told.message,
+                envelope.message,
                 Message::Init(InitReport::ProcessStarted { .. })
             )
         })
@@ -53,7 +54,7 @@ fn starts(node: &Node) -> Vec<u64> {
 }
 
 #[test]
-fn stages_of_the_start_are_told_in_order() {
+fn startup_stages_are_reported_in_order() {
     let node = waiting_node(Restart::Never);
     let stages: Vec<&str> = node
         .reports()
@@ -78,7 +79,7 @@ fn stages_of_the_start_are_told_in_order() {
 }
 
 #[test]
-fn killed_process_is_restarted_when_the_host_says() {
+fn killed_process_is_restarted_after_the_requested_delay() {
     let mut node = waiting_node(Restart::Never);
     let before = node.machine.now().0;
     node.command(kill(Some("net"), Some(700 * MILLI))).unwrap();
@@ -99,7 +100,7 @@ fn killed_process_stays_dead_under_the_policy_never() {
     assert_eq!(exits(&node), [(Some(9), true, false)]);
     let again = node.command(kill(Some("net"), None)).unwrap_err();
     assert!(again.contains("does not run"), "{again}");
-    // The host may start it nevertheless.
+    // The host can still restart it explicitly.
     node.command(Action::ProcessRestart {
         process: None,
         restart_after_ns: 0,
@@ -112,7 +113,7 @@ fn killed_process_stays_dead_under_the_policy_never() {
 }
 
 #[test]
-fn policy_restarts_what_was_killed() {
+fn restart_policy_applies_to_a_killed_process() {
     let mut node = waiting_node(Restart::OnFailure);
     node.command(kill(Some("net"), None)).unwrap();
     node.run(2 * SECOND);
@@ -120,22 +121,22 @@ fn policy_restarts_what_was_killed() {
     assert_eq!(starts(&node).len(), 2);
 }
 
-/// The client publishes each answer; while it stands still there are none.
+/// The client publishes each answer, so nothing is published while it is paused.
 #[test]
-fn paused_process_stands_still_until_it_is_resumed() {
+fn paused_process_makes_no_progress_until_it_is_resumed() {
     let workloads = vec![
         workload("server", "net", &["serve", "7000"]),
         workload("client", "net", &["ping", "127.0.0.1:7000"]),
     ];
     let mut node = Node::boot(&[("net", net())], workloads, 1);
     let answers = |node: &Node| {
-        let messages = node.told.iter().map(|(_, told)| &told.message);
+        let messages = node.messages.iter().map(|(_, envelope)| &envelope.message);
         messages
             .filter(|message| matches!(message, Message::Publish { .. }))
             .count()
     };
-    node.await_told("an answer", |told| {
-        matches!(told.message, Message::Publish { .. }).then_some(())
+    node.await_message("an answer", |envelope| {
+        matches!(envelope.message, Message::Publish { .. }).then_some(())
     });
     let process = Some("client".to_owned());
     node.command(Action::ProcessPause { process }).unwrap();
@@ -147,7 +148,7 @@ fn paused_process_stands_still_until_it_is_resumed() {
     node.run(2 * SECOND);
     assert!(answers(&node) > before + 10);
     assert_eq!(exits(&node), []);
-    // With two workloads, each line says whose it is.
+    // With two workloads, each console line is prefixed with the workload's name.
     assert!(
         node.console.contains("client: pong 10\r\n"),
         "{}",
@@ -155,27 +156,30 @@ fn paused_process_stands_still_until_it_is_resumed() {
     );
 }
 
-/// A program with a child in a session of its own and a daemon whose parent has ended. Each says its name
-/// and the number of its process ten times a second, and starts another process each time.
-const FAMILY: &str = r#"
+/// A script with a child in its own session and an orphaned daemon. Each of the three prints its
+/// name and pid ten times a second, and spawns a process each time.
+const PROCESS_TREE: &str = r#"
     say() { while :; do echo "say $1 $$"; sleep 0.1; done; }
     if [ -n "$1" ]; then say "$1"; fi
     setsid sh /bin/family child &
     sh -c 'setsid sh /bin/family daemon &'
     say main"#;
 
-/// A node that runs a family.
-fn family(change: impl FnOnce(&mut MachineConfig<'_>)) -> Node {
+/// Boots a node that runs [`PROCESS_TREE`].
+fn process_tree_node(change: impl FnOnce(&mut MachineConfig<'_>)) -> Node {
     let config = NodeConfig {
         workloads: vec![workload("shell", "busybox", &["sh", "/bin/family"])],
         ..NodeConfig::default()
     };
     let busybox = std::fs::read(super::super::packages::busybox()).unwrap();
-    let programs = [("busybox", &busybox[..]), ("family", FAMILY.as_bytes())];
+    let programs = [
+        ("busybox", &busybox[..]),
+        ("family", PROCESS_TREE.as_bytes()),
+    ];
     let mut node = Node::with(&archive(&programs, &config), change);
-    node.await_told("the start", |told| {
+    node.await_message("the start", |envelope| {
         matches!(
-            told.message,
+            envelope.message,
             Message::Init(InitReport::ProcessStarted { .. })
         )
         .then_some(())
@@ -184,8 +188,8 @@ fn family(change: impl FnOnce(&mut MachineConfig<'_>)) -> Node {
     node
 }
 
-/// Who said something in the next so many seconds: names, with the numbers of their processes.
-fn heard(node: &mut Node, seconds: u64) -> std::collections::BTreeSet<(String, String)> {
+/// Runs for `seconds` and returns the name and pid of each process that printed a line.
+fn active_processes(node: &mut Node, seconds: u64) -> std::collections::BTreeSet<(String, String)> {
     node.console.clear();
     node.run(seconds * SECOND);
     let words = |line: &str| {
@@ -195,46 +199,46 @@ fn heard(node: &mut Node, seconds: u64) -> std::collections::BTreeSet<(String, S
     node.console.lines().filter_map(words).collect()
 }
 
-fn names(heard: &std::collections::BTreeSet<(String, String)>) -> Vec<&str> {
-    heard.iter().map(|(name, _)| name.as_str()).collect()
+fn names(active: &std::collections::BTreeSet<(String, String)>) -> Vec<&str> {
+    active.iter().map(|(name, _)| name.as_str()).collect()
 }
 
 const ALL: [&str; 3] = ["child", "daemon", "main"];
 
-/// What is asked of a program is asked of all that it started.
-fn faults_reach_a_whole_family(mut node: Node) {
-    let before = heard(&mut node, 1);
+/// Asserts that process commands apply to all descendants of a program.
+fn assert_faults_reach_the_tree(mut node: Node) {
+    let before = active_processes(&mut node, 1);
     assert_eq!(names(&before), ALL, "{}", node.console);
-    // Two pause it, and it goes on when neither does.
+    // With two pauses, the program continues only after both are resumed.
     node.command(Action::ProcessPause { process: None })
         .unwrap();
     let first = node.commands;
-    assert_eq!(names(&heard(&mut node, 2)), [""; 0]);
+    assert_eq!(names(&active_processes(&mut node, 2)), [""; 0]);
     node.command(Action::ProcessPause { process: None })
         .unwrap();
     let second = node.commands;
     node.command(Action::ProcessResume { of: first }).unwrap();
-    assert_eq!(names(&heard(&mut node, 2)), [""; 0]);
+    assert_eq!(names(&active_processes(&mut node, 2)), [""; 0]);
     node.command(Action::ProcessResume { of: second }).unwrap();
-    assert_eq!(heard(&mut node, 1), before);
-    // Killed while it stands still, it comes back once, and as another one.
+    assert_eq!(active_processes(&mut node, 1), before);
+    // A program that is killed while paused restarts once, with new pids.
     node.command(Action::ProcessPause { process: None })
         .unwrap();
     node.command(kill(None, Some(500 * MILLI))).unwrap();
     node.run(3 * SECOND);
-    let after = heard(&mut node, 1);
+    let after = active_processes(&mut node, 1);
     assert_eq!(names(&after), ALL);
     assert!(after.is_disjoint(&before), "{before:?} {after:?}");
-    // A kill whose restart is far away is undone by a start.
+    // A start command overrides a distant scheduled restart.
     node.command(kill(None, Some(1000 * SECOND))).unwrap();
     let third = node.commands;
-    assert_eq!(names(&heard(&mut node, 2)), [""; 0]);
+    assert_eq!(names(&active_processes(&mut node, 2)), [""; 0]);
     node.command(Action::ProcessStart { of: third }).unwrap();
     node.run(2 * SECOND);
-    assert_eq!(names(&heard(&mut node, 1)), ALL);
-    // What has no restart leaves nobody.
+    assert_eq!(names(&active_processes(&mut node, 1)), ALL);
+    // A kill without a restart leaves no process.
     node.command(kill(None, None)).unwrap();
-    assert_eq!(names(&heard(&mut node, 2)), [""; 0]);
+    assert_eq!(names(&active_processes(&mut node, 2)), [""; 0]);
     let none = node.command(kill(None, None)).unwrap_err();
     assert!(none.contains("does not run"), "{none}");
     assert_eq!(node.refused, [""; 0]);
@@ -242,18 +246,18 @@ fn faults_reach_a_whole_family(mut node: Node) {
 
 #[test]
 fn faults_reach_sessions_and_daemons_of_a_program() {
-    faults_reach_a_whole_family(family(|_| ()));
+    assert_faults_reach_the_tree(process_tree_node(|_| ()));
 }
 
 #[test]
-fn faults_reach_sessions_and_daemons_on_two_processors() {
-    faults_reach_a_whole_family(family(|machine| {
+fn faults_reach_sessions_and_daemons_on_two_vcpus() {
+    assert_faults_reach_the_tree(process_tree_node(|machine| {
         machine.vcpus = 2;
         machine.interleaving = chaosrun_vmm::machine::Interleaving::Random { min: 1, max: 500 };
     }));
 }
 
-/// A program that becomes a daemon has ended, as init sees it, and still faults mean the daemon.
+/// To init, a program that daemonizes has exited, but faults must still reach the daemon.
 #[test]
 fn a_program_that_became_a_daemon_is_paused_and_killed() {
     let script = "(setsid sh -c 'while :; do echo say daemon 1; sleep 0.1; done' &)";
@@ -264,15 +268,15 @@ fn a_program_that_became_a_daemon_is_paused_and_killed() {
     let busybox = std::fs::read(super::super::packages::busybox()).unwrap();
     let mut node = Node::with(&archive(&[("busybox", &busybox)], &config), |_| ());
     node.await_end();
-    assert_eq!(names(&heard(&mut node, 1)), ["daemon"]);
+    assert_eq!(names(&active_processes(&mut node, 1)), ["daemon"]);
     node.command(Action::ProcessPause { process: None })
         .unwrap();
     let of = node.commands;
-    assert_eq!(names(&heard(&mut node, 1)), [""; 0]);
+    assert_eq!(names(&active_processes(&mut node, 1)), [""; 0]);
     node.command(Action::ProcessResume { of }).unwrap();
-    assert_eq!(names(&heard(&mut node, 1)), ["daemon"]);
+    assert_eq!(names(&active_processes(&mut node, 1)), ["daemon"]);
     node.command(kill(None, None)).unwrap();
-    assert_eq!(names(&heard(&mut node, 1)), [""; 0]);
+    assert_eq!(names(&active_processes(&mut node, 1)), [""; 0]);
 }
 
 #[test]
@@ -292,7 +296,7 @@ fn bad_commands_are_answered_and_change_nothing() {
 }
 
 #[test]
-fn workload_that_cannot_start_is_told_and_does_not_stop_the_others() {
+fn workload_that_cannot_start_is_reported_and_does_not_stop_the_others() {
     let workloads = vec![
         workload("missing", "missing", &[]),
         workload("demo", "demo", &["--iterations", "10"]),
@@ -305,7 +309,7 @@ fn workload_that_cannot_start_is_told_and_does_not_stop_the_others() {
         }
         _ => None,
     });
-    let (process, reason) = not_started.expect("it is told");
+    let (process, reason) = not_started.expect("init reports the failed start");
     assert_eq!(process, "missing");
     assert!(reason.contains("No such file"), "{reason}");
     assert_eq!(exits(&node), [(None, false, false)]);
@@ -337,7 +341,7 @@ fn memory_is_taken_and_given_back() {
             .unwrap_or_else(|| panic!("{}", node.console))
     };
     let before = available(&mut node);
-    // Two take some, and each gives back what it took.
+    // Each of two allocations is released separately.
     node.command(Action::MemoryTake { bytes: 16 << 20 })
         .unwrap();
     let first = node.commands;
@@ -374,7 +378,7 @@ fn clock_is_stepped_for_the_time_of_day_only() {
     };
     let busybox = std::fs::read(super::super::packages::busybox()).unwrap();
     let mut node = Node::with(&archive(&[("busybox", &busybox)], &config), |_| ());
-    // The last line: the time of day and the time since the start, in seconds.
+    // Parses the last console line: the time of day and the uptime, in seconds.
     let clocks = |node: &mut Node| -> (i64, i64) {
         node.run(3 * SECOND);
         let line = node.console.lines().last().unwrap_or_default().to_owned();
@@ -384,7 +388,7 @@ fn clock_is_stepped_for_the_time_of_day_only() {
     let before = clocks(&mut node);
     node.machine.set_realtime_offset(-3600 * SECOND as i64);
     node.command(Action::ClockFollow {}).unwrap();
-    // Nothing is left to follow.
+    // A second command must not step the clock again.
     node.command(Action::ClockFollow {}).unwrap();
     let after = clocks(&mut node);
     let (day, uptime) = (after.0 - before.0, after.1 - before.1);
@@ -425,7 +429,7 @@ fn disks_hosts_and_interfaces_are_set_up() {
         machine.nics = vec![[0x52, 0x54, 0, 0xab, 0, 1]];
     });
     node.await_end();
-    let said: Vec<&str> = node.console.lines().map(str::trim).collect();
+    let lines: Vec<&str> = node.console.lines().map(str::trim).collect();
     let expected = [
         "/dev/vdb",
         "/dev/vda",
@@ -439,5 +443,5 @@ fn disks_hosts_and_interfaces_are_set_up() {
         "65536",
         "1000",
     ];
-    assert_eq!(said, expected);
+    assert_eq!(lines, expected);
 }

@@ -1,4 +1,4 @@
-//! Programs that are not Rust, and some that speak the protocol badly.
+//! The C SDK, the SDK without chaosrun's init, and programs that misuse the protocol.
 
 use std::process::Command;
 
@@ -11,7 +11,7 @@ fn run(command: &mut Command) {
     assert!(output.status.success(), "{command:?}: {errors}");
 }
 
-/// The static library for C, built as its users build it.
+/// Builds the C SDK's static library the way its users do.
 fn library() -> PathBuf {
     static BUILT: OnceLock<PathBuf> = OnceLock::new();
     BUILT
@@ -32,7 +32,7 @@ fn library() -> PathBuf {
         .clone()
 }
 
-/// A static program of sources that are named from the project's folder.
+/// Builds a static program from sources given relative to the repository root.
 fn compile(sources: &[&str]) -> Vec<u8> {
     let directory = tempfile::tempdir().unwrap();
     let program = directory.path().join("program");
@@ -47,7 +47,7 @@ fn compile(sources: &[&str]) -> Vec<u8> {
 }
 
 #[test]
-fn the_header_is_good_for_cpp() {
+fn the_header_works_from_cpp() {
     let directory = tempfile::tempdir().unwrap();
     let script = format!(
         "{} -Wall -Wextra -Werror -O2 -I\"$0\"/include -x c++ -c \"$0\"/c/tests/other.c && \
@@ -66,7 +66,7 @@ fn the_header_is_good_for_cpp() {
 }
 
 #[test]
-fn program_in_c_is_heard() {
+fn messages_of_a_c_program_arrive() {
     let program = compile(&["sdk/c/tests/program.c", "sdk/c/tests/other.c"]);
     let c = Workload {
         user: Some((1000, 1000)),
@@ -75,9 +75,9 @@ fn program_in_c_is_heard() {
     let mut node = Node::boot(&[("c", &program)], vec![c], 1);
     node.await_end();
     let published: Vec<(&str, &Value)> = node
-        .told
+        .messages
         .iter()
-        .filter_map(|(_, told)| match &told.message {
+        .filter_map(|(_, envelope)| match &envelope.message {
             Message::Publish { key, value } => Some((key.as_str(), value)),
             _ => None,
         })
@@ -88,32 +88,34 @@ fn program_in_c_is_heard() {
         ("c-text", &Value::Text("x\u{fffd}".into())),
     ];
     assert_eq!(published, expected);
-    let failures = node.told.iter().filter(|(_, told)| {
-        matches!(&told.message, Message::Assert(assert)
+    let failures = node.messages.iter().filter(|(_, envelope)| {
+        matches!(&envelope.message, Message::Assert(assert)
             if assert.site.message == "c: holds ten times" && !assert.condition)
     });
     assert_eq!(failures.count(), 8);
     assert_eq!(node.console.trim_end(), "2");
 }
 
-/// Nobody has opened ports, or made the file that says so.
+/// Without chaosrun's init, nothing has granted port access or created the file that announces it.
 #[test]
-fn a_program_has_the_sdk_as_the_first_process_of_an_initrd_of_its_own() {
+fn the_sdk_works_as_pid_1_of_a_custom_initrd() {
     let mut initrd = Initrd::new();
-    initrd.console().expect("the path is good");
+    initrd.console().expect("the path is valid");
     initrd
         .file("init", 0o755, demo().to_vec())
-        .expect("the path is good");
+        .expect("the path is valid");
     let mut node = Node::with(&pack(&initrd), |_| ());
-    let (pid, iterations) = node.await_told("the end", |told| match &told.message {
-        Message::Publish { key, value } if key == "iterations" => Some((told.pid, value.clone())),
+    let (pid, iterations) = node.await_message("the end", |envelope| match &envelope.message {
+        Message::Publish { key, value } if key == "iterations" => {
+            Some((envelope.pid, value.clone()))
+        }
         _ => None,
     });
     assert_eq!((pid, iterations), (1, Value::Uint(100)));
 }
 
 #[test]
-fn bad_calls_are_refused_and_harm_nobody() {
+fn bad_calls_are_refused_and_the_program_continues() {
     let program = compile(&["guests/software/sdk_misuse.c"]);
     let misuse = Workload {
         user: Some((1000, 1000)),
@@ -133,14 +135,14 @@ fn bad_calls_are_refused_and_harm_nobody() {
         "kernel memory: goes on",
         "after all: status 1, reply 1",
     ];
-    let said: Vec<&str> = node.console.lines().map(str::trim_end).collect();
-    assert_eq!(said, expected);
+    let lines: Vec<&str> = node.console.lines().map(str::trim_end).collect();
+    assert_eq!(lines, expected);
     assert!(node.refused.len() >= 6, "{:?}", node.refused);
 }
 
-/// Bytes that are no message pass through the machine; whoever decodes them says that they are none.
+/// The machine passes payloads through unparsed; only decoding rejects them.
 #[test]
-fn garbage_in_messages_is_told_apart() {
+fn garbage_payloads_reach_the_host_and_fail_to_decode() {
     let program = compile(&["guests/software/sdk_misuse.c"]);
     let args = &["garbage"];
     let config = NodeConfig {
@@ -149,7 +151,7 @@ fn garbage_in_messages_is_told_apart() {
     };
     let mut node = Node::with(&archive(&[("misuse", &program)], &config), |_| ());
     let until = VirtTime(5 * SECOND);
-    node.machine.run_until(until).expect("the engine works");
+    node.machine.run_until(until).expect("no engine error");
     let payloads: Vec<Vec<u8>> = node
         .machine
         .take_outputs()

@@ -1,4 +1,4 @@
-//! What programs in a guest tell by the SDK, and what init does for the host.
+//! The SDK and init inside a real guest: messages to the host, and commands from it.
 
 mod channel;
 mod init;
@@ -21,14 +21,14 @@ use chaosrun_vmm::time::VirtTime;
 
 use super::guest::{MILLI, QUIET, SECOND, pack, tiny};
 
-/// The folder of the project.
+/// The repository root.
 pub const PROJECT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
 fn store() -> ArtifactStore {
-    ArtifactStore::open(ArtifactProgress::Silent).expect("there is a cache")
+    ArtifactStore::open(ArtifactProgress::Silent).expect("open the artifact store")
 }
 
-/// The program of a crate in `guests/`, built as for any scenario.
+/// Builds a crate in `guests/` as a scenario would.
 fn program(name: &str) -> Vec<u8> {
     let wanted = GuestCrate {
         folder: Path::new(PROJECT).join("guests").join(name),
@@ -50,7 +50,7 @@ fn net() -> &'static [u8] {
     PROGRAM.get_or_init(|| program("net"))
 }
 
-/// A workload of the program `/bin/PROGRAM`.
+/// Returns a workload that runs `/bin/PROGRAM`.
 fn workload(name: &str, program: &str, args: &[&str]) -> Workload {
     Workload {
         name: name.into(),
@@ -66,7 +66,7 @@ fn workload(name: &str, program: &str, args: &[&str]) -> Workload {
     }
 }
 
-/// An archive with init, these programs in `/bin`, and this configuration.
+/// Builds an initrd with init, its configuration, and `programs` in `/bin`.
 fn archive(programs: &[(&str, &[u8])], config: &NodeConfig) -> Vec<u8> {
     let mut initrd = Initrd::new();
     let mut add = || {
@@ -78,22 +78,22 @@ fn archive(programs: &[(&str, &[u8])], config: &NodeConfig) -> Vec<u8> {
         }
         Ok::<_, chaosrun::artifact::initrd::InitrdError>(())
     };
-    add().expect("the paths are good");
+    add().expect("the paths are valid");
     pack(&initrd)
 }
 
-/// A machine that runs workloads, and what it has told so far.
+/// A machine that runs workloads, with the output that it has produced so far.
 struct Node {
     machine: Machine,
-    /// When, and what.
-    told: Vec<(u64, Envelope)>,
+    /// The SDK messages, with their times in nanoseconds.
+    messages: Vec<(u64, Envelope)>,
     refused: Vec<String>,
     console: String,
     commands: u64,
 }
 
 impl Node {
-    /// Boots `tiny` with these workloads, and a seed.
+    /// Boots `tiny` with these workloads and this seed.
     fn boot(programs: &[(&str, &[u8])], workloads: Vec<Workload>, seed: u64) -> Self {
         let config = NodeConfig {
             hostname: "n1".into(),
@@ -105,11 +105,11 @@ impl Node {
         })
     }
 
-    /// Boots `tiny` with this archive, and what else the machine is to have.
+    /// Boots `tiny` with this initrd, after `change` has adjusted the configuration.
     fn with(initrd: &[u8], change: impl FnOnce(&mut MachineConfig<'_>)) -> Self {
         let mut config = MachineConfig {
             initrd: Some(initrd),
-            // Not even the errors of the kernel: what is on the console, a program has said.
+            // Suppress even kernel errors, so that all console output comes from programs.
             cmdline: format!("{QUIET} loglevel=1"),
             control: true,
             external_input: true,
@@ -118,26 +118,26 @@ impl Node {
         };
         change(&mut config);
         Self {
-            machine: Machine::new(&config).expect("the machine can be made"),
-            told: Vec::new(),
+            machine: Machine::new(&config).expect("create the machine"),
+            messages: Vec::new(),
             refused: Vec::new(),
             console: String::new(),
             commands: 0,
         }
     }
 
-    /// Runs for so many nanoseconds.
+    /// Runs for `for_ns` nanoseconds and collects the outputs.
     fn run(&mut self, for_ns: u64) {
         let until = self.machine.now().0 + for_ns;
         let stop = self
             .machine
             .run_until(VirtTime(until))
-            .expect("the engine works");
+            .expect("no engine error");
         for output in self.machine.take_outputs() {
             match output.kind {
                 MachineOutputKind::Event(MachineEvent::Sdk(bytes)) => {
-                    let envelope = Envelope::decode(&bytes).expect("the SDK sends good messages");
-                    self.told.push((output.time.0, envelope));
+                    let envelope = Envelope::decode(&bytes).expect("the SDK sends valid messages");
+                    self.messages.push((output.time.0, envelope));
                 }
                 MachineOutputKind::Event(MachineEvent::BadSdkCall(why)) => self.refused.push(why),
                 MachineOutputKind::Event(MachineEvent::Console(bytes)) => {
@@ -149,37 +149,43 @@ impl Node {
         assert_eq!(stop, MachineStop::Reached, "console:\n{}", self.console);
     }
 
-    /// Runs until something told is what is wanted, and gives it.
-    fn await_told<T>(&mut self, what: &str, wanted: impl Fn(&Envelope) -> Option<T>) -> T {
-        let mut seen = 0;
+    /// Runs until `wanted` accepts a message, and returns its result. Panics after a virtual
+    /// minute.
+    fn await_message<T>(&mut self, what: &str, wanted: impl Fn(&Envelope) -> Option<T>) -> T {
+        let mut checked = 0;
         for _ in 0..600 {
-            if let Some(found) = self.told[seen..].iter().find_map(|(_, told)| wanted(told)) {
+            if let Some(found) = self.messages[checked..]
+                .iter()
+                .find_map(|(_, envelope)| wanted(envelope))
+            {
                 return found;
             }
-            seen = self.told.len();
+            checked = self.messages.len();
             self.run(100 * MILLI);
         }
         panic!(
-            "waiting for {what}; told:\n{:#?}\nconsole:\n{}",
-            self.told, self.console
+            "timed out waiting for {what}; messages:\n{:#?}\nconsole:\n{}",
+            self.messages, self.console
         )
     }
 
     /// Runs until all workloads have ended.
     fn await_end(&mut self) {
-        self.await_told("the end", |told| {
-            (told.message == Message::Init(InitReport::AllEnded)).then_some(())
+        self.await_message("the end", |envelope| {
+            (envelope.message == Message::Init(InitReport::AllEnded)).then_some(())
         });
     }
 
-    /// Gives init a command, and waits for the answer: an error is its reason.
+    /// Sends init a command and waits for the reply. The error is init's reason for failing.
     fn command(&mut self, action: Action) -> Result<(), String> {
         self.commands += 1;
         let id = self.commands;
         let line = Command { id, action }.to_line();
         self.machine.input(MachineInput::Control(line.into_bytes()));
-        self.await_told("an answer", move |told| match &told.message {
-            Message::Init(InitReport::CommandDone { id: done }) if *done == id => Some(Ok(())),
+        self.await_message("an answer", move |envelope| match &envelope.message {
+            Message::Init(InitReport::CommandDone { id: answered }) if *answered == id => {
+                Some(Ok(()))
+            }
             Message::Init(InitReport::CommandFailed { id: failed, reason }) if *failed == id => {
                 Some(Err(reason.clone()))
             }
@@ -187,11 +193,11 @@ impl Node {
         })
     }
 
-    /// What init has reported.
+    /// Returns init's reports so far.
     fn reports(&self) -> Vec<&InitReport> {
-        self.told
+        self.messages
             .iter()
-            .filter_map(|(_, told)| match &told.message {
+            .filter_map(|(_, envelope)| match &envelope.message {
                 Message::Init(report) => Some(report),
                 _ => None,
             })

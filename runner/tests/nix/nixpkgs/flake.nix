@@ -1,7 +1,7 @@
 {
-  description = "As much of nixpkgs as flake.nix asks for, over the programs of this machine";
+  description = "A minimal stand-in for nixpkgs, backed by the programs of the host";
 
-  # Packages are not built, but taken from the folder that CHAOSRUN_PREBUILT names, by their `pname`.
+  # Packages are not built, but copied from `$CHAOSRUN_PREBUILT/<pname>`.
   outputs =
     { self }:
     let
@@ -13,8 +13,8 @@
         derivation {
           inherit name system;
           builder = "/bin/bash";
-          # Nix kills a builder that has closed its output, as `cp` does before it ends (NixOS/nix#2176). With
-          # something behind it, the shell stays and is the builder.
+          # Nix kills a builder that has closed its output, as `cp` does before it exits (NixOS/nix#2176). A
+          # trailing no-op stops the shell from exec-ing its last command, so the shell remains the builder.
           args = [
             "-euc"
             "${script}\n:"
@@ -34,7 +34,7 @@
 
       writeText = name: text: runCommand name { } "printf %s ${lib.escapeShellArg text} > $out";
 
-      # What is there on this machine, or is not needed for what is tested.
+      # Packages that the host provides, or that the tests do not need.
       present = lib.genAttrs [
         "bc"
         "bison"

@@ -1,4 +1,4 @@
-# The functions of nixpkgs' library that are used here, each as its manual has it.
+# The subset of nixpkgs' `lib` that the flake uses, implemented from the nixpkgs manual.
 let
   inherit (builtins)
     attrNames

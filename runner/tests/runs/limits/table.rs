@@ -1,17 +1,17 @@
-//! Every row of the table of limits is checked here, with the number that the table gives.
+//! A check of every row of the table in docs/LIMITS.md against the product.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::path::Path;
 
 use super::{MEMORY_CAP, capped};
-use crate::program::{PASSED, Place};
+use crate::harness::{PASSED, Project};
 
 /// A row of the table.
 struct Row {
     name: &'static str,
     maximum: u64,
-    /// The exit code of its refusal, if it has one.
+    /// The exit code when the limit is exceeded, if chaosrun refuses such input.
     exit: Option<i32>,
 }
 
@@ -41,21 +41,21 @@ fn rows() -> Vec<Row> {
 struct Refusal {
     name: &'static str,
     /// Writes the input of a given size, and returns the command line.
-    input: fn(&Place, u64) -> Vec<String>,
-    /// The smallest increase of the size.
+    input: fn(&Project, u64) -> Vec<String>,
+    /// The smallest valid increment of the size.
     step: u64,
-    /// A part of the error.
+    /// A substring of the expected error.
     error: &'static str,
-    /// Whether the input at the maximum is valid and quick, so that it has to pass.
+    /// Whether an input of exactly the maximum size is valid and quick enough to test.
     passes_at_maximum: bool,
 }
 
-/// A limit whose maximum is accepted.
+/// A limit that is tested at its maximum and just beyond it.
 const fn exact(
     name: &'static str,
     step: u64,
     error: &'static str,
-    input: fn(&Place, u64) -> Vec<String>,
+    input: fn(&Project, u64) -> Vec<String>,
 ) -> Refusal {
     Refusal {
         name,
@@ -66,11 +66,12 @@ const fn exact(
     }
 }
 
-/// A limit whose maximum would take too long, or fails for another reason.
+/// A limit that is tested only beyond its maximum, because the maximum would take too long or fail
+/// for another reason.
 const fn beyond(
     name: &'static str,
     error: &'static str,
-    input: fn(&Place, u64) -> Vec<String>,
+    input: fn(&Project, u64) -> Vec<String>,
 ) -> Refusal {
     Refusal {
         passes_at_maximum: false,
@@ -83,15 +84,15 @@ const REFUSALS: &[Refusal] = &[
         "size of a scenario file",
         1,
         "is larger than",
-        |place, bytes| {
+        |project, bytes| {
             let text = scenario("", "");
             let padding = "x".repeat(bytes as usize - text.len() - "//\n".len());
-            check(place, &format!("{text}//{padding}\n"))
+            check(project, &format!("{text}//{padding}\n"))
         },
     ),
-    beyond("nesting of blocks", "nested more than", |place, depth| {
+    beyond("nesting of blocks", "nested more than", |project, depth| {
         check(
-            place,
+            project,
             &(repeated(depth, |_| "a {".into()) + &"}".repeat(depth as usize)),
         )
     }),
@@ -99,70 +100,70 @@ const REFUSALS: &[Refusal] = &[
         "nesting of files by `include`",
         1,
         "too_many_includes",
-        |place, depth| {
+        |project, depth| {
             for level in 2..depth {
                 write(
-                    place,
+                    project,
                     &format!("{level}.kdl"),
                     &fragment(&format!("include \"{}.kdl\"", level + 1)),
                 );
             }
-            write(place, &format!("{depth}.kdl"), &fragment(""));
-            check(place, &scenario("", "include \"2.kdl\""))
+            write(project, &format!("{depth}.kdl"), &fragment(""));
+            check(project, &scenario("", "include \"2.kdl\""))
         },
     ),
     exact(
         "files of a scenario",
         1,
         "too_many_includes",
-        |place, files| {
+        |project, files| {
             let includes = repeated(files - 1, |number| {
-                write(place, &format!("{number}.kdl"), &fragment(""));
+                write(project, &format!("{number}.kdl"), &fragment(""));
                 format!("include \"{number}.kdl\"")
             });
-            check(place, &scenario("", &includes))
+            check(project, &scenario("", &includes))
         },
     ),
     exact(
         "combinations of a `matrix`",
         1,
         "matrix_too_large",
-        |place, count| {
+        |project, count| {
             let seeds: Vec<String> = (1..=count).map(|seed| seed.to_string()).collect();
             let matrix = format!("matrix {{ axis \"run.seed\" {}; }}", seeds.join(" "));
-            check(place, &scenario("", &matrix))
+            check(project, &scenario("", &matrix))
         },
     ),
-    exact("nodes", 1, "too_many_nodes", |place, nodes| {
+    exact("nodes", 1, "too_many_nodes", |project, nodes| {
         let more = format!("node \"m\" replicas={} {{ guest \"g\"; }}", nodes - 1);
-        check(place, &scenario("", &more))
+        check(project, &scenario("", &more))
     }),
-    exact("vCPUs of a node", 1, "`vcpus`", |place, vcpus| {
-        check(place, &scenario(&format!("vcpus {vcpus}"), ""))
+    exact("vCPUs of a node", 1, "`vcpus`", |project, vcpus| {
+        check(project, &scenario(&format!("vcpus {vcpus}"), ""))
     }),
     exact(
         "`memory` of a node",
         4096,
         "`memory` must be between",
-        |place, bytes| check(place, &scenario(&format!("memory \"{bytes}B\""), "")),
+        |project, bytes| check(project, &scenario(&format!("memory \"{bytes}B\""), "")),
     ),
     exact(
         "disks and networks of a node",
         1,
         "disks and networks",
-        |place, count| {
+        |project, count| {
             let disks = repeated(count - 1, |number| {
                 format!("disk \"d{number}\" size=\"1MiB\"")
             });
             check(
-                place,
+                project,
                 &scenario(&(disks + "network \"lan\""), "network \"lan\""),
             )
         },
     ),
-    exact("size of a disk", 512, "a disk has", |place, bytes| {
+    exact("size of a disk", 512, "the disk size", |project, bytes| {
         check(
-            place,
+            project,
             &scenario(&format!("disk \"d\" size=\"{bytes}B\""), ""),
         )
     }),
@@ -170,26 +171,26 @@ const REFUSALS: &[Refusal] = &[
         "size of a disk with a `filesystem`",
         4096,
         "a disk with ext4",
-        |place, bytes| {
+        |project, bytes| {
             let disk = format!("disk \"d\" size=\"{bytes}B\" filesystem=\"ext4\" mount=\"/d\"");
-            check(place, &scenario(&disk, ""))
+            check(project, &scenario(&disk, ""))
         },
     ),
     exact(
         "networks without a `subnet`",
         1,
-        "no address left",
-        |place, count| {
+        "no default subnet is left",
+        |project, count| {
             let networks = repeated(count, |number| {
                 let network = format!("network \"n{number}\"");
                 format!("{network}\nnode \"m{number}\" {{ guest \"g\"; {network}; }}")
             });
-            check(place, &scenario("", &networks))
+            check(project, &scenario("", &networks))
         },
     ),
-    exact("`mtu`", 1, "`mtu`", |place, mtu| {
+    exact("`mtu`", 1, "`mtu`", |project, mtu| {
         check(
-            place,
+            project,
             &scenario("network \"lan\"", &format!("network \"lan\" mtu={mtu}")),
         )
     }),
@@ -197,32 +198,32 @@ const REFUSALS: &[Refusal] = &[
         "a duration, in years",
         1,
         "is longer than",
-        |place, years| {
+        |project, years| {
             check(
-                place,
+                project,
                 &scenario("", &format!("run duration=\"{}h\"", years * 365 * 24)),
             )
         },
     ),
-    exact("`seeds` of a scenario", 1, "`seeds`", |place, seeds| {
-        check(place, &scenario("", &format!("run seeds=\"1..{seeds}\"")))
+    exact("`seeds` of a scenario", 1, "`seeds`", |project, seeds| {
+        check(project, &scenario("", &format!("run seeds=\"1..{seeds}\"")))
     }),
-    beyond("`--seeds`", "seeds", |place, seeds| {
-        with_scenario(place, "run", ["--seeds", &format!("1..{seeds}")])
+    beyond("`--seeds`", "seeds", |project, seeds| {
+        with_scenario(project, "run", ["--seeds", &format!("1..{seeds}")])
     }),
-    beyond("`verify --runs`", "is not in", |place, runs| {
-        with_scenario(place, "verify", ["--runs", &runs.to_string()])
+    beyond("`verify --runs`", "is not in", |project, runs| {
+        with_scenario(project, "verify", ["--runs", &runs.to_string()])
     }),
-    beyond("`explore --branches`", "is not in", |place, branches| {
-        with_scenario(place, "explore", ["--branches", &branches.to_string()])
+    beyond("`explore --branches`", "is not in", |project, branches| {
+        with_scenario(project, "explore", ["--branches", &branches.to_string()])
     }),
     exact(
         "length of a filter expression",
         1,
         "too_long",
-        |place, bytes| {
+        |project, bytes| {
             with_scenario(
-                place,
+                project,
                 "list",
                 ["-E", &format!("all(){}", " ".repeat(bytes as usize - 5))],
             )
@@ -232,23 +233,26 @@ const REFUSALS: &[Refusal] = &[
         "nesting of a filter expression",
         1,
         "too_deep",
-        |place, depth| {
+        |project, depth| {
             let (open, close) = ("(".repeat(depth as usize), ")".repeat(depth as usize));
-            with_scenario(place, "list", ["-E", &format!("{open}all(){close}")])
+            with_scenario(project, "list", ["-E", &format!("{open}all(){close}")])
         },
     ),
-    beyond("the initrd of `boot`", "has more than", |place, bytes| {
-        with_sparse_file(place, bytes, &["boot", "tiny", "large"])
+    beyond(
+        "the initrd of `boot`",
+        "is larger than",
+        |project, bytes| with_sparse_file(project, bytes, &["boot", "tiny", "large"]),
+    ),
+    beyond("size of a recording", "larger than", |project, bytes| {
+        with_sparse_file(project, bytes, &["reproduce", "large"])
     }),
-    beyond("size of a recording", "larger than", |place, bytes| {
-        with_sparse_file(place, bytes, &["reproduce", "large"])
-    }),
-    beyond("size of a snapshot", "larger than", |place, bytes| {
-        with_sparse_file(place, bytes, &["run", "--from", "large"])
+    beyond("size of a snapshot", "larger than", |project, bytes| {
+        with_sparse_file(project, bytes, &["run", "--from", "large"])
     }),
 ];
 
-/// The other rows, each with the file and the name of its constant. Their effects are tested with that code.
+/// The rows without an exit code, each with the file and name of its constant. Their effects are
+/// tested next to that code.
 const CONSTANTS: &[(&str, &str, &str)] = &[
     (
         "a console line that patterns see whole",
@@ -267,22 +271,22 @@ const CONSTANTS: &[(&str, &str, &str)] = &[
     ),
     (
         "a program or file that a scenario adds",
-        "src/artifact/node_image/content.rs",
+        "artifact/src/node_image/content.rs",
         "SIZE_LIMIT",
     ),
     (
         "initial RAM disk of a node",
-        "src/artifact/initrd/mod.rs",
+        "artifact/src/initrd/mod.rs",
         "SIZE_LIMIT",
     ),
     (
         "root file system of a node",
-        "src/artifact/initrd/mod.rs",
+        "artifact/src/initrd/mod.rs",
         "DISK_LIMIT",
     ),
     (
-        "files in a folder that a scenario adds",
-        "src/artifact/tree.rs",
+        "files in a directory that a scenario adds",
+        "artifact/src/tree.rs",
         "MAX_TREE_FILES",
     ),
     (
@@ -294,13 +298,13 @@ const CONSTANTS: &[(&str, &str, &str)] = &[
     ("faults in a run", "src/run/simulation.rs", "MAX_FAULTS"),
     (
         "SDK messages of a node, in one burst",
-        "src/run/rate_limit.rs",
-        "BURST",
+        "src/run/monitor/rate_limit.rs",
+        "BURST_BYTES",
     ),
     (
         "SDK messages of a node, per virtual second",
-        "src/run/rate_limit.rs",
-        "PER_SECOND",
+        "src/run/monitor/rate_limit.rs",
+        "BYTES_PER_SECOND",
     ),
     (
         "distinct assertions",
@@ -330,52 +334,56 @@ const CONSTANTS: &[(&str, &str, &str)] = &[
     (
         "cases of a uniqueness property",
         "judge/src/property/unique.rs",
-        "MAX_CASES",
+        "MAX_GROUPS",
     ),
     (
         "guest events in a run's reports",
-        "src/run/recorder.rs",
+        "src/run/logs/recorder.rs",
         "MAX_EVENTS",
     ),
-    ("size of those events", "src/run/recorder.rs", "MAX_BYTES"),
+    (
+        "size of those events",
+        "src/run/logs/recorder.rs",
+        "MAX_BYTES",
+    ),
     (
         "a console line in the events",
-        "src/run/console.rs",
-        "MAX_RECORDED",
+        "src/run/logs/console.rs",
+        "MAX_RECORDED_BYTES",
     ),
     (
         "captured traffic of a network",
-        "src/run/captures.rs",
-        "CAPTURE_MAX",
+        "src/run/logs/captures.rs",
+        "MAX_CAPTURE_BYTES",
     ),
     (
         "bytes in flight on a link, each way",
         "../vmm/src/world/fabric/shape.rs",
-        "TRAVELLING_MAX_BYTES",
+        "IN_FLIGHT_MAX_BYTES",
     ),
     (
         "files collected from a node",
-        "../guests/init/src/gather.rs",
+        "../guests/init/src/collect.rs",
         "MOST",
     ),
     (
         "guest output up to a snapshot",
-        "src/run/stored.rs",
-        "SHOWN_MAX",
+        "src/run/snapshot/event_log.rs",
+        "MAX_BATCH_BYTES",
     ),
     (
         "what a recording embeds",
         "src/recording/payload.rs",
-        "BYTES_MAX",
+        "MAX_BLOB_BYTES",
     ),
     (
         "state hashes that name every differing part",
-        "src/run/compare.rs",
+        "src/run/hash_chain.rs",
         "DETAILED_LINKS",
     ),
 ];
 
-/// A scenario of one node, with more settings of the node and of the scenario.
+/// Returns a one-node scenario, with extra keys for the node and for the top level.
 fn scenario(node: &str, top: &str) -> String {
     format!(
         "scenario \"test\" schema=1 {{\nguest \"g\" binary=\"/bin/true\"\n\
@@ -383,7 +391,7 @@ fn scenario(node: &str, top: &str) -> String {
     )
 }
 
-/// A file to include.
+/// Returns a scenario fragment for `include`.
 fn fragment(body: &str) -> String {
     format!("scenario \"part\" schema=1 {{\n{body}\n}}\n")
 }
@@ -392,29 +400,29 @@ fn repeated(count: u64, line: impl Fn(u64) -> String) -> String {
     (0..count).map(|number| line(number) + "\n").collect()
 }
 
-fn write(place: &Place, name: &str, text: &str) {
-    fs::write(place.path(name), text).expect("the file can be written");
+fn write(project: &Project, name: &str, text: &str) {
+    fs::write(project.path(name), text).expect("write the file");
 }
 
-fn check(place: &Place, text: &str) -> Vec<String> {
-    write(place, "test.kdl", text);
+fn check(project: &Project, text: &str) -> Vec<String> {
+    write(project, "test.kdl", text);
     vec!["check".into(), "test.kdl".into()]
 }
 
-fn with_scenario(place: &Place, subcommand: &str, [option, value]: [&str; 2]) -> Vec<String> {
-    write(place, "test.kdl", &scenario("", ""));
+fn with_scenario(project: &Project, subcommand: &str, [option, value]: [&str; 2]) -> Vec<String> {
+    write(project, "test.kdl", &scenario("", ""));
     [subcommand, "test.kdl", option, value]
         .map(str::to_owned)
         .into()
 }
 
-fn with_sparse_file(place: &Place, bytes: u64, args: &[&str]) -> Vec<String> {
-    let file = File::create(place.path("large")).expect("the file can be made");
-    file.set_len(bytes).expect("the file can have a hole");
+fn with_sparse_file(project: &Project, bytes: u64, args: &[&str]) -> Vec<String> {
+    let file = File::create(project.path("large")).expect("create the file");
+    file.set_len(bytes).expect("create a sparse file");
     args.iter().map(|arg| (*arg).to_owned()).collect()
 }
 
-/// The value of a constant that is written as a number, a product or a shift.
+/// Reads the value of a constant from source. It must be a number, a product or a shift.
 fn constant(file: &str, name: &str) -> u64 {
     let source = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(file)).expect(file);
     let (_, rest) = source.split_once(&format!("const {name}:")).expect(name);
@@ -442,12 +450,12 @@ fn every_limit_with_an_exit_code_is_refused_just_beyond_its_maximum() {
     let mut wrong = Vec::new();
     for (row, refusal) in rows.iter().zip(REFUSALS) {
         let mut expect = |size, code, error: &str| {
-            let place = Place::new("");
-            let ran = capped(&place, MEMORY_CAP, &(refusal.input)(&place, size));
-            if ran.code != code || !ran.stderr.contains(error) {
+            let project = Project::new("");
+            let result = capped(&project, MEMORY_CAP, &(refusal.input)(&project, size));
+            if result.code != code || !result.stderr.contains(error) {
                 wrong.push(format!(
                     "{} at {size}: {:?}\n{:.600}",
-                    row.name, ran.code, ran.stderr
+                    row.name, result.code, result.stderr
                 ));
             }
         };

@@ -1,4 +1,4 @@
-//! How machines wait and how they end.
+//! Idle time, reboots and kernel panics of a single Linux machine.
 
 use chaosrun_vmm::machine::MachineStop;
 
@@ -13,7 +13,7 @@ fn run(kernel: &[u8], vcpus: u32, command: &str) -> Outcome {
     setup.boot()
 }
 
-/// What `/proc/uptime` said, in seconds with two decimals.
+/// Returns the values printed from `/proc/uptime`, in seconds with two decimals.
 fn uptimes(outcome: &Outcome) -> Vec<f64> {
     let first = |line: &str| line.split(' ').next()?.parse().ok();
     outcome.output().lines().filter_map(first).collect()
@@ -37,7 +37,7 @@ fn sixty_virtual_seconds_of_sleep_pass_with_few_instructions() {
             longer.abs_diff(60 * SECOND) < 50 * MILLI,
             "{longer} ns longer"
         );
-        // The kernel's own timers fire now and then; a busy minute has 60,000 million.
+        // Only the kernel's timers run. A busy minute would take 60 billion instructions.
         let sleeping = slept.retired - awake.retired;
         assert!(sleeping < 60_000_000, "{sleeping} instructions");
     }

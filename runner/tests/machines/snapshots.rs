@@ -1,6 +1,6 @@
-//! Worlds of real kernels that go back to checkpoints, compared with those that never stop: in the middle of
-//! a boot, with open connections, disks that are written to, faults in effect, nodes that stand still or are
-//! down.
+//! Snapshot restore and fork of worlds of Linux machines, compared with uninterrupted worlds.
+//! Snapshots are taken during boots, open connections, disk writes and active faults, and while
+//! nodes are paused or down.
 
 use std::collections::BTreeSet;
 
@@ -17,14 +17,14 @@ use chaosrun_vmm::world::{
 use super::guest::{MILLI, SECOND};
 use super::world::node;
 
-/// What runs in the nodes: connections, and writes to disks.
+/// The nodes' shell workloads: TCP connections and disk writes.
 const SERVER: &str = "while :; do nc -l -p 7 | md5sum; done & \
      while :; do dd if=/dev/urandom of=/dev/vda bs=4k count=5 conv=fsync,notrunc; sleep 0.05; done";
 const CLIENT: &str = "while :; do dd if=/dev/urandom bs=1k count=40 | nc 10.0.0.1 7; sleep 0.05; \
                       dd if=/dev/vda of=/dev/null bs=16k count=4; done";
 const PINGER: &str = "while :; do ping -c 1 -W 1 10.0.0.1; date; done";
 
-/// How a world is made.
+/// The parameters of a test world.
 #[derive(Clone, Copy)]
 struct Setup {
     vcpus: [u32; 3],
@@ -56,7 +56,7 @@ impl Setup {
     }
 }
 
-/// What is done at a moment, if anything.
+/// Returns the times at which worlds are compared, each with an optional command to send then.
 fn schedule(stream: &mut Stream) -> Vec<(u64, Option<WorldCommand>)> {
     let link = LinkFault {
         network: 0,
@@ -94,50 +94,50 @@ fn schedule(stream: &mut Stream) -> Vec<(u64, Option<WorldCommand>)> {
         ),
         (3000, WorldCommand::Start { node: 1 }),
     ];
-    let mut moments: Vec<_> = planned
+    let mut steps: Vec<_> = planned
         .into_iter()
         .map(|(time, command)| (time * MILLI, Some(command)))
         .collect();
-    moments.extend((0..25).map(|_| (stream.below(4 * SECOND), None)));
-    moments.sort_by_key(|(time, _)| *time);
-    moments
+    steps.extend((0..25).map(|_| (stream.below(4 * SECOND), None)));
+    steps.sort_by_key(|(time, _)| *time);
+    steps
 }
 
-/// What a world shows at a moment: its state hash, and what happened since the one before.
+/// A world's state hash after a step, and the events since the previous step.
 #[derive(PartialEq, Eq)]
-pub struct Shown {
+pub struct Observed {
     chain: u128,
     events: Vec<WorldEvent>,
 }
 
-pub fn pass(world: &mut World, (time, command): &(u64, Option<WorldCommand>)) -> Shown {
+pub fn run_step(world: &mut World, (time, command): &(u64, Option<WorldCommand>)) -> Observed {
     while world.now().0 < *time {
-        world.step(VirtTime(*time)).expect("the engines work");
+        world.step(VirtTime(*time)).expect("no engine error");
     }
-    let shown = Shown {
+    let observed = Observed {
         chain: world.state_hash().unwrap().chain,
         events: whole_lines(world.take_events()),
     };
     if let Some(command) = command {
         world.command(command.clone()).unwrap();
     }
-    shown
+    observed
 }
 
-/// Joins what consoles show up to the ends of lines. A window ends in the midst of one now and then, and
-/// where windows end depends on where somebody has stopped.
+/// Joins console events into whole lines. A window can end in the middle of a line, and window
+/// boundaries depend on where the caller stopped the world.
 fn whole_lines(events: Vec<WorldEvent>) -> Vec<WorldEvent> {
     let mut joined: Vec<WorldEvent> = Vec::new();
     for event in events {
-        let shown = |event: &WorldEvent| match &event.kind {
+        let observed = |event: &WorldEvent| match &event.kind {
             WorldEventKind::Machine(MachineEvent::Console(bytes)) => Some(bytes.clone()),
             _ => None,
         };
         let mut of_node = joined.iter_mut().rev().filter(|e| e.node == event.node);
-        let before = of_node.find(|before| shown(before).is_some());
-        match (before, shown(&event)) {
-            (Some(before), Some(more)) if !shown(before).is_some_and(|b| b.ends_with(b"\n")) => {
-                let all = [shown(before).unwrap_or_default(), more].concat();
+        let before = of_node.find(|before| observed(before).is_some());
+        match (before, observed(&event)) {
+            (Some(before), Some(more)) if !observed(before).is_some_and(|b| b.ends_with(b"\n")) => {
+                let all = [observed(before).unwrap_or_default(), more].concat();
                 before.kind = WorldEventKind::Machine(MachineEvent::Console(all));
             }
             _ => joined.push(event),
@@ -146,10 +146,10 @@ fn whole_lines(events: Vec<WorldEvent>) -> Vec<WorldEvent> {
     joined
 }
 
-/// A checkpoint as it is in a file.
-fn written(checkpoint: &WorldSnapshot) -> Vec<u8> {
+/// Serializes a snapshot.
+fn serialize(snapshot: &WorldSnapshot) -> Vec<u8> {
     let mut bytes = Vec::new();
-    checkpoint.write(&mut bytes).expect("there is room");
+    snapshot.write(&mut bytes).expect("serialize the snapshot");
     bytes
 }
 
@@ -157,71 +157,72 @@ fn read(bytes: &[u8], config: &WorldConfig) -> Result<WorldSnapshot, SnapshotRea
     WorldSnapshot::read(&mut &bytes[..], config)
 }
 
-/// Runs a schedule once without stopping, and once with many jumps to where it was before.
+/// Runs a schedule once straight through and once with many restores, and compares every step.
 fn round_trip(setup: Setup, stream: &mut Stream) {
     let schedule = schedule(stream);
     let mut whole = World::new(setup.config()).unwrap();
-    let expected: Vec<Shown> = schedule
+    let expected: Vec<Observed> = schedule
         .iter()
-        .map(|moment| pass(&mut whole, moment))
+        .map(|time| run_step(&mut whole, time))
         .collect();
-    let chains: BTreeSet<u128> = expected.iter().map(|shown| shown.chain).collect();
+    let chains: BTreeSet<u128> = expected.iter().map(|observed| observed.chain).collect();
     assert_eq!(
         chains.len(),
         schedule.len(),
-        "there is something to compare"
+        "every step should have a different hash"
     );
     let counters = whole.counters();
     assert!(
         counters.nodes[0].disks[0].flushes > 10 && counters.networks[0].switch.frames > 100,
-        "disks and networks are busy: {counters:?}"
+        "disks and networks should be busy: {counters:?}"
     );
 
     let mut world = World::new(setup.config()).unwrap();
-    let mut kept: Vec<(usize, WorldSnapshot)> = Vec::new();
-    let (mut at, mut jumps) = (0, 0);
+    let mut snapshots: Vec<(usize, WorldSnapshot)> = Vec::new();
+    let (mut at, mut restores) = (0, 0);
     while at < schedule.len() {
         assert!(
-            pass(&mut world, &schedule[at]) == expected[at],
-            "moment {at} at {} ns, after {jumps} jumps",
+            run_step(&mut world, &schedule[at]) == expected[at],
+            "step {at} at {} ns, after {restores} restores",
             schedule[at].0
         );
         at += 1;
-        // Behind the last moment the world would run on, and count more.
+        // No snapshot after the last step: running further would change the counters.
         if at < schedule.len() && stream.below(2) == 0 {
-            // At a moment of its own, so that it is in the middle of things.
+            // Advance to a random time between steps, so that the snapshot catches work in
+            // progress.
             let next = schedule[at].0;
-            let moment = world.now().0 + stream.below(20 * MILLI);
-            if moment < next {
-                world.step(VirtTime(moment)).unwrap();
+            let time = world.now().0 + stream.below(20 * MILLI);
+            if time < next {
+                world.step(VirtTime(time)).unwrap();
             }
-            let checkpoint = world.snapshot().unwrap();
-            kept.push(match stream.below(4) {
-                0 => (at, read(&written(&checkpoint), &setup.config()).unwrap()),
-                _ => (at, checkpoint),
+            let snapshot = world.snapshot().unwrap();
+            snapshots.push(match stream.below(4) {
+                0 => (at, read(&serialize(&snapshot), &setup.config()).unwrap()),
+                _ => (at, snapshot),
             });
         }
-        if jumps < 12 && !kept.is_empty() && stream.below(2) == 0 {
-            jumps += 1;
-            let recent = kept.len() - kept.len().min(4);
-            let span = (kept.len() - recent) as u64;
-            let (to, checkpoint) = &kept[recent + stream.below(span) as usize];
-            world.restore(checkpoint).unwrap();
+        if restores < 12 && !snapshots.is_empty() && stream.below(2) == 0 {
+            restores += 1;
+            let recent = snapshots.len() - snapshots.len().min(4);
+            let span = (snapshots.len() - recent) as u64;
+            let (to, snapshot) = &snapshots[recent + stream.below(span) as usize];
+            world.restore(snapshot).unwrap();
             at = *to;
         }
     }
-    assert!(jumps >= 8, "only {jumps} jumps");
+    assert!(restores >= 8, "only {restores} restores");
     assert!(world.counters() == counters);
 }
 
-/// Three tests, so that they run beside each other.
-fn goes_back(setup: Setup) {
+/// The body of three separate tests, which can then run in parallel.
+fn check_restores(setup: Setup) {
     round_trip(setup, &mut Tape::new(9).stream("checkpoints"));
 }
 
 #[test]
-fn kernels_that_go_back_do_the_same_again() {
-    goes_back(Setup {
+fn restored_worlds_repeat_their_execution() {
+    check_restores(Setup {
         vcpus: [1, 2, 1],
         interleaving: Interleaving::default(),
         compile_after: 24,
@@ -231,12 +232,12 @@ fn kernels_that_go_back_do_the_same_again() {
 }
 
 #[test]
-fn kernels_whose_processors_take_random_turns_do_the_same_again() {
+fn restored_worlds_with_random_interleaving_repeat_their_execution() {
     let random = Interleaving::Random {
         min: 1000,
         max: 90_000,
     };
-    goes_back(Setup {
+    check_restores(Setup {
         vcpus: [4, 1, 2],
         interleaving: random,
         compile_after: 24,
@@ -246,8 +247,8 @@ fn kernels_whose_processors_take_random_turns_do_the_same_again() {
 }
 
 #[test]
-fn kernels_that_are_interpreted_do_the_same_again() {
-    goes_back(Setup {
+fn restored_interpreted_worlds_repeat_their_execution() {
+    check_restores(Setup {
         vcpus: [1, 1, 1],
         interleaving: Interleaving::default(),
         compile_after: 0,
@@ -257,7 +258,7 @@ fn kernels_that_are_interpreted_do_the_same_again() {
 }
 
 #[test]
-fn forks_on_several_threads_share_what_they_have_and_disturb_nobody() {
+fn forks_on_several_threads_do_not_affect_each_other_or_the_parent() {
     let setup = Setup {
         vcpus: [1, 2, 1],
         interleaving: Interleaving::default(),
@@ -266,41 +267,41 @@ fn forks_on_several_threads_share_what_they_have_and_disturb_nobody() {
         jobs: 1,
     };
     let mut parent = World::new(setup.config()).unwrap();
-    pass(&mut parent, &(2 * SECOND, None));
-    let checkpoint = parent.snapshot().unwrap();
-    let moments: Vec<(u64, Option<WorldCommand>)> = (1..8)
+    run_step(&mut parent, &(2 * SECOND, None));
+    let snapshot = parent.snapshot().unwrap();
+    let steps: Vec<(u64, Option<WorldCommand>)> = (1..8)
         .map(|number| (2 * SECOND + number * 70 * MILLI, None))
         .collect();
-    let go_on = |world: &mut World| -> Vec<Shown> {
-        moments.iter().map(|moment| pass(world, moment)).collect()
+    let advance = |world: &mut World| -> Vec<Observed> {
+        steps.iter().map(|time| run_step(world, time)).collect()
     };
     let fork = |seed| {
         let config = Setup { seed, ..setup }.config();
-        let mut fork = World::fork(config, &checkpoint).unwrap();
-        go_on(&mut fork)
+        let mut fork = World::fork(config, &snapshot).unwrap();
+        advance(&mut fork)
     };
     let (same, expected, other) = std::thread::scope(|scope| {
         let threads: Vec<_> = (0..2).map(|_| scope.spawn(|| fork(4))).collect();
         let other = scope.spawn(|| fork(5));
-        let expected = go_on(&mut parent);
-        let same: Vec<Vec<Shown>> = threads
+        let expected = advance(&mut parent);
+        let same: Vec<Vec<Observed>> = threads
             .into_iter()
             .map(|thread| thread.join().unwrap())
             .collect();
         (same, expected, other.join().unwrap())
     });
-    assert!(same.iter().all(|shown| *shown == expected));
+    assert!(same.iter().all(|observed| *observed == expected));
     assert!(
         other.last() != expected.last(),
-        "another tape decides otherwise"
+        "another tape should give another run"
     );
-    // And the parent can go back to where they began.
-    parent.restore(&checkpoint).unwrap();
-    assert!(go_on(&mut parent) == expected);
+    // The parent can still restore the snapshot that the forks started from.
+    parent.restore(&snapshot).unwrap();
+    assert!(advance(&mut parent) == expected);
 }
 
 #[test]
-fn a_checkpoint_from_a_file_is_of_the_same_cluster_or_refused() {
+fn a_serialized_snapshot_of_another_cluster_is_refused() {
     let setup = Setup {
         vcpus: [1, 1, 1],
         interleaving: Interleaving::default(),
@@ -309,13 +310,13 @@ fn a_checkpoint_from_a_file_is_of_the_same_cluster_or_refused() {
         jobs: 1,
     };
     let mut world = World::new(setup.config()).unwrap();
-    pass(&mut world, &(SECOND, None));
-    let bytes = written(&world.snapshot().unwrap());
+    run_step(&mut world, &(SECOND, None));
+    let bytes = serialize(&world.snapshot().unwrap());
     assert!(read(&bytes, &setup.config()).is_ok());
     let others: [fn(&mut WorldConfig); 5] = [
         |config| drop(config.nodes.pop()),
         |config| config.nodes[0].vcpus = 2,
-        // What the processor remembers of page tables leads beyond the end of this RAM.
+        // The saved TLB entries point past the end of this RAM.
         |config| config.nodes[1].memory = 2 << 20,
         |config| config.nodes[1].disks.clear(),
         |config| config.nodes[2].disks = vec![VirtualDisk::blank("data", 2 << 20).unwrap()],
@@ -323,7 +324,7 @@ fn a_checkpoint_from_a_file_is_of_the_same_cluster_or_refused() {
     for (number, change) in others.into_iter().enumerate() {
         let mut config = setup.config();
         change(&mut config);
-        let refused = read(&bytes, &config).map(|_| "it was taken");
+        let refused = read(&bytes, &config).map(|_| "the snapshot was accepted");
         assert!(
             matches!(refused, Err(SnapshotReadError::Other(_))),
             "{number}: {refused:?}"
@@ -338,13 +339,17 @@ fn a_checkpoint_from_a_file_is_of_the_same_cluster_or_refused() {
 }
 
 #[test]
-fn coverage_follows_from_what_is_executed_and_changes_nothing() {
-    let (programs, all) = (ways(CoverageScope::Programs), ways(CoverageScope::Kernel));
+fn coverage_is_deterministic_and_does_not_affect_execution() {
+    let (programs, all) = (
+        count_edges(CoverageScope::Programs),
+        count_edges(CoverageScope::Kernel),
+    );
     assert!(all > 2 * programs, "{programs} and {all}");
 }
 
-/// How many ways are gone in a while, which are the same however that is done.
-fn ways(covered: CoverageScope) -> usize {
+/// Returns the number of edges covered in 200 ms, and asserts that the edges do not depend on how
+/// the world is executed.
+fn count_edges(covered: CoverageScope) -> usize {
     let setup = Setup {
         vcpus: [1, 2, 1],
         interleaving: Interleaving::default(),
@@ -362,22 +367,26 @@ fn ways(covered: CoverageScope) -> usize {
     let (until, then) = ((2 * SECOND, None), (2 * SECOND + 200 * MILLI, None));
     let run = |setup, coverage| {
         let mut world = World::new(config(setup, coverage)).unwrap();
-        pass(&mut world, &until);
+        run_step(&mut world, &until);
         let before = world.take_coverage();
-        let checkpoint = world.snapshot().unwrap();
-        // Each branch of a search begins so.
-        world.restore(&checkpoint).unwrap();
-        let shown = pass(&mut world, &then);
-        (world, checkpoint, before, shown)
+        let snapshot = world.snapshot().unwrap();
+        // Each branch of a search starts with a restore.
+        world.restore(&snapshot).unwrap();
+        let observed = run_step(&mut world, &then);
+        (world, snapshot, before, observed)
     };
-    let (mut world, checkpoint, before, shown) = run(setup, covered);
-    let ways = world.take_coverage();
-    assert!(ways.len() > 500, "{} ways", ways.len());
-    assert!(ways.iter().any(|gone| gone.times > 1));
-    assert!(ways != before, "a moment has its own");
-    // Neither whether it is noted makes a difference, nor what is compiled, nor on how many threads.
+    let (mut world, snapshot, before, observed) = run(setup, covered);
+    let edges = world.take_coverage();
+    assert!(edges.len() > 500, "{} edges", edges.len());
+    assert!(edges.iter().any(|hit| hit.times > 1));
+    assert!(
+        edges != before,
+        "each interval should have its own coverage"
+    );
+    // Collecting coverage does not change execution, and neither the JIT nor the thread count
+    // changes coverage.
     let (mut without, _, nothing, same) = run(setup, CoverageScope::Nothing);
-    assert!(shown == same && nothing.is_empty() && without.take_coverage().is_empty());
+    assert!(observed == same && nothing.is_empty() && without.take_coverage().is_empty());
     for (compile_after, jobs) in [(0, 1), (1, 2)] {
         let other = Setup {
             compile_after,
@@ -385,15 +394,18 @@ fn ways(covered: CoverageScope) -> usize {
             ..setup
         };
         let (mut other, _, early, same) = run(other, covered);
-        assert!(shown == same && early == before, "{compile_after}, {jobs}");
-        assert!(other.take_coverage() == ways, "{compile_after}, {jobs}");
+        assert!(
+            observed == same && early == before,
+            "{compile_after}, {jobs}"
+        );
+        assert!(other.take_coverage() == edges, "{compile_after}, {jobs}");
     }
-    // A fork has its own, and so has a world that goes back.
-    let mut fork = World::fork(config(setup, covered), &checkpoint).unwrap();
-    pass(&mut fork, &then);
-    assert!(world.take_coverage().is_empty() && fork.take_coverage() == ways);
-    world.restore(&checkpoint).unwrap();
-    pass(&mut world, &then);
-    assert!(world.take_coverage() == ways);
-    ways.len()
+    // A fork and a restored world each collect the same coverage again, independently.
+    let mut fork = World::fork(config(setup, covered), &snapshot).unwrap();
+    run_step(&mut fork, &then);
+    assert!(world.take_coverage().is_empty() && fork.take_coverage() == edges);
+    world.restore(&snapshot).unwrap();
+    run_step(&mut world, &then);
+    assert!(world.take_coverage() == edges);
+    edges.len()
 }

@@ -1,11 +1,12 @@
-//! Which processors nodes have.
+//! Guest CPU levels: nodes are x86-64-v3 by default, whatever the host is, and compute what real
+//! hardware does.
 
 use std::fs;
 use std::process::Command;
 
-use crate::program::{PASSED, PROPERTY_FAILED, Place};
+use crate::harness::{PASSED, PROPERTY_FAILED, Project};
 
-/// Multiplies and adds, often enough to be compiled.
+/// A C program that uses FMA and LZCNT often enough to reach the JIT.
 const PROGRAM: &str = r#"
 #include <stdio.h>
 #include <unistd.h>
@@ -18,9 +19,10 @@ int main(void) {
 }
 "#;
 
-/// A node with these keys and that program, built for x86-64-v3 and with SanitizerCoverage.
-fn node(keys: &str) -> Place {
-    let place = Place::new(&format!(
+/// Returns a project whose node has these keys and runs [`PROGRAM`], built for x86-64-v3 with
+/// SanitizerCoverage.
+fn node(keys: &str) -> Project {
+    let project = Project::new(&format!(
         r#"scenario "sum" schema=1 {{
     kernel "tiny"
     guest "sum" binary="sum"
@@ -30,7 +32,7 @@ fn node(keys: &str) -> Place {
     run duration="200ms"
 }}"#
     ));
-    fs::write(place.path("sum.c"), PROGRAM).unwrap();
+    fs::write(project.path("sum.c"), PROGRAM).unwrap();
     let built = Command::new("cc")
         .args([
             "-O2",
@@ -44,30 +46,30 @@ fn node(keys: &str) -> Place {
             "sum.c",
             concat!(env!("CARGO_MANIFEST_DIR"), "/../sdk/sancov.s"),
         ])
-        .current_dir(place.path("."))
+        .current_dir(project.path("."))
         .status();
     assert!(built.unwrap().success());
-    place
+    project
 }
 
 #[test]
 fn nodes_have_x86_64_v3_whatever_the_host_has_unless_they_say_otherwise() {
-    let place = node("");
-    place.run(&["--record"]).exits(PASSED);
+    let project = node("");
+    project.run(&["--record"]).exits(PASSED);
     let mut again = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
     again
         .args(["reproduce", "--boot", "fresh"])
-        .arg(place.path("out"));
-    place
-        .ran(again.env("CHAOSRUN_HOST_CPU", "v2"))
+        .arg(project.path("out"));
+    project
+        .execute(again.env("CHAOSRUN_HOST_CPU", "v2"))
         .exits(PASSED);
-    let hash = |options: &[&str]| place.run(options).report()["run"]["state_hash"].to_string();
+    let hash = |options: &[&str]| project.run(options).report()["run"]["state_hash"].to_string();
     let compiled = hash(&[]);
     assert!(compiled.len() > 32 && compiled == hash(&["--interpret"]));
     node(r#"cpu "v2""#)
         .run(&[])
         .exits(PROPERTY_FAILED)
-        .says("signal 4");
+        .prints("signal 4");
 }
 
 const CPP: &str = r#"
@@ -96,37 +98,37 @@ fn main() {
 }
 "#;
 
-/// Whether the host can tell what programs for x86-64-v3 compute.
+/// Whether the host can run x86-64-v3 programs to provide the reference result.
 pub fn host_is_v3() -> bool {
     use std::arch::is_x86_feature_detected as has;
     let is = has!("avx2") && has!("fma") && has!("bmi2");
     if !is {
-        println!("NOT CHECKED: this host is no x86-64-v3");
+        println!("NOT CHECKED: this host is not x86-64-v3");
     }
     is
 }
 
-/// Holds the line `result ...` that the node `a` of a place shows against that of a command of the host.
-fn computes_as(place: &Place, here: &mut Command) {
-    let here = here.current_dir(place.path(".")).output().unwrap();
+/// Asserts that node `a` prints the same `result ...` line as the host command `here`.
+fn assert_same_result(project: &Project, here: &mut Command) {
+    let here = here.current_dir(project.path(".")).output().unwrap();
     let line = String::from_utf8(here.stdout).unwrap();
     assert!(
         line.starts_with("result "),
         "{}",
         String::from_utf8_lossy(&here.stderr)
     );
-    place.run(&[]).exits(PASSED);
-    let console = fs::read_to_string(place.path("out/consoles/a.log")).unwrap();
+    project.run(&[]).exits(PASSED);
+    let console = fs::read_to_string(project.path("out/consoles/a.log")).unwrap();
     assert!(console.contains(line.trim()), "{console} {line}");
 }
 
 #[test]
-fn programs_of_cpp_and_rust_for_x86_64_v3_compute_what_they_compute_here() {
+fn cpp_and_rust_programs_for_x86_64_v3_compute_the_same_as_on_the_host() {
     let rustc = "rustc -O -Ctarget-cpu=x86-64-v3 -Ctarget-feature=+crt-static";
     let cxx = format!("{} -O3 -march=x86-64-v3 -static", crate::cxx::compiler());
     let programs = [("a.cc", CPP, &*cxx), ("a.rs", RUST, rustc)];
     for (file, source, build) in programs.into_iter().filter(|_| host_is_v3()) {
-        let place = Place::new(
+        let project = Project::new(
             r#"scenario "v3" schema=1 {
     kernel "tiny"
     guest "g" binary="program"
@@ -135,13 +137,13 @@ fn programs_of_cpp_and_rust_for_x86_64_v3_compute_what_they_compute_here() {
     run duration="10ms"
 }"#,
         );
-        fs::write(place.path(file), source).unwrap();
+        fs::write(project.path(file), source).unwrap();
         let script = format!("{build} -o program {file} && ./program");
-        computes_as(&place, Command::new("sh").args(["-c", &script]));
+        assert_same_result(&project, Command::new("sh").args(["-c", &script]));
     }
 }
 
-/// Products of whole numbers are exact, whichever kernels OpenBLAS chooses.
+/// The matrix holds integers, so its product is exact whichever kernels OpenBLAS selects.
 const WHEELS: &str = r#"
 import duckdb, numpy, polars, zlib
 random = numpy.random.default_rng(7)
@@ -154,9 +156,9 @@ print("result", *(zlib.crc32(repr(text).encode()) for text in texts))
 "#;
 
 #[test]
-#[ignore = "fetches 400 MB from Python's package index, for the Python 3.11 of Debian 12"]
-fn numpy_polars_and_duckdb_compute_what_they_compute_here() {
-    let place = Place::new(
+#[ignore = "downloads 400 MB from PyPI, for the Python 3.11 of Debian 12"]
+fn numpy_polars_and_duckdb_compute_the_same_as_on_the_host() {
+    let project = Project::new(
         r#"scenario "wheels" schema=1 {
     guest "g" {
         packages "python3" "libstdc++6"
@@ -170,10 +172,10 @@ fn numpy_polars_and_duckdb_compute_what_they_compute_here() {
     run duration="10ms"
 }"#,
     );
-    fs::write(place.path("work.py"), WHEELS).unwrap();
+    fs::write(project.path("work.py"), WHEELS).unwrap();
     let script = "python3 -m pip install --quiet --target site numpy polars duckdb && \
                   PYTHONPATH=site python3 work.py";
     if host_is_v3() {
-        computes_as(&place, Command::new("sh").args(["-c", script]));
+        assert_same_result(&project, Command::new("sh").args(["-c", script]));
     }
 }

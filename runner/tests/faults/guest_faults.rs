@@ -1,5 +1,5 @@
-//! Faults that a node's init carries out, and that come when the node is down, boots, or goes down in
-//! between; and what is said of those that do nothing.
+//! Faults that the guest's init carries out, injected while the node is down, booting or about to
+//! crash, and the reporting of faults that have no effect.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use chaosrun::outcome::event::{FaultStage, InjectedFault, RunEventKind};
 use chaosrun::run::{RunEndReason, RunOutcome};
 use serde_json::Value;
 
-use crate::pair::{MILLI, outcome, told_by};
+use crate::pair::{MILLI, guest_events, outcome};
 
 const BASE: &str = r#"
 scenario "lost" schema=1 {
@@ -18,17 +18,17 @@ scenario "lost" schema=1 {
     run duration="3s" seed=1
 }"#;
 
-/// The samples of a process of this name: when, in milliseconds since all nodes were ready, and what.
+/// Returns the samples of the process `name`, with their times in milliseconds since readiness.
 fn samples(outcome: &RunOutcome, name: &str) -> Vec<(u64, Value)> {
-    let ready = outcome.ready_ns.expect("it got ready");
-    let mut samples = told_by(outcome, "n1", "sample");
+    let ready = outcome.ready_ns.expect("the node became ready");
+    let mut samples = guest_events(outcome, "n1", "sample");
     samples.retain(|(at, sample)| *at >= ready && sample["name"] == name);
     let since = |(at, sample): (u64, Value)| ((at - ready) / MILLI, sample);
     samples.into_iter().map(since).collect()
 }
 
-/// The names of the processes that said something between these milliseconds.
-fn heard(outcome: &RunOutcome, from_ms: u64, to_ms: u64) -> Vec<&'static str> {
+/// Returns the names of the processes that sent a sample during `from_ms..to_ms`.
+fn active_processes(outcome: &RunOutcome, from_ms: u64, to_ms: u64) -> Vec<&'static str> {
     let speaks = |name: &&&str| {
         let samples = samples(outcome, name);
         samples.iter().any(|(at, _)| (from_ms..to_ms).contains(at))
@@ -38,9 +38,9 @@ fn heard(outcome: &RunOutcome, from_ms: u64, to_ms: u64) -> Vec<&'static str> {
 
 const ALL: [&str; 3] = ["worker", "worker child", "worker daemon"];
 
-/// The records about faults of this kind: the stage, when, and the fault.
+/// Returns the stage, time in milliseconds since readiness, and fault of each record of this kind.
 fn records<'a>(outcome: &'a RunOutcome, kind: &str) -> Vec<(FaultStage, u64, &'a InjectedFault)> {
-    let ready = outcome.ready_ns.expect("it got ready");
+    let ready = outcome.ready_ns.expect("the node became ready");
     let events = outcome.events.iter();
     events
         .filter_map(|event| match &event.kind {
@@ -66,7 +66,7 @@ fn run(faults: &str) -> RunOutcome {
 }
 
 #[test]
-fn a_pause_begins_when_the_node_can_take_it_and_lasts_as_long_as_it_should() {
+fn a_process_pause_waits_for_init_and_keeps_its_duration() {
     for at in ["1050ms", "1210ms", "1230ms"] {
         let outcome = run(&format!(
             r#"at "1s" {{ kill "n1" restart-after="200ms" }}
@@ -78,29 +78,29 @@ fn a_pause_begins_when_the_node_can_take_it_and_lasts_as_long_as_it_should() {
         };
         assert!((1_201..1_600).contains(&begin), "{at}: {begin}");
         assert_eq!(end - begin, 600, "{at}");
-        assert_eq!(heard(&outcome, begin + 30, end), [""; 0], "{at}");
-        assert_eq!(heard(&outcome, end + 100, 3_000), ALL, "{at}");
+        assert_eq!(active_processes(&outcome, begin + 30, end), [""; 0], "{at}");
+        assert_eq!(active_processes(&outcome, end + 100, 3_000), ALL, "{at}");
     }
 }
 
 #[test]
-fn a_pause_of_a_node_that_goes_down_is_over_and_the_next_life_has_none() {
+fn a_process_pause_ends_when_the_node_crashes() {
     let outcome = run(r#"at "500ms" { process-pause "n1" for="1200ms" }
            at "1s" { kill "n1" restart-after="200ms" }"#);
-    assert_eq!(heard(&outcome, 550, 1_200), [""; 0]);
-    assert_eq!(heard(&outcome, 1_500, 1_700), ALL);
-    assert_eq!(heard(&outcome, 1_700, 3_000), ALL);
+    assert_eq!(active_processes(&outcome, 550, 1_200), [""; 0]);
+    assert_eq!(active_processes(&outcome, 1_500, 1_700), ALL);
+    assert_eq!(active_processes(&outcome, 1_700, 3_000), ALL);
     let records = records(&outcome, "process-pause");
     let [(FaultStage::Begin, 500, _), (FaultStage::End, 1_000, _)] = records[..] else {
         panic!("{records:?}");
     };
-    assert_eq!(told_by(&outcome, "n1", "command failed"), []);
+    assert_eq!(guest_events(&outcome, "n1", "command failed"), []);
 }
 
 #[test]
-fn a_killed_program_comes_back_once_with_all_that_it_starts() {
+fn a_killed_program_restarts_once_with_its_process_tree() {
     let outcome = run(r#"at "500ms" { process-kill "n1" restart-after="300ms" }"#);
-    assert_eq!(heard(&outcome, 510, 800), [""; 0]);
+    assert_eq!(active_processes(&outcome, 510, 800), [""; 0]);
     for name in ALL {
         let samples = samples(&outcome, name);
         let pids = |from: u64, to: u64| -> BTreeSet<i64> {
@@ -114,7 +114,7 @@ fn a_killed_program_comes_back_once_with_all_that_it_starts() {
 }
 
 #[test]
-fn a_whole_family_is_paused_and_killed_with_debians_kernel() {
+fn a_process_tree_is_paused_and_killed_with_debians_kernel() {
     let base = BASE
         .replace("\"tiny\"", "\"debian\"")
         .replace("128MiB", "256MiB")
@@ -125,11 +125,11 @@ fn a_whole_family_is_paused_and_killed_with_debians_kernel() {
            at "3s" { process-kill "n1" restart-after="500ms" }"#,
     );
     assert_eq!(outcome.unhealed, [""; 0]);
-    assert_eq!(heard(&outcome, 0, 1_000), ALL);
-    assert_eq!(heard(&outcome, 1_030, 2_000), [""; 0]);
-    assert_eq!(heard(&outcome, 2_000, 3_000), ALL);
-    assert_eq!(heard(&outcome, 3_030, 3_500), [""; 0]);
-    assert_eq!(heard(&outcome, 4_500, 6_000), ALL);
+    assert_eq!(active_processes(&outcome, 0, 1_000), ALL);
+    assert_eq!(active_processes(&outcome, 1_030, 2_000), [""; 0]);
+    assert_eq!(active_processes(&outcome, 2_000, 3_000), ALL);
+    assert_eq!(active_processes(&outcome, 3_030, 3_500), [""; 0]);
+    assert_eq!(active_processes(&outcome, 4_500, 6_000), ALL);
     for name in ALL {
         let pids = samples(&outcome, name);
         let pids: BTreeSet<i64> = pids.iter().filter_map(|(_, s)| s["pid"].as_i64()).collect();
@@ -138,23 +138,23 @@ fn a_whole_family_is_paused_and_killed_with_debians_kernel() {
 }
 
 #[test]
-fn a_killed_program_is_back_when_the_quiet_begins() {
+fn a_killed_program_restarts_when_the_quiet_period_begins() {
     let outcome = run(r#"at "500ms" { process-kill "n1" restart-after="1h" }
            quiet "1s""#);
-    assert_eq!(heard(&outcome, 510, 2_000), [""; 0]);
-    assert_eq!(heard(&outcome, 2_300, 3_000), ALL);
+    assert_eq!(active_processes(&outcome, 510, 2_000), [""; 0]);
+    assert_eq!(active_processes(&outcome, 2_300, 3_000), ALL);
 }
 
 #[test]
 fn overlapping_pauses_end_with_the_last() {
     let outcome = run(r#"at "500ms" { process-pause "n1" for="500ms" }
            at "700ms" { process-pause "n1" process="worker" for="800ms" }"#);
-    assert_eq!(heard(&outcome, 530, 1_500), [""; 0]);
-    assert_eq!(heard(&outcome, 1_600, 3_000), ALL);
+    assert_eq!(active_processes(&outcome, 530, 1_500), [""; 0]);
+    assert_eq!(active_processes(&outcome, 1_600, 3_000), ALL);
 }
 
 #[test]
-fn overlapping_pressures_give_back_what_each_took() {
+fn overlapping_memory_pressures_each_release_their_own_memory() {
     let outcome = run(
         r#"at "500ms" { memory-pressure "n1" take="24MiB" for="500ms" }
            at "600ms" { memory-pressure "n1" take="24MiB" for="1s" }"#,
@@ -163,18 +163,20 @@ fn overlapping_pressures_give_back_what_each_took() {
         let samples = samples(&outcome, "worker");
         let mut within = samples.iter().filter(|(at, _)| (from..to).contains(at));
         let (_, sample) = within.next().expect("there is a sample");
-        sample["available_kib"].as_i64().expect("it is a number")
+        sample["available_kib"]
+            .as_i64()
+            .expect("the value is a number")
     };
     let (none, one) = (available(300, 500), available(1_300, 1_600));
     let (both, after) = (available(800, 1_000), available(1_900, 2_500));
     assert!(none - one > 12 << 10, "{none} {one}");
     assert!(one - both > 12 << 10, "{one} {both}");
-    // The kernel keeps some MiB of free pages for each processor, which it does not count.
+    // The kernel holds a few MiB of free pages per CPU that it does not count as available.
     assert!(none - after < 12 << 10, "{none} {after}");
 }
 
 #[test]
-fn what_did_nothing_is_told_and_not_counted() {
+fn faults_without_effect_are_reported_and_not_counted() {
     let outcome = run(r#"at "500ms" {
                memory-pressure "n1" take="80GiB" for="500ms"
                clock-jump "n1" by="-701280h"
@@ -192,6 +194,6 @@ fn what_did_nothing_is_told_and_not_counted() {
         let noted = |note: &&String| note.starts_with(&format!("{kind} had no effect on n1"));
         assert_eq!(outcome.notes.iter().filter(noted).count(), 1, "{kind}");
     }
-    // It waits for a node that takes commands, and there is none to the end.
+    // This fault waits for the node to accept commands, but the node stays down.
     assert_eq!(stages(&outcome, "process-restart"), [FaultStage::LeftOut]);
 }

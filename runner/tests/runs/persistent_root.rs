@@ -1,12 +1,13 @@
-//! What nodes write to their root file systems, on a disk that outlives them.
+//! Writes to a node's root file system, which survive a reboot only on a disk mounted at `/`.
 
 use std::fs;
 
-use crate::program::{PASSED, Place};
+use crate::harness::{PASSED, Project};
 
-/// A node that writes to its root, says what was there before, and then loses power.
+/// Returns the console output of a node that prints some files, appends to them, and loses power
+/// once.
 fn console(disk: &str) -> String {
-    let place = Place::new(&format!(
+    let project = Project::new(&format!(
         r#"scenario "test" schema=1 {{
     guest "writer" {{
         packages "busybox"
@@ -23,9 +24,9 @@ fn console(disk: &str) -> String {
     run duration="4s"
 }}"#
     ));
-    place.run(&["--seed", "1"]).exits(PASSED);
-    let console = fs::read_to_string(place.path("out/consoles/a.log")).unwrap();
-    // What the kernel says begins with the time.
+    project.run(&["--seed", "1"]).exits(PASSED);
+    let console = fs::read_to_string(project.path("out/consoles/a.log")).unwrap();
+    // Kernel messages start with a bracketed timestamp.
     let own = console.lines().filter(|line| !line.starts_with('['));
     own.map(|line| format!("{line}\n")).collect()
 }
@@ -33,12 +34,12 @@ fn console(disk: &str) -> String {
 const FIRST: &str = "a\nall\n1\ncat: can't open '/new': No such file or directory\n";
 
 #[test]
-fn what_a_root_file_system_keeps_is_there_after_a_power_loss() {
-    let kept = console(r#"disk "root" size="64MiB" filesystem="ext4" mount="/""#);
-    assert_eq!(kept, format!("{FIRST}a\nkept\nall\nkept\n1\nkept\n"));
+fn a_root_disk_keeps_writes_across_a_power_loss() {
+    let output = console(r#"disk "root" size="64MiB" filesystem="ext4" mount="/""#);
+    assert_eq!(output, format!("{FIRST}a\nkept\nall\nkept\n1\nkept\n"));
 }
 
 #[test]
-fn without_a_disk_for_that_it_begins_anew() {
+fn without_a_root_disk_writes_are_lost_on_restart() {
     assert_eq!(console(""), FIRST.repeat(2));
 }

@@ -1,12 +1,12 @@
-//! Test commands of nodes, run as Antithesis's test composer would.
+//! Scheduling of test commands by the rules of Antithesis's test composer.
 
 use std::fs;
 
-use crate::program::{PASSED, PROPERTY_FAILED, Place};
+use crate::harness::{PASSED, PROPERTY_FAILED, Project};
 
-/// Commands that tell when they run, and the last of them ends with the code `last`. All of them are
-/// killed on the way, and then the node loses its power.
-fn place(last: u32) -> Place {
+/// Returns a project whose test commands each emit an event, and whose `eventually_` command exits
+/// with `last`. During the run the commands are killed once, and later the node loses power.
+fn bank_project(last: u32) -> Project {
     let command = |name: &str, script: &str| {
         format!(r##"file "/tests/bank/{name}" mode="0755" content="#!/bin/sh\n{script}""##)
     };
@@ -27,7 +27,7 @@ fn place(last: u32) -> Place {
         ),
         command("helper_numbers", "exit 1"),
     ];
-    Place::new(&format!(
+    Project::new(&format!(
         r#"scenario "test" schema=1 {{
     kernel "tiny"
     guest "bank" {{
@@ -45,10 +45,10 @@ fn place(last: u32) -> Place {
     ))
 }
 
-/// The moments of the events of this name.
-fn moments(events: &str, name: &str) -> Vec<u64> {
+/// Returns the times of the events that mention `name`.
+fn event_times(events: &str, name: &str) -> Vec<u64> {
     let events = events.lines().map(|line| {
-        let event: serde_json::Value = serde_json::from_str(line).expect("it is JSON");
+        let event: serde_json::Value = serde_json::from_str(line).expect("valid JSON");
         event
     });
     let named = events.filter(|event| event.to_string().contains(&format!("\"{name}\"")));
@@ -58,11 +58,11 @@ fn moments(events: &str, name: &str) -> Vec<u64> {
 }
 
 #[test]
-fn commands_run_when_their_names_say() {
-    let place = place(0);
-    let done = place.run(&["--seed", "1"]);
-    assert_eq!(done.code, PASSED, "{done:?}");
-    let text = done.document.to_string();
+fn commands_are_scheduled_by_their_name_prefix() {
+    let project = bank_project(0);
+    let result = project.run(&["--seed", "1"]);
+    assert_eq!(result.code, PASSED, "{result:?}");
+    let text = result.document.to_string();
     for name in [
         "first_open",
         "parallel_driver_move",
@@ -75,48 +75,47 @@ fn commands_run_when_their_names_say() {
         );
     }
     assert!(!text.contains("helper_numbers ends"), "{text}");
-    let events = fs::read_to_string(place.path("out/events.jsonl")).unwrap();
+    let events = fs::read_to_string(project.path("out/events.jsonl")).unwrap();
     let [first, parallel, serial, look, last] =
-        ["first", "parallel", "serial", "look", "last"].map(|name| moments(&events, name));
-    // The program of the guest itself only tells what there is.
+        ["first", "parallel", "serial", "look", "last"].map(|name| event_times(&events, name));
+    // The guest's main program only lists the commands; it starts once, and again after each fault.
     let own = events.lines().filter(|line| line.contains("\"bank\""));
-    let starts = moments(&own.collect::<Vec<_>>().join("\n"), "process started").len();
-    assert_eq!(starts, 3, "both faults have to hit: {events}");
-    // Once, although the node was started twice, and what runs them three times.
+    let starts = event_times(&own.collect::<Vec<_>>().join("\n"), "process started").len();
+    assert_eq!(starts, 3, "both faults should hit: {events}");
+    // `first_` and `eventually_` run once, although the node booted twice and the guest started
+    // three times.
     assert_eq!((first.len(), last.len()), (1, 1), "{events}");
     let others = [&parallel, &serial, &look]
-        .map(|moments| moments.as_slice())
+        .map(|times| times.as_slice())
         .concat();
     assert!(
         others.len() > 10 && !parallel.is_empty() && !serial.is_empty(),
         "{events}"
     );
+    assert!(others.iter().all(|time| (first[0]..last[0]).contains(time)));
+}
+
+#[test]
+fn a_command_with_a_nonzero_exit_code_fails() {
+    let result = bank_project(3).run(&["--seed", "1"]);
+    assert_eq!(result.code, PROPERTY_FAILED, "{result:?}");
     assert!(
-        others
-            .iter()
-            .all(|moment| (first[0]..last[0]).contains(moment))
+        result
+            .stdout
+            .contains("eventually_balance ends with code 0"),
+        "{result:?}"
     );
 }
 
 #[test]
-fn a_command_that_ends_with_another_code_fails() {
-    let done = place(3).run(&["--seed", "1"]);
-    assert_eq!(done.code, PROPERTY_FAILED, "{done:?}");
-    assert!(
-        done.stdout.contains("eventually_balance ends with code 0"),
-        "{done:?}"
-    );
-}
-
-#[test]
-fn commands_of_all_nodes_keep_the_rules_together() {
+fn scheduling_rules_hold_across_nodes() {
     let command = |name: &str, word: &str| {
         let script = format!(
             "#!/bin/sh\\nchaosrun-guest event {word}-begins; sleep 0.03; chaosrun-guest event {word}-ends"
         );
         format!(r#"file "/tests/bank/{name}" mode="0755" content="{script}""#)
     };
-    let place = Place::new(&format!(
+    let project = Project::new(&format!(
         r#"scenario "test" schema=1 {{
     kernel "tiny"
     guest "bank" {{
@@ -140,11 +139,11 @@ fn commands_of_all_nodes_keep_the_rules_together() {
     ));
     let mut together = 0;
     for seed in ["1", "2"] {
-        let done = place.run(&["--seed", seed]);
-        assert_eq!(done.code, PASSED, "{done:?}");
+        let result = project.run(&["--seed", seed]);
+        assert_eq!(result.code, PASSED, "{result:?}");
         let mut running: Vec<String> = Vec::new();
         let (mut first, mut serial, mut last) = (0, 0, 0);
-        for name in place.told() {
+        for name in project.event_names() {
             if let Some(word) = name.strip_suffix("-begins") {
                 running.push(word.to_owned());
                 let alone = running.len() == 1;
@@ -160,7 +159,7 @@ fn commands_of_all_nodes_keep_the_rules_together() {
                 );
             } else if let Some(word) = name.strip_suffix("-ends") {
                 let at = running.iter().position(|other| other == word);
-                running.remove(at.expect("it has begun"));
+                running.remove(at.expect("the command began before it ended"));
             }
         }
         assert_eq!((first, last), (1, 1));

@@ -1,5 +1,5 @@
-//! Machines that no fault disturbs, and that end by themselves or go on without listening: a few bytes of
-//! machine code in the place of a kernel, and what the run says of them.
+//! Verdicts for machines that halt, spin, reset or power off without any injected fault. The kernel
+//! is a few bytes of machine code.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use chaosrun::run::{RunEndReason, RunOutcome};
 use crate::elf::{executable, out};
 use crate::pair::{compiled, run_on};
 
-/// A microsecond is ten instructions, so that loops cost little.
+/// The node runs ten instructions per microsecond, so that loops are cheap.
 const SCENARIO: &str = r#"
 scenario "ends" schema=1 {
     kernel "tiny"
@@ -27,7 +27,7 @@ const HLT: u8 = 0xf4;
 /// `jmp .`
 const FOREVER: [u8; 2] = [0xeb, 0xfe];
 
-/// Runs `code`, which is entered with interrupts off and no interrupt table.
+/// Runs `code`, which starts with interrupts off and no IDT.
 fn run_code(code: &[u8]) -> RunOutcome {
     run_in(SCENARIO, code)
 }
@@ -47,14 +47,14 @@ fn run_in(scenario: &str, code: &[u8]) -> RunOutcome {
     run_on(&compiled, &[image])
 }
 
-/// The verdict on a built-in property, and why.
+/// Returns the verdict and reason of a built-in property.
 fn verdict<'a>(outcome: &'a RunOutcome, property: &str) -> (Verdict, &'a str) {
     let found = outcome.judgements.iter().find(|j| j.name == property);
-    let judgement = found.expect("it is judged always");
+    let judgement = found.expect("built-in properties are always checked");
     (judgement.verdict, &judgement.reason)
 }
 
-/// The states of the node in the order of time.
+/// Returns the node's lifecycle events in order.
 fn states(outcome: &RunOutcome) -> Vec<NodeLifecycle> {
     let events = outcome.events.iter();
     events
@@ -65,45 +65,45 @@ fn states(outcome: &RunOutcome) -> Vec<NodeLifecycle> {
         .collect()
 }
 
-/// Prints a text on the serial port.
+/// Code that prints `text` on the serial port.
 fn print(text: &str) -> Vec<u8> {
     text.bytes().flat_map(|byte| out(0x3f8, byte)).collect()
 }
 
-/// Resets the machine as ACPI does.
+/// Code that writes the ACPI reset register.
 fn reset() -> Vec<u8> {
     [out(0x602, 1), FOREVER.to_vec()].concat()
 }
 
 #[test]
-fn a_processor_that_goes_round_with_interrupts_off_is_a_hang() {
+fn spinning_with_interrupts_off_is_a_hang() {
     let outcome = run_code(&[&[CLI][..], &FOREVER].concat());
     let (verdict, reason) = verdict(&outcome, "no-hang");
     assert_eq!(verdict, Verdict::Fail, "{reason}");
     assert!(
-        reason.contains("n1") && reason.contains("interrupts off"),
+        reason.contains("n1") && reason.contains("interrupts disabled"),
         "{reason}"
     );
     assert!(reason.contains("0x100001"), "{reason}");
 }
 
 #[test]
-fn a_processor_that_goes_round_with_interrupts_on_is_none() {
+fn spinning_with_interrupts_on_is_not_a_hang() {
     let outcome = run_code(&[&[STI][..], &FOREVER].concat());
     let (verdict, reason) = verdict(&outcome, "no-hang");
     assert_eq!(verdict, Verdict::Pass, "{reason}");
 }
 
 #[test]
-fn a_processor_that_halts_with_interrupts_off_is_a_hang() {
+fn halting_with_interrupts_off_is_a_hang() {
     let outcome = run_code(&[CLI, HLT]);
     let (verdict, reason) = verdict(&outcome, "no-hang");
     assert_eq!(verdict, Verdict::Fail, "{reason}");
-    assert!(reason.contains("n1 has halted for ever"), "{reason}");
+    assert!(reason.contains("n1 halted, and no interrupt"), "{reason}");
 }
 
 #[test]
-fn a_processor_that_waits_for_interrupts_is_none() {
+fn waiting_for_interrupts_is_not_a_hang() {
     let outcome = run_code(&[&[STI, HLT][..], &FOREVER].concat());
     let (verdict, reason) = verdict(&outcome, "no-hang");
     assert_eq!(verdict, Verdict::Pass, "{reason}");
@@ -135,8 +135,8 @@ fn a_machine_that_resets_itself_after_a_panic_stays_down() {
     assert!(states(&outcome).contains(&NodeLifecycle::Panicked));
 }
 
-/// Runs `code` on a node that is waited for longer than any test could.
-fn waited_for(code: &[u8]) -> RunOutcome {
+/// Runs `code` with a readiness timeout so long that the run has to end early by itself.
+fn run_awaiting_ready(code: &[u8]) -> RunOutcome {
     let ready = r#"ready console="it is up" within="24h""#;
     let scenario = SCENARIO.replace(r#"ready after="0s""#, ready);
     let scenario = scenario.replace("seed=1", "seed=1 stop-on-failure=#false");
@@ -144,33 +144,40 @@ fn waited_for(code: &[u8]) -> RunOutcome {
 }
 
 #[test]
-fn a_machine_that_is_down_for_good_before_it_is_ready_ends_the_run() {
+fn a_machine_that_stops_before_it_is_ready_ends_the_run() {
     let power_off = out(0x600, 0x34);
     let panic = [print("Kernel panic - not syncing: test\n"), reset()].concat();
     let triple_fault = vec![0x0f, 0x0b];
     let halted = vec![CLI, HLT];
-    for (code, told) in [
+    for (code, expected) in [
         (power_off, "switched the machine off"),
         (panic, "asked for a reset"),
         (triple_fault, "triple fault"),
-        (halted, "has halted for ever"),
+        (halted, "halted, and no interrupt"),
     ] {
-        let outcome = waited_for(&code);
-        let RunEndReason::NeverReady(lost) = &outcome.end else {
-            panic!("{told}: {:?}", outcome.end);
+        let outcome = run_awaiting_ready(&code);
+        let RunEndReason::NeverReady(failures) = &outcome.end else {
+            panic!("{expected}: {:?}", outcome.end);
         };
-        assert_eq!(lost.len(), 1);
-        assert!(outcome.end_ns < 1_000_000_000, "{told}: {}", outcome.end_ns);
+        assert_eq!(failures.len(), 1);
+        assert!(
+            outcome.end_ns < 1_000_000_000,
+            "{expected}: {}",
+            outcome.end_ns
+        );
         let (verdict, reason) = verdict(&outcome, "no-hang");
         assert_eq!(verdict, Verdict::Fail, "{reason}");
-        assert!(reason.contains("n1") && reason.contains(told), "{reason}");
+        assert!(
+            reason.contains("n1") && reason.contains(expected),
+            "{reason}"
+        );
     }
 }
 
 #[test]
-fn a_machine_that_shows_what_is_waited_for_as_it_goes_down_was_ready() {
+fn printing_the_ready_pattern_just_before_power_off_counts_as_ready() {
     let code = [print("it is up\n"), out(0x600, 0x34)].concat();
-    assert_eq!(waited_for(&code).end, RunEndReason::Complete);
+    assert_eq!(run_awaiting_ready(&code).end, RunEndReason::Complete);
 }
 
 #[test]

@@ -1,5 +1,5 @@
-//! Prompts: what a console shows and does not end, in all places that look for patterns. The node is a few
-//! bytes of machine code in the place of a kernel.
+//! Pattern matching on unterminated console lines (prompts) in readiness, triggers and properties.
+//! The kernel is a few bytes of machine code.
 
 use std::sync::Arc;
 
@@ -9,9 +9,9 @@ use chaosrun::outcome::event::RunEventKind;
 use chaosrun::run::{RunEndReason, RunOutcome};
 
 use crate::elf::{executable, out};
-use crate::pair::{MILLI, alone, compiled, run_on};
+use crate::pair::{MILLI, compiled, run_on, without_faults};
 
-/// A microsecond is ten instructions.
+/// The node runs ten instructions per microsecond.
 const BASE: &str = r#"
 scenario "prompt" schema=1 {
     kernel "tiny"
@@ -23,11 +23,11 @@ scenario "prompt" schema=1 {
 /// `sti; hlt; jmp .-1`
 const SLEEP: [u8; 4] = [0xfb, 0xf4, 0xeb, 0xfd];
 
-/// Runs a node that shows these texts, each so many milliseconds after the one before.
-fn shown(ready: &str, texts: &[(u32, &str)]) -> RunOutcome {
+/// Runs a node that prints each text the given number of milliseconds after the previous one.
+fn run_printing(ready: &str, texts: &[(u32, &str)]) -> RunOutcome {
     let mut code = Vec::new();
     for (wait_ms, text) in texts {
-        // `mov ecx, n; loop .`, ten thousand times for a millisecond.
+        // `mov ecx, n; loop .`, with ten thousand iterations per millisecond.
         code.push(0xb9);
         code.extend((wait_ms * 10_000 + 1).to_le_bytes());
         code.extend([0xe2, 0xfe]);
@@ -47,9 +47,10 @@ fn shown(ready: &str, texts: &[(u32, &str)]) -> RunOutcome {
     run_on(&compiled(&BASE.replace("READY", ready)), &[image])
 }
 
-/// When it was ready, in tens of milliseconds, which is how long the node runs by itself at most.
+/// Returns when the node became ready, in units of 10 ms, the longest that the node runs between
+/// checks.
 fn ready_at(pattern: &str, texts: &[(u32, &str)]) -> Option<u64> {
-    let outcome = shown(&format!("ready console={pattern} within=\"3s\""), texts);
+    let outcome = run_printing(&format!("ready console={pattern} within=\"3s\""), texts);
     assert_eq!(
         outcome.end == RunEndReason::Complete,
         outcome.ready_ns.is_some()
@@ -62,20 +63,20 @@ fn a_node_is_ready_at_a_prompt() {
     let prompt = [(20, "booting\n"), (200, "login: ")];
     assert_eq!(ready_at("\"login: \"", &prompt), Some(22));
     assert_eq!(ready_at("\"/log[a-z]+: /\"", &prompt), Some(22));
-    // That nothing follows takes a while to be sure of.
+    // `$` matches only after the line has been idle for a while.
     assert_eq!(ready_at("\"/^login: $/\"", &prompt), Some(32));
-    // In pieces, and with a carriage return, which says at once that nothing is added.
+    // Printed in pieces. The carriage return ends the line immediately.
     let pieces = [(20, "log"), (50, "in"), (30, ": \r")];
     assert_eq!(ready_at("\"login:\"", &pieces), Some(10));
     assert_eq!(ready_at("\"/^login: $/\"", &pieces), Some(10));
 }
 
 #[test]
-fn what_is_not_shown_in_one_line_or_goes_on_is_no_prompt() {
+fn split_or_continued_lines_do_not_match_as_prompts() {
     let texts = [(20, "log\rin: "), (20, "log\nin: "), (20, "okay\n")];
     assert_eq!(ready_at("\"login: \"", &texts), None);
     assert_eq!(ready_at("\"/^in: $/\"", &texts[..1]), Some(12));
-    // It goes on before it rests.
+    // The line continues before it counts as idle.
     let slow = [(20, "ok"), (60, "ay"), (60, "\n")];
     assert_eq!(ready_at("\"/ok$/\"", &slow), None);
     assert_eq!(ready_at("\"/ok/\"", &slow), Some(2));
@@ -93,7 +94,7 @@ fn a_trigger_acts_on_a_prompt_once_for_each_line() {
     ];
     let ready = "ready console=\"up\"\n\
         faults { after console=\"/>/\" times=9 { pause \"n1\" for=\"1ms\" } }";
-    let outcome = shown(ready, &texts);
+    let outcome = run_printing(ready, &texts);
     assert_eq!(outcome.faults.get("pause"), Some(&3));
     let paused = |event: &&chaosrun::outcome::event::RunEvent| {
         let RunEventKind::Fault(record) = &event.kind else {
@@ -113,7 +114,7 @@ fn a_trigger_acts_on_a_prompt_once_for_each_line() {
 fn properties_see_prompts_as_triggers_do() {
     let verdict = |property: &str| {
         let properties = format!("ready console=\"up\"\nproperties {{ {property} }}");
-        let outcome = shown(&properties, &[(20, "up\n"), (100, ">"), (20, " ")]);
+        let outcome = run_printing(&properties, &[(20, "up\n"), (100, ">"), (20, " ")]);
         outcome.judgements[0].verdict
     };
     let eventually =
@@ -128,7 +129,7 @@ fn properties_see_prompts_as_triggers_do() {
 
 #[test]
 fn a_prompt_of_one_of_several_programs_is_shown_with_its_name() {
-    let seen = alone(
+    let observed = without_faults(
         r#"
 scenario "shared" schema=1 {
     kernel "tiny"
@@ -141,7 +142,7 @@ scenario "shared" schema=1 {
     run duration="1s" seed=1
 }"#,
     );
-    let console = seen.consoles();
+    let console = observed.consoles();
     let lines: Vec<&str> = console
         .lines()
         .map(|line| line.trim_end_matches('\r'))
@@ -149,14 +150,14 @@ scenario "shared" schema=1 {
     for prompt in ["db: login: ", "other: > "] {
         assert!(lines.contains(&prompt), "{lines:?}");
     }
-    seen.none_failed();
+    observed.assert_no_failures();
 }
 
 #[test]
 fn a_line_ends_with_its_machine() {
     let reset = [(20, "up\n"), (100, "half of a li")];
     let ready = "ready console=\"up\"\nfaults { at \"500ms\" { restart \"n1\" } }";
-    let outcome = shown(ready, &reset);
+    let outcome = run_printing(ready, &reset);
     let lines: Vec<&str> = outcome
         .events
         .iter()

@@ -1,4 +1,5 @@
-//! Running the program on a scenario, and looking at what it left.
+//! Test harness: runs the `chaosrun` binary on a scenario and makes assertions about its output and
+//! reports.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,17 +14,18 @@ pub const PROPERTY_FAILED: Option<i32> = Some(1);
 pub const INVALID_SCENARIO: Option<i32> = Some(3);
 pub const NOTHING_SELECTED: Option<i32> = Some(4);
 pub const INCONCLUSIVE: Option<i32> = Some(5);
-pub const HOST_CANNOT: Option<i32> = Some(69);
+pub const HOST_ERROR: Option<i32> = Some(69);
 
-/// The folder of a guest's sources.
+/// Returns the source directory of a crate in `guests/`.
 pub fn guest(name: &str) -> String {
     let guests = Path::new(env!("CARGO_MANIFEST_DIR")).join("../guests");
-    let path = guests.join(name).canonicalize().expect("it is there");
+    let path = guests.join(name).canonicalize().expect("the path exists");
     path.display().to_string()
 }
 
-/// A cluster of two: `bad` runs the guest with `args`, `calm` runs one that behaves. `settings` are more of
-/// the node `bad`, and `more` is more of the scenario, which needs a `run`.
+/// Returns a two-node scenario: `bad` runs `misbehave` with `args`, and `calm` runs it in its
+/// well-behaved mode. `settings` adds keys to the node `bad`. `more` adds keys to the scenario, and
+/// must include a `run`.
 pub fn cluster(args: &str, settings: &str, more: &str) -> String {
     let words: Vec<String> = args.split(' ').map(|word| format!("\"{word}\"")).collect();
     let (words, guest) = (words.join(" "), guest("misbehave"));
@@ -42,57 +44,60 @@ pub fn cluster(args: &str, settings: &str, more: &str) -> String {
     }}
     node "calm" {{ guest "calm"; memory "64MiB"; network "lan"; }}
     {ready}
-    {JUDGED}
+    {DEFAULT_PROPERTIES}
     {more}
 }}"#
     )
 }
 
-/// What [`cluster`] judges besides what is always judged.
-const JUDGED: &str = "properties { sometimes \"the calm node goes on\"; }";
+/// The properties of [`cluster`] besides the built-in ones.
+const DEFAULT_PROPERTIES: &str = "properties { sometimes \"the calm node goes on\"; }";
 
-/// A scenario of [`cluster`] with more properties.
-pub fn judged(scenario: &str, more: &str) -> String {
-    let with = JUDGED.replace("; }", &format!("; {more}; }}"));
-    scenario.replace(JUDGED, &with)
+/// Adds properties to a scenario from [`cluster`].
+pub fn with_properties(scenario: &str, more: &str) -> String {
+    let with = DEFAULT_PROPERTIES.replace("; }", &format!("; {more}; }}"));
+    scenario.replace(DEFAULT_PROPERTIES, &with)
 }
 
-/// A scenario of [`cluster`] with nothing but what is always judged, for runs that are too short for more.
-pub fn unjudged(scenario: &str) -> String {
-    scenario.replace(JUDGED, "")
+/// Leaves only the built-in properties in a scenario from [`cluster`], for runs that are too short
+/// to satisfy more.
+pub fn without_properties(scenario: &str) -> String {
+    scenario.replace(DEFAULT_PROPERTIES, "")
 }
 
-/// A folder with a scenario, in which the program is run and writes its reports to `out`.
-pub struct Place {
-    folder: TempDir,
+/// A temporary directory with the scenario `test.kdl`. chaosrun runs in it and writes its reports
+/// to `out`.
+pub struct Project {
+    dir: TempDir,
 }
 
-impl Place {
-    /// What the events of guests in the last run were called, in their order.
-    pub fn told(&self) -> Vec<String> {
-        let events = fs::read_to_string(self.path("out/events.jsonl")).expect("a run leaves them");
+impl Project {
+    /// Returns the names of the last run's guest events, in order.
+    pub fn event_names(&self) -> Vec<String> {
+        let events = fs::read_to_string(self.path("out/events.jsonl")).expect("read events.jsonl");
         let names = events.lines().filter_map(|line| {
-            let event: Value = serde_json::from_str(line).expect("it is JSON");
+            let event: Value = serde_json::from_str(line).expect("valid JSON");
             event["name"].as_str().map(str::to_owned)
         });
         names.collect()
     }
 
-    /// A new folder with this scenario.
+    /// Creates a directory with this scenario.
     pub fn new(scenario: &str) -> Self {
-        let folder = tempfile::tempdir().expect("a folder can be made");
-        fs::write(folder.path().join("test.kdl"), scenario).expect("it can be written");
-        Self { folder }
+        let dir = tempfile::tempdir().expect("create a directory");
+        fs::write(dir.path().join("test.kdl"), scenario).expect("write the file");
+        Self { dir }
     }
 
     pub fn path(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
+        self.dir.path().join(name)
     }
 
-    /// `chaosrun run test.kdl --out out` with options; with none of these, `--jobs 1 --replay none`.
+    /// Returns `chaosrun run test.kdl` with `options`, which default to
+    /// `--jobs 1 --replay none --out out`.
     pub fn command(&self, options: &[&str]) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
-        command.current_dir(self.folder.path()).stdin(Stdio::null());
+        command.current_dir(self.dir.path()).stdin(Stdio::null());
         command.args(["run", "test.kdl"]);
         for (name, value) in [("--jobs", "1"), ("--replay", "none"), ("--out", "out")] {
             if !options.contains(&name) {
@@ -103,40 +108,43 @@ impl Place {
         command
     }
 
-    /// The same after a command of a shell, such as `ulimit`.
+    /// Like [`Self::command`], but after a shell command such as `ulimit`.
     pub fn limited(&self, limit: &str, options: &[&str]) -> Command {
         let inner = self.command(options);
         let mut command = Command::new("sh");
-        command.current_dir(self.folder.path()).stdin(Stdio::null());
+        command.current_dir(self.dir.path()).stdin(Stdio::null());
         let script = format!("{limit}; exec \"$0\" \"$@\"");
         command.args(["-c", &script]).arg(inner.get_program());
         command.args(inner.get_args());
         command
     }
 
-    /// Runs the program.
-    pub fn run(&self, options: &[&str]) -> Ran {
-        self.ran(&mut self.command(options))
+    /// Runs [`Self::command`].
+    pub fn run(&self, options: &[&str]) -> RunResult {
+        self.execute(&mut self.command(options))
     }
 
-    /// A seed with which the scenario's own run exits so, as about every second one does.
+    /// Returns the first seed with which a plain run exits with `code`. About every second seed
+    /// should.
     pub fn seed_that_exits(&self, code: Option<i32>) -> String {
         let does = |seed: &String| self.run(&["--seeds", &format!("{seed}..{seed}")]).code == code;
         let mut seeds = (1..30).map(|seed| seed.to_string());
-        seeds.find(does).expect("one of so many does")
+        seeds
+            .find(does)
+            .expect("one of the seeds gives the exit code")
     }
 
-    /// Runs a command, and takes what it left in `out`.
-    pub fn ran(&self, command: &mut Command) -> Ran {
-        let output = command.output().expect("it can be started");
-        self.left(&output)
+    /// Runs a command and collects its result.
+    pub fn execute(&self, command: &mut Command) -> RunResult {
+        let output = command.output().expect("start the command");
+        self.collect(&output)
     }
 
-    /// What a program that has ended left.
-    pub fn left(&self, output: &Output) -> Ran {
+    /// Combines a finished process's output with the report in `out`.
+    pub fn collect(&self, output: &Output) -> RunResult {
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         let report = fs::read(self.path("out/report.json")).unwrap_or_default();
-        Ran {
+        RunResult {
             code: output.status.code(),
             stdout: text(&output.stdout),
             stderr: text(&output.stderr),
@@ -146,16 +154,16 @@ impl Place {
     }
 }
 
-/// Runs a scenario in a folder of its own.
-pub fn run(scenario: &str, options: &[&str]) -> (Place, Ran) {
-    let place = Place::new(scenario);
-    let ran = place.run(options);
-    (place, ran)
+/// Runs a scenario in a new project.
+pub fn run(scenario: &str, options: &[&str]) -> (Project, RunResult) {
+    let project = Project::new(scenario);
+    let result = project.run(options);
+    (project, result)
 }
 
-/// What a run of the program came to.
+/// The exit code, output and report of one invocation of chaosrun.
 #[derive(Debug)]
-pub struct Ran {
+pub struct RunResult {
     pub code: Option<i32>,
     pub stdout: String,
     pub stderr: String,
@@ -164,23 +172,23 @@ pub struct Ran {
     pub out: PathBuf,
 }
 
-impl Ran {
-    /// Makes sure of the exit code.
+impl RunResult {
+    /// Asserts the exit code.
     #[track_caller]
     pub fn exits(&self, code: Option<i32>) -> &Self {
         assert_eq!(self.code, code, "{}\n{}", self.stdout, self.stderr);
         self
     }
 
-    /// Makes sure that this is printed, on stdout or on stderr.
+    /// Asserts that stdout or stderr contains `text`.
     #[track_caller]
-    pub fn says(&self, text: &str) -> &Self {
-        let said = self.stdout.contains(text) || self.stderr.contains(text);
-        assert!(said, "no `{text}` in:\n{}\n{}", self.stdout, self.stderr);
+    pub fn prints(&self, text: &str) -> &Self {
+        let printed = self.stdout.contains(text) || self.stderr.contains(text);
+        assert!(printed, "no `{text}` in:\n{}\n{}", self.stdout, self.stderr);
         self
     }
 
-    /// The only report.
+    /// Asserts that there is exactly one report, and returns it.
     #[track_caller]
     pub fn report(&self) -> &Value {
         let reports = self.reports();
@@ -194,10 +202,13 @@ impl Ran {
         reports.unwrap_or_else(|| panic!("no report: {}\n{}", self.stdout, self.stderr))
     }
 
-    /// Makes sure of the verdict on a property, and returns its reason.
+    /// Asserts the verdict of the first property whose name contains `property`, and returns its
+    /// reason.
     #[track_caller]
-    pub fn judges(&self, property: &str, verdict: &str) -> &str {
-        let all = self.report()["properties"].as_array().expect("a list");
+    pub fn has_verdict(&self, property: &str, verdict: &str) -> &str {
+        let all = self.report()["properties"]
+            .as_array()
+            .expect("a JSON array");
         let of_name = |p: &&Value| {
             p["name"]
                 .as_str()
@@ -206,12 +217,12 @@ impl Ran {
         let found = all.iter().find(of_name);
         let found = found.unwrap_or_else(|| panic!("no {property} in {all:#?}"));
         assert_eq!(found["verdict"], verdict, "{found:#}");
-        found["reason"].as_str().expect("a text")
+        found["reason"].as_str().expect("a JSON string")
     }
 
-    /// The messages of the errors, with their codes.
+    /// Returns the code and message of each error in the report.
     pub fn errors(&self) -> Vec<(String, String)> {
-        let errors = self.report()["errors"].as_array().expect("a list");
+        let errors = self.report()["errors"].as_array().expect("a JSON array");
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let errors = errors.iter();
         errors
@@ -219,7 +230,7 @@ impl Ran {
             .collect()
     }
 
-    /// Makes sure that there is an error with this code, and returns its message.
+    /// Asserts that the report has an error with this code, and returns its message.
     #[track_caller]
     pub fn error(&self, code: &str) -> String {
         let errors = self.errors();
@@ -230,11 +241,11 @@ impl Ran {
             .clone()
     }
 
-    /// Makes sure that a note has this in it.
+    /// Asserts that one of the report's notes contains `text`.
     #[track_caller]
-    pub fn notes(&self, text: &str) -> &Self {
+    pub fn has_note(&self, text: &str) -> &Self {
         let notes = &self.report()["notes"];
-        let found = notes.as_array().expect("a list").iter();
+        let found = notes.as_array().expect("a JSON array").iter();
         let mut found = found.filter_map(Value::as_str);
         assert!(
             found.any(|note| note.contains(text)),
@@ -243,20 +254,20 @@ impl Ran {
         self
     }
 
-    /// A file of the folder of reports.
+    /// Reads a file in the output directory.
     #[track_caller]
     pub fn file(&self, name: &str) -> Vec<u8> {
         let path = self.out.join(name);
         fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
     }
 
-    /// Bytes of all files of the folder of reports.
+    /// Returns the total size of the output directory, in bytes.
     pub fn size(&self) -> u64 {
-        fn of(folder: &Path) -> u64 {
-            let entries = fs::read_dir(folder).expect("it can be listed");
+        fn of(dir: &Path) -> u64 {
+            let entries = fs::read_dir(dir).expect("list the directory");
             let size = |entry: std::io::Result<fs::DirEntry>| {
-                let entry = entry.expect("it can be listed");
-                let meta = entry.metadata().expect("it is there");
+                let entry = entry.expect("list the directory");
+                let meta = entry.metadata().expect("the path exists");
                 if meta.is_dir() {
                     of(&entry.path())
                 } else {
@@ -268,9 +279,9 @@ impl Ran {
         of(&self.out)
     }
 
-    /// The details of a node's SDK events of a name, with their moments in nanoseconds.
+    /// Returns the time in nanoseconds and the details of each SDK event called `name` from `node`.
     pub fn events(&self, node: &str, name: &str) -> Vec<(u64, Value)> {
-        let text = String::from_utf8(self.file("events.jsonl")).expect("it is text");
+        let text = String::from_utf8(self.file("events.jsonl")).expect("the text is UTF-8");
         let events = text
             .lines()
             .map(|line| serde_json::from_str(line).expect("a JSON object"));
@@ -286,20 +297,20 @@ impl Ran {
         events.filter_map(of).collect()
     }
 
-    /// Makes sure that the node next door went on to the end of the run, and that all reports are there.
+    /// Asserts that the node `calm` kept running until the end, and that all output files exist.
     #[track_caller]
-    pub fn spared_the_others(&self) -> &Self {
-        self.judges("the calm node goes on", "pass");
+    pub fn others_unaffected(&self) -> &Self {
+        self.has_verdict("the calm node goes on", "pass");
         let end = self.report()["run"]["virtual_time_ns"]
             .as_u64()
-            .expect("a number");
+            .expect("a JSON number");
         let calm = self.events("calm", "calm");
         let last = calm.last().map_or(0, |(time, _)| *time);
         assert!(
             last + 100_000_000 > end,
-            "the calm node was last heard at {last} of {end}"
+            "the calm node's last event is at {last} of {end} ns"
         );
-        let junit = String::from_utf8(self.file("junit.xml")).expect("it is text");
+        let junit = String::from_utf8(self.file("junit.xml")).expect("the text is UTF-8");
         assert!(junit.contains("the calm node goes on"), "{junit}");
         for node in ["bad", "calm"] {
             self.file(&format!("consoles/{node}.log"));
