@@ -2,7 +2,7 @@
 //!
 //! | variable | meaning | default |
 //! |---|---|---|
-//! | `RAFT_SERVERS` | the servers: comma-separated names or `name=address:port` | hosts named `n1`, `n2`, ... |
+//! | `RAFT_SERVERS` | the servers: comma-separated names or `name=address:port` | hosts `n1`, `n2`, ... |
 //! | `RAFT_NAME` | the name of this node | the host name |
 //! | `RAFT_PORT` | the port of servers that are given by name | 7000 |
 //! | `RAFT_DISK` | the disk | `/dev/disk/by-id/virtio-data` if it exists, else `/dev/vda` |

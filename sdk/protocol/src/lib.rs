@@ -4,7 +4,7 @@
 //! | entry point | direction | content | encoding |
 //! |---|---|---|---|
 //! | [`port`] | guest to VMM | the hypercall: one I/O instruction and a block of memory | binary |
-//! | [`Envelope`], [`Message`] | program to host | assertions, events, published values, histories | postcard |
+//! | [`Envelope`], [`Message`] | program to host | assertions, events, values, histories | postcard |
 //! | [`InitReport`] | init to host | boot stages, process exits, command results | postcard |
 //! | [`input`] | init to host | program output that init could not read | JSON |
 //! | [`control`] | host to init | commands, such as killing a process | JSON lines |
