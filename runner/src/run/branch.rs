@@ -64,7 +64,7 @@ pub struct BranchOutcome<'a> {
     pub faults: u64,
     /// The instructions that all nodes [executed](World::executed) during the branch.
     pub instructions: u64,
-    /// The [steps](World::steps) counted by the most recently started PCT pass.
+    /// The [steps](World::pct_steps) counted by the most recently started PCT pass.
     pub steps: u32,
 }
 

@@ -8,7 +8,6 @@
 //! To execute a plan, build its [`tape`] and its [world](cluster::world), and call [`run`]. The module
 //! [`snapshot`] saves and restores runs. docs/design/simulation.md describes the design.
 
-pub mod batch;
 mod branch;
 pub mod cluster;
 mod collect;
@@ -20,7 +19,6 @@ mod logs;
 mod monitor;
 pub mod observed;
 mod outcome;
-pub mod report;
 mod simulation;
 pub mod snapshot;
 mod tape_policy;
@@ -40,8 +38,6 @@ pub(crate) use monitor::evidence::flood_errors;
 pub(crate) use outcome::network_summaries;
 pub(crate) use simulation::Simulation;
 pub(crate) use tape_policy::TapePolicy;
-
-pub use crate::{host_memory, replay::compare}; // MOVED
 
 use crate::plan::Plan;
 use chaosrun_vmm::model::{MachineModel, UnknownModel};

@@ -10,9 +10,9 @@ use chaosrun_vmm::time::VirtTime;
 use chaosrun_vmm::world::WorldEventKind;
 
 use super::*;
+use crate::campaign::report::{ReportContext, build_report};
 use crate::outcome::model::{HostTiming, ReportDocument, Verdict};
 use crate::plan::{NameOnlyResolver, PlanOrigins, compile_all};
-use crate::run::report::{ReportContext, build_report};
 use crate::scenario::load_text;
 use crate::scenario::source::ScenarioSyntax;
 

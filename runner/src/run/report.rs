@@ -1,3 +1,0 @@
-//! MOVED
-
-pub use crate::campaign::report::*; // MOVED
