@@ -290,7 +290,8 @@ scenario {
 
         #[test]
         fn any_text_stays_in_its_comment_or_string(comment in any_text(), value in any_text()) {
-            let command = InjectedFault::new("exec", "process", &[&value]).with("command", vec![value.clone()]);
+            let command = InjectedFault::new("exec", "process", &[&value]);
+            let command = command.with("command", vec![value.clone()]);
             let node = NodeBuilder::new("scenario").prop("name", value.as_str()).child(fault(&command));
             let file = node.into_file(&format!("{comment}guest build=injected"));
 

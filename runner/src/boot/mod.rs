@@ -4,10 +4,10 @@
 //! [`MachineListener`]. [`verify`] boots a kernel several times and compares the state hashes. Both take
 //! a [`Campaign`] for the artifact store, the engine options, warnings and cancellation.
 
+mod determinism;
 mod guest;
 mod run_loop;
 mod start;
-mod verify;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -17,9 +17,9 @@ use self::start::BootSession;
 use crate::campaign::error::Classify;
 use crate::campaign::{BootMode, Campaign, CampaignError, ErrorClass, clock};
 
+pub use determinism::{KernelRun, verify};
 pub use guest::{MachineEngine, MachineOptions};
 pub use run_loop::{MachineEnd, MachineLimits, MachineListener, MachineSummary};
-pub use verify::{KernelRun, verify};
 
 pub(crate) use guest::{DEFAULT_CMDLINE, class_of_artifact};
 

@@ -7,13 +7,13 @@ use thiserror::Error;
 
 use super::error::{CampaignError, Classify, ErrorClass};
 use super::recording::{OpenRecording, run_label};
+use crate::campaign::report::{ReportContext, build_report};
 use crate::debug::session::DebugSession;
 use crate::debug::triage::BugReport;
 use crate::outcome::model::HostTiming;
 use crate::plan::PlanOrigins;
 use crate::report::terminal::TerminalStyle;
 use crate::run::cluster::{self, ClusterError, HostResources};
-use crate::run::report::{ReportContext, build_report};
 use crate::run::{RunError, RunObserver, RunProgress, RunSetup};
 
 /// The commands that a bug report suggests, with their descriptions.
@@ -36,9 +36,9 @@ enum SessionStartError {
 }
 
 /// Stops the initial replay when the campaign is cancelled.
-struct CancelObserver<'a>(&'a AtomicBool);
+struct ReplayInterrupter<'a>(&'a AtomicBool);
 
-impl RunObserver for CancelObserver<'_> {
+impl RunObserver for ReplayInterrupter<'_> {
     fn look(&mut self, _: RunProgress) -> Option<String> {
         let is_cancelled = self.0.load(Ordering::Relaxed);
         is_cancelled.then(|| "interrupted".to_owned())
@@ -66,7 +66,7 @@ impl OpenRecording {
         world.set_jobs(campaign.jobs());
         let setup = RunSetup { plan, tape, world };
         let programs = Box::new(|guest: &str| self.program(guest));
-        let mut observer = CancelObserver(campaign.start_running());
+        let mut observer = ReplayInterrupter(campaign.start_running());
         let session = DebugSession::with_lookup(setup, style, programs, &mut observer)
             .map_err(|source| SessionStartError::Run { source })
             .classify(ErrorClass::Host)?;

@@ -11,10 +11,10 @@ use super::{CampaignEvent, CheckedFile, OpenRecording, SeedChoice, SelectedScena
 use crate::artifact::node_image::NodeImage;
 use crate::debug::faults::{RecordedFault, SOURCE_NAME};
 use crate::debug::whatif::{RejectedChange, RunChanges};
+use crate::executor::RunTask;
 use crate::plan::PlanOrigins;
 use crate::recording::{self, Recording, RecordingFileError, RunInputs};
 use crate::run::RunOutcome;
-use crate::run::batch::RunTask;
 use crate::scenario::diag::{DiagFormat, render};
 
 /// The edited scenario does not match, or the new recording cannot be saved.

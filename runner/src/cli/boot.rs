@@ -84,7 +84,7 @@ pub(super) fn check_options(command: &mut Command, given: &ArgMatches) -> Result
 
 /// The guest did not end as expected.
 #[derive(Debug, Error, Diagnostic)]
-pub(super) enum BootError {
+pub(super) enum GuestEndError {
     /// The guest triple-faulted or halted with no way to wake up.
     #[error("the guest crashed: {stop}")]
     #[diagnostic(
@@ -194,18 +194,18 @@ fn exit_for(summary: MachineSummary, until: Option<String>) -> Result<Exit, Fail
     match (summary.end, until) {
         (MachineEnd::Stopped(stop @ MachineStop::Unimplemented(_)), _) => Err(Failure::new(
             Exit::Internal,
-            BootError::Unimplemented { stop },
+            GuestEndError::Unimplemented { stop },
         )),
         (MachineEnd::Found, _) => Ok(Exit::Passed),
         (MachineEnd::Interrupted, _) => Ok(Exit::Inconclusive),
-        _ if summary.panicked => fail(BootError::Panicked),
+        _ if summary.panicked => fail(GuestEndError::Panicked),
         (
             MachineEnd::Stopped(
                 stop @ (MachineStop::TripleFault { .. } | MachineStop::HaltedForever { .. }),
             ),
             _,
-        ) => fail(BootError::Died { stop }),
-        (end, Some(text)) => fail(BootError::NotFound { text, end }),
+        ) => fail(GuestEndError::Died { stop }),
+        (end, Some(text)) => fail(GuestEndError::NotFound { text, end }),
         (_, None) => Ok(Exit::Passed),
     }
 }

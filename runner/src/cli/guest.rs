@@ -30,7 +30,7 @@ pub(super) struct MachineArgs {
     /// The seed of all random choices [default: 0, or the scenario's seed].
     #[arg(long, value_name = "N")]
     pub(super) seed: Option<u64>,
-    /// vCPU scheduling: round-robin[:INSTRUCTIONS] or random[:MIN-MAX].
+    /// vCPU scheduling: `round-robin`, `round-robin:INSTRUCTIONS`, `random` or `random:MIN-MAX`.
     #[arg(long, value_name = "HOW", default_value = "round-robin",
           value_parser = units::interleaving)]
     interleave: Interleaving,

@@ -7,7 +7,7 @@ use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command};
 
-use super::boot::BootError;
+use super::boot::GuestEndError;
 use super::files::is_directory;
 use super::guest::MachineArgs;
 use super::{Exit, Failure, campaign, print, units};
@@ -145,7 +145,7 @@ impl VerifyArgs {
         match summary.end {
             MachineEnd::Stopped(stop @ MachineStop::Unimplemented(_)) => Err(Failure::new(
                 Exit::Internal,
-                BootError::Unimplemented { stop },
+                GuestEndError::Unimplemented { stop },
             )),
             _ => Ok(Exit::Passed),
         }

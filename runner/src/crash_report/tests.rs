@@ -7,8 +7,12 @@ use std::process::{Command, Output};
 use tempfile::TempDir;
 
 use super::*;
-use crate::cli::Exit;
-use crate::cli::guarded;
+use crate::allocator::ReserveAllocator;
+use crate::cli::{Exit, guarded};
+
+/// The allocator of the `chaosrun` binary, which records the failures that the abort handler reports.
+#[global_allocator]
+static ALLOCATOR: ReserveAllocator = ReserveAllocator;
 
 /// The environment variable that selects how the child process fails.
 const VARIABLE: &str = "CHAOSRUN_TEST_CRASH";

@@ -31,6 +31,15 @@ pub struct ScenarioSelector {
 }
 
 impl SelectionArgs {
+    /// The selection that `-E` and `--partition` would give. [`Self::parse`] validates the filtersets.
+    #[must_use]
+    pub const fn new(filtersets: Vec<String>, partition: Option<Partition>) -> Self {
+        Self {
+            filtersets,
+            partition,
+        }
+    }
+
     /// Whether a filterset or a partition was given.
     #[must_use]
     pub const fn narrows(&self) -> bool {

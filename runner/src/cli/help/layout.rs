@@ -61,6 +61,18 @@ pub(super) const REWORDED: &[(&str, &str, &str, &str)] = &[
         "A scenario file, a directory of scenarios, or a kernel as for `chaosrun boot`",
     ),
     (
+        "explore",
+        "seed",
+        "SEED",
+        "The seed of the run that the search starts from",
+    ),
+    (
+        "boot",
+        "seed",
+        "N",
+        "The seed of all random choices [default: 0]",
+    ),
+    (
         "minimize",
         "out",
         "DIR",

@@ -4,8 +4,8 @@ use super::{DebugError, DebugOutput, DebugSession, event_matches};
 use crate::scenario::scalar;
 
 /// The help for an invalid time.
-const TIME_SYNTAX: &str = "expected a time since power-on such as `4.2s`, an offset such as `+10ms` or `-1s`, or \
- `start`, `ready`, `failure` or `end`";
+const TIME_SYNTAX: &str = "expected a time since power-on such as `4.2s`, an offset such as \
+    `+10ms` or `-1s`, or `start`, `ready`, `failure` or `end`";
 
 impl DebugSession<'_> {
     /// Parses a time expression into nanoseconds since power-on.

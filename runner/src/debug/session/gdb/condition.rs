@@ -103,62 +103,38 @@ impl Evaluator<'_> {
         (self.stack.len() < STACK_MAX).then(|| self.stack.push(value))
     }
 
-    /// Pops two values and pushes the result of `join`.
-    fn binary_op(&mut self, join: impl FnOnce(u64, u64) -> Option<u64>) -> Option<()> {
-        let (second, first) = (self.stack.pop()?, self.stack.pop()?);
-        self.push(join(first, second)?)
-    }
-
     /// Executes one operation. Returns true at `end`, and `None` for an invalid or unsupported
     /// operation.
     fn step(&mut self, values: &impl ExpressionContext) -> Option<bool> {
-        let signed = |value: u64| value.cast_signed();
-        let shift = |by: u64| u32::try_from(by).unwrap_or(u32::MAX);
         let operation = self.operand(1)?;
         match operation {
-            0x02 => self.binary_op(|a, b| Some(a.wrapping_add(b)))?,
-            0x03 => self.binary_op(|a, b| Some(a.wrapping_sub(b)))?,
-            0x04 => self.binary_op(|a, b| Some(a.wrapping_mul(b)))?,
-            0x05 => {
-                self.binary_op(|a, b| Some(signed(a).checked_div(signed(b))?.cast_unsigned()))?
+            0x02..=0x0b | 0x0f..=0x11 | 0x13..=0x15 => {
+                let (b, a) = (self.stack.pop()?, self.stack.pop()?);
+                self.push(binary_operation(operation, a, b)?)?;
             }
-            0x06 => self.binary_op(u64::checked_div)?,
-            0x07 => {
-                self.binary_op(|a, b| Some(signed(a).checked_rem(signed(b))?.cast_unsigned()))?
-            }
-            0x08 => self.binary_op(u64::checked_rem)?,
-            0x09 => self.binary_op(|a, b| Some(a.checked_shl(shift(b)).unwrap_or(0)))?,
-            0x0a => self.binary_op(|a, b| Some((signed(a) >> shift(b).min(63)).cast_unsigned()))?,
-            0x0b => self.binary_op(|a, b| Some(a.checked_shr(shift(b)).unwrap_or(0)))?,
             0x0e => {
                 let value = self.stack.pop()?;
                 self.push(u64::from(value == 0))?;
             }
-            0x0f => self.binary_op(|a, b| Some(a & b))?,
-            0x10 => self.binary_op(|a, b| Some(a | b))?,
-            0x11 => self.binary_op(|a, b| Some(a ^ b))?,
             0x12 => {
                 let value = self.stack.pop()?;
                 self.push(!value)?;
             }
-            0x13 => self.binary_op(|a, b| Some(u64::from(a == b)))?,
-            0x14 => self.binary_op(|a, b| Some(u64::from(signed(a) < signed(b))))?,
-            0x15 => self.binary_op(|a, b| Some(u64::from(a < b)))?,
             // `ext` and `zero_ext`: extend from the low bits.
             0x16 | 0x2a => {
                 let bits = self.operand(1)?;
                 let (value, unused) = (self.stack.pop()?, 64 - bits.clamp(1, 64) as u32);
                 let moved = value << unused;
                 self.push(match operation {
-                    0x16 => (signed(moved) >> unused).cast_unsigned(),
+                    0x16 => (moved.cast_signed() >> unused).cast_unsigned(),
                     _ => moved >> unused,
                 })?;
             }
             0x17..=0x1a => {
                 let mut bytes = [0; 8];
                 let address = self.stack.pop()?;
-                let there = values.read(address, &mut bytes[..1 << (operation - 0x17)]);
-                self.push(there.then_some(u64::from_le_bytes(bytes))?)?;
+                let is_mapped = values.read(address, &mut bytes[..1 << (operation - 0x17)]);
+                self.push(is_mapped.then_some(u64::from_le_bytes(bytes))?)?;
             }
             0x20 | 0x21 => {
                 let to = self.operand(2)? as usize;
@@ -194,6 +170,31 @@ impl Evaluator<'_> {
         }
         Some(false)
     }
+}
+
+/// Applies an arithmetic, bitwise or comparison opcode. Returns `None` if a division fails.
+fn binary_operation(opcode: u64, a: u64, b: u64) -> Option<u64> {
+    let (signed_a, signed_b) = (a.cast_signed(), b.cast_signed());
+    let shift = u32::try_from(b).unwrap_or(u32::MAX);
+    Some(match opcode {
+        0x02 => a.wrapping_add(b),
+        0x03 => a.wrapping_sub(b),
+        0x04 => a.wrapping_mul(b),
+        0x05 => signed_a.checked_div(signed_b)?.cast_unsigned(),
+        0x06 => a.checked_div(b)?,
+        0x07 => signed_a.checked_rem(signed_b)?.cast_unsigned(),
+        0x08 => a.checked_rem(b)?,
+        0x09 => a.checked_shl(shift).unwrap_or(0),
+        0x0a => (signed_a >> shift.min(63)).cast_unsigned(),
+        0x0b => a.checked_shr(shift).unwrap_or(0),
+        0x0f => a & b,
+        0x10 => a | b,
+        0x11 => a ^ b,
+        0x13 => u64::from(a == b),
+        0x14 => u64::from(signed_a < signed_b),
+        0x15 => u64::from(a < b),
+        _ => return None,
+    })
 }
 
 #[cfg(test)]
