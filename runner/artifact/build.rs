@@ -1,7 +1,9 @@
-//! Builds and embeds chaosrun-init, the first process of every guest, and embeds the SDK's sources. Users
-//! therefore need no Rust toolchain to run scenarios, and init always matches the host side.
+//! Build script that builds and embeds chaosrun-init, PID 1 of every guest, and embeds the SDK's
+//! sources. Users therefore need no Rust toolchain to run scenarios, and init always matches the
+//! host side.
 //!
-//! Set `CHAOSRUN_INIT` to the path of a prebuilt init where a static x86-64 program cannot be built here.
+//! Set `CHAOSRUN_INIT` to the path of a prebuilt init on hosts that cannot build a static x86-64
+//! program.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -11,9 +13,9 @@ use std::{env, fs};
 #[path = "src/guest/recipe.rs"]
 mod recipe;
 
-use recipe::Recipe;
+use recipe::CargoRecipe;
 
-/// What decides the program, relative to the project's folder.
+/// The inputs of init's build, relative to the workspace root.
 const PARTS: &[&str] = &[
     "Cargo.toml",
     "Cargo.lock",
@@ -26,13 +28,13 @@ const PARTS: &[&str] = &[
 ];
 
 fn main() {
-    let variable = |name: &str| env::var_os(name).expect("cargo sets it");
+    let variable = |name: &str| env::var_os(name).expect("cargo sets this variable");
     let package = PathBuf::from(variable("CARGO_MANIFEST_DIR"));
     let root = package
         .ancestors()
         .nth(2)
-        .expect("the package is inside of the project");
-    // Checkouts may share a folder for what they build.
+        .expect("the package is inside the workspace");
+    // Several checkouts may share one target directory.
     println!("cargo::rerun-if-env-changed=CARGO_MANIFEST_DIR");
     println!("cargo::rerun-if-changed=src/guest/recipe.rs");
     for part in PARTS {
@@ -44,19 +46,21 @@ fn main() {
         Some(path) => PathBuf::from(path),
         None => build(root, &out.join("init")),
     };
-    let program = fs::read(&made).expect("it is there");
+    let program = fs::read(&made).expect("init exists");
     fs::write(out.join("chaosrun-init"), program).expect("OUT_DIR can be written");
     fs::write(out.join("sdk.rs"), sdk(root)).expect("OUT_DIR can be written");
     let sources = embedded(root, PARTS.iter().copied());
     fs::write(out.join("init.rs"), sources).expect("OUT_DIR can be written");
 }
 
-/// These files and those below these folders, in the order of their paths.
+/// The given files and all files below the given directories, sorted by path.
 fn files(mut open: Vec<PathBuf>) -> Vec<PathBuf> {
     let mut files = Vec::new();
     while let Some(path) = open.pop() {
         match fs::read_dir(&path) {
-            Ok(entries) => open.extend(entries.map(|entry| entry.expect("it is there").path())),
+            Ok(entries) => {
+                open.extend(entries.map(|entry| entry.expect("the directory is readable").path()))
+            }
             Err(_) => files.push(path),
         }
     }
@@ -64,40 +68,41 @@ fn files(mut open: Vec<PathBuf>) -> Vec<PathBuf> {
     files
 }
 
-/// What `chaosrun new` gives to projects of the SDK, as [`embedded`] returns it.
+/// The SDK files that `chaosrun new` copies into a project, in the format of [`embedded`].
 fn sdk(root: &Path) -> String {
     let sources = PARTS.iter().filter(|part| part.starts_with("sdk/"));
     let others = ["Cargo.toml", "LICENSE-APACHE", "LICENSE-MIT"];
     embedded(root, sources.copied().chain(others))
 }
 
-/// A Rust expression for the files of these parts: a list of their paths below `root`, with contents.
+/// A Rust expression that lists the files of `parts` as pairs of path (relative to `root`) and
+/// content.
 fn embedded<'a>(root: &Path, parts: impl Iterator<Item = &'a str>) -> String {
     let files = files(parts.map(|part| root.join(part)).collect());
     let entries = files.iter().map(|path| {
-        let place = path.strip_prefix(root).expect("it is below");
+        let place = path.strip_prefix(root).expect("the file is below the root");
         format!("({place:?}, include_str!({path:?})),\n")
     });
     format!("&[\n{}]", entries.collect::<String>())
 }
 
-/// Builds the program and tells where it is.
+/// Builds init and returns the path of the executable.
 fn build(root: &Path, target: &Path) -> PathBuf {
-    let variable = |name: &str| env::var_os(name).expect("cargo sets it");
-    let recipe = Recipe {
-        more: &[],
-        folder: &root.join("guests/init"),
+    let variable = |name: &str| env::var_os(name).expect("cargo sets this variable");
+    let recipe = CargoRecipe {
+        extra_flags: &[],
+        package_dir: &root.join("guests/init"),
         root,
         bin: "chaosrun-init",
         target,
         symbols: false,
     };
     let mut command = Command::new(variable("CARGO"));
-    recipe.tell(&mut command);
+    recipe.configure(&mut command);
     let status = command.env("RUSTC", variable("RUSTC")).status();
     assert!(
         status.is_ok_and(|status| status.success()),
-        "chaosrun-init, a static program for x86-64 Linux, cannot be built; what cargo says is above"
+        "cannot build chaosrun-init as a static x86-64 Linux program; see cargo's output above"
     );
-    recipe.made()
+    recipe.executable()
 }

@@ -1,36 +1,37 @@
-//! Boots that were executed, in the cache: what machines with an image do until their guests ask who they
-//! are.
+//! On-disk cache of boot snapshots: a machine's state when its guest first requests its node
+//! identity.
 //!
-//! Each is a file that is named by its image and by the version of the machines that executed it. What can't
-//! be read is executed again.
+//! Each snapshot is a file named after the boot image and the VMM version. If a file cannot be
+//! used, the machine boots again.
 
 use chaosrun_vmm::world::BootFileStore;
 
-use super::disk_cache::{CacheUsage, DiskCache};
-use super::{ArtifactError, ArtifactStore};
+use crate::disk_cache::{CacheUsage, DiskCache};
+use crate::error::ArtifactError;
+use crate::store::ArtifactStore;
 
-/// How many bytes all of them take at most.
+/// The total size limit of all boot snapshots, in bytes.
 const BYTES_MAX: u64 = 2 << 30;
 
-/// The folder of boots.
+/// The cache's directory of boot snapshots.
 #[derive(Debug)]
 pub struct BootSnapshotStore {
     files: DiskCache,
-    /// Shows people a line.
+    /// Prints a line for the user.
     warn: fn(&str),
 }
 
 impl BootSnapshotStore {
-    /// The boots in the cache. What people have to know is told by `say`.
+    /// Opens the boot snapshots of a store. `warn` prints notices and warnings for the user.
     ///
     /// # Errors
-    /// The folder can't be made.
+    /// The directory cannot be created.
     pub fn open(store: &ArtifactStore, warn: fn(&str)) -> Result<Self, ArtifactError> {
         let files = DiskCache::open(store, "boots", "boot", BYTES_MAX)?;
         Ok(Self { files, warn })
     }
 
-    /// What there is.
+    /// The number and total size of the cached snapshots.
     #[must_use]
     pub fn usage(&self) -> CacheUsage {
         self.files.usage()
@@ -50,7 +51,9 @@ impl BootFileStore for BootSnapshotStore {
         if let Err(error) = self.files.store(name, bytes) {
             let path = self.files.path(name);
             let path = path.display();
-            (self.warn)(&format!("chaosrun: a boot was not kept as {path}: {error}"));
+            (self.warn)(&format!(
+                "chaosrun: cannot cache the boot snapshot as {path}: {error}"
+            ));
         }
     }
 
@@ -58,7 +61,7 @@ impl BootFileStore for BootSnapshotStore {
         let path = self.files.path(name);
         let shown = path.display();
         (self.warn)(&format!(
-            "chaosrun: {shown} is not used, and executed again: {why}"
+            "chaosrun: discarding the cached snapshot {shown}: {why}"
         ));
         self.files.remove(name);
     }

@@ -1,46 +1,50 @@
-//! Files and directories of guests that a command of the user makes: Python's packages, a Go program, or
-//! whatever else the host's tools write.
+//! Build steps: user commands that run on the host and produce a file or directory for a guest,
+//! such as a Go program or installed Python packages.
 //!
-//! The command runs in a copy of what it is given, so that nothing that it leaves there is taken for a source
-//! the next time, and what it makes is kept until the command or what it is given changes.
+//! The command runs in a copy of its input, so files that it leaves behind do not become inputs of
+//! the next build. The output is cached until the command or its input changes.
 
 use std::cell::Cell;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::error::ArtifactError;
-use super::host_files::hash_file;
-use super::tree::{TreeHashDetail, hash_tree};
-use super::{ArtifactStore, BuildContext, ProducedArtifact, is_generated_dir, process};
+use crate::cache::ProducedArtifact;
+use crate::error::ArtifactError;
+use crate::generated::is_generated_dir;
+use crate::process;
+use crate::source::BuildContext;
+use crate::store::ArtifactStore;
+use crate::tree::{TreeHashDetail, hash_file, hash_tree};
 use chaosrun_language::plan::model::{Artifact, BuildStep};
 
-/// What the names of these begin with in the cache, and how many bytes it has for all of them.
+/// The name prefix of build step outputs in the cache. `CACHE_BYTES_MAX` limits their total size.
 const CACHE_PREFIX: &str = "made-";
 const CACHE_BYTES_MAX: u64 = 16 << 30;
 
-/// What a command has made.
+/// The cached output of a build step.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct BuildStepOutput {
     /// The file or directory.
     pub path: PathBuf,
-    /// BLAKE3 of it as plans have trees, in hexadecimal digits.
+    /// The hexadecimal BLAKE3 tree hash, as used in plans.
     pub hash: String,
-    /// The sum of the lengths of its files.
+    /// The total size of the files.
     pub bytes: u64,
 }
 
-/// Whether a command is given this part of a tree. What tools have written there is left out: the reports of
-/// an earlier run would be something new each time.
+/// Whether a path counts as input of a build step. Generated directories do not: the reports of an
+/// earlier run would invalidate the cache every time.
 pub(super) fn is_source(path: &Path) -> bool {
-    let is_folder = fs::symlink_metadata(path).is_ok_and(|data| data.is_dir());
-    !is_folder || !is_generated_dir(path)
+    let is_dir = fs::symlink_metadata(path).is_ok_and(|data| data.is_dir());
+    !is_dir || !is_generated_dir(path)
 }
 
-/// What the command made, which runs if the cache does not have that. `find` tells where what it is given is.
+/// Returns a build step's output, running the command on a cache miss. `find` locates the step's
+/// input on the host.
 ///
 /// # Errors
-/// The command fails, makes nothing, or must not run.
+/// The command fails, produces nothing, or is not trusted.
 pub(super) fn obtain(
     store: &ArtifactStore,
     step: &BuildStep,
@@ -49,16 +53,17 @@ pub(super) fn obtain(
     let recipe = step.recipe();
     let name = format!("{CACHE_PREFIX}{recipe:.16}");
     let is_new = Cell::new(false);
-    let listing = store.obtain(&name, &recipe, &|workshop| {
+    let listing = store.obtain(&name, &recipe, &|context| {
         if !store.runs_commands() {
             let command = step.command.clone();
             return Err(ArtifactError::NotRun { command });
         }
         is_new.set(true);
-        run(step, find, workshop)
+        run(step, find, context)
     })?;
     if is_new.get() {
-        // Whoever changes his program leaves one of them each time. To measure them takes a while.
+        // Every edit of the input adds an entry. Measuring the entries is slow, so evict only after
+        // a build.
         store.evict(CACHE_PREFIX, &name, CACHE_BYTES_MAX);
     }
     let text = fs::read_to_string(&listing).map_err(ArtifactError::io("read", &listing))?;
@@ -70,23 +75,23 @@ pub(super) fn obtain(
     })
 }
 
-/// Copies what a command is given into the folder `work`, and makes sure that it is what the plan says.
+/// Copies a step's input into the directory `work`, and verifies the copy against the plan's hash.
 fn copy(
     from: &Artifact,
     path: PathBuf,
     work: &Path,
-    workshop: &BuildContext<'_>,
+    context: &BuildContext<'_>,
 ) -> Result<(), ArtifactError> {
     let mut copy = process::command("cp");
     copy.arg("--archive");
-    let is_folder = path.is_dir();
-    match is_folder {
+    let is_dir = path.is_dir();
+    match is_dir {
         true => copy.arg(path.join(".")),
         false => copy.arg(&path),
     };
     let what = format!("copying `{}`", path.display());
-    process::run_logged(&what, copy.arg(work), workshop)?;
-    let copied = match is_folder {
+    process::run_logged(&what, copy.arg(work), context.log)?;
+    let copied = match is_dir {
         true => {
             prune(work).map_err(ArtifactError::io("arrange", work))?;
             hash(work)?.0
@@ -103,9 +108,9 @@ fn copy(
     }
 }
 
-/// Removes what is no source.
-fn prune(folder: &Path) -> io::Result<()> {
-    for entry in fs::read_dir(folder)? {
+/// Recursively removes generated directories.
+fn prune(dir: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(dir)? {
         let entry = entry?;
         match entry.file_type()?.is_dir() {
             true if is_source(&entry.path()) => prune(&entry.path())?,
@@ -116,7 +121,7 @@ fn prune(folder: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// The hash of a tree as plans have it, and the sum of the lengths of its files.
+/// The tree hash as used in plans, and the total size of the files.
 fn hash(tree: &Path) -> Result<(String, u64), ArtifactError> {
     hash_tree(tree, TreeHashDetail::FileSystem, &|_| true)
         .map_err(|problem| ArtifactError::io("read", tree)(io::Error::other(problem.to_string())))
@@ -125,17 +130,17 @@ fn hash(tree: &Path) -> Result<(String, u64), ArtifactError> {
 fn run(
     made: &BuildStep,
     find: &dyn Fn(&Artifact) -> Result<PathBuf, ArtifactError>,
-    workshop: &BuildContext<'_>,
+    context: &BuildContext<'_>,
 ) -> Result<ProducedArtifact, ArtifactError> {
-    let (work, tree) = (workshop.scratch.join("work"), workshop.scratch.join("tree"));
-    for folder in [&work, &tree] {
-        fs::create_dir(folder).map_err(ArtifactError::io("create", folder))?;
+    let (work, tree) = (context.scratch.join("work"), context.scratch.join("tree"));
+    for dir in [&work, &tree] {
+        fs::create_dir(dir).map_err(ArtifactError::io("create", dir))?;
     }
     if let Some(from) = &made.from {
-        copy(from, find(from)?, &work, workshop)?;
+        copy(from, find(from)?, &work, context)?;
     }
     let short: String = made.command.chars().take(60).collect();
-    let step = workshop.progress.spinner(&format!("running `{short}`"));
+    let step = context.progress.spinner(&format!("running `{short}`"));
     let out = tree.join("out");
     let mut command = process::command("sh");
     command
@@ -143,10 +148,10 @@ fn run(
         .arg(format!("umask 022\n{}", made.command))
         .current_dir(&work)
         .env("OUT", &out)
-        // What compilers of Python and others write as the time, which would be another one each time. Zip
-        // files know none before 1980.
+        // A fixed timestamp for tools that embed one, such as Python's compiler. ZIP cannot store
+        // dates before 1980.
         .env("SOURCE_DATE_EPOCH", "315532800");
-    process::run_logged(&format!("`{short}`"), &mut command, workshop)?;
+    process::run_logged(&format!("`{short}`"), &mut command, context.log)?;
     drop(step);
     if fs::symlink_metadata(&out).is_err() {
         return Err(ArtifactError::NothingMade {
@@ -154,7 +159,7 @@ fn run(
         });
     }
     let (hash, bytes) = hash(&tree)?;
-    let file = workshop.scratch.join("listing");
+    let file = context.scratch.join("listing");
     fs::write(&file, format!("{hash} {bytes}\n")).map_err(ArtifactError::io("write", &file))?;
     Ok(ProducedArtifact {
         file,
@@ -177,7 +182,7 @@ mod tests {
     }
 
     fn nothing(_: &Artifact) -> Result<PathBuf, ArtifactError> {
-        panic!("it is given nothing")
+        panic!("the step has no input")
     }
 
     #[test]
@@ -196,7 +201,7 @@ mod tests {
         };
         let find = |_: &Artifact| Ok(from.clone());
         for _ in 0..2 {
-            // What tools write there makes no difference, and is not given to the command.
+            // Generated files neither invalidate the cache nor reach the command.
             fs::write(from.join("reports/new"), "").unwrap();
             let outcome = obtain(&store, &step, &find).unwrap();
             assert_eq!(fs::read_to_string(outcome.path).unwrap(), "a\nonetwo\n");
@@ -223,7 +228,7 @@ mod tests {
         let refused = obtain(&theirs, &step, &nothing);
         assert!(matches!(refused, Err(ArtifactError::NotRun { .. })));
         assert!(!trace.exists());
-        // What is there already can be used.
+        // Cached output can be used without running the command.
         let outcome = obtain(&own, &step, &nothing).unwrap();
         assert_eq!(obtain(&theirs, &step, &nothing).unwrap(), outcome);
     }

@@ -1,20 +1,21 @@
-//! The cache on disk.
+//! The content-addressed artifact cache on disk.
 //!
 //! ```text
-//! <cache>/objects/<blake3>     files by the hash of their content, read-only
-//! <cache>/trees/<blake3>/      what belongs to such a file, for instance its modules
+//! <cache>/objects/<blake3>       read-only files, named by content hash
+//! <cache>/trees/<blake3>/        an object's directory tree, such as a kernel's modules
 //! <cache>/trees/<blake3>.blake3  the hash of that tree, see `trees`
-//! <cache>/index/<name>.json    which object a name stands for, and where it came from
-//! <cache>/known/               hashes of the files of disks, by their paths
-//! <cache>/boots/               boots that were executed, see `boots`
-//! <cache>/ready/               clusters whose nodes are all ready, see `hoard`
-//! <cache>/logs/<name>.log      what the last build said
-//! <cache>/apt/                 package lists, if the system has none
-//! <cache>/build/               sources and intermediate results of cargo
+//! <cache>/index/<name>.json      maps a name to an object, its version and its recipe
+//! <cache>/known/                 cached hashes of large files, by path
+//! <cache>/boots/                 boot snapshots, see `boot_cache`
+//! <cache>/ready/                 snapshots of ready clusters, see `disk_cache`
+//! <cache>/machines/              machine snapshots of `chaosrun boot`
+//! <cache>/logs/<name>.log        the output of the last build
+//! <cache>/apt/                   package lists
+//! <cache>/build/                 cargo's target directories
 //! <cache>/locks/, <cache>/tmp/
 //! ```
-//! Everything arrives by rename, so that a reader never sees half a file, and under a lock, so that
-//! two chaosruns do the work once.
+//! Files are inserted by rename, so readers never see a partial file, and under a lock, so
+//! concurrent chaosrun processes build each artifact once.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, Permissions, TryLockError};
@@ -22,51 +23,61 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
+use std::time::SystemTime;
 
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
 
-use super::disk_cache::now;
-use super::disk_image::{HashMethod, hash_cached, remember_object};
-use super::error::ArtifactError;
-use super::progress::ArtifactProgress;
+use crate::disk_image::{HashMethod, hash_cached, remember_object};
+use crate::error::ArtifactError;
+use crate::progress::ArtifactProgress;
 use trees::VerifiedTrees;
 
 mod trees;
 
-/// The largest file that is kept, in bytes.
+/// The size limit of a cached file, in bytes.
 pub(super) const SIZE_LIMIT: u64 = 16 << 30;
 
 /// The version of the index's format; entries of other versions count as absent.
 const INDEX_FORMAT: u32 = 1;
 
-/// What a name in the cache stands for.
+/// An index entry, which maps an artifact's name to an object.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct CacheEntry {
     format: u32,
-    /// The name.
     pub name: String,
-    /// The version of its origin, for people.
+    /// The upstream version, for display.
     pub version: String,
-    /// The hash of how it is made; an entry of another recipe is stale.
+    /// The hash of the build inputs. An entry with another recipe is stale.
     pub recipe: String,
-    /// The content's BLAKE3 hash in hexadecimal digits.
+    /// The hexadecimal BLAKE3 hash of the object.
     pub hash: String,
-    /// The content's length.
+    /// The object's size.
     pub bytes: u64,
-    /// Whether the object has a tree of files beside it.
+    /// Whether the object has an associated directory tree.
     pub tree: bool,
 }
 
-/// A directory with artifacts.
+/// The output of a build, inside the build's scratch directory.
+#[derive(Debug)]
+pub(crate) struct ProducedArtifact {
+    /// The file that becomes the cache object.
+    pub file: PathBuf,
+    /// The upstream version, for display.
+    pub version: String,
+    /// An associated directory tree, such as a kernel's modules.
+    pub tree: Option<PathBuf>,
+}
+
+/// A cache directory.
 #[derive(Debug, Clone)]
 pub(super) struct ArtifactCache {
     root: PathBuf,
     verified: VerifiedTrees,
 }
 
-/// A lock that is held until it is dropped.
+/// An exclusive lock on an artifact's name, released on drop.
 #[derive(Debug)]
 pub(super) struct ArtifactLock {
     _file: File,
@@ -76,7 +87,7 @@ impl ArtifactCache {
     /// The user's cache: `$XDG_CACHE_HOME/chaosrun`, or `~/.cache/chaosrun`. As the XDG base
     /// directory specification says, a path that is not absolute counts as unset.
     pub(super) fn for_user() -> Result<Self, ArtifactError> {
-        // A command opens the user's cache several times.
+        // Shared, because one subcommand opens the user's cache several times.
         static VERIFIED: LazyLock<VerifiedTrees> = LazyLock::new(VerifiedTrees::default);
         let absolute = |name: &str| {
             std::env::var_os(name)
@@ -100,7 +111,7 @@ impl ArtifactCache {
         }
     }
 
-    /// The cache's own directory.
+    /// The root directory.
     pub(super) fn root(&self) -> &Path {
         &self.root
     }
@@ -117,7 +128,7 @@ impl ArtifactCache {
         self.root.join("objects").join(hash)
     }
 
-    /// The path of the tree beside the object with this hash.
+    /// The path of the tree associated with the object with this hash.
     pub(super) fn tree(&self, hash: &str) -> PathBuf {
         self.root.join("trees").join(hash)
     }
@@ -131,7 +142,7 @@ impl ArtifactCache {
             .map_err(ArtifactError::io("create a directory in", &parent))
     }
 
-    /// Waits for the exclusive right to make the artifact `name`.
+    /// Blocks until it holds the exclusive lock for building the artifact `name`.
     pub(super) fn lock(
         &self,
         name: &str,
@@ -143,7 +154,8 @@ impl ArtifactCache {
         match file.try_lock() {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => {
-                let _waiting = progress.spinner(&format!("waiting for another chaosrun ({name})"));
+                let _waiting =
+                    progress.spinner(&format!("waiting for another chaosrun process ({name})"));
                 file.lock().map_err(failed("lock"))?;
             }
             Err(TryLockError::Error(error)) => return Err(failed("lock")(error)),
@@ -151,8 +163,8 @@ impl ArtifactCache {
         Ok(ArtifactLock { _file: file })
     }
 
-    /// The entry of a name. A damaged entry, one of another format, or one whose object is gone or
-    /// not what it was, counts as absent: it is made again.
+    /// Reads the index entry of a name. Returns `None`, so that the artifact is rebuilt, if the
+    /// entry is damaged or has another format, or if its object is missing or modified.
     pub(super) fn entry(&self, name: &str) -> Result<Option<CacheEntry>, ArtifactError> {
         let path = self.root.join("index").join(format!("{name}.json"));
         let text = match fs::read(&path) {
@@ -170,14 +182,14 @@ impl ArtifactCache {
         if !plausible || !object.is_file() || (entry.tree && !self.tree(&entry.hash).is_dir()) {
             return Ok(None);
         }
-        // To hash a root file system of 4 GB takes longer than to boot from it.
+        // Use the hash cache: hashing a 4 GB root file system takes longer than booting from it.
         let (hash, bytes) = hash_cached(&object, Some(&self.root.join("known")), HashMethod::Bytes)
             .map_err(ArtifactError::io("read", &object))?;
         let intact = (&hash, bytes) == (&entry.hash, entry.bytes);
         Ok(intact.then_some(entry))
     }
 
-    /// The names that there are entries of, sorted.
+    /// The names of all index entries, sorted.
     pub(super) fn names(&self) -> Vec<String> {
         let Ok(files) = fs::read_dir(self.root.join("index")) else {
             return Vec::new();
@@ -191,13 +203,13 @@ impl ArtifactCache {
         names
     }
 
-    /// Puts a file, and the tree beside it, in the cache under `name`. Both must be in
-    /// a [scratch directory](Self::scratch) of this cache; they are moved.
+    /// Moves a file and its optional tree into the cache under `name`. Both must be in a [scratch
+    /// directory](Self::scratch) of this cache.
     pub(super) fn insert(
         &self,
         name: &str,
         recipe: &str,
-        product: &super::ProducedArtifact,
+        product: &ProducedArtifact,
     ) -> Result<CacheEntry, ArtifactError> {
         let (hash, bytes) = hash_file(&product.file)?;
         self.directory("objects")?;
@@ -222,9 +234,9 @@ impl ArtifactCache {
         Ok(entry)
     }
 
-    /// Notes that the artifact `used` is in use, and removes those whose names begin with `start` and that
-    /// were not used for the longest time, until all of them have no more than `most` bytes together. What
-    /// can't be removed stays.
+    /// Marks the artifact `used` as recently used. Then evicts the least recently used entries
+    /// whose names begin with `start`, until they total at most `max_bytes`. Never evicts `used`,
+    /// and ignores errors.
     pub(super) fn evict(&self, start: &str, used: &str, max_bytes: u64) {
         let place = |name: &str| self.root.join("index").join(format!("{name}.json"));
         let touch = |file: File| file.set_modified(now());
@@ -250,6 +262,7 @@ impl ArtifactCache {
         };
         let (stay, go): (Vec<CacheEntry>, Vec<CacheEntry>) = own.into_iter().partition(stays);
         for entry in go {
+            tracing::debug!(name = %entry.name, "evicting artifact");
             let _ = fs::remove_file(place(&entry.name));
             let mut left = others.iter().chain(&stay);
             if left.all(|other| other.hash != entry.hash) {
@@ -272,11 +285,11 @@ impl ArtifactCache {
         write().map_err(ArtifactError::io("write", &path))
     }
 
-    /// Removes everything, and tells how many bytes that freed. The locks stay, since another
-    /// process may wait for one; the caller holds those of all names.
+    /// Removes everything and returns the number of bytes freed. Lock files stay, because another
+    /// process may be waiting on one. The caller holds the locks of the known kernels.
     pub(super) fn clean(&self) -> Result<u64, ArtifactError> {
         let (mut freed, mut seen) = (0, BTreeSet::new());
-        // The index goes first: without it, what is left is only unused.
+        // Remove the index first, so that an interrupted clean leaves only unreferenced files.
         for part in [
             "index", "known", "objects", "trees", "boots", "ready", "machines", "tmp", "apt",
             "build", "logs",
@@ -294,7 +307,7 @@ impl ArtifactCache {
     }
 }
 
-/// The BLAKE3 hash of a file's content in hexadecimal digits, and its length in bytes.
+/// The hexadecimal BLAKE3 hash of a file, and its size in bytes.
 ///
 /// # Errors
 /// The file cannot be read or has more than [`SIZE_LIMIT`] bytes.
@@ -318,8 +331,16 @@ pub(super) fn hash_file(path: &Path) -> Result<(String, u64), ArtifactError> {
     Ok((hasher.finalize().to_hex().to_string(), hasher.count()))
 }
 
-/// The bytes of all files below `path`, each file counted once however many names it has, without
-/// following links; what cannot be read counts as 0.
+#[allow(
+    clippy::disallowed_methods,
+    reason = "the host's time only decides eviction order and whether a Release file has expired"
+)]
+pub(super) fn now() -> SystemTime {
+    SystemTime::now()
+}
+
+/// The total size of the files below `path`. Hard links count once, symbolic links are not
+/// followed, and unreadable entries count as 0.
 fn size_of(path: &Path, seen: &mut BTreeSet<(u64, u64)>) -> u64 {
     let Ok(metadata) = fs::symlink_metadata(path) else {
         return 0;

@@ -1,42 +1,45 @@
-//! Folders of the cache with files that only save time: what is missing is made again.
+//! Size-bounded cache directories with least-recently-used eviction, for files that can be
+//! recomputed.
 //!
-//! Files come by rename, so that no reader sees half of one, whoever else has the cache. All together take a
-//! bounded part of the disk; those that were not used for the longest time go first.
+//! Files are inserted by rename, so concurrent processes never read a partial file.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use super::{ArtifactError, ArtifactStore};
+use crate::cache::now;
+use crate::error::ArtifactError;
+use crate::store::ArtifactStore;
 
-/// What a writer that was killed left is removed when it is as old as this.
+/// The age at which a partial file, left by a killed writer, is removed.
 const STALE_PART_AGE: Duration = Duration::from_secs(3600);
 
-/// See the module.
+/// A directory of files by name, with a total size limit and least-recently-used eviction.
 #[derive(Debug)]
 pub struct DiskCache {
     dir: PathBuf,
-    /// How the names of files end.
+    /// The extension of the cached files.
     suffix: &'static str,
-    /// How many bytes all of them take at most.
+    /// The total size limit.
     max_bytes: u64,
 }
 
-/// How many files there are, and how many bytes they take.
+/// The number and total size of the files in a [`DiskCache`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct CacheUsage {
-    /// How many.
+    /// The number of files.
     pub count: usize,
-    /// Their bytes.
+    /// Their total size.
     pub bytes: u64,
 }
 
 impl DiskCache {
-    /// A folder of a cache, with files that end in `ending` and take `most` bytes at most.
+    /// Opens the subdirectory `dir` of a store, for files with the extension `suffix` that total at
+    /// most `max_bytes`.
     ///
     /// # Errors
-    /// The folder can't be made.
+    /// The directory cannot be created.
     pub(super) fn open(
         store: &ArtifactStore,
         dir: &str,
@@ -50,23 +53,23 @@ impl DiskCache {
         })
     }
 
-    /// The moments at which all nodes of clusters were ready, in the user's cache.
+    /// Opens the cache of snapshots taken when all nodes of a cluster became ready.
     ///
     /// # Errors
-    /// The folder can't be made.
+    /// The directory cannot be created.
     pub fn for_ready_snapshots(store: &ArtifactStore) -> Result<Self, ArtifactError> {
         Self::open(store, "ready", "run", 4 << 30)
     }
 
-    /// The machines that `chaosrun boot` has executed, where they ended, in the user's cache.
+    /// Opens the cache of machine snapshots that `chaosrun boot` takes at the end of a run.
     ///
     /// # Errors
-    /// The folder can't be made.
+    /// The directory cannot be created.
     pub fn for_machine_snapshots(store: &ArtifactStore) -> Result<Self, ArtifactError> {
         Self::open(store, "machines", "machine", 2 << 30)
     }
 
-    /// What there is.
+    /// The number and total size of the cached files.
     #[must_use]
     pub fn usage(&self) -> CacheUsage {
         let files = self.files(self.suffix);
@@ -76,18 +79,18 @@ impl DiskCache {
         }
     }
 
-    /// The file of a name.
+    /// The path of the file for `name`, whether or not it exists.
     #[must_use]
     pub fn path(&self, name: &str) -> PathBuf {
         self.dir.join(name).with_extension(self.suffix)
     }
 
-    /// What was stored for a name, if it is there.
+    /// Reads the file for `name`, or returns `None` on a miss.
     #[must_use]
     pub fn load(&self, name: &str) -> Option<Vec<u8>> {
         let path = self.path(name);
         let bytes = fs::read(&path).ok()?;
-        // So that it is not the first to go. What the cache's disk refuses makes no difference.
+        // Mark the file as recently used. A failure only affects the eviction order.
         let _ = File::options()
             .append(true)
             .open(&path)
@@ -95,10 +98,10 @@ impl DiskCache {
         Some(bytes)
     }
 
-    /// Writes a file, and removes those that are too many then.
+    /// Writes a file, then evicts the least recently used files that exceed the size limit.
     ///
     /// # Errors
-    /// It can't be written, or is too large.
+    /// The file cannot be written, or is larger than the limit.
     pub fn store(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
         if bytes.len() as u64 > self.max_bytes {
             return Err(io::Error::from(io::ErrorKind::FileTooLarge));
@@ -130,7 +133,7 @@ impl DiskCache {
         Ok(())
     }
 
-    /// Removes the file of a name.
+    /// Removes the file for `name`, ignoring errors.
     pub fn remove(&self, name: &str) {
         let _ = fs::remove_file(self.path(name));
     }
@@ -140,18 +143,10 @@ impl DiskCache {
     }
 }
 
-/// How the names of files end that are not whole yet.
+/// The extension of files that are still being written.
 const PARTIAL_SUFFIX: &str = "part";
 
-#[allow(
-    clippy::disallowed_methods,
-    reason = "the host's time decides only what is removed from the cache"
-)]
-pub(super) fn now() -> SystemTime {
-    SystemTime::now()
-}
-
-/// A stored file.
+/// A cached file with its size and time of last use.
 struct CachedFile {
     path: PathBuf,
     bytes: u64,
@@ -178,7 +173,7 @@ mod tests {
     use super::*;
 
     fn test_cache() -> (tempfile::TempDir, DiskCache) {
-        let dir = tempfile::tempdir().expect("there is room");
+        let dir = tempfile::tempdir().expect("a temporary directory can be created");
         let cache = DiskCache {
             dir: dir.path().to_owned(),
             suffix: "saved",
@@ -238,7 +233,7 @@ mod tests {
                 scope.spawn(move || {
                     for _ in 0..50 {
                         cache.store("a", &[writer; 20]).unwrap();
-                        let bytes = cache.load("a").expect("one of them is there");
+                        let bytes = cache.load("a").expect("one writer's file exists");
                         assert!(bytes.len() == 20 && bytes.iter().all(|byte| *byte == bytes[0]));
                     }
                 });

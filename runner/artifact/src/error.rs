@@ -1,4 +1,4 @@
-//! What can go wrong with artifacts, each with advice.
+//! The errors of fetching, building and verifying artifacts, with diagnostic codes and help.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -6,105 +6,105 @@ use std::path::{Path, PathBuf};
 use miette::Diagnostic;
 use thiserror::Error;
 
-/// An artifact is not available.
+/// Why an artifact or a node image is not available.
 #[derive(Debug, Error, Diagnostic)]
 pub enum ArtifactError {
     /// The name is neither that of a known artifact nor of a file.
     #[error("there is no kernel `{name}`: it is neither a known name nor a file")]
     #[diagnostic(code(chaosrun::artifact::unknown))]
     Unknown {
-        /// What was asked for.
+        /// The requested name or path.
         name: String,
-        /// The known names, and the one that was probably meant.
+        /// The known names, with a suggestion if one is similar.
         #[help]
         advice: String,
     },
-    /// The path exists but is a directory, a device or the like.
+    /// A kernel's path is a directory, a device or another special file.
     #[error("`{}` is not a regular file", path.display())]
     #[diagnostic(
         code(chaosrun::artifact::not_a_file),
         help("give the path of a vmlinux or bzImage file")
     )]
     NotAFile {
-        /// The path.
+        /// The offending path.
         path: PathBuf,
     },
-    /// The file is larger than any kernel or initial RAM disk that could be booted.
-    #[error("`{}` has {size} bytes; at most {limit} fit into a guest's memory", path.display())]
+    /// A file exceeds the size limit for kernels, initrds and guest files.
+    #[error("`{}` has {size} bytes, but the limit for a guest's memory is {limit}", path.display())]
     #[diagnostic(
         code(chaosrun::artifact::too_large),
         help(
-            "check that this is a kernel, an initial RAM disk or a file of a guest; large files belong \
+            "check that this is the intended kernel, initrd or guest file; put large files \
              on a disk, as its `image` or `base`"
         )
     )]
     TooLarge {
-        /// The path.
+        /// The offending file.
         path: PathBuf,
         /// The file's size in bytes.
         size: u64,
         /// The limit in bytes.
         limit: u64,
     },
-    /// The file's content is not what it was when it was hashed.
+    /// A file or directory no longer matches its hash.
     #[error("`{}` changed while it was in use", path.display())]
     #[diagnostic(
         code(chaosrun::artifact::changed),
-        help("run again; if it is in chaosrun's cache, `chaosrun artifact clean` first")
+        help("run again; if the file is in chaosrun's cache, run `chaosrun artifact clean` first")
     )]
     Changed {
-        /// The path.
+        /// The file or directory that changed.
         path: PathBuf,
     },
     /// Reading or writing failed.
     #[error("cannot {action} `{}`", path.display())]
     #[diagnostic(
         code(chaosrun::artifact::io),
-        help("check the permissions and the free space there; `XDG_CACHE_HOME` moves the cache")
+        help("check the permissions and the free space; set `XDG_CACHE_HOME` to move the cache")
     )]
     Io {
-        /// What was being done, as a verb.
+        /// The failed operation, as a verb.
         action: &'static str,
-        /// To which file.
+        /// The file that it was applied to.
         path: PathBuf,
-        /// What the operating system says.
+        /// The operating system's error.
         source: io::Error,
     },
-    /// There is nowhere to put the cache.
-    #[error("there is no place for the cache: neither `XDG_CACHE_HOME` nor `HOME` is set")]
+    /// The environment names no directory for the cache.
+    #[error("cannot locate the cache: neither `XDG_CACHE_HOME` nor `HOME` is set")]
     #[diagnostic(
         code(chaosrun::artifact::no_cache_home),
-        help("set XDG_CACHE_HOME to an absolute path of a directory that can be written")
+        help("set XDG_CACHE_HOME to the absolute path of a writable directory")
     )]
     NoCacheHome,
     /// Programs or libraries that a step needs are not installed.
-    #[error("{what} needs {}, which this machine lacks", missing.join(", "))]
+    #[error("{what} needs {}, which this host does not have", missing.join(", "))]
     #[diagnostic(
         code(chaosrun::artifact::missing_tools),
         help("install them with `apt-get install {}`", packages.join(" "))
     )]
     MissingTools {
-        /// What needs them.
+        /// The step that needs them.
         what: String,
         /// The programs and files that are missing.
         missing: Vec<String>,
-        /// The Debian packages that have them.
+        /// The Debian packages that provide them.
         packages: Vec<String>,
     },
-    /// There is no cargo or no compiler.
+    /// cargo or rustc is not installed.
     #[error("building the guest `{bin}` needs `{program}`, which is not installed")]
     #[diagnostic(
         code(chaosrun::artifact::no_cargo),
         help(
-            "install Rust {} or later from https://rustup.rs; or build the program where there is Rust, \
-             as a static one, and write `binary=\"PATH\"` instead of `crate`",
+            "install Rust {} or later from https://rustup.rs, or build a static executable \
+             on another host and use `binary=\"PATH\"` instead of `crate`",
             env!("CARGO_PKG_RUST_VERSION")
         )
     )]
     NoCargo {
-        /// The program that was to be built.
+        /// The binary to build.
         bin: String,
-        /// What is missing.
+        /// The missing program.
         program: String,
     },
     /// No longer returned: without apt, the archive is read directly.
@@ -114,55 +114,56 @@ pub enum ArtifactError {
         help("use a Debian machine or container, or give the path of a kernel instead of a name")
     )]
     NoApt {
-        /// The package that was wanted.
+        /// The requested package.
         package: String,
         /// The program that is missing.
         program: String,
     },
-    /// The package sources of this machine do not know the package.
+    /// The package archive has no package of this name.
     #[error("the package archive does not have `{package}`")]
     #[diagnostic(
         code(chaosrun::artifact::no_package),
         help(
             "{}check the name; without a `suite`, packages come from Debian 12 (bookworm)",
-            similar.as_ref().map(|name| format!("did you mean `{name}`? Else ")).unwrap_or_default()
+            similar.as_ref().map(|name| format!("did you mean `{name}`? Otherwise ")).unwrap_or_default()
         )
     )]
     NoPackage {
-        /// The package that was wanted.
+        /// The requested package.
         package: String,
-        /// One that there is, with a name like that.
+        /// An existing package with a similar name.
         similar: Option<String>,
     },
-    /// The package sources have the package, but not the version.
-    #[error("there is no version `{wanted}` of `{package}`; there are {}", known.join(", "))]
+    /// The package archive has the package, but not the requested version.
+    #[error("there is no version `{wanted}` of `{package}`; available versions: {}", known.join(", "))]
     #[diagnostic(
         code(chaosrun::artifact::no_version),
         help(
-            "another `suite` may have it, such as `trixie`, or `bookworm@2026-12-23` with all packages as \
-             they were on that day; in the version of a kernel `*` stands for anything, as in `6.12*`"
+            "try another `suite`, such as `trixie`, or `bookworm@2026-12-23` for the \
+             packages of that day; a kernel's version may contain the wildcard `*`, as in \
+             `6.12*`"
         )
     )]
     NoVersion {
-        /// The package.
+        /// The requested package.
         package: String,
-        /// The version that was wanted.
+        /// The requested version.
         wanted: String,
-        /// The versions that there are.
+        /// The available versions.
         known: Vec<String>,
     },
-    /// No source of this machine has the suite, or not with the package.
+    /// The requested suite does not exist or has no packages.
     #[error("cannot look for `{package}`: the archive has no packages in `{suite}`\n{output}")]
     #[diagnostic(
         code(chaosrun::artifact::no_suite),
         help("check the name of the suite, such as `bookworm` or `trixie`, and the network")
     )]
     NoSuite {
-        /// The package that was wanted.
+        /// The requested package.
         package: String,
-        /// The suite.
+        /// The requested suite.
         suite: String,
-        /// What apt complained about.
+        /// The warnings from fetching the package lists.
         output: String,
     },
     /// No longer returned: without such a source, the archive is read directly.
@@ -172,136 +173,137 @@ pub enum ArtifactError {
         help("add one to /etc/apt/sources.list*, or give the path of a kernel instead of a name")
     )]
     NoArchive {
-        /// What apt complained about.
+        /// apt's warnings.
         output: String,
     },
-    /// A part of a kernel is missing in the package sources.
+    /// The package archive cannot satisfy a dependency.
     #[error("`{package}` needs `{part}`, which the package archive does not have")]
     #[diagnostic(
         code(chaosrun::artifact::missing_part),
         help("name another version, package or suite")
     )]
     MissingPart {
-        /// The package that needs it.
+        /// The package that has the dependency.
         package: String,
-        /// The package that is missing.
+        /// The unmet dependency.
         part: String,
     },
-    /// The name of a kernel chooses one of Debian's in a way that is not understood.
+    /// The options in a `debian:...` kernel name are invalid.
     #[error("there is no kernel `{name}`: {why}")]
     #[diagnostic(
         code(chaosrun::artifact::bad_choice),
         help("e.g. `debian:suite=sid` or `debian:package=linux-image-rt-amd64,version=6.12*`")
     )]
     BadChoice {
-        /// The name.
+        /// The kernel name as given.
         name: String,
-        /// What is wrong with it.
+        /// The reason why it is invalid.
         why: &'static str,
     },
-    /// A word is not the name of a package.
+    /// A package name is malformed.
     #[error("`{name}` is not the name of a Debian package: {why}")]
     #[diagnostic(
         code(chaosrun::artifact::bad_package_name),
         help("e.g. `redis-server`, or with a version `redis-server=5:7.0.15-1~deb12u10`")
     )]
     BadPackageName {
-        /// The word.
+        /// The name as given.
         name: String,
-        /// What is wrong with it.
+        /// The reason why it is invalid.
         why: &'static str,
     },
-    /// apt could not fetch.
+    /// A download failed or could not be verified.
     #[error("cannot {action}:\n{output}")]
     #[diagnostic(
         code(chaosrun::artifact::fetch_failed),
         help(
-            "check the network and the proxy settings, or set CHAOSRUN_DEBIAN_MIRROR to a Debian mirror; \
-             what is in the cache needs no network (`chaosrun artifact list`)"
+            "check the network and the proxy settings, or set CHAOSRUN_DEBIAN_MIRROR to a \
+             Debian mirror; cached artifacts need no network (see `chaosrun artifact list`)"
         )
     )]
     Fetch {
-        /// What apt was to do.
+        /// The failed operation.
         action: String,
-        /// The end of what it said.
+        /// The reason, or the last lines of apt's output.
         output: String,
     },
-    /// A package does not have what it should.
+    /// A kernel package lacks an expected file or dependency.
     #[error("the package `{package}` has no {wanted}")]
     #[diagnostic(
         code(chaosrun::artifact::bad_package),
         help(
-            "the package has changed its layout; name another version or package of the kernel, or give \
-             the path of one"
+            "the package has an unknown layout; choose another kernel version or package, or \
+             give the path of a kernel"
         )
     )]
     BadPackage {
-        /// The package.
+        /// The package's name.
         package: String,
-        /// What was looked for.
+        /// The missing content.
         wanted: String,
     },
-    /// A program that unpacks or builds failed.
+    /// An external build tool failed.
     #[error("{what} failed:\n{output}")]
     #[diagnostic(
         code(chaosrun::artifact::build_failed),
-        help("the whole output is in {}", log.display())
+        help("the full output is in {}", log.display())
     )]
     Build {
-        /// What failed.
+        /// The failed step.
         what: String,
-        /// The end of its output.
+        /// The last lines of its output.
         output: String,
-        /// The file with all of it.
+        /// The file with the full output.
         log: PathBuf,
     },
-    /// A plan that somebody else may have made wants a command to be run.
-    #[error("a guest needs what `{command}` makes, which the cache does not have")]
+    /// An untrusted plan needs a command whose output is not cached.
+    #[error("a guest needs the output of `{command}`, which is not in the cache")]
     #[diagnostic(
         code(chaosrun::artifact::not_run),
         help(
-            "commands in recordings are not run, since the recording may be somebody else's. Run its \
-             scenario here first, or have its author `chaosrun pack` it"
+            "commands in recordings are not run, because recordings are untrusted. Run the \
+             recording's scenario on this host first, or ask its author to use `chaosrun \
+             pack`"
         )
     )]
     NotRun {
-        /// The command.
+        /// The command that was refused.
         command: String,
     },
-    /// A command that makes a file of a guest made none.
-    #[error("`{command}` has ended well, and there is nothing at $OUT")]
+    /// A build step succeeded without creating its output.
+    #[error("`{command}` succeeded but created nothing at $OUT")]
     #[diagnostic(
         code(chaosrun::artifact::nothing_made),
-        help("the command has to make a file or a directory there, e.g. `go build -o $OUT .`")
+        help("the command must create a file or a directory at $OUT, e.g. `go build -o $OUT .`")
     )]
     NothingMade {
-        /// The command.
+        /// The build step's command.
         command: String,
     },
-    /// A crate cannot be understood.
+    /// A crate's manifest or sources cannot be read.
     #[error("the crate `{}` cannot be built: {why}", folder.display())]
     #[diagnostic(
         code(chaosrun::artifact::bad_crate),
-        help("give the folder of a package, with a Cargo.toml")
+        help("give the directory of a package, which contains its Cargo.toml")
     )]
     BadCrate {
-        /// The crate's folder.
+        /// The crate's directory.
         folder: PathBuf,
-        /// What is wrong with it.
+        /// The reason.
         why: String,
     },
     /// cargo failed.
     #[error("cargo cannot build `{bin}`:\n{output}")]
     #[diagnostic(
         code(chaosrun::artifact::cargo_failed),
-        help("cargo's whole output is in {}", log.display())
+        help("cargo's full output is in {}", log.display())
     )]
     Cargo {
-        /// The binary.
+        /// The binary to build.
         bin: String,
-        /// What cargo said, from the first error on.
+        /// cargo's output, starting at the first error.
         output: String,
-        /// The file with all of it.
+        /// The file with the full output.
         log: PathBuf,
     },
     /// A kernel lacks a driver that a node needs.
@@ -309,94 +311,98 @@ pub enum ArtifactError {
     #[diagnostic(
         code(chaosrun::artifact::no_module),
         help(
-            "check its name; `kernel \"debian\" package=\"linux-image-amd64\"` has more modules than the \
-             cloud kernel, and `tiny` has built in what nodes need"
+            "check the module's name; `kernel \"debian\" package=\"linux-image-amd64\"` has \
+             more modules than the cloud kernel, and `tiny` has the drivers that nodes need \
+             built in"
         )
     )]
     NoModule {
-        /// The module.
+        /// The missing module.
         module: String,
-        /// Where the kernel's modules are.
+        /// The kernel's module directory.
         directory: PathBuf,
     },
-    /// The plan was made with another kernel of the same name.
-    #[error("the kernel `{name}` here is not the one that the plan was made with")]
+    /// The plan was compiled with another kernel of the same name.
+    #[error(
+        "the kernel `{name}` on this host differs from the one that the plan was compiled with"
+    )]
     #[diagnostic(
         code(chaosrun::artifact::other_kernel),
-        help("plan again; or bring the other kernel into the cache, or name it by its path")
+        help("compile the plan again, copy the original kernel into the cache, or give its path")
     )]
     OtherKernel {
         /// The kernel's name.
         name: String,
     },
-    /// The plan names a file by its hash, and nothing says where it is.
-    #[error("nothing says where {what} with the hash {hash} is on this machine")]
+    /// The plan names a file by hash, and no path on this host is known for it.
+    #[error("cannot locate {what} with the hash {hash} on this host")]
     #[diagnostic(
         code(chaosrun::artifact::no_origin),
-        help("plan from the scenario, beside which the file is")
+        help("compile the plan from its scenario, which names the file by path")
     )]
     NoOrigin {
-        /// What it is, with an article.
+        /// The kind of file, with an article, as in "a kernel".
         what: String,
-        /// Its hash in hexadecimal digits.
+        /// The file's hexadecimal hash.
         hash: String,
     },
-    /// A program needs libraries or an interpreter that the node does not have.
+    /// A program is not an x86-64 executable, or needs a loader or interpreter that the node lacks.
     #[error("the program of the guest `{guest}` cannot be used: {why}")]
     #[diagnostic(
         code(chaosrun::artifact::bad_program),
         help(
-            "give a static x86-64 executable, or a directory tree with the program and all that it \
-             needs"
+            "give a static x86-64 executable, or a directory tree with the program and its \
+             dependencies"
         )
     )]
     BadProgram {
-        /// The guest.
+        /// The guest's name.
         guest: String,
-        /// What is wrong with it.
+        /// The reason.
         why: String,
     },
-    /// Nothing says which program of a tree is to be started.
-    #[error("the guest `{guest}` does not say which program of its tree is started: {why}")]
+    /// A guest with a root file system has no valid command.
+    #[error("the guest `{guest}` has no program to start: {why}")]
     #[diagnostic(
         code(chaosrun::artifact::no_command),
-        help("write `command \"/usr/bin/app\"` into the guest")
+        help("add `command \"/usr/bin/app\"` to the guest")
     )]
     NoCommand {
-        /// The guest.
+        /// The guest's name.
         guest: String,
-        /// What is wrong with it.
+        /// The reason.
         why: String,
     },
-    /// Something is not the image of a container that a node could have.
-    #[error("{what} can't be used as the image of a container: {why}")]
+    /// A container image is invalid or unsupported.
+    #[error("{what} cannot be used as a container image: {why}")]
     #[diagnostic(
         code(chaosrun::artifact::container),
-        help("`docker save app -o app.tar` writes one, and so do podman and skopeo")
+        help("create one with `docker save app -o app.tar`, podman or skopeo")
     )]
     Container {
-        /// What it is, as in `` `app.tar` ``.
+        /// The image, as in `` `app.tar` ``.
         what: String,
-        /// What is wrong with it.
+        /// The reason.
         why: String,
     },
-    /// The root file system is wanted on a disk, and the kernel can't have it there.
+    /// The kernel lacks the drivers for a root file system on a disk.
     #[error(
-        "the node `{node}` can't have its root file system on a disk with the kernel `{kernel}`"
+        "the node `{node}` cannot have its root file system on a disk with the kernel `{kernel}`"
     )]
     #[diagnostic(
         code(chaosrun::artifact::no_root_on_disk),
         help(
-            "that needs squashfs and overlayfs, which Debian's kernels have: `kernel \"debian\"`"
+            "a root disk needs squashfs and overlayfs, which Debian's kernels have: use \
+             `kernel \"debian\"`"
         )
     )]
     NoRootOnDisk {
-        /// The node.
+        /// The node's name.
         node: String,
-        /// Its kernel.
+        /// The kernel's name.
         kernel: String,
     },
-    /// The node's memory cannot hold its first file system.
+    /// The node has too little memory to unpack its initrd.
     #[error(
         "the node `{node}` has {memory_bytes} bytes of memory, too little for its initial RAM disk \
          of {initrd_bytes} bytes"
@@ -404,26 +410,27 @@ pub enum ArtifactError {
     #[diagnostic(
         code(chaosrun::artifact::memory),
         help(
-            "give the node more `memory`, about three times the size of its files; or one of Debian's \
-             kernels, with which large files are on a disk unless the guest has `root \"memory\"`"
+            "give the node more `memory`, about three times the size of its files, or use a \
+             Debian kernel, which puts large files on a disk unless the guest has `root \
+             \"memory\"`"
         )
     )]
     Memory {
-        /// The node.
+        /// The node's name.
         node: String,
-        /// Its memory.
+        /// The size of the node's memory.
         memory_bytes: u64,
-        /// What is to be unpacked.
+        /// The size of the initrd.
         initrd_bytes: u64,
     },
-    /// An initial RAM disk cannot be made.
+    /// The initrd cannot be built.
     #[error(transparent)]
     #[diagnostic(transparent)]
     Initrd(#[from] super::initrd::InitrdError),
 }
 
 impl ArtifactError {
-    /// The package that is not there, as a scenario has it.
+    /// The missing package as a scenario spells it, if this error is about one.
     pub fn missing_package(&self) -> Option<String> {
         match self {
             Self::NoPackage { package, .. } | Self::NoSuite { package, .. } => {
@@ -436,7 +443,7 @@ impl ArtifactError {
         }
     }
 
-    /// Makes an adapter for `map_err` that says what was being done, and to which file.
+    /// Returns an adapter for `map_err` that adds the operation and the path to an I/O error.
     pub(super) fn io(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self {
         let path = path.to_owned();
         move |source| Self::Io {

@@ -1,15 +1,19 @@
-//! Empty file systems for disks, made by the host's mke2fs or else Debian's. Everything that it would draw
-//! or look up is fixed: identifiers, times and features. The same mke2fs makes the same bytes.
+//! Empty ext4 images for disks, formatted by the host's mke2fs or else by Debian's. The UUID, hash
+//! seed, timestamps and features are fixed, so one version of mke2fs always produces the same
+//! bytes.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::error::ArtifactError;
-use super::sparse::SparseContent;
-use super::{ArtifactStore, BuildContext, ProducedArtifact, host_tools, process};
+use crate::cache::ProducedArtifact;
+use crate::error::ArtifactError;
+use crate::source::BuildContext;
+use crate::sparse::SparseContent;
+use crate::store::ArtifactStore;
+use crate::{host_tools, process};
 
-/// What of a file system is a matter of taste, instead of the host's /etc/mke2fs.conf.
+/// Replaces the host's /etc/mke2fs.conf.
 const CONFIG: &str = "\
 [defaults]
 base_features = sparse_super,large_file,filetype,resize_inode,dir_index,ext_attr
@@ -25,13 +29,13 @@ features = has_journal,extent,huge_file,flex_bg,metadata_csum,64bit,dir_nlink,ex
 }
 ";
 
-/// The file system's identifier, and what its directories' hashes begin with.
+/// The file system's UUID, also used as the directory hash seed.
 const UUID: &str = "63686161-6f73-4275-8e00-000000000001";
 
-/// When it was made: 2026-01-01, in seconds of Unix time.
+/// The creation time: 2026-01-01, in seconds of Unix time.
 const TIME: &str = "1767225600";
 
-/// Where Debian has mke2fs, which is not on every user's path.
+/// The directories where Debian installs mke2fs, which are not in every user's `PATH`.
 const SBIN_DIRS: &[&str] = &["/usr/sbin", "/sbin"];
 
 /// An empty ext4 of this size in bytes.
@@ -46,8 +50,8 @@ pub(super) fn ext4(store: &ArtifactStore, size_bytes: u64) -> Result<SparseConte
         hasher.update(part.as_bytes());
     }
     let recipe = hasher.finalize().to_hex().to_string();
-    let path = store.obtain(&format!("ext4-{size_bytes}"), &recipe, &|workshop| {
-        format(&program, size_bytes, workshop)
+    let path = store.obtain(&format!("ext4-{size_bytes}"), &recipe, &|context| {
+        format(&program, size_bytes, context)
     })?;
     let packed = fs::read(&path).map_err(ArtifactError::io("read", &path))?;
     Ok(SparseContent::from_bytes(packed.into()))
@@ -55,7 +59,7 @@ pub(super) fn ext4(store: &ArtifactStore, size_bytes: u64) -> Result<SparseConte
 
 enum Mke2fs {
     Installed(PathBuf),
-    /// In this package tree.
+    /// The package tree that contains Debian's mke2fs.
     Fetched(PathBuf),
 }
 
@@ -76,7 +80,7 @@ impl Mke2fs {
     fn command(&self) -> Command {
         match self {
             Self::Installed(path) => process::command(path),
-            Self::Fetched(tree) => host_tools::command_in(tree, "usr/sbin/mke2fs"),
+            Self::Fetched(tree) => process::command_in(tree, "usr/sbin/mke2fs"),
         }
     }
 }
@@ -90,11 +94,11 @@ fn version(program: &Mke2fs) -> Result<String, ArtifactError> {
 fn format(
     program: &Mke2fs,
     size_bytes: u64,
-    workshop: &BuildContext<'_>,
+    context: &BuildContext<'_>,
 ) -> Result<ProducedArtifact, ArtifactError> {
-    let config = workshop.scratch.join("mke2fs.conf");
+    let config = context.scratch.join("mke2fs.conf");
     fs::write(&config, CONFIG).map_err(ArtifactError::io("write", &config))?;
-    let file = workshop.scratch.join("image");
+    let file = context.scratch.join("image");
     fs::File::create(&file)
         .and_then(|image| image.set_len(size_bytes))
         .map_err(ArtifactError::io("write", &file))?;
@@ -110,7 +114,7 @@ fn format(
             "-t", "ext4", "-q", "-F", "-m", "0", "-U", UUID, "-E", &settings,
         ])
         .arg(&file);
-    process::run_logged("making an ext4 file system", &mut command, workshop)?;
+    process::run_logged("creating an ext4 file system", &mut command, context.log)?;
     let made = fs::File::open(&file).map_err(ArtifactError::io("open", &file))?;
     let packed =
         SparseContent::pack(&made, size_bytes).map_err(ArtifactError::io("read", &file))?;
@@ -140,7 +144,7 @@ mod tests {
         assert_eq!(image, make(second.path(), 16 << 20));
         assert_eq!(image, make(first.path(), 16 << 20));
         assert!(image != make(first.path(), 32 << 20));
-        // Most of it is zeros.
+        // Only the nonzero pages are stored.
         assert!(make(first.path(), 8 << 30).bytes().len() < 16 << 20);
     }
 
@@ -150,7 +154,7 @@ mod tests {
         let fetched = Mke2fs::Fetched(host_tools::fetch(&user, &["e2fsprogs"]).unwrap());
         let root = tempfile::tempdir().unwrap();
         let store = ArtifactStore::at(root.path(), Vec::new());
-        let make = |workshop: &BuildContext<'_>| format(&fetched, 16 << 20, workshop);
+        let make = |context: &BuildContext<'_>| format(&fetched, 16 << 20, context);
         let packed = fs::read(store.obtain("ext4", "recipe", &make).unwrap()).unwrap();
         let mut magic = [0; 2];
         SparseContent::from_bytes(packed.into()).read(1080, &mut magic);

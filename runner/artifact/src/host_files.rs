@@ -1,7 +1,6 @@
-//! The real files of this host, as plans want to know them.
+//! The [`ArtifactResolver`] that hashes the host's files when a scenario is compiled to a plan.
 
 use std::collections::BTreeMap;
-use std::io::Read;
 use std::path::Path;
 
 use chaosrun_language::plan::artifacts::{
@@ -9,19 +8,22 @@ use chaosrun_language::plan::artifacts::{
 };
 use chaosrun_language::plan::model::Artifact;
 
-use super::cache::ArtifactCache;
-use super::disk_image::HashMethod;
-use super::guest::sources;
-use super::tree::{TreeHashDetail, hash_tree};
-use super::{ArtifactProgress, ArtifactStore, build_step, disk_image, kernel_recipe, packages};
+use crate::cache::ArtifactCache;
+use crate::disk_image::HashMethod;
+use crate::guest::sources;
+use crate::kernel::kernel_recipe;
+use crate::progress::ArtifactProgress;
+use crate::store::ArtifactStore;
+use crate::tree::{TreeHashDetail, hash_file, hash_tree, reason};
+use crate::{build_step, disk_image, packages};
 
-/// The real files of this host.
+/// Resolves the paths in a scenario against the host's file system.
 #[derive(Debug, Default)]
 pub struct HostFiles {
-    /// Kernels that have been fetched or built: hash and size of their content.
+    /// The content hash and size of kernels that have been fetched or built, by name.
     pub kernels: BTreeMap<String, (String, u64)>,
-    /// Only looks whether files are there, and gives every file the same hash: for `check`, which
-    /// must be fast with disk images of gigabytes.
+    /// Only checks that files exist, and gives each an empty hash. `chaosrun check` uses this to
+    /// stay fast with disk images of gigabytes.
     pub presence_only: bool,
 }
 
@@ -84,7 +86,7 @@ impl ArtifactResolver for HostFiles {
     }
 
     fn packages(&self, names: &[String]) -> Result<Artifact, ArtifactLookupError> {
-        // Without a cache nothing is in it; planning needs none.
+        // Planning works without a cache, so treat a failure to open it as a miss.
         let cached = ArtifactStore::open(ArtifactProgress::Silent)
             .and_then(|store| packages::cached(&store, names));
         match cached {
@@ -113,7 +115,7 @@ impl ArtifactResolver for HostFiles {
 }
 
 impl HostFiles {
-    /// What of a directory tree is wanted.
+    /// Hashes the entries of a directory tree that `wanted` accepts.
     fn tree_of(
         &self,
         path: &Path,
@@ -134,36 +136,16 @@ impl HostFiles {
     }
 }
 
-pub(super) fn reason(e: &std::io::Error) -> String {
-    match e.kind() {
-        std::io::ErrorKind::NotFound => "there is nothing at this path".into(),
-        std::io::ErrorKind::PermissionDenied => "permission denied".into(),
-        _ => e.to_string(),
-    }
-}
-
-pub(super) fn hash_file(path: &Path) -> std::io::Result<(blake3::Hash, u64)> {
-    let mut file = std::fs::File::open(path)?;
-    let mut hasher = blake3::Hasher::new();
-    let mut buffer = vec![0; 1 << 16];
-    loop {
-        match file.read(&mut buffer)? {
-            0 => return Ok((hasher.finalize(), hasher.count())),
-            n => hasher.update(&buffer[..n]),
-        };
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn missing_files_and_wrong_types_are_reported() {
-        let folder = tempfile::tempdir().expect("a folder can be made");
-        let there = folder.path();
+        let dir = tempfile::tempdir().expect("a temporary directory can be created");
+        let there = dir.path();
         let gone = there.join("gone");
-        let missing = || ArtifactLookupError::Missing("there is nothing at this path".into());
+        let missing = || ArtifactLookupError::Missing("no such file or directory".into());
         for presence_only in [true, false] {
             let host = HostFiles {
                 presence_only,
@@ -176,7 +158,7 @@ mod tests {
             let no_file = ArtifactLookupError::Wrong("it is not a file".into());
             assert_eq!(host.file(there), Err(no_file.clone()));
             assert_eq!(host.disk(there), Err(no_file));
-            let no_package = "its Cargo.toml can't be read: there is nothing at this path";
+            let no_package = "cannot read its Cargo.toml: no such file or directory";
             assert_eq!(
                 host.package(there),
                 Err(ArtifactLookupError::Wrong(no_package.into()))

@@ -1,30 +1,19 @@
-//! Programs that chaosrun runs on the host, taken from Debian's packages when the host lacks them.
+//! Build tools that chaosrun fetches from Debian's packages when the host lacks them.
 //!
-//! They run from the cache with the dynamic loader and the libraries of their own packages, so they work
-//! on any distribution and need no root.
+//! They run from the cache with the dynamic loader and the libraries of their own packages, so they
+//! work on any distribution and need no root.
 
 use std::ffi::OsString;
 use std::fs;
 use std::io;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
-use super::error::ArtifactError;
-use super::{ArtifactStore, packages, process};
+use crate::error::ArtifactError;
+use crate::packages;
+use crate::process::{LIBRARIES, command_in};
+use crate::store::ArtifactStore;
 use chaosrun_judge::outcome::text::shell_line;
-
-const LIBRARIES: &str = "usr/lib/x86_64-linux-gnu";
-
-/// The command for a program of a package tree, such as `usr/bin/flex`.
-pub(super) fn command_in(tree: &Path, program: &str) -> Command {
-    // `lib64` has an absolute link to the loader, which would lead to the host's.
-    let libraries = tree.join(LIBRARIES);
-    let mut command = process::command(libraries.join("ld-linux-x86-64.so.2"));
-    command.arg("--library-path").arg(libraries);
-    command.arg(tree.join(program));
-    command
-}
 
 /// The tree of the named packages, fetched if the cache does not have it.
 pub(super) fn fetch(store: &ArtifactStore, names: &[&str]) -> Result<PathBuf, ArtifactError> {

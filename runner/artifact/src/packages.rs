@@ -1,18 +1,21 @@
-//! Debian packages as a file system tree, unpacked without root and without being installed.
+//! Root file systems made of Debian packages, unpacked without root and without dpkg.
 //!
-//! The tree has the named packages and all that they depend on, but for what only serves installation, and
-//! for documentation, translations and the like. No maintainer script runs. What most of them would have
-//! made is there ([`settle`]), and busybox for a shell and the commands of the base system.
+//! A tree has the named packages and their dependencies, except for installation tools,
+//! documentation and translations. No maintainer script runs; `postinst`, `alternatives` and
+//! `python` emulate their most common effects. busybox provides a shell and the basic commands.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::archive::{PinnedPackages, Stanza, closure, deb, relations};
-use super::error::ArtifactError;
-use super::tree::{TreeHashDetail, hash_tree};
-use super::{ArtifactStore, BuildContext, ProducedArtifact, process};
+use crate::archive::{PinnedPackages, Stanza, closure, deb, relations};
+use crate::cache::ProducedArtifact;
+use crate::error::ArtifactError;
+use crate::process;
+use crate::source::BuildContext;
+use crate::store::ArtifactStore;
+use crate::tree::{TreeHashDetail, hash_tree};
 use chaosrun_language::plan::entry_problem;
 use chaosrun_language::plan::kernel::suite_problem;
 use chaosrun_language::plan::model::Artifact;
@@ -22,7 +25,8 @@ mod alternatives;
 mod postinst;
 mod python;
 
-/// Packages that only install others or start what they bring. They are there only if they are named.
+/// Packages that only install others or start their services. They are included only if they are
+/// named.
 const INSTALLERS: &[&str] = &[
     "adduser",
     "apt",
@@ -42,14 +46,14 @@ const INSTALLERS: &[&str] = &[
 /// The package that has a shell and the usual commands in one small program.
 const BUSYBOX: &str = "busybox";
 
-/// The package with the locale `C.UTF-8`, `getent` and `ldconfig`. Every Debian system has it, so that no
-/// other package says that it needs it.
+/// The package with the locale `C.UTF-8`, `getent` and `ldconfig`. It is essential in Debian, so
+/// other packages do not declare a dependency on it.
 const LIBC_BIN: &str = "libc-bin";
 
-/// What is of no use but to the package of this name.
+/// A directory that is excluded unless the package after it is named.
 const SYSTEMD_ONLY: (&str, &str) = ("usr/lib/systemd", "systemd");
 
-/// What no program under test needs, but each node would have to unpack.
+/// Paths that programs under test do not need, and that every node would otherwise unpack.
 const EXCLUDED_PATHS: &[&str] = &[
     "etc/init.d",
     SYSTEMD_ONLY.0,
@@ -68,32 +72,32 @@ const EXCLUDED_PATHS: &[&str] = &[
     "usr/share/zsh",
 ];
 
-/// The directories that are links into `usr` on every Debian system since 2023.
+/// The directories that are links into `usr` in a merged-`/usr` system, as in Debian 12 and later.
 pub(super) const MERGED: &[&str] = &["bin", "lib", "lib64", "sbin"];
 
-/// What stands in front of packages that are not wanted although others depend on them.
+/// The prefix of a list entry that excludes a package, even if others depend on it, or a path.
 const EXCLUDE_MARK: char = '-';
 
-/// What stands in front of the suite that packages come from.
+/// The prefix of the list entry that names the suite.
 const SUITE_MARK: char = '@';
 
 /// Ends the first line of a listing if all packages can be fetched from Debian again.
 const DEBIAN_MARKER: &str = " debian";
 
-/// A tree of packages.
+/// A cached root file system of unpacked packages.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PackageRoot {
-    /// The tree.
+    /// The tree's directory in the cache.
     pub path: PathBuf,
-    /// BLAKE3 of the tree as plans have it, in hexadecimal digits.
+    /// The hexadecimal BLAKE3 tree hash, as used in plans.
     pub hash: String,
-    /// The sum of the lengths of its files.
+    /// The total size of the files.
     pub bytes: u64,
-    /// What is in it: `name version`, sorted.
+    /// The packages in the tree, as sorted `name version` strings.
     pub versions: Vec<String>,
 }
 
-/// The hash of how the tree is made.
+/// The hash of a package tree's build inputs. The order of `names` does not matter.
 #[must_use]
 pub fn recipe(names: &[String]) -> String {
     let mut hasher = blake3::Hasher::new();
@@ -108,21 +112,22 @@ pub fn recipe(names: &[String]) -> String {
     hasher.finalize().to_hex().to_string()
 }
 
-/// What a tree of these packages does not have.
+/// The paths that are removed from a tree of these packages.
 fn excluded_paths(names: &[String]) -> Vec<&'static str> {
-    let (folder, package) = SYSTEMD_ONLY;
+    let (dir, package) = SYSTEMD_ONLY;
     let mut named = names.iter().filter_map(|name| name.split('=').next());
     let wanted = named.any(|name| name == package);
     let parts = EXCLUDED_PATHS.iter().copied();
-    parts.filter(|part| !(wanted && *part == folder)).collect()
+    parts.filter(|part| !(wanted && *part == dir)).collect()
 }
 
-/// The tree of these packages and what they depend on, fetched if the cache does not have it.
+/// The tree of these packages and their dependencies, fetched on a cache miss.
 ///
 /// # Errors
 /// A name is malformed, or the packages cannot be fetched.
 pub fn tree(store: &ArtifactStore, names: &[String]) -> Result<PackageRoot, ArtifactError> {
-    // A large tree is read only once, into a root file system, so it is verified when it is read.
+    // Verification is deferred until the tree is read: a large tree is read only once, into a root
+    // disk.
     cached(store, names)?.map_or_else(|| obtain(store, names), Ok)
 }
 
@@ -177,10 +182,10 @@ pub(super) fn pinned(
     Some((read(store, &listing).ok()?, pinned))
 }
 
-/// The tree that a plan names, fetched if need be. Its files are not looked at.
+/// The tree that a plan names, fetched on a cache miss. Its files are not verified.
 ///
 /// # Errors
-/// It is not available, or is another one than when the plan was made.
+/// The tree is not available, or differs from the one that the plan was compiled with.
 pub(super) fn wanted(
     store: &ArtifactStore,
     names: &[String],
@@ -197,10 +202,10 @@ pub(super) fn wanted(
     }
 }
 
-/// The path of the tree that a plan names, fetched if it is missing or damaged.
+/// The path of the tree that a plan names, verified, and fetched again if it is missing or damaged.
 ///
 /// # Errors
-/// Those of [`wanted`], or it was damaged before the cache stored its hash.
+/// See [`wanted`]. Also fails if the tree was damaged before the cache stored its hash.
 pub(super) fn verified(
     store: &ArtifactStore,
     names: &[String],
@@ -228,8 +233,8 @@ fn sorted(names: &[String]) -> Vec<String> {
     set.into_iter().cloned().collect()
 }
 
-/// Reads the listing that stands for a tree in the cache: the tree's hash and size in the first line,
-/// then the packages.
+/// Parses a tree's listing, which is its cache object. The first line has the tree's hash and size,
+/// and each further line has a package.
 fn read(store: &ArtifactStore, listing: &Path) -> Result<PackageRoot, ArtifactError> {
     let text = fs::read_to_string(listing).map_err(ArtifactError::io("read", listing))?;
     let mut lines = text.lines();
@@ -250,7 +255,7 @@ fn fetch(names: &[String], context: &BuildContext<'_>) -> Result<ProducedArtifac
         .filter(|name| !name.starts_with([EXCLUDE_MARK, SUITE_MARK]))
         .cloned()
         .collect();
-    // The static one is another package, and they conflict.
+    // busybox-static is a separate package that conflicts with busybox.
     if !wanted.iter().any(|name| name.starts_with("busybox-static")) {
         wanted.push(BUSYBOX.to_owned());
     }
@@ -298,8 +303,8 @@ fn fetch(names: &[String], context: &BuildContext<'_>) -> Result<ProducedArtifac
     })
 }
 
-/// Has the tree's own `ldconfig`, which needs nothing else, write down where libraries are, as Debian does
-/// when a package is installed. The host's may write another version.
+/// Generates `ld.so.cache`, as Debian does when it installs a package. Uses the tree's own static
+/// `ldconfig`, because the host's may write another format version.
 fn run_ldconfig(root: &Path, context: &BuildContext<'_>) -> Result<(), ArtifactError> {
     let program = root.join("usr/sbin/ldconfig");
     if !program.is_file() {
@@ -307,13 +312,13 @@ fn run_ldconfig(root: &Path, context: &BuildContext<'_>) -> Result<(), ArtifactE
     }
     let mut command = process::command(&program);
     command.args(["-i", "-X", "-r"]).arg(root);
-    process::run_logged("noting libraries", &mut command, context)?;
-    // When each file was changed, for the next time.
+    process::run_logged("running ldconfig", &mut command, context.log)?;
+    // ldconfig's auxiliary cache contains timestamps, which would make the tree irreproducible.
     remove(&root.join("var/cache/ldconfig"))
 }
 
-/// Of all packages that would be installed, those that the wanted ones need while they run. `names` also has
-/// those that are left out.
+/// Filters `all` to the packages that `wanted` needs at run time. `names` also has the `-NAME`
+/// exclusions.
 fn runtime_closure(wanted: &[String], names: &[String], all: Vec<Stanza>) -> Vec<Stanza> {
     let named: BTreeSet<&str> = wanted.iter().filter_map(|n| n.split('=').next()).collect();
     let without = names.iter().filter_map(|n| n.strip_prefix(EXCLUDE_MARK));
@@ -351,7 +356,8 @@ fn runtime_closure(wanted: &[String], names: &[String], all: Vec<Stanza>) -> Vec
         .collect()
 }
 
-/// Moves what packages have in `/bin`, `/lib` and so on to `/usr`, and makes links of those.
+/// Moves the contents of `/bin`, `/lib` and so on into `/usr`, and replaces those directories with
+/// links.
 fn merge_usr(root: &Path) -> io::Result<()> {
     for name in MERGED {
         let (old, new) = (root.join(name), root.join("usr").join(name));
@@ -365,7 +371,7 @@ fn merge_usr(root: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Moves a directory to where there may be one already. What both have stays as it was there.
+/// Merges the directory `from` into `to`, and removes it. On a conflict, the entry in `to` wins.
 pub(super) fn move_into(from: &Path, to: &Path) -> io::Result<()> {
     fs::create_dir_all(to)?;
     for entry in fs::read_dir(from)? {

@@ -1,4 +1,4 @@
-//! How a long step is shown: a bar on a terminal, one plain line elsewhere.
+//! Progress display for downloads and builds: a bar on a terminal, one plain line elsewhere.
 
 use std::io::IsTerminal;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use chaosrun_judge::outcome::text::{inert, short_line};
 
-/// Where progress goes. It is always stderr, so that stdout stays machine-clean.
+/// How to display progress. It always goes to stderr, so that stdout stays machine-readable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ArtifactProgress {
     /// Bars that are redrawn in place.
@@ -39,7 +39,7 @@ impl ArtifactProgress {
         self.start(what, None, "{spinner} {msg} {elapsed}")
     }
 
-    /// Prints a line about something that the user may want to change.
+    /// Prints a notice for the user.
     pub(super) fn note(self, text: &str) {
         if self != Self::Silent {
             eprintln!("chaosrun: {}", inert(text));
@@ -64,14 +64,14 @@ impl ArtifactProgress {
     }
 }
 
-/// One step under way; it disappears from the terminal when dropped.
+/// A step in progress. Its bar disappears when it is dropped.
 #[derive(Debug)]
 pub(super) struct ProgressStep {
     bar: ProgressBar,
 }
 
 impl ProgressStep {
-    /// Says how many bytes are done.
+    /// Sets the number of completed bytes.
     pub(super) fn set_position(&self, bytes: u64) {
         self.bar.set_position(bytes);
     }

@@ -1,22 +1,23 @@
-//! Where the contents of a plan's node images come from, so that a recording can name Debian's parts
-//! instead of embedding them, and get them back later.
+//! The provenance of a plan's node images. It lets a recording name Debian's kernels and packages
+//! instead of embedding them, and fetch them again later.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::debian::{self, layout};
-use super::error::ArtifactError;
-use super::node_image::ImageBuilder;
-use super::{ArtifactStore, packages};
+use crate::debian::{self, layout};
+use crate::error::ArtifactError;
+use crate::node_image::ImageBuilder;
+use crate::packages;
+use crate::store::ArtifactStore;
 use chaosrun_language::plan::kernel::KernelName;
 use chaosrun_language::plan::model::{GuestSource, KernelSpec};
 use chaosrun_language::plan::{Plan, PlanOrigins};
 
-pub use super::archive::PinnedPackages;
+pub use crate::archive::PinnedPackages;
 
-/// What is known about the contents of a plan's images. Whatever is not listed has to be embedded.
+/// The known origins of the contents of a plan's images. Anything not listed must be embedded.
 #[derive(Default)]
 pub struct Provenance {
     /// Debian's kernels, by hash.
@@ -31,25 +32,25 @@ pub struct Provenance {
 pub struct PackageTree {
     /// The packages as the plan lists them.
     pub names: Vec<String>,
-    /// The exact versions and hashes of the packages in the tree.
+    /// The exact versions of the packages in the tree.
     pub pinned: PinnedPackages,
     /// The directory of the unpacked tree.
     pub path: PathBuf,
 }
 
-/// What a debugger needs of a guest's program.
+/// A guest's program with its debug information, in memory.
 #[derive(Debug, Clone)]
 pub struct DebugProgram {
     /// The program as nodes run it.
     pub loaded: Arc<[u8]>,
-    /// The same with its debug information.
+    /// The same program with debug information.
     pub symbols: Arc<[u8]>,
     /// The project that the debug information calls `/src`.
     pub sources: Option<PathBuf>,
 }
 
 impl Provenance {
-    /// Looks in the cache and at the project's files. Nothing is fetched or built.
+    /// Inspects the cache and the project's files. Nothing is fetched or built.
     pub fn of(store: &ArtifactStore, plan: &Plan, origins: &PlanOrigins) -> Self {
         let mut found = Self {
             programs: programs(store, plan, origins),
@@ -77,7 +78,7 @@ impl Provenance {
     }
 }
 
-/// The programs of a plan that are still as the plan has them. Nothing is built.
+/// The programs of a plan's crate and binary guests that still match the plan. Nothing is built.
 pub fn programs(
     store: &ArtifactStore,
     plan: &Plan,
@@ -138,7 +139,8 @@ pub fn shipped_files(tree: &Path) -> BTreeMap<String, PathBuf> {
     let mut pending: Vec<_> = merged
         .map(|name| (tree.join(name), format!("usr/{name}")))
         .collect();
-    // Last, so that it is walked first: of two files with one path, the one in `/usr` is kept.
+    // Pushed last so that it is walked first: if two files have the same merged path, the one in
+    // `/usr` wins.
     pending.push((tree.join("usr"), "usr".to_owned()));
     let mut files = BTreeMap::new();
     while let Some((path, name)) = pending.pop() {
@@ -150,7 +152,7 @@ pub fn shipped_files(tree: &Path) -> BTreeMap<String, PathBuf> {
                 let below = entry.file_name().into_string().ok();
                 pending.extend(below.map(|below| (entry.path(), format!("{name}/{below}"))));
             }
-        // chaosrun compiles Python's modules itself, and a small file costs less than its name.
+        // Skip `.pyc` files, which chaosrun generates, and files too small to be worth a reference.
         } else if metadata.is_file() && metadata.len() >= 256 && !name.ends_with(".pyc") {
             files.entry(name).or_insert(path);
         }

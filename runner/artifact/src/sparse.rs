@@ -1,5 +1,5 @@
-//! What a disk begins with, where nearly all of that is zeros: an empty file system of any size is a few
-//! pages.
+//! Sparse disk content in memory. Only nonzero pages are stored, so even a large empty file system
+//! is small.
 
 use std::fs::File;
 use std::io;
@@ -8,31 +8,31 @@ use std::sync::Arc;
 
 use chaosrun_vmm::disk::DiskBacking;
 
-use super::disk_image::zeros_until;
+use crate::disk_image::zeros_until;
 
 const PAGE: usize = 4096;
-/// A page's number and what is in it.
+/// The size of an entry: a page number and the page.
 const ENTRY: usize = 8 + PAGE;
 
-/// The pages that are not zeros, in ascending order: of each its number as 8 bytes, the lowest first, and its
-/// content. Copies share them.
+/// The nonzero pages of a disk in ascending order, each as an 8-byte little-endian page number
+/// followed by its content. Clones share the data.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SparseContent(Arc<[u8]>);
 
 impl SparseContent {
-    /// From their form in a file. What else a file says gives other pages, and nothing worse.
+    /// Wraps the serialized form. Malformed input yields wrong pages, but never a panic.
     #[must_use]
     pub fn from_bytes(bytes: Arc<[u8]>) -> Self {
         Self(bytes)
     }
 
-    /// Their form in a file.
+    /// The serialized form.
     #[must_use]
     pub fn bytes(&self) -> &[u8] {
         &self.0
     }
 
-    /// The pages of some content that are not all zeros.
+    /// Copies the nonzero pages of `content`.
     pub fn of(content: &dyn DiskBacking) -> Self {
         let read = |page: &mut [u8], at| {
             content.read(at, page);
@@ -42,15 +42,15 @@ impl SparseContent {
         Self(packed.unwrap_or_default().into())
     }
 
-    /// Whether whole pages fit a disk of this size.
+    /// Whether a disk of this size consists of whole pages.
     pub const fn fits(size_bytes: u64) -> bool {
         size_bytes.is_multiple_of(PAGE as u64)
     }
 
-    /// The first `size` bytes of a file, in that form.
+    /// Serializes the first `size` bytes of a file.
     ///
     /// # Errors
-    /// It can't be read.
+    /// The file cannot be read.
     pub(super) fn pack(file: &File, size: u64) -> io::Result<Vec<u8>> {
         let read = |page: &mut [u8], at| file.read_exact_at(page, at);
         pages(size, |at| zeros_until(file, at, size), read)
@@ -60,7 +60,7 @@ impl SparseContent {
         self.0.as_chunks().0
     }
 
-    /// The first entry that is not in front of a page.
+    /// The first entry whose page number is at least `page`.
     fn entry(&self, page: u64) -> Option<(u64, &[u8])> {
         let entries = self.entries();
         let behind = entries.partition_point(|entry| number(entry) < page);

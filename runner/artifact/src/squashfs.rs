@@ -1,4 +1,4 @@
-//! File systems on disks that are only read: squashfs, version 4.0, with nothing in it compressed, as
+//! Reader and writer of squashfs 4.0 images for root disks. Nothing is compressed, because
 //! decompression costs guests time. The same tree gives the same bytes.
 
 use std::fs::File;
@@ -13,11 +13,11 @@ use backhand::{
     SuperBlock,
 };
 
-use super::error::ArtifactError;
-use super::initrd::{FsNode, Initrd, MTIME};
+use crate::error::ArtifactError;
+use crate::initrd::{FsNode, Initrd, MTIME};
 
-/// Compresses nothing. The format knows no image without a compressor, but each block may do without; the
-/// writer leaves out what gets longer by it.
+/// A compressor whose output is always longer than its input, so the writer stores every block
+/// uncompressed. The format requires an image to name a compressor, but each block may opt out.
 struct NoCompression;
 
 impl CompressionAction for NoCompression {
@@ -48,10 +48,10 @@ impl CompressionAction for NoCompression {
     }
 }
 
-/// Writes a tree as a file system into a new file.
+/// Writes a tree to a new squashfs image.
 ///
 /// # Errors
-/// The file can't be written, or the format can't have the tree.
+/// The file cannot be written, or squashfs cannot represent the tree.
 pub(super) fn write(tree: &Initrd, path: &Path) -> Result<(), ArtifactError> {
     let failed = |error: BackhandError| ArtifactError::io("write", path)(io::Error::other(error));
     let mut writer = FilesystemWriter::default();
@@ -81,20 +81,21 @@ pub(super) fn write(tree: &Initrd, path: &Path) -> Result<(), ArtifactError> {
     }
     let mut file = File::create(path).map_err(ArtifactError::io("write", path))?;
     let (_, length) = writer.write(&mut file).map_err(failed)?;
-    // Of a file that the tree has twice the second copy is written, too, and given up.
+    // The writer writes a duplicate file before it discards it, which can leave data past the end.
     let ended = file.flush().and_then(|()| file.set_len(length));
     ended.map_err(ArtifactError::io("write", path))
 }
 
-/// Linux's number of a device, as it is on disks.
+/// Linux's on-disk encoding of a device number.
 fn device(major: u32, minor: u32) -> u32 {
     minor & 0xff | major << 8 | (minor & !0xff) << 12
 }
 
-/// Reads a tree back, with the contents of those files that are `wanted`; others are empty.
+/// Reads an image's tree. Only the files that `wanted` accepts get their content; the others are
+/// empty.
 ///
 /// # Errors
-/// The file can't be read or is something else.
+/// The file cannot be read or is not an uncompressed squashfs image.
 pub(super) fn read(path: &Path, wanted: impl Fn(&[u8]) -> bool) -> Result<Initrd, ArtifactError> {
     let failed = |error: BackhandError| ArtifactError::io("read", path)(io::Error::other(error));
     let file = File::open(path).map_err(ArtifactError::io("read", path))?;
@@ -169,8 +170,8 @@ mod tests {
             tree.add(path, 0o700, node).unwrap();
         }
         tree.set_owner("srv", (1000, 70_000));
-        let folder = tempfile::tempdir().unwrap();
-        let [first, second] = ["a", "b"].map(|name| folder.path().join(name));
+        let dir = tempfile::tempdir().unwrap();
+        let [first, second] = ["a", "b"].map(|name| dir.path().join(name));
         write(&tree, &first).unwrap();
         write(&tree, &second).unwrap();
         assert!(std::fs::read(&first).unwrap() == std::fs::read(&second).unwrap());

@@ -1,4 +1,4 @@
-//! The store with sources that need neither network nor compiler.
+//! Tests of the store with fake sources, which need neither a network nor a compiler.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -6,9 +6,14 @@ use std::time::Duration;
 
 use chaosrun_vmm::world::BootFileStore;
 
-use super::*;
+use std::fs;
+use std::path::{Path, PathBuf};
 
-/// A source whose kernel tells how often it was made.
+use crate::cache::ProducedArtifact;
+use crate::source::{ArtifactSource, BuildContext};
+use crate::{ArtifactError, ArtifactStore, BootSnapshotStore};
+
+/// A source whose kernel contains the number of builds so far.
 struct FakeSource {
     name: &'static str,
     made: Arc<AtomicU32>,
@@ -191,7 +196,8 @@ fn modules_are_kept_beside_the_kernel() {
     assert_eq!(times(&made), 2, "a lost tree was not noticed");
 }
 
-/// Obtains an artifact with a tree as a new process does. Returns the tree, and whether it was made.
+/// Obtains an artifact with a tree through a new store, like a new process. Returns the tree, and
+/// whether it was built.
 fn obtain_tree(root: &Path) -> (PathBuf, bool) {
     let (store, made) = (
         ArtifactStore::at(root, Vec::new()),
@@ -369,7 +375,7 @@ fn bounded_artifacts_are_evicted_when_unused() {
         path
     });
     assert!(a.is_file() && b.is_file());
-    // The same content as something that stays.
+    // This entry shares its object with `other`, which is never evicted.
     make("root-c", "ten bytes.");
     store.evict("root-", "root-a", 24);
     let left = |name| store.lookup(name, "r").unwrap().is_some();

@@ -4,10 +4,12 @@ use std::ffi::OsString;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use super::archive::{Stanza, deb};
-use super::error::ArtifactError;
-use super::host_tools::{self, ToolWrappers};
-use super::{ArtifactSource, BuildContext, ProducedArtifact, debian, process};
+use crate::archive::{Stanza, deb};
+use crate::cache::ProducedArtifact;
+use crate::error::ArtifactError;
+use crate::host_tools::{self, ToolWrappers};
+use crate::source::{ArtifactSource, BuildContext};
+use crate::{debian, process};
 
 /// The package with the source.
 const SOURCE_PACKAGE: &str = "linux-source-6.12";
@@ -15,7 +17,8 @@ const SOURCE_PACKAGE: &str = "linux-source-6.12";
 /// The suite that has it for as long as it is supported.
 const SOURCE_SUITE: &str = "trixie";
 
-/// The script and the fragments are part of the program, so that an installed one needs no checkout.
+/// The script and the configuration fragments are embedded, so an installed chaosrun needs no
+/// checkout.
 const SCRIPT: &str = include_str!("../../../guests/kernel/build.sh");
 const TINY_FRAGMENT: &str = include_str!("../../../guests/kernel/tiny.config");
 const KCOV_FRAGMENT: &str = include_str!("../../../guests/kernel/tiny-kcov.config");
@@ -27,7 +30,7 @@ pub(super) struct TinyKernel {
     name: &'static str,
     description: &'static str,
     fragments: &'static [&'static str],
-    /// A script that changes the source and goes on with the one that builds, if it has to be changed.
+    /// An optional script that patches the source and then runs the build script.
     prepare: Option<&'static str>,
 }
 
@@ -42,7 +45,7 @@ pub(super) const TINY: TinyKernel = TinyKernel {
 /// The kernel `tiny-kcov`.
 pub(super) const TINY_KCOV: TinyKernel = TinyKernel {
     name: "tiny-kcov",
-    description: "tiny with coverage of the kernel itself (KCOV)",
+    description: "tiny with kernel coverage (KCOV)",
     fragments: &[TINY_FRAGMENT, KCOV_FRAGMENT],
     prepare: None,
 };
@@ -95,7 +98,7 @@ impl ArtifactSource for TinyKernel {
 }
 
 impl TinyKernel {
-    /// Runs the script on the archive and returns the kernel.
+    /// Runs the build script on the source archive, and returns the path of the kernel.
     fn compile(
         &self,
         archive: &Path,
@@ -125,18 +128,22 @@ impl TinyKernel {
         for (number, fragment) in self.fragments.iter().enumerate() {
             command.arg(put(&format!("{number}.config"), fragment)?);
         }
-        let what = format!("building the kernel {} (some minutes, once)", self.name);
+        let what = format!(
+            "building the kernel {} (takes a few minutes, once)",
+            self.name
+        );
         let _step = context.progress.spinner(&what);
         process::run_logged(
             &format!("building the kernel {}", self.name),
             &mut command,
-            context,
+            context.log,
         )?;
         Ok(out.join("vmlinux"))
     }
 }
 
-/// Unpacks the source package below `root`: the default suite's, or else that of the suite which has it.
+/// Unpacks the source package below `root`. It comes from the default suite, or else from
+/// [`SOURCE_SUITE`].
 fn fetch_source(context: &BuildContext<'_>, root: &Path) -> Result<Stanza, ArtifactError> {
     let find = |suite| {
         context.store.archives.find(suite, |catalog| {
@@ -195,7 +202,8 @@ fn search_path(name: &str, context: &BuildContext<'_>) -> Result<OsString, Artif
     if has_header("gelf.h") && !FETCHED.iter().any(|tool| lacks(&tool)) {
         return Ok(path);
     }
-    // One set for every host, so that there is one combination of versions to test.
+    // Fetch all tools even if only one is missing, so that there is one combination of versions to
+    // test.
     let mut packages: Vec<&str> = FETCHED.iter().map(|(_, package)| *package).collect();
     packages.push("libelf-dev");
     let directory = context.scratch.join("tools");

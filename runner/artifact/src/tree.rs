@@ -1,7 +1,8 @@
-//! The hash of a directory tree.
+//! Content hashes of directory trees.
 
 use std::collections::BTreeMap;
 use std::fs::Metadata;
+use std::io::Read;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
@@ -10,28 +11,26 @@ use blake3::{Hash, Hasher};
 
 use chaosrun_language::plan::artifacts::ArtifactLookupError;
 
-use super::host_files::{hash_file, reason};
-use super::initrd;
+use crate::initrd;
 
 /// How many files a tree may have.
 const MAX_TREE_FILES: usize = 1_000_000;
 
-/// What of a tree makes a difference.
+/// The file attributes that a tree hash covers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum TreeHashDetail {
-    /// Names, contents, symbolic links and whether files can be executed: all that a compiler sees.
+    /// Names, contents, symbolic links and the executable bit: everything that affects a compiler.
     Sources,
-    /// All that the file system of a guest has: permission bits, device numbers, pipes and hard links
-    /// as well.
+    /// Also permission bits, device numbers, FIFOs and hard links: everything that a guest can see.
     FileSystem,
 }
 
-/// Hashes a tree in the order of the names, and tells how long its contents are together. Times and
-/// owners don't count, nor names outside of the tree that a file of it has, too. Symbolic links are
-/// not followed.
+/// Hashes the entries of a tree that `wanted` accepts, in name order, and returns the hash and the
+/// total file size. Timestamps, owners and hard links from outside the tree are ignored. Symbolic
+/// links are not followed.
 ///
 /// # Errors
-/// Something can't be read, or a guest could not have it.
+/// An entry cannot be read or is a socket, or the tree is too large.
 pub(super) fn hash_tree(
     root: &Path,
     detail: TreeHashDetail,
@@ -45,11 +44,11 @@ pub(super) fn hash_tree(
         linked: BTreeMap::new(),
     };
     let mut files = 0usize;
-    let mut folders: Vec<PathBuf> = vec![root.to_owned()];
-    while let Some(folder) = folders.pop() {
-        let mut entries: Vec<_> = std::fs::read_dir(&folder)
+    let mut dirs: Vec<PathBuf> = vec![root.to_owned()];
+    while let Some(dir) = dirs.pop() {
+        let mut entries: Vec<_> = std::fs::read_dir(&dir)
             .and_then(Iterator::collect)
-            .map_err(read_error(&folder))?;
+            .map_err(read_error(&dir))?;
         entries.sort_by_key(std::fs::DirEntry::file_name);
         for entry in entries {
             let path = entry.path();
@@ -65,21 +64,21 @@ pub(super) fn hash_tree(
             let meta = std::fs::symlink_metadata(&path).map_err(read_error(&path))?;
             walk.entry(&path, &meta)?;
             if meta.is_dir() {
-                folders.push(path);
+                dirs.push(path);
             }
         }
     }
     Ok((walk.hasher.finalize().to_hex().to_string(), walk.total))
 }
 
-/// A tree on the way to its hash.
+/// The state of a tree hash in progress.
 struct TreeHasher<'a> {
     root: &'a Path,
     detail: TreeHashDetail,
     hasher: Hasher,
-    /// The sum of the lengths of all files, each counted once.
+    /// The total file size, counting hard links once.
     total: u64,
-    /// The first path of each file that has several.
+    /// The first path of each hard-linked file, by device and inode.
     linked: BTreeMap<(u64, u64), PathBuf>,
 }
 
@@ -111,7 +110,7 @@ impl TreeHasher<'_> {
         Ok(())
     }
 
-    /// The path under which the tree has had the same file before, if that makes a difference.
+    /// The earlier path of a hard-linked file, if there is one and `detail` covers hard links.
     fn first_name(&mut self, path: &Path, meta: &Metadata) -> Option<PathBuf> {
         if self.detail == TreeHashDetail::Sources || !initrd::is_linked(meta) {
             return None;
@@ -125,8 +124,7 @@ impl TreeHasher<'_> {
         None
     }
 
-    /// The hash of a regular file, unless it is larger than all that a guest could have; sparse files
-    /// are easily large.
+    /// Hashes a regular file. The size limit is checked first, because a sparse file can be huge.
     fn file(&mut self, path: &Path, meta: &Metadata) -> Result<Hash, ArtifactLookupError> {
         let most = match self.detail {
             TreeHashDetail::Sources => u64::MAX,
@@ -134,7 +132,7 @@ impl TreeHasher<'_> {
         };
         if self.total.saturating_add(meta.len()) > most {
             return Err(ArtifactLookupError::Wrong(format!(
-                "with `{}` it has more than {} GiB; put large files on a `disk` of their own",
+                "`{}` makes the tree larger than {} GiB; put large files on a separate `disk`",
                 self.relative(path).display(),
                 most >> 30
             )));
@@ -149,7 +147,7 @@ impl TreeHasher<'_> {
     }
 }
 
-/// A device or a pipe.
+/// The type tag and hash of a device or FIFO.
 fn special(name: &Path, meta: &Metadata) -> Result<(&'static str, Hash), ArtifactLookupError> {
     let kind = meta.file_type();
     let number = blake3::hash(&meta.rdev().to_le_bytes());
@@ -161,15 +159,35 @@ fn special(name: &Path, meta: &Metadata) -> Result<(&'static str, Hash), Artifac
         Ok(("p", blake3::hash(b"")))
     } else {
         Err(ArtifactLookupError::Wrong(format!(
-            "`{}` in it is a socket, which no file system can begin with",
+            "`{}` is a socket, which cannot be copied into a guest",
             name.display()
         )))
     }
 }
 
+pub(super) fn reason(e: &std::io::Error) -> String {
+    match e.kind() {
+        std::io::ErrorKind::NotFound => "no such file or directory".into(),
+        std::io::ErrorKind::PermissionDenied => "permission denied".into(),
+        _ => e.to_string(),
+    }
+}
+
+pub(super) fn hash_file(path: &Path) -> std::io::Result<(blake3::Hash, u64)> {
+    let mut file = std::fs::File::open(path)?;
+    let mut hasher = blake3::Hasher::new();
+    let mut buffer = vec![0; 1 << 16];
+    loop {
+        match file.read(&mut buffer)? {
+            0 => return Ok((hasher.finalize(), hasher.count())),
+            n => hasher.update(&buffer[..n]),
+        };
+    }
+}
+
 fn read_error(path: &Path) -> impl FnOnce(std::io::Error) -> ArtifactLookupError {
     let path = path.display().to_string();
-    move |e| ArtifactLookupError::Missing(format!("`{path}` in it: {}", reason(&e)))
+    move |e| ArtifactLookupError::Missing(format!("cannot read `{path}`: {}", reason(&e)))
 }
 
 #[cfg(test)]
@@ -180,7 +198,7 @@ mod tests {
 
     use super::*;
 
-    /// A tree of two files with these names, and what to do to it.
+    /// Hashes a tree with the files `a` and `b` after applying `change` to it.
     fn hash(change: impl Fn(&Path)) -> Result<(String, u64), ArtifactLookupError> {
         hash_with(TreeHashDetail::FileSystem, change)
     }

@@ -1,15 +1,16 @@
-//! What is made becomes parts of machines, whose files have the same permissions whoever made them. So the
-//! user's file mode creation mask is not in force meanwhile.
+//! A guard that sets the umask to 022 during builds, so that the permissions of guest files do not
+//! depend on the user.
 
 use std::sync::{Mutex, PoisonError};
 
 use rustix::fs::Mode;
 use rustix::process::umask;
 
-/// How many things are being made, and the user's mask. The mask belongs to the process, not to a thread.
+/// The number of live guards, and the user's original umask. The umask is per process, not per
+/// thread.
 static USERS: Mutex<(usize, Mode)> = Mutex::new((0, Mode::empty()));
 
-/// The usual mask is in force while one of these lives.
+/// Keeps the umask at 022 until the last guard is dropped.
 pub(super) struct UmaskGuard;
 
 impl UmaskGuard {

@@ -1,6 +1,8 @@
-//! The host's apt as a transport: it knows the local mirror, proxy, credentials and keys.
+//! Package downloads through the host's apt, which knows the local mirror, proxy, credentials and
+//! keys.
 //!
-//! Its lists are kept in chaosrun's cache, so it needs no root and changes nothing on the host.
+//! The package lists are stored in chaosrun's cache, so apt needs no root and changes nothing on
+//! the host.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -9,17 +11,18 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
+use super::index::{PackageIndex, Stanza};
 use super::sources::{self, AptSource};
-use super::{PackageIndex, Stanza, SuiteSpec, packages_in};
+use super::suite::SuiteSpec;
 use crate::error::{ArtifactError, tail};
 use crate::process;
 use crate::progress::{ArtifactProgress, ProgressStep};
 
-/// Prints a package list, however apt has compressed it.
+/// apt's helper program. Its `cat-file` prints a package list in any compression that apt uses.
 const HELPER: &str = "/usr/lib/apt/apt-helper";
 
-/// Options for every call: no endless waiting, and no change of user, which root's apt would make and
-/// which then lacks access to our directories.
+/// Options for every call. They bound the timeouts, and stop an apt run by root from switching to
+/// the `_apt` user, which cannot access the cache.
 const COMMON: &[&str] = &[
     "APT::Sandbox::User=root",
     "Acquire::Retries=2",
@@ -28,7 +31,7 @@ const COMMON: &[&str] = &[
     "Acquire::IndexTargets::deb::DEP-11::DefaultEnabled=false",
 ];
 
-/// apt with a set of package lists.
+/// An `apt-get` configuration that selects a set of sources and package lists.
 #[derive(Debug)]
 pub(super) struct Apt {
     options: Vec<OsString>,
@@ -39,7 +42,7 @@ impl Apt {
         process::is_installed("apt-get") && Path::new(HELPER).is_file()
     }
 
-    /// The host's sources and lists, as they are.
+    /// Uses the host's sources and package lists without updating them.
     pub fn system() -> Self {
         let options = COMMON.iter().flat_map(|option| ["-o", option]);
         Self {
@@ -47,7 +50,7 @@ impl Apt {
         }
     }
 
-    /// The host's sources with fresh lists below `directory`, and apt's warnings.
+    /// Fetches the lists of the host's sources into `directory`. Also returns apt's warnings.
     pub fn host_sources(
         directory: &Path,
         progress: ArtifactProgress,
@@ -59,7 +62,7 @@ impl Apt {
         Ok((apt, warnings))
     }
 
-    /// The lists of a suite that were fetched earlier.
+    /// Uses the previously fetched lists of a suite.
     pub fn suite_lists(suite: &str, lists: &Path) -> Self {
         let directory = lists.join("suites").join(suite);
         let none = Path::new("/dev/null");
@@ -70,8 +73,8 @@ impl Apt {
             .with("Dir::Etc::preferencesparts", none)
     }
 
-    /// Fresh lists of a suite from the archives of `origins`, and apt's warnings. Not every suite has
-    /// updates, so a missing source is only a warning.
+    /// Fetches the lists of a suite from the archives in `origins`. Also returns apt's warnings.
+    /// Not every suite has updates, so a missing source is only a warning.
     pub fn suite(
         suite: &str,
         origins: &[AptSource],
@@ -90,8 +93,8 @@ impl Apt {
         Ok((apt, warnings))
     }
 
-    /// The host's sources of Debian and Ubuntu. apt learns whose a source is from its Release file, so
-    /// lists are fetched if the host has none, as in most containers.
+    /// The host's Debian and Ubuntu sources. apt learns a source's origin from its Release file, so
+    /// the lists are fetched if the host has none, as in most containers.
     pub fn origins(
         lists: &Path,
         progress: ArtifactProgress,
@@ -118,7 +121,7 @@ impl Apt {
         Ok(found)
     }
 
-    /// The packages in these lists; with `only`, just those of that suite.
+    /// Parses the package lists. `only` restricts them to one suite.
     pub fn index(&self, only: Option<&str>) -> Result<PackageIndex, ArtifactError> {
         let only = only.map(|suite| SuiteSpec::parse(suite).distributions());
         let mut index = PackageIndex::default();
@@ -173,7 +176,7 @@ impl Apt {
         }
     }
 
-    /// The host's sources with state and lists below `directory`.
+    /// Uses the host's sources, with apt's state and lists below `directory`.
     fn in_directory(directory: &Path) -> Self {
         Self::system()
             .with("Dir::State", &directory.join("state"))
@@ -189,14 +192,14 @@ impl Apt {
         self
     }
 
-    /// One row for each package list that has been fetched.
+    /// The output of `apt-get indextargets`: one row for each fetched package list.
     fn targets(&self, format: &str) -> Result<String, ArtifactError> {
         let words = ["indextargets", "Created-By: Packages", "--format", format];
         let output = run(self.command().args(words))?;
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
 
-    /// Fetches the lists that can be fetched, and returns apt's complaints about the others.
+    /// Runs `apt-get update`, and returns its warnings about lists that it could not fetch.
     fn update(&self) -> Result<String, ArtifactError> {
         let output = run(self.command().arg("update"))?;
         Ok(String::from_utf8_lossy(&output.stderr).into_owned())
@@ -221,8 +224,8 @@ fn failed(action: &str, output: &Output) -> ArtifactError {
     }
 }
 
-/// Creates the directories that apt does not create itself, and waits for the right to fetch lists into
-/// them: apt would give up at once. Dropping the file releases the lock.
+/// Creates the directories that apt does not create itself, and blocks until it can lock them;
+/// apt's own lock would fail at once. Dropping the file releases the lock.
 fn lock(directory: &Path) -> Result<fs::File, ArtifactError> {
     for part in ["state/lists/partial", "cache/archives/partial", "sources"] {
         let path = directory.join(part);
@@ -234,7 +237,16 @@ fn lock(directory: &Path) -> Result<fs::File, ArtifactError> {
     Ok(lock)
 }
 
-/// The bytes that have arrived in a download directory, complete or not.
+/// The `.deb` files in a directory.
+fn packages_in(directory: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+    entries
+        .map(|entry| entry.path())
+        .filter(|path| path.extension().is_some_and(|extension| extension == "deb"))
+        .collect()
+}
+
+/// The total size of the files in a download directory, including partial ones.
 fn bytes_in(directory: &Path) -> u64 {
     let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     let sizes = entries.filter_map(|entry| Some(entry.metadata().ok()?.len()));

@@ -1,4 +1,4 @@
-//! Binary packages: an `ar` archive of two tar files (deb(5)).
+//! Reader of Debian binary packages: an `ar` archive of two tar files (deb(5)).
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, Read};
@@ -89,7 +89,7 @@ pub(super) fn decompress<'a>(name: &str, input: impl Read + 'a) -> io::Result<Bo
         Some("zst") => Box::new(zstd::Decoder::new(input)?),
         Some(_) => {
             return Err(io::Error::other(format!(
-                "{name} has an unsupported compression"
+                "{name} uses an unsupported compression format"
             )));
         }
     })

@@ -9,7 +9,7 @@ use ureq::tls::{RootCerts, TlsConfig};
 
 use crate::error::ArtifactError;
 
-/// How long a server may be silent.
+/// The timeout for connecting and for each read.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// The pauses before the second and later attempts. Debian's snapshot archive throttles bursts.
 const BACKOFF: [Duration; 3] = [
@@ -26,7 +26,7 @@ impl HttpClient {
         use_built_in_resolvers();
         #[allow(
             deprecated,
-            reason = "its successor is a large C library, and downloads are signed"
+            reason = "the replacement needs a large C library, and downloads are signed"
         )]
         let provider = rustls::crypto::ring::default_provider();
         let tls = TlsConfig::builder()
@@ -56,7 +56,7 @@ impl HttpClient {
                 Ok(body) if body.len() as u64 > limit => {
                     return Err(download_error(
                         url,
-                        &format!("it is larger than {limit} bytes"),
+                        &format!("the file is larger than {limit} bytes"),
                     ));
                 }
                 Ok(body) => return Ok(Some(body)),
@@ -64,7 +64,11 @@ impl HttpClient {
                 Err(error) => error,
             };
             match pauses.next().filter(|_| is_transient(&error)) {
-                Some(pause) => std::thread::sleep(*pause),
+                Some(pause) => {
+                    // Neither the URL nor the error is logged, because they may contain credentials.
+                    tracing::debug!(?pause, "retrying download");
+                    std::thread::sleep(*pause);
+                }
                 None => return Err(download_error(url, &error.to_string())),
             }
         }
@@ -89,7 +93,7 @@ impl HttpClient {
     }
 }
 
-/// Keeps the packaged, static chaosrun from loading the host's name service modules, which are built for
+/// Stops a statically linked chaosrun from loading the host's NSS modules, which are built for
 /// another C library.
 #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
 fn use_built_in_resolvers() {

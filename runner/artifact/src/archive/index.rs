@@ -1,4 +1,4 @@
-//! The `PackageRoot` files of an archive (Debian Policy, chapters 5 and 7).
+//! Parser and index for the `Packages` files of a Debian archive (Debian Policy, chapters 5 and 7).
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -45,7 +45,7 @@ impl Stanza {
     }
 }
 
-/// The packages of one or more `PackageRoot` files.
+/// The packages of one or more `Packages` files.
 #[derive(Debug, Default)]
 pub(crate) struct PackageIndex {
     /// The versions of each package, the preferred one first.
@@ -55,7 +55,7 @@ pub(crate) struct PackageIndex {
 }
 
 impl PackageIndex {
-    /// Adds the packages of a `PackageRoot` file of the archive at `root`.
+    /// Adds the packages of a `Packages` file of the archive at `root`.
     pub fn read(&mut self, text: &str, root: &str, is_optional: bool) -> Result<(), ArtifactError> {
         for paragraph in iter_paragraphs_borrowed(text) {
             let paragraph = paragraph.map_err(|error| ArtifactError::Fetch {

@@ -14,15 +14,18 @@ use pgp::composed::CleartextSignedMessage;
 use sha2::{Digest, Sha256};
 
 use super::http::{HttpClient, download_error};
+use super::index::{PackageIndex, Stanza};
 use super::keys::Keyring;
-use super::{PackageIndex, Stanza, SuiteSpec, deb, sources};
-use crate::disk_cache::now;
+use super::suite::SuiteSpec;
+use super::{deb, sources};
+use crate::cache::now;
 use crate::error::ArtifactError;
 use crate::progress::ProgressStep;
 
 /// The URL of a mirror of the main archive. Setting it bypasses the host's apt.
 const MIRROR: &str = "CHAOSRUN_DEBIAN_MIRROR";
-/// The URL of a mirror of the security archive; by default the main one with `-security` appended.
+/// The URL of a mirror of the security archive. Defaults to the main mirror's with `-security`
+/// appended.
 const SECURITY_MIRROR: &str = "CHAOSRUN_DEBIAN_SECURITY_MIRROR";
 /// A file of OpenPGP keys to trust instead of Debian's.
 const KEYRING: &str = "CHAOSRUN_DEBIAN_KEYRING";
@@ -30,14 +33,15 @@ const KEYRING: &str = "CHAOSRUN_DEBIAN_KEYRING";
 const KEYRING_PACKAGE: &str = "debian-archive-keyring";
 const COMPONENTS: &[&str] = &["main", "contrib", "non-free"];
 const RELEASE_MAX: u64 = 16 << 20;
-/// The most bytes of a package or of a decompressed list.
+/// The size limit of a package or a decompressed list, in bytes.
 pub(super) const FILE_MAX: u64 = 2 << 30;
 
 pub(super) struct HttpMirror {
     http: HttpClient,
     main: String,
     security: String,
-    /// The present in seconds of Unix time, or `None` for an archive of the past, which has expired.
+    /// The current Unix time in seconds. `None` for a dated snapshot, whose `Valid-Until` has
+    /// passed.
     now: Option<i64>,
     /// The directory for package lists.
     lists: PathBuf,
@@ -53,7 +57,8 @@ impl HttpMirror {
         variable(MIRROR).is_some()
     }
 
-    /// Reads the index of a suite. If the archive has no such suite, it is empty and the text says so.
+    /// Reads the index of a suite. If the archive lacks the suite, the index is empty; the returned
+    /// string is the message for that case.
     pub fn open(
         suite: SuiteSpec<'_>,
         lists: &Path,
@@ -118,7 +123,9 @@ impl HttpMirror {
         if let Some(path) = variable(KEYRING).map(PathBuf::from) {
             keys.read(&fs::read(&path).map_err(ArtifactError::io("read", &path))?);
             if keys.is_empty() {
-                let why = std::io::Error::other(format!("{KEYRING} names no OpenPGP public key"));
+                let why = std::io::Error::other(format!(
+                    "the file in {KEYRING} has no OpenPGP public key"
+                ));
                 return Err(ArtifactError::io("read", &path)(why));
             }
             return Ok(Some(keys));
@@ -163,14 +170,16 @@ impl HttpMirror {
             return Ok(());
         };
         let (message, _) = CleartextSignedMessage::from_string(&String::from_utf8_lossy(&bytes))
-            .map_err(|_| download_error(&url, "it is not a signed Release file"))?;
+            .map_err(|_| download_error(&url, "not a signed Release file"))?;
         if keys.is_some_and(|keys| !keys.has_signed(&message)) {
-            let why = format!("no trusted key has signed it; {KEYRING} names other keys to trust");
+            let why = format!(
+                "the file is not signed by a trusted key; set {KEYRING} to trust other keys"
+            );
             return Err(download_error(&url, &why));
         }
         let text = message.signed_text().replace("\r\n", "\n");
         let release = iter_paragraphs_borrowed(&text).next().and_then(Result::ok);
-        let release = release.ok_or_else(|| download_error(&url, "it is not a Release file"))?;
+        let release = release.ok_or_else(|| download_error(&url, "not a Release file"))?;
         (self.check(&release, distribution)).map_err(|why| download_error(&url, &why))?;
         for component in components {
             if let Some(list) = self.list(&release, distribution, component)? {
@@ -180,12 +189,14 @@ impl HttpMirror {
         Ok(())
     }
 
-    /// Refuses a validly signed Release file that is another suite's, or too old.
+    /// Rejects a validly signed Release file that belongs to another suite or has expired.
     fn check(&self, release: &BorrowedParagraph<'_>, distribution: &str) -> Result<(), String> {
         let names = ["Codename", "Suite"].map(|field| release.get_single(field));
         if !names.contains(&Some(distribution)) {
             let name = names.into_iter().flatten().next().unwrap_or_default();
-            return Err(format!("it describes {name:?} instead of {distribution:?}"));
+            return Err(format!(
+                "the Release file describes {name:?} instead of {distribution:?}"
+            ));
         }
         let (Some(now), Some(until)) = (self.now, release.get_single("Valid-Until")) else {
             return Ok(());
@@ -194,9 +205,10 @@ impl HttpMirror {
         match time.map(|(time, _zone)| time.and_utc().timestamp()) {
             Ok(time) if time >= now => Ok(()),
             Ok(_) => Err(format!(
-                "it expired on {until}: the mirror is out of date, or this host's clock is wrong"
+                "the Release file expired on {until}: the mirror is out of date, or this \
+                 host's clock is wrong"
             )),
-            Err(_) => Err(format!("its Valid-Until is not a date: {until:?}")),
+            Err(_) => Err(format!("Valid-Until is not a date: {until:?}")),
         }
     }
 
@@ -242,14 +254,14 @@ impl HttpMirror {
         Ok(Some(String::from_utf8_lossy(&text).into_owned()))
     }
 
-    /// A package's file.
+    /// Downloads a package and verifies its hash.
     fn package(&self, stanza: &Stanza, progress: &dyn Fn(u64)) -> Result<Vec<u8>, ArtifactError> {
         let url = &stanza.location;
         let bytes = self.get(url, stanza.size, &stanza.sha256, progress)?;
         bytes.ok_or_else(|| absent(url))
     }
 
-    /// A file with this hash, or `None` if the server does not have it.
+    /// Downloads a file and verifies its SHA-256. Returns `None` if the server does not have it.
     fn get(
         &self,
         url: &str,
@@ -260,7 +272,8 @@ impl HttpMirror {
         match self.http.get(url, size.min(FILE_MAX), progress)? {
             Some(bytes) if sha256(&bytes) != hash => Err(download_error(
                 url,
-                "its SHA-256 is not the signed one: the mirror is being updated, or the file was altered",
+                "the SHA-256 differs from the signed one: the mirror is being updated, or \
+                 the file was altered",
             )),
             found => Ok(found),
         }
@@ -268,7 +281,7 @@ impl HttpMirror {
 }
 
 fn absent(url: &str) -> ArtifactError {
-    download_error(url, "the archive lists it, but does not have it")
+    download_error(url, "the archive lists this file but does not have it")
 }
 
 fn sha256(bytes: &[u8]) -> String {

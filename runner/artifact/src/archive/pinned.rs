@@ -1,4 +1,5 @@
-//! Exact package versions, as recordings name them, fetched again long after Debian has replaced them.
+//! Downloads of the exact package versions that a recording names, even after Debian has replaced
+//! them.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,14 +9,17 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use super::http::{HttpClient, download_error};
+use super::index::Stanza;
 use super::mirror::FILE_MAX;
-use super::{Stanza, deb, sources};
+use super::{deb, sources};
+use crate::cache::ProducedArtifact;
 use crate::error::ArtifactError;
-use crate::{ArtifactStore, BuildContext, ProducedArtifact};
+use crate::source::BuildContext;
+use crate::store::ArtifactStore;
 use chaosrun_language::plan::kernel::suite_problem;
 use chaosrun_language::plan::name_problem;
 
-/// The prefix of their names in the cache, and how many bytes they may take there.
+/// The name prefix of these entries in the cache, and their total size limit in bytes.
 const CACHED: (&str, u64) = ("pinned-", 8 << 30);
 
 /// A set of Debian packages by name and version.
@@ -27,7 +31,7 @@ pub struct PinnedPackages {
     pub versions: BTreeMap<String, String>,
 }
 
-/// The answer of the snapshot archive to `/mr/binary/NAME/VERSION/binfiles`.
+/// The snapshot archive's response to `/mr/binary/NAME/VERSION/binfiles`.
 #[derive(Deserialize)]
 struct BinaryFiles {
     result: Vec<BinaryFile>,
@@ -58,10 +62,10 @@ impl PinnedPackages {
         }
     }
 
-    /// A directory with the files of the packages, exactly as Debian ships them.
+    /// Fetches the packages and returns a directory with their files, exactly as Debian ships them.
     ///
-    /// Versions that the suite no longer has come from the snapshot archive without a signature, so the
-    /// caller must check what it reads against a hash of its own.
+    /// Versions that the suite no longer has come from the snapshot archive without a signature, so
+    /// the caller must verify what it reads against its own hash.
     pub fn unpack(&self, store: &ArtifactStore) -> Result<PathBuf, ArtifactError> {
         let entries = self.versions.iter();
         let entries: Vec<String> = entries.map(|(a, b)| format!("{a}={b}")).collect();
@@ -75,12 +79,12 @@ impl PinnedPackages {
         let listing = format!("pinned packages 1\n{}\n", entries.join("\n"));
         let recipe = blake3::hash(listing.as_bytes()).to_hex();
         let name = format!("{}{recipe:.16}", CACHED.0);
-        let object = store.obtain(&name, &recipe, &|workshop| {
-            let root = workshop.scratch.join("root");
-            for package in self.download(workshop)? {
+        let object = store.obtain(&name, &recipe, &|context| {
+            let root = context.scratch.join("root");
+            for package in self.download(context)? {
                 deb::unpack(&package, &root)?;
             }
-            let file = workshop.scratch.join("listing");
+            let file = context.scratch.join("listing");
             fs::write(&file, &listing).map_err(ArtifactError::io("write", &file))?;
             Ok(ProducedArtifact {
                 file,
@@ -92,11 +96,11 @@ impl PinnedPackages {
         Ok(store.tree_of_object(&object))
     }
 
-    fn download(&self, workshop: &BuildContext<'_>) -> Result<Vec<PathBuf>, ArtifactError> {
-        let into = workshop.scratch.join("packages");
+    fn download(&self, context: &BuildContext<'_>) -> Result<Vec<PathBuf>, ArtifactError> {
+        let into = context.scratch.join("packages");
         fs::create_dir_all(&into).map_err(ArtifactError::io("create", &into))?;
-        // By then the whole suite may have left the mirrors.
-        let catalog = workshop.store.archives.catalog(self.suite.as_deref()).ok();
+        // The whole suite may have been removed from the mirrors since the recording was made.
+        let catalog = context.store.archives.catalog(self.suite.as_deref()).ok();
         let (mut current, mut replaced): (Vec<Stanza>, _) = (Vec::new(), Vec::new());
         for (name, version) in &self.versions {
             let mut known = catalog
@@ -108,13 +112,13 @@ impl PinnedPackages {
             }
         }
         let mut files = match &catalog {
-            Some(catalog) => catalog.download(&current, &into, workshop.progress)?,
+            Some(catalog) => catalog.download(&current, &into, context.progress)?,
             None => Vec::new(),
         };
         let http = HttpClient::new();
         for (name, version) in replaced {
             let what = format!("fetching {name} {version} from Debian's snapshot archive");
-            let _step = workshop.progress.spinner(&what);
+            let _step = context.progress.spinner(&what);
             files.push(from_snapshots(&http, name, version, &into)?);
         }
         files.sort();

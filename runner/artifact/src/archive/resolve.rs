@@ -4,7 +4,8 @@
 
 use std::collections::BTreeMap;
 
-use super::{PackageCatalog, PackageIndex, PackageRelation, Stanza, relations};
+use super::catalog::PackageCatalog;
+use super::index::{PackageIndex, PackageRelation, Stanza, relations};
 use crate::error::ArtifactError;
 
 /// Package priorities, from the most to the least important.

@@ -1,18 +1,20 @@
-//! apt sources for a suite, made from the host's own: their addresses, components and keys, with the suite
-//! replaced. A suite with a day comes from the snapshot archive instead.
+//! Generator of apt sources for a suite. It reuses the URLs, components and keys of the host's
+//! sources and replaces the suite. A dated suite (`bookworm@2026-12-23`) uses the snapshot archive
+//! instead.
 
 use std::fs;
 use std::path::PathBuf;
 
-use super::SuiteSpec;
+use super::suite::SuiteSpec;
 
-/// Replaces the snapshot archive. Below it are `debian/20261223T000000Z/` and so on.
+/// Overrides the URL of the snapshot archive, which must serve paths such as
+/// `debian/20261223T000000Z/`.
 const SNAPSHOTS: &str = "CHAOSRUN_SNAPSHOTS";
 
 /// Plain HTTP, because everything is signed or hashed and containers often lack certificates.
 const DEBIAN_SNAPSHOTS: &str = "http://snapshot.debian.org/archive";
 
-/// A source of the host that is an archive of Debian or of Ubuntu.
+/// One of the host's apt sources that is a Debian or Ubuntu archive.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct AptSource {
     pub is_debian: bool,
@@ -46,7 +48,7 @@ fn snapshots(default: &str) -> String {
     base.trim_end_matches('/').to_owned()
 }
 
-/// The URL of an archive, such as `debian-security`, as it was when a day began.
+/// The snapshot URL of an archive, such as `debian-security`, at 00:00 UTC on `day`.
 pub(super) fn snapshot(archive: &str, day: &str) -> String {
     let base = snapshots(match archive {
         "ubuntu" => "https://snapshot.ubuntu.com",
@@ -55,7 +57,7 @@ pub(super) fn snapshot(archive: &str, day: &str) -> String {
     format!("{base}/{archive}/{}T000000Z", day.replace('-', ""))
 }
 
-/// The URL of Debian's snapshot service, which has its API beside `archive`.
+/// The root URL of Debian's snapshot service, which serves its API next to `archive`.
 pub(super) fn snapshot_service() -> String {
     let base = snapshots(DEBIAN_SNAPSHOTS);
     base.strip_suffix("/archive").unwrap_or(&base).to_owned()
@@ -80,8 +82,8 @@ pub(super) fn of_suite(suite: SuiteSpec<'_>, origins: &[AptSource]) -> String {
     origins.iter().map(source).collect()
 }
 
-/// The lines about keys of the source with this address, as a file of sources has them: in the format
-/// of deb822, or in one line.
+/// The `Signed-By` and `Trusted` fields of the source with this URI, in deb822 format. `text` is a
+/// sources file in deb822 or one-line format.
 fn key_options(text: &str, uri: &str) -> String {
     let is_it = |word: &str| word.trim_end_matches('/') == uri;
     for stanza in text.split("\n\n") {
@@ -112,7 +114,7 @@ fn key_options(text: &str, uri: &str) -> String {
     options.split_whitespace().filter_map(option).collect()
 }
 
-/// The fields of a stanza, each with the lines that continue it; comments are left out.
+/// The fields of a stanza with their continuation lines, without comments.
 fn fields(stanza: &str) -> Vec<String> {
     let mut fields: Vec<String> = Vec::new();
     for line in stanza.lines().filter(|line| !line.starts_with('#')) {
@@ -156,8 +158,8 @@ mod tests {
 
     #[test]
     fn only_a_release_suite_includes_its_updates() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("a.list");
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("a.list");
         fs::write(&file, "deb [signed-by=/k.gpg] http://a/debian x main\n").unwrap();
         let origins = [AptSource {
             is_debian: true,

@@ -1,7 +1,7 @@
-//! Detects damage to the cache's trees.
+//! Integrity checks for the cache's directory trees.
 //!
-//! A tree is named after its object, which says nothing about its content. So its own hash is stored beside
-//! it, and compared once in each process that uses the tree.
+//! A tree is named after its object, so the name does not verify its content. The tree's own hash
+//! is stored next to it, and checked once in each process that uses the tree.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -13,7 +13,7 @@ use super::ArtifactCache;
 use crate::error::ArtifactError;
 use crate::tree::{TreeHashDetail, hash_tree};
 
-/// The hashes of the trees that were found intact, by their paths.
+/// The hashes of the trees that this process has verified, by path.
 #[derive(Debug, Clone, Default)]
 pub(super) struct VerifiedTrees(Arc<Mutex<BTreeMap<PathBuf, String>>>);
 
@@ -24,7 +24,8 @@ impl VerifiedTrees {
 }
 
 impl ArtifactCache {
-    /// The hash of a tree of the cache; none if it is missing or has changed since it was inserted.
+    /// The hash of a cached tree, or `None` if the tree is missing or has changed since it was
+    /// inserted.
     pub(crate) fn intact_tree(&self, tree: &Path) -> Option<String> {
         if let Some(hash) = self.verified.lock().get(tree).filter(|_| tree.is_dir()) {
             return Some(hash.clone());
@@ -60,7 +61,7 @@ impl ArtifactCache {
     }
 }
 
-/// Removes a tree and its hash, as far as that is possible.
+/// Removes a tree and its hash, ignoring errors.
 pub(super) fn remove(tree: &Path) {
     let _ = fs::remove_dir_all(tree);
     let _ = fs::remove_file(hash_path(tree));

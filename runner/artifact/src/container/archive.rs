@@ -1,4 +1,4 @@
-//! Members of a tar archive by their names.
+//! Random access to the members of a tar archive by name.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -6,41 +6,41 @@ use std::io::{BufReader, Read, Seek, SeekFrom, Take};
 
 use serde::de::DeserializeOwned;
 
-/// The most bytes of a text that is read as a whole.
+/// The size limit of a member that is read into memory, in bytes.
 const TEXT_BYTES_MAX: u64 = 16 << 20;
 
-/// How often a link may lead to another one.
+/// The longest chain of links that is followed.
 const LINK_DEPTH_MAX: usize = 8;
 
-/// Where a member is.
+/// A member's position in the archive, or its link target.
 enum TarMember {
     Content { offset: u64, length: u64 },
     Link(String),
 }
 
-/// An archive whose members are read in any order.
+/// An open tar archive with an index of its members.
 pub(super) struct TarIndex {
     file: File,
     members: BTreeMap<String, TarMember>,
 }
 
 impl TarIndex {
-    /// Finds the members; their contents are not read.
+    /// Indexes the members without reading their contents.
     pub(super) fn new(file: File) -> Result<Self, String> {
         let mut members = BTreeMap::new();
         let mut archive = tar::Archive::new(&file);
         let entries = archive.entries_with_seek().map_err(|e| e.to_string())?;
         for entry in entries {
-            let entry = entry.map_err(|e| format!("it is no tar archive: {e}"))?;
+            let entry = entry.map_err(|e| format!("the file is not a tar archive: {e}"))?;
             let name = String::from_utf8_lossy(&entry.path_bytes()).into_owned();
             let kind = entry.header().entry_type();
             let member = if kind.is_symlink() || kind.is_hard_link() {
                 let target = entry.link_name_bytes().unwrap_or_default();
                 let target = String::from_utf8_lossy(&target).into_owned();
-                // Older versions of Docker link equal layers, relative to where the link is.
-                let folder = name.rsplit_once('/').map_or("", |(folder, _)| folder);
+                // Older versions of Docker deduplicate layers with relative symbolic links.
+                let dir = name.rsplit_once('/').map_or("", |(dir, _)| dir);
                 TarMember::Link(match kind.is_symlink() {
-                    true => normalize(&format!("{folder}/{target}")),
+                    true => normalize(&format!("{dir}/{target}")),
                     false => normalize(&target),
                 })
             } else {
@@ -73,25 +73,26 @@ impl TarIndex {
                 None => break,
             }
         }
-        Err(format!("it names `{name}`, which is not in it"))
+        Err(format!("the archive refers to `{name}`, which is missing"))
     }
 
-    /// The content of a short member.
+    /// Reads a small member into memory.
     pub(super) fn text(&self, name: &str) -> Result<Vec<u8>, String> {
         let mut text = Vec::new();
         let member = self.member(name)?;
         let read = member.take(TEXT_BYTES_MAX).read_to_end(&mut text);
-        read.map_err(|e| format!("`{name}` in it: {e}"))?;
+        read.map_err(|e| format!("cannot read `{name}` in the archive: {e}"))?;
         Ok(text)
     }
 
-    /// What a short member says.
+    /// Parses a small member as JSON.
     pub(super) fn json<T: DeserializeOwned>(&self, name: &str) -> Result<T, String> {
-        serde_json::from_slice(&self.text(name)?).map_err(|e| format!("`{name}` in it: {e}"))
+        serde_json::from_slice(&self.text(name)?)
+            .map_err(|e| format!("cannot parse `{name}` in the archive: {e}"))
     }
 }
 
-/// A path without what makes no difference.
+/// Removes empty and `.` components from a path, and resolves `..`.
 fn normalize(path: &str) -> String {
     let mut parts: Vec<&str> = Vec::new();
     for part in path.split('/') {

@@ -1,4 +1,4 @@
-//! Layers of an image, of which each changes what is below.
+//! Application of a container image's layers to a file system, including whiteouts.
 
 use std::io::Read;
 
@@ -6,14 +6,14 @@ use tar::EntryType;
 
 use crate::initrd::{FsNode, Initrd, SIZE_LIMIT};
 
-/// What stands in front of the name of something that is gone.
+/// The prefix of a whiteout, which deletes the file of that name from the lower layers.
 const WHITEOUT_PREFIX: &[u8] = b".wh.";
-/// The name that takes away all that the directory had in lower layers.
+/// The name of an opaque whiteout, which hides a directory's entries in the lower layers.
 const OPAQUE_WHITEOUT: &[u8] = b".wh..wh..opq";
-/// How many symbolic links may be on the way to a file.
+/// The most symbolic links that are followed to resolve one path.
 const LINK_DEPTH_MAX: usize = 40;
 
-/// Changes a file system by a layer, which is a tar archive.
+/// Applies a layer, which is a tar archive, to `root`.
 pub(super) fn apply(root: &mut Initrd, layer: impl Read) -> Result<(), String> {
     let mark = root.mark();
     let mut archive = tar::Archive::new(layer);
@@ -56,10 +56,10 @@ pub(super) fn apply(root: &mut Initrd, layer: impl Read) -> Result<(), String> {
 }
 
 fn damaged(error: std::io::Error) -> String {
-    format!("one of its layers is damaged: {error}")
+    format!("a layer is damaged: {error}")
 }
 
-/// What an entry is; none if a file system has no such thing.
+/// Converts a tar entry to a file system node, or `None` for unsupported entry types.
 fn node(entry: &mut tar::Entry<'_, impl Read>) -> Result<Option<FsNode>, String> {
     let header = entry.header().clone();
     let numbers = || {
@@ -90,10 +90,10 @@ fn node(entry: &mut tar::Entry<'_, impl Read>) -> Result<Option<FsNode>, String>
     }))
 }
 
-/// Another name for a file. A symbolic link, which can have one, too, is copied.
+/// Adds a hard link. If the target is a symbolic link, it is copied instead.
 fn link(root: &mut Initrd, path: &[u8], target: &[u8]) -> Result<(), String> {
     let Some((directory, name)) = resolve_parent(root, target)? else {
-        return Err("one of its files is linked to the root".to_owned());
+        return Err("a layer has a hard link to the root directory".to_owned());
     };
     let target = joined(&directory, &name);
     let linked = match root.get(&target).map(|inode| inode.node.clone()) {
@@ -103,11 +103,11 @@ fn link(root: &mut Initrd, path: &[u8], target: &[u8]) -> Result<(), String> {
     linked.map_err(|e| e.to_string())
 }
 
-/// The path of a directory, and a name in there.
+/// A directory's path, and the name of an entry in it.
 type ParentAndName = (Vec<u8>, Vec<u8>);
 
-/// The directory of a path, with the symbolic links on the way to it followed, and the name in there. None
-/// for the root itself.
+/// Splits a path into its parent, with symbolic links resolved, and its last component. Returns
+/// `None` for the root.
 fn resolve_parent(root: &Initrd, path: &[u8]) -> Result<Option<ParentAndName>, String> {
     let mut parts: Vec<Vec<u8>> = components(path);
     parts.reverse();

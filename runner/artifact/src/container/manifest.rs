@@ -1,20 +1,20 @@
-//! Which of an archive's members make up the image.
+//! Parser for Docker and OCI manifests, which name an image's configuration and layers.
 
 use serde::Deserialize;
 
 use super::archive::TarIndex;
 
-/// What Docker writes about each image.
+/// The manifest that `docker save` writes.
 const DOCKER_MANIFEST: &str = "manifest.json";
-/// What the image layout begins with.
+/// The entry point of an OCI image layout.
 const OCI_INDEX: &str = "index.json";
-/// How deep lists of images may lie in each other.
+/// The deepest nesting of OCI image indexes that is followed.
 const INDEX_DEPTH_MAX: usize = 4;
 
-/// The members of an image.
+/// The archive members that make up an image.
 #[derive(Deserialize)]
 pub(super) struct ImageMembers {
-    /// The one that says what is started how.
+    /// The image configuration, with the entry point and environment.
     #[serde(rename = "Config")]
     pub(super) config: String,
     /// The layers, the lowest first.
@@ -35,7 +35,7 @@ struct OciPlatform {
     os: String,
 }
 
-/// A list of images, or one image.
+/// An OCI image index (`manifests`) or image manifest (`config` and `layers`).
 #[derive(Deserialize)]
 struct OciManifest {
     #[serde(default)]
@@ -45,7 +45,7 @@ struct OciManifest {
     layers: Vec<OciDescriptor>,
 }
 
-/// Finds the one image of an archive.
+/// Finds the only image in an archive.
 pub(super) fn image(archive: &TarIndex) -> Result<ImageMembers, String> {
     if archive.has(DOCKER_MANIFEST) {
         let images: Vec<ImageMembers> = archive.json(DOCKER_MANIFEST)?;
@@ -53,7 +53,7 @@ pub(super) fn image(archive: &TarIndex) -> Result<ImageMembers, String> {
     }
     if !archive.has(OCI_INDEX) {
         return Err(format!(
-            "it has neither `{DOCKER_MANIFEST}` nor `{OCI_INDEX}`"
+            "the archive has neither `{DOCKER_MANIFEST}` nor `{OCI_INDEX}`"
         ));
     }
     let mut name = OCI_INDEX.to_owned();
@@ -65,7 +65,7 @@ pub(super) fn image(archive: &TarIndex) -> Result<ImageMembers, String> {
                 layers: manifest.layers.iter().map(blob_path).collect(),
             });
         }
-        // Beside images there can be notes on how they were built, which are for no platform.
+        // Skip other platforms, and build attestations, whose platform is `unknown`.
         let fits = |descriptor: &OciDescriptor| match &descriptor.platform {
             Some(platform) => platform.architecture == "amd64" && platform.os == "linux",
             None => true,
@@ -73,18 +73,21 @@ pub(super) fn image(archive: &TarIndex) -> Result<ImageMembers, String> {
         let images: Vec<OciDescriptor> = manifest.manifests.into_iter().filter(fits).collect();
         name = blob_path(&exactly_one(images)?);
     }
-    Err("its lists of images lie too deep in each other".to_owned())
+    Err("the image indexes are nested too deeply".to_owned())
 }
 
 fn exactly_one<T>(mut images: Vec<T>) -> Result<T, String> {
     match (images.pop(), images.len()) {
         (Some(image), 0) => Ok(image),
-        (None, _) => Err("it has no image for x86-64 Linux".to_owned()),
-        (Some(_), others) => Err(format!("it has {} images; save one alone", others + 1)),
+        (None, _) => Err("the archive has no image for x86-64 Linux".to_owned()),
+        (Some(_), others) => Err(format!(
+            "the archive has {} images; save only one",
+            others + 1
+        )),
     }
 }
 
-/// Where the layout has something.
+/// The path of a blob in an OCI image layout.
 fn blob_path(descriptor: &OciDescriptor) -> String {
     format!("blobs/{}", descriptor.digest.replacen(':', "/", 1))
 }

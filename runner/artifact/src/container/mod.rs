@@ -1,9 +1,9 @@
-//! Images of containers, as `docker save`, `podman save` and `skopeo copy` write them into one file: a tar
-//! archive with layers, and a description of what is started how.
+//! Reader of container images in the tar files that `docker save`, `podman save` and `skopeo copy`
+//! write.
 //!
-//! Two forms are read: Docker's, which has a `manifest.json`, and the image layout of the Open Container
-//! Initiative, which has an `index.json` (image specification 1.1, "Image Layout"). Layers lie one over the
-//! other, and names that begin with `.wh.` take away what is below ("Image Layer Filesystem Changeset").
+//! Two formats are supported: Docker's, which has a `manifest.json`, and the OCI image layout,
+//! which has an `index.json` (image specification 1.1, "Image Layout"). Layers are applied in
+//! order, and `.wh.` whiteouts delete files of lower layers ("Image Layer Filesystem Changeset").
 
 mod archive;
 mod layers;
@@ -17,19 +17,19 @@ use std::fs::File;
 use std::io::{self, BufReader, Read, Seek};
 use std::path::Path;
 
-use super::error::ArtifactError;
-use super::initrd::{Initrd, SIZE_LIMIT};
+use crate::error::ArtifactError;
+use crate::initrd::{Initrd, SIZE_LIMIT};
 use archive::TarIndex;
 pub(super) use settings::ContainerSettings;
 
-/// Where a file system keeps the settings of the image that it was made of.
+/// The path at which a flattened image stores its [`ContainerSettings`].
 pub(super) const SETTINGS: &str = ".chaosrun/image.json";
 
-/// Reads an image into one file system, with its settings at [`SETTINGS`]. What is compressed as a whole is
-/// unpacked into the directory `scratch` first.
+/// Flattens an image into one file system, with its settings at [`SETTINGS`]. A compressed archive
+/// is first decompressed into the directory `scratch`.
 ///
 /// # Errors
-/// The file can't be read, is no such image, is for another processor, or has too much in it.
+/// The file cannot be read, is not a container image, is for another architecture, or is too large.
 pub(super) fn read(path: &Path, scratch: &Path) -> Result<Initrd, ArtifactError> {
     let wrong = |why| ArtifactError::Container {
         what: format!("`{}`", path.display()),
@@ -51,7 +51,7 @@ pub(super) fn read(path: &Path, scratch: &Path) -> Result<Initrd, ArtifactError>
     Ok(root)
 }
 
-/// The archive itself, if it is compressed in a file of its own.
+/// Opens the archive, decompressing it into a temporary file if necessary.
 fn open_uncompressed(path: &Path, scratch: &Path) -> io::Result<File> {
     let mut file = File::open(path)?;
     if StreamCompression::detect(&mut BufReader::new(&file))? == StreamCompression::None {
@@ -65,7 +65,7 @@ fn open_uncompressed(path: &Path, scratch: &Path) -> io::Result<File> {
     Ok(unpacked)
 }
 
-/// How something is compressed, by what it begins with.
+/// A stream's compression format, detected from its magic number.
 #[derive(PartialEq, Eq)]
 enum StreamCompression {
     None,
@@ -83,12 +83,12 @@ impl StreamCompression {
     }
 }
 
-/// What is in a stream, of which no more is read than an image can have in all.
+/// Decompresses a stream. The output is capped at twice the initrd size limit.
 fn decompressed<'a>(mut stream: impl io::BufRead + 'a) -> io::Result<Box<dyn Read + 'a>> {
     let most = 2 * SIZE_LIMIT;
     Ok(match StreamCompression::detect(&mut stream)? {
         StreamCompression::None => Box::new(stream.take(most)),
-        // A stream may consist of several, one behind the other.
+        // A gzip stream may consist of several concatenated members.
         StreamCompression::Gzip => {
             Box::new(flate2::bufread::MultiGzDecoder::new(stream).take(most))
         }

@@ -1,25 +1,26 @@
-//! What an image says about how it is started.
+//! The start-up settings in a container image's configuration.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// How a container is started, unless somebody says otherwise.
+/// An image's defaults for starting its program. The scenario can override them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ContainerSettings {
-    /// The program, and its arguments that always are there.
+    /// `Entrypoint`: the program and its fixed arguments.
     pub(crate) entrypoint: Vec<String>,
-    /// Further arguments; or the program, if there is no entry point.
+    /// `Cmd`: the default arguments, or the program if there is no entry point.
     pub(crate) command: Vec<String>,
     /// The environment.
     pub(crate) env: BTreeMap<String, String>,
-    /// Who runs it: a name or a number, perhaps with a group behind a colon; empty for root.
+    /// A user name or ID, optionally followed by `:GROUP`. Empty for root.
     pub(crate) user: String,
-    /// The directory that it starts in; empty for `/`.
+    /// The working directory. Empty for `/`.
     pub(crate) directory: String,
 }
 
-/// The configuration of an image, as far as it matters here (image specification, "Image Configuration").
+/// The fields of an image configuration that chaosrun uses (image specification, "Image
+/// Configuration").
 #[derive(Deserialize)]
 struct OciConfig {
     architecture: String,
@@ -41,11 +42,11 @@ struct OciExecConfig {
 impl ContainerSettings {
     /// Reads the configuration of an image.
     pub(super) fn parse(text: &[u8]) -> Result<Self, String> {
-        let read: OciConfig =
-            serde_json::from_slice(text).map_err(|e| format!("its configuration: {e}"))?;
+        let read: OciConfig = serde_json::from_slice(text)
+            .map_err(|e| format!("invalid image configuration: {e}"))?;
         if (read.os.as_str(), read.architecture.as_str()) != ("linux", "amd64") {
             return Err(format!(
-                "it is for {} on {}, and nodes have Linux on amd64",
+                "the image is for {} on {}, but nodes run Linux on amd64",
                 read.os, read.architecture
             ));
         }

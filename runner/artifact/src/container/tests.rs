@@ -7,7 +7,7 @@ use tar::{Builder, EntryType, Header};
 use super::*;
 use crate::initrd::FsNode;
 
-/// What a layer does.
+/// An entry of a test layer.
 enum LayerEntry<'a> {
     File(&'a str, &'a str),
     Directory(&'a str),
@@ -92,10 +92,10 @@ fn docker(layers: &[Vec<u8>]) -> Vec<u8> {
 }
 
 fn read_bytes(bytes: &[u8]) -> Result<Initrd, ArtifactError> {
-    let folder = tempfile::tempdir().unwrap();
-    let path: PathBuf = folder.path().join("app.tar");
+    let dir = tempfile::tempdir().unwrap();
+    let path: PathBuf = dir.path().join("app.tar");
     std::fs::write(&path, bytes).unwrap();
-    read(&path, folder.path())
+    read(&path, dir.path())
 }
 
 fn error_message(bytes: &[u8]) -> String {
@@ -121,14 +121,14 @@ fn layers_add_replace_and_remove() {
         Put("thing", "a file"),
     ]);
     let above = layer(&[
-        // Through a link of the layer below.
+        // Written through a symbolic link of the lower layer.
         Put("bin/tool", "2"),
         Link("bin/again", "bin/tool"),
         Put("etc/.wh.old", ""),
         Put("cache/new", "new"),
         Put("cache/.wh..wh..opq", ""),
     ]);
-    // A file doesn't become a directory by itself: that is written as one.
+    // Replacing a file with a directory needs an explicit directory entry.
     let inside = Put("thing/inside", "now a directory");
     let why = error_message(&docker(&[below.clone(), layer(&[inside])]));
     assert!(why.contains("`thing`"), "{why}");
@@ -191,14 +191,14 @@ fn the_layout_of_the_open_container_initiative_is_read() {
     ];
     assert_eq!(paths(&read_bytes(&archive(&members)).unwrap()), ["a"]);
     let without = archive(&members[..5]);
-    assert!(error_message(&without).contains("`blobs/sha256/layer`, which is not in it"));
+    assert!(error_message(&without).contains("`blobs/sha256/layer`, which is missing"));
 }
 
 #[test]
 fn invalid_images_are_refused_with_the_reason() {
     assert!(error_message(b"").contains("neither `manifest.json` nor `index.json`"));
-    assert!(error_message(&[7; 2000]).contains("no tar archive"));
-    assert!(error_message(&gzip(b"x")).contains("can't be used"));
+    assert!(error_message(&[7; 2000]).contains("not a tar archive"));
+    assert!(error_message(&gzip(b"x")).contains("cannot be used"));
     let two = json!([{"Config": "a", "Layers": []}, {"Config": "b", "Layers": []}]);
     let two = archive(&[("manifest.json", two.to_string().into_bytes())]);
     assert!(

@@ -1,10 +1,10 @@
-//! Which packages have the kernel that is meant.
+//! Selection of the packages that contain a requested kernel.
 //!
-//! Until Debian 13 one package has the kernel and its modules. Since then the package of the kernel is
-//! empty and depends on others: `linux-binary-V` has the kernel, `linux-modules-V` the modules and
-//! `linux-base-V` the list of those that are built in. Ubuntu has the kernel in `linux-image-V` and all
-//! else in `linux-modules-V`. So the packages are found by following dependencies whose names tell that
-//! they are parts of a kernel, whichever there are.
+//! Up to Debian 13, one package has the kernel and its modules. In later releases the image package
+//! is empty and depends on others: `linux-binary-V` has the kernel, `linux-modules-V` the modules
+//! and `linux-base-V` the list of built-in modules. Ubuntu has the kernel in `linux-image-V` and
+//! everything else in `linux-modules-V`. To handle all of these, the selection follows every
+//! dependency whose name marks it as part of a kernel.
 
 use std::collections::BTreeMap;
 
@@ -12,10 +12,11 @@ use crate::archive::{self, PackageIndex, PackageRelation, Stanza, is_newer};
 use crate::error::ArtifactError;
 use chaosrun_language::plan::kernel::DebianKernel;
 
-/// The packages that depend on the current kernel: Debian's for virtual machines, then Ubuntu's.
+/// The metapackages that depend on the current kernel for virtual machines: Debian's, then
+/// Ubuntu's.
 pub(super) const METAPACKAGES: &[&str] = &["linux-image-cloud-amd64", "linux-image-virtual"];
 
-/// How the names of a kernel's packages begin.
+/// The name prefixes of a kernel's packages.
 const KERNEL_PACKAGE_PREFIXES: &[&str] = &[
     "linux-image-",
     "linux-binary-",
@@ -23,23 +24,24 @@ const KERNEL_PACKAGE_PREFIXES: &[&str] = &[
     "linux-base-",
 ];
 
-/// What the name of a package whose kernel is not signed for secure boot has, in Ubuntu before the
-/// version and in Debian at the end.
+/// The marker of kernels without a Secure Boot signature: before the version in Ubuntu, at the end
+/// in Debian.
 const UNSIGNED: (&str, &str) = ("unsigned-", "-unsigned");
 
-/// A kernel has fewer packages than this.
+/// The most packages that one kernel may consist of.
 const PACKAGES_MAX: usize = 32;
 
-/// The kernel that is meant, as apt's lists have it.
+/// The packages of one kernel.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct KernelPackages {
-    /// The version of the kernel's own package.
+    /// The version of the `linux-image` package.
     pub version: String,
-    /// The packages that have its parts.
+    /// The packages to download.
     pub packages: Vec<Stanza>,
 }
 
-/// The packages of the kernel that is meant; none if the archive has nothing of the name.
+/// Selects the packages of the requested kernel. Returns `None` if the archive lacks the named
+/// package.
 pub(super) fn choose(
     archive: &PackageIndex,
     choice: &DebianKernel,
@@ -72,8 +74,8 @@ pub(super) fn choose(
     Ok(None)
 }
 
-/// All versions of a package and, if it depends on the current kernel of a kind, of all kernels of
-/// that kind, for archives keep some older ones.
+/// All versions of a package. For a metapackage this includes every kernel of its flavor, because
+/// archives retain some older ones.
 fn versions(archive: &PackageIndex, package: &str) -> Vec<Stanza> {
     let mut names = vec![package];
     if let Some(kind) = package
@@ -85,7 +87,7 @@ fn versions(archive: &PackageIndex, package: &str) -> Vec<Stanza> {
             let version = name
                 .strip_prefix(KERNEL_PACKAGE_PREFIXES[0])?
                 .strip_suffix(&end)?;
-            // `6.1.0-56-cloud` is the version of another kind.
+            // In `6.1.0-56-cloud`, the last part belongs to another flavor.
             let parts = version.split('-');
             parts
                 .into_iter()
@@ -98,14 +100,14 @@ fn versions(archive: &PackageIndex, package: &str) -> Vec<Stanza> {
     all.cloned().collect()
 }
 
-/// What follows `linux-image-`, if it begins with a version.
+/// The kernel release in the part of a name after `linux-image-`, or `None` for a metapackage.
 fn kernel_version(rest: &str) -> Option<&str> {
     let rest = rest.strip_prefix(UNSIGNED.0).unwrap_or(rest);
     rest.starts_with(|c: char| c.is_ascii_digit())
         .then(|| rest.strip_suffix(UNSIGNED.1).unwrap_or(rest))
 }
 
-/// The newest of the wanted versions; of packages with the same version the first.
+/// The newest package whose version matches the pattern `wanted`. The first one wins a tie.
 fn newest<'a>(all: &'a [Stanza], wanted: &str) -> Option<&'a Stanza> {
     let fitting = all.iter().filter(|s| matches(wanted, &s.version));
     fitting.reduce(|best, next| match is_newer(&next.version, &best.version) {
@@ -114,7 +116,7 @@ fn newest<'a>(all: &'a [Stanza], wanted: &str) -> Option<&'a Stanza> {
     })
 }
 
-/// The versions that there are, for a message.
+/// The distinct versions, sorted, for an error message.
 fn available_versions(all: &[Stanza]) -> Vec<String> {
     let mut versions: Vec<String> = all.iter().map(|s| s.version.clone()).collect();
     versions.sort();
@@ -122,7 +124,7 @@ fn available_versions(all: &[Stanza]) -> Vec<String> {
     versions
 }
 
-/// Whether a pattern, in which `*` stands for anything, fits a whole text.
+/// Whether all of `text` matches `pattern`, in which `*` matches any substring.
 fn matches(pattern: &str, text: &str) -> bool {
     let mut parts = pattern.split('*');
     let Some(rest) = text.strip_prefix(parts.next().unwrap_or_default()) else {
@@ -145,7 +147,7 @@ fn matches(pattern: &str, text: &str) -> bool {
     true
 }
 
-/// A package with the parts of the kernel that it depends on.
+/// Collects a package and the kernel packages that it transitively depends on.
 fn with_kernel_dependencies(
     archive: &PackageIndex,
     start: &Stanza,
@@ -154,7 +156,7 @@ fn with_kernel_dependencies(
     let mut pending = vec![start.clone()];
     while let Some(stanza) = pending.pop() {
         if found.len() >= PACKAGES_MAX {
-            return Err(missing_part(&stanza, "end of its dependencies on kernels"));
+            return Err(missing_part(&stanza, "bounded set of kernel dependencies"));
         }
         for alternatives in relations(&stanza.depends) {
             let part = first_available(archive, &alternatives);
@@ -169,7 +171,7 @@ fn with_kernel_dependencies(
         }
         found.insert(stanza.package.clone(), stanza);
     }
-    // What only depends on a kernel has nothing of it.
+    // Drop metapackages, which contain no part of the kernel.
     let of_version = |s: &Stanza| {
         let rest = KERNEL_PACKAGE_PREFIXES
             .iter()
@@ -192,7 +194,7 @@ fn with_kernel_dependencies(
     })
 }
 
-/// The dependencies that may be met by parts of a kernel, each with these alternatives.
+/// The dependencies on kernel packages, each as a list of alternatives.
 fn relations(depends: &str) -> Vec<Vec<PackageRelation<'_>>> {
     let is_part = |relation: &PackageRelation<'_>| {
         let part = KERNEL_PACKAGE_PREFIXES
@@ -206,7 +208,7 @@ fn relations(depends: &str) -> Vec<Vec<PackageRelation<'_>>> {
     all
 }
 
-/// The first of some packages that the archive has, in the version that is wanted.
+/// The first alternative that the archive has in an allowed version.
 fn first_available(archive: &PackageIndex, alternatives: &[PackageRelation<'_>]) -> Option<Stanza> {
     alternatives.iter().find_map(|relation| {
         let mut versions = archive.versions(relation.name).iter();

@@ -1,11 +1,11 @@
-//! Where the packages of a kernel have it and its modules.
+//! Locations of the kernel image and its modules in unpacked packages.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use crate::error::ArtifactError;
 
-/// Where modules are below a root: since the merge of `/usr`, and before.
+/// The module directories with and without a merged `/usr`.
 const MODULES: &[&str] = &["usr/lib/modules", "lib/modules"];
 
 /// A kernel in a tree of unpacked packages.
@@ -13,15 +13,15 @@ const MODULES: &[&str] = &["usr/lib/modules", "lib/modules"];
 pub(crate) struct UnpackedKernel {
     /// The kernel's image.
     pub kernel: PathBuf,
-    /// What the kernel calls itself (`uname -r`), after which the directory of its modules is named.
+    /// The kernel release (`uname -r`), which names the module directory.
     pub release: String,
 }
 
-/// Finds the one kernel below `root`, which the packages `names` were unpacked to: `boot/vmlinuz-V`, or
-/// `vmlinuz` in the directory of the modules.
+/// Finds the only kernel below `root`: `boot/vmlinuz-V`, or `vmlinuz` in the module directory.
+/// `names` lists the unpacked packages, for errors.
 ///
 /// # Errors
-/// There is none, or several.
+/// There is no kernel, or more than one.
 pub(crate) fn kernel(root: &Path, names: &str) -> Result<UnpackedKernel, ArtifactError> {
     let mut found = Vec::new();
     for (name, path) in children(&root.join("boot")) {
@@ -47,17 +47,16 @@ pub(crate) fn kernel(root: &Path, names: &str) -> Result<UnpackedKernel, Artifac
         1 => Ok(found.swap_remove(0)),
         _ => {
             let releases: Vec<String> = found.into_iter().map(|found| found.release).collect();
-            let several = format!("single kernel, but {}", releases.join(" and "));
+            let several = format!("unique kernel; found {}", releases.join(" and "));
             Err(missing_content(names, &several))
         }
     }
 }
 
-/// Moves the modules of a release to `lib/modules/RELEASE` in a tree of their own, wherever the
-/// packages have them.
+/// Moves the modules of a release to `lib/modules/RELEASE` in a new tree, and returns that tree.
 ///
 /// # Errors
-/// There are none.
+/// The packages have no modules for the release.
 pub(super) fn modules(
     root: &Path,
     release: &str,
@@ -69,7 +68,7 @@ pub(super) fn modules(
     let mut any = false;
     for modules in MODULES {
         let modules = root.join(modules).join(release);
-        // The second is the first by another name where a package has `/lib` as a link.
+        // If a package has `/lib` as a symbolic link, both paths name the same directory.
         let own = fs::symlink_metadata(&modules).is_ok_and(|data| data.is_dir());
         if own {
             any |= modules.join("kernel").is_dir() || modules.join("updates").is_dir();
@@ -84,7 +83,7 @@ pub(super) fn modules(
     Err(missing_content(names, &wanted))
 }
 
-/// The names and paths in a directory, sorted; none if there is no such directory.
+/// The names and paths in a directory, sorted. Empty if the directory does not exist.
 fn children(directory: &Path) -> Vec<(String, PathBuf)> {
     let Ok(entries) = fs::read_dir(directory) else {
         return Vec::new();

@@ -1,4 +1,4 @@
-//! Debian's kernels, exactly as Debian distributes them.
+//! The artifact source for Debian's kernels, which are used exactly as Debian distributes them.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,17 +8,19 @@ pub(super) mod layout;
 #[cfg(test)]
 mod tests;
 
-use super::archive::deb;
-use super::error::ArtifactError;
-use super::{ArtifactSource, ArtifactStore, BuildContext, ProducedArtifact};
+use crate::archive::deb;
+use crate::cache::ProducedArtifact;
+use crate::error::ArtifactError;
+use crate::source::{ArtifactSource, BuildContext};
+use crate::store::ArtifactStore;
 use chaosrun_language::plan::kernel::DebianKernel;
 use choose::choose;
 
-/// The file beside a kernel's modules that lists its packages, one `NAME VERSION` a line, if they can be
-/// fetched from Debian again.
+/// A file in a kernel's module tree that lists its packages, one `NAME VERSION` per line. It exists
+/// only if they can be fetched from Debian again.
 pub(super) const PACKAGES: &str = "packages";
 
-/// A kernel of the distribution's: the current one for virtual machines, or another.
+/// A distribution kernel: by default the current one for virtual machines.
 #[derive(Debug)]
 pub(super) struct DebianKernelSource {
     choice: DebianKernel,
@@ -26,7 +28,7 @@ pub(super) struct DebianKernelSource {
 }
 
 impl DebianKernelSource {
-    /// The kernel that is chosen.
+    /// Creates the source for the kernel that `choice` selects.
     pub(super) fn new(choice: DebianKernel) -> Self {
         Self {
             name: choice.name(),
@@ -34,7 +36,7 @@ impl DebianKernelSource {
         }
     }
 
-    /// What is looked for, for messages.
+    /// The requested package names, for messages.
     fn wanted(&self) -> String {
         let choice = &self.choice;
         match &choice.package {
@@ -53,12 +55,13 @@ impl ArtifactSource for DebianKernelSource {
         if self.choice.is_empty() {
             "Debian's current cloud kernel, unmodified"
         } else {
-            "another of Debian's kernels, unmodified"
+            "a selected Debian kernel, unmodified"
         }
     }
 
     fn recipe(&self) -> String {
-        // What Debian's current kernel is changes with time, not with this program.
+        // The recipe has no version: Debian's current kernel changes over time, independently of
+        // chaosrun.
         let recipe = match self.choice.is_empty() {
             true => "debian 1".to_owned(),
             false => format!("debian 1\0{}", self.name),
@@ -66,14 +69,14 @@ impl ArtifactSource for DebianKernelSource {
         blake3::hash(recipe.as_bytes()).to_hex().to_string()
     }
 
-    fn produce(&self, workshop: &BuildContext<'_>) -> Result<ProducedArtifact, ArtifactError> {
+    fn produce(&self, context: &BuildContext<'_>) -> Result<ProducedArtifact, ArtifactError> {
         let suite = self.choice.suite.as_deref();
-        let (chosen, catalog) = workshop.store.archives.find(suite, |catalog| {
+        let (chosen, catalog) = context.store.archives.find(suite, |catalog| {
             choose(&catalog.index, &self.choice)?.ok_or_else(|| catalog.missing(&self.wanted()))
         })?;
-        let into = workshop.scratch.join("packages");
-        let files = catalog.download(&chosen.packages, &into, workshop.progress)?;
-        let product = product(&files, workshop)?;
+        let into = context.scratch.join("packages");
+        let files = catalog.download(&chosen.packages, &into, context.progress)?;
+        let product = product(&files, context)?;
         if let Some(tree) = product.tree.as_ref().filter(|_| catalog.is_debian) {
             let lines = chosen.packages.iter();
             let text: String = lines
@@ -95,13 +98,13 @@ impl ArtifactSource for DebianKernelSource {
     }
 }
 
-/// Makes the artifact of the kernel in some packages. Its version is the caller's to tell.
+/// Extracts the kernel and its modules from downloaded packages. The caller fills in the version.
 fn product(
     packages: &[PathBuf],
-    workshop: &BuildContext<'_>,
+    context: &BuildContext<'_>,
 ) -> Result<ProducedArtifact, ArtifactError> {
-    let root = workshop.scratch.join("root");
-    let step = workshop.progress.spinner("unpacking");
+    let root = context.scratch.join("root");
+    let step = context.progress.spinner("unpacking");
     for package in packages {
         deb::unpack(package, &root)?;
     }
@@ -113,9 +116,9 @@ fn product(
         .collect();
     let names = names.join(", ");
     let found = layout::kernel(&root, &names)?;
-    let file = workshop.scratch.join("vmlinuz");
+    let file = context.scratch.join("vmlinuz");
     fs::rename(&found.kernel, &file).map_err(ArtifactError::io("move", &found.kernel))?;
-    let tree = layout::modules(&root, &found.release, &names, workshop.scratch)?;
+    let tree = layout::modules(&root, &found.release, &names, context.scratch)?;
     Ok(ProducedArtifact {
         file,
         version: String::new(),

@@ -1,4 +1,4 @@
-//! Kernels in trees as packages of several distributions leave them.
+//! Tests that find the kernel and its modules in the package layouts of several distributions.
 
 use std::os::unix::fs::symlink;
 
@@ -25,8 +25,8 @@ fn found(scratch: &Path) -> Result<(String, String, Vec<String>), ArtifactError>
     let tree = layout::modules(&root, &found.release, "p", scratch)?;
     let mut files = Vec::new();
     let mut pending = vec![tree.clone()];
-    while let Some(folder) = pending.pop() {
-        for entry in fs::read_dir(folder).unwrap() {
+    while let Some(dir) = pending.pop() {
+        for entry in fs::read_dir(dir).unwrap() {
             let path = entry.unwrap().path();
             if path.is_dir() {
                 pending.push(path);
@@ -52,13 +52,13 @@ fn every_layout_gives_the_kernel_and_its_modules() {
         "usr/lib/modules/7.2/modules.builtin",
         "usr/lib/modules/7.2/kernel/a.ko.xz",
     ]);
-    // Packages of one kernel need not agree about where modules are.
+    // The packages of one kernel may use different module directories.
     let mixed = root(&[
         "boot/vmlinuz-6.8",
         "lib/modules/6.8/modules.builtin",
         "usr/lib/modules/6.8/kernel/a.ko.zst",
     ]);
-    for (folder, release, place, modules) in [
+    for (dir, release, place, modules) in [
         (&old, "6.1", "boot/vmlinuz-6.1", vec!["kernel/a.ko"]),
         (&merged, "6.12", "boot/vmlinuz-6.12", vec!["kernel/a.ko.xz"]),
         (
@@ -79,19 +79,19 @@ fn every_layout_gives_the_kernel_and_its_modules() {
             .map(|file| format!("lib/modules/{release}/{file}"))
             .collect();
         let expected = (release.to_owned(), place.to_owned(), modules);
-        assert_eq!(found(folder.path()).unwrap(), expected);
+        assert_eq!(found(dir.path()).unwrap(), expected);
     }
 }
 
 #[test]
 fn a_link_to_a_kernel_is_none() {
-    let folder = root(&["boot/vmlinuz-1", "lib/modules/1/kernel/a.ko"]);
+    let dir = root(&["boot/vmlinuz-1", "lib/modules/1/kernel/a.ko"]);
     symlink(
         "../../../boot/vmlinuz-1",
-        folder.path().join("root/lib/modules/1/vmlinuz"),
+        dir.path().join("root/lib/modules/1/vmlinuz"),
     )
     .unwrap();
-    assert_eq!(found(folder.path()).unwrap().0, "1");
+    assert_eq!(found(dir.path()).unwrap().0, "1");
 }
 
 #[test]
@@ -103,7 +103,7 @@ fn missing_or_duplicate_kernels_are_reported() {
             &["boot/vmlinuz-1", "lib/modules/2/kernel/a.ko"],
             "modules of 1",
         ),
-        // Only the list of what is built in is no module.
+        // `modules.builtin` alone does not count as modules.
         (
             &["boot/vmlinuz-1", "lib/modules/1/modules.builtin"],
             "modules of 1",

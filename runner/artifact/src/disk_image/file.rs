@@ -1,4 +1,4 @@
-//! A disk's content in a file of the host.
+//! A host file as the read-only backing of a guest disk.
 
 use std::fs::File;
 use std::io;
@@ -9,28 +9,29 @@ use std::sync::{Mutex, OnceLock, PoisonError};
 use chaosrun_vmm::disk::DiskBacking;
 
 use super::hash::{hash_content, zeros_until};
-use super::{FileStamp, hash_cache};
+use super::hash_cache;
+use super::stamp::FileStamp;
 use crate::error::ArtifactError;
 
-/// A file that disks lie over. It is the same as another if its content is.
+/// An open disk image. Two are equal if their contents are.
 #[derive(Debug)]
 pub struct DiskFile {
     path: PathBuf,
     file: File,
     hash: String,
-    /// The file as it was when its hash was found out.
+    /// The file's metadata when it was last hashed.
     stamp: Mutex<FileStamp>,
     size: u64,
-    /// The first read that failed.
+    /// The error of the first failed read.
     failed: OnceLock<String>,
 }
 
 impl DiskFile {
-    /// Opens a file whose hash has to be `wanted`. Hashes are remembered in the directory `known`, if
-    /// it can be written.
+    /// Opens a file whose hash must be `wanted`. Hashes are cached in the directory `hash_cache`,
+    /// if it is writable.
     ///
     /// # Errors
-    /// The file can't be read, or its content is another.
+    /// The file cannot be read, or has another hash.
     pub(crate) fn open(
         path: &Path,
         wanted: &str,
@@ -45,10 +46,10 @@ impl DiskFile {
         Ok(found)
     }
 
-    /// Opens a file, whatever is in it. Hashes are remembered as by [`open`](Self::open).
+    /// Like [`open`](Self::open), but accepts any content.
     ///
     /// # Errors
-    /// The file can't be read.
+    /// The file cannot be read.
     pub(crate) fn open_unchecked(path: &Path, hash_cache: &Path) -> Result<Self, ArtifactError> {
         let opened = hash_cache::open(path, Some(hash_cache), hash_cache::HashMethod::Blocks);
         let (file, stamp, hash) = opened.map_err(ArtifactError::io("read", path))?;
@@ -62,19 +63,19 @@ impl DiskFile {
         })
     }
 
-    /// The hash of the content, in hexadecimal digits.
+    /// The hexadecimal content hash.
     #[must_use]
     pub fn hash(&self) -> &str {
         &self.hash
     }
 
-    /// How many bytes it takes without its holes.
+    /// The allocated size in bytes, which excludes holes.
     pub fn allocated(&self) -> u64 {
         let blocks = self.file.metadata().map(|metadata| metadata.blocks());
         blocks.map_or(self.size, |blocks| blocks.saturating_mul(512))
     }
 
-    /// Makes sure that all that was read so far is what the hash stands for.
+    /// Checks that all reads so far returned the content that was hashed.
     ///
     /// # Errors
     /// The file has changed, or a read failed.
@@ -120,12 +121,12 @@ impl DiskBacking for DiskFile {
     }
 
     fn read(&self, offset: u64, into: &mut [u8]) {
-        let hash_cache = self.size.saturating_sub(offset).min(into.len() as u64);
-        let (hash_cache, beyond) = into.split_at_mut(hash_cache as usize);
+        let length = self.size.saturating_sub(offset).min(into.len() as u64);
+        let (inside, beyond) = into.split_at_mut(length as usize);
         beyond.fill(0);
-        if let Err(error) = self.file.read_exact_at(hash_cache, offset) {
-            hash_cache.fill(0);
-            let why = format!("{} bytes at {offset}: {error}", hash_cache.len());
+        if let Err(error) = self.file.read_exact_at(inside, offset) {
+            inside.fill(0);
+            let why = format!("{} bytes at {offset}: {error}", inside.len());
             let _ = self.failed.set(why);
         }
     }

@@ -1,8 +1,8 @@
-//! The hash of a disk's content.
+//! The content hash of disk images.
 //!
-//! It is BLAKE3 over a fixed text, the length, and the number and BLAKE3 of each block of 64 KiB that is
-//! not all zeros, numbers as 8 bytes in little-endian order. So a sparse file and a full copy of it have
-//! the same hash, and the holes of a file of a terabyte cost nothing.
+//! It is BLAKE3 over a domain separator, the length, and the index and BLAKE3 of each 64 KiB block
+//! that is not all zeros. Integers are 8 bytes, little-endian. A sparse file and a dense copy
+//! therefore have the same hash, and holes are never read, even in a file of a terabyte.
 
 use std::fs::File;
 use std::io;
@@ -12,19 +12,19 @@ use blake3::{Hash, Hasher};
 use rustix::fs::{SeekFrom, seek};
 use rustix::io::Errno;
 
-/// What is hashed on its own.
+/// The size of a separately hashed block.
 const BLOCK: u64 = 64 << 10;
 
-/// How much is read at once, a multiple of a block.
+/// The size of one read, a multiple of [`BLOCK`].
 const READ: u64 = 1 << 20;
 
-/// What the hash of a disk begins with, so that it is never that of something else.
+/// The domain separator, which keeps disk hashes distinct from other hashes.
 const DOMAIN: &[u8] = b"chaosrun disk 1";
 
 /// Hashes the first `size` bytes of a file.
 ///
 /// # Errors
-/// It can't be read or is shorter.
+/// The file cannot be read, or is shorter than `size`.
 pub(super) fn hash_content(file: &File, size: u64) -> io::Result<Hash> {
     let mut hasher = Hasher::new();
     hasher.update(DOMAIN);
@@ -36,7 +36,7 @@ pub(super) fn hash_content(file: &File, size: u64) -> io::Result<Hash> {
         if data >= size {
             break;
         }
-        // A block that is a hole in part is read as a whole.
+        // A block that is only partly a hole is read in full.
         at = data / BLOCK * BLOCK;
         let part = &mut buffer[..READ.min(size - at) as usize];
         file.read_exact_at(part, at)?;
@@ -51,12 +51,12 @@ pub(super) fn hash_content(file: &File, size: u64) -> io::Result<Hash> {
     Ok(hasher.finalize())
 }
 
-/// The start of the first data of a sparse file at `offset` or behind it; its size if there are none.
-/// Where the file system does not know, everything counts as data.
+/// The offset of the first data at or after `offset` (`SEEK_DATA`), or `size` if only a hole
+/// remains. If the file system cannot report holes, everything counts as data.
 pub(crate) fn zeros_until(file: &File, offset: u64, size: u64) -> u64 {
     match seek(file, SeekFrom::Data(offset)) {
         Ok(data) => data.clamp(offset, size.max(offset)),
-        // There are no data behind the offset, or it is behind the end.
+        // There is no data after the offset, or the offset is past the end.
         Err(Errno::NXIO) => size.max(offset),
         Err(_) => offset,
     }

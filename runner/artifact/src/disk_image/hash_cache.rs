@@ -1,12 +1,12 @@
-//! Hashes of files that have been hashed before.
+//! A cache of the hashes of large files, keyed by path and validated by file metadata.
 //!
-//! For each path a file in the cache's directory `known` has the hash and the file's [`FileStamp`]: device,
-//! inode, size and times. While they are the same, so is the content, with one exception that git calls
-//! racy: a file that is written twice within the grain of its file system's clock looks the same after
-//! the second time. So a hash is remembered only if the file had not been touched for a while when
-//! hashing began, or is an object of the cache, which nobody writes to. What writes through a map of the
-//! file (as a virtual machine may that still uses the image) can change it without touching its times
-//! until the kernel writes it out; such a writer must have ended.
+//! For each path, an entry in the cache's directory `known` stores the hash and a [`FileStamp`]:
+//! device, inode, size and timestamps. An unchanged stamp implies unchanged content, except in the
+//! case that git calls racy: two writes within one tick of the file system's clock leave the same
+//! stamp. So a hash is cached only if the file was a few seconds old when hashing began, or is a
+//! read-only object of the artifact cache. Writes through `mmap`, as by a virtual machine that
+//! still uses the image, may not update the timestamps until writeback. Such a writer must have
+//! exited.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
@@ -16,22 +16,23 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use super::FileStamp;
 use super::hash::hash_content;
+use super::stamp::FileStamp;
 
-/// How long a file must not have been touched, in seconds. The coarsest clock, FAT's, has steps of 2 s.
+/// The minimum age of a file whose hash is cached, in seconds. The coarsest timestamps, FAT's, have
+/// a resolution of 2 s.
 const RACY_SECONDS: i64 = 3;
 
-/// Files that are smaller are hashed in no time.
+/// Smaller files are cheap enough to hash every time.
 const CACHED_BYTES_MIN: u64 = 8 << 20;
 
-/// With more files than these the memory is begun anew.
+/// The cache is cleared when it has more entries than this.
 const ENTRIES_MAX: usize = 4096;
 
-/// The version of an entry's format; others count as absent.
+/// The version of the entry format. Entries of other versions count as misses.
 const FORMAT: u32 = 2;
 
-/// What is remembered of a file.
+/// The cached hash of one file.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct HashCacheEntry {
@@ -46,10 +47,10 @@ fn checksum(hash: &str) -> String {
     blake3::hash(hash.as_bytes()).to_hex().to_string()
 }
 
-/// How a content is hashed.
+/// The algorithm that hashes a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum HashMethod {
-    /// As that of a disk, whose holes count nothing.
+    /// The disk image hash, which skips holes.
     Blocks,
     /// BLAKE3 of all bytes.
     Bytes,
@@ -68,11 +69,11 @@ impl HashMethod {
     }
 }
 
-/// The hash of a file's content in hexadecimal digits, with its length in bytes, which the directory `known`
-/// may have.
+/// The hexadecimal hash of a file, and its size in bytes. Uses the hash cache in `cache_dir`, if
+/// given.
 ///
 /// # Errors
-/// The file can't be read or is no regular file.
+/// The file cannot be read or is not a regular file.
 pub(crate) fn hash_cached(
     path: &Path,
     cache_dir: Option<&Path>,
@@ -82,10 +83,11 @@ pub(crate) fn hash_cached(
     Ok((hash, stamp.size))
 }
 
-/// Opens a file and tells its hash, which the directory `known` may have.
+/// Opens a file and returns it with its stamp and hash. Uses the hash cache in `cache_dir`, if
+/// given.
 ///
 /// # Errors
-/// The file can't be read, is no regular file, or is being changed.
+/// The file cannot be read, is not a regular file, or changes while it is hashed.
 pub(super) fn open(
     path: &Path,
     cache_dir: Option<&Path>,
@@ -94,7 +96,7 @@ pub(super) fn open(
     let file = File::open(path)?;
     let meta = file.metadata()?;
     if !meta.is_file() {
-        return Err(io::Error::other("it is not a file"));
+        return Err(io::Error::other("not a regular file"));
     }
     let stamp = FileStamp::of(&meta);
     let place = cache_dir
@@ -103,13 +105,13 @@ pub(super) fn open(
     if let Some(hash) = place.as_ref().and_then(|(_, entry)| lookup(entry, &stamp)) {
         return Ok((file, stamp, hash));
     }
-    // Not to remember costs time only, so what goes wrong with it is of no account.
+    // Errors of the cache are ignored: a missing entry only costs time.
     let settled = place.as_ref().and_then(|(cache_dir, _)| {
         Some(is_object(path, cache_dir) || is_old_enough(&stamp, cache_dir).ok()?)
     });
     let hash = method.hash(&file, stamp.size)?.to_hex().to_string();
     if FileStamp::of(&file.metadata()?) != stamp {
-        return Err(io::Error::other("it was changed while it was being read"));
+        return Err(io::Error::other("the file changed while it was being read"));
     }
     if let (Some(true), Some((cache_dir, entry))) = (settled, &place) {
         let _ = remember(cache_dir, entry, stamp, &hash);
@@ -117,18 +119,18 @@ pub(super) fn open(
     Ok((file, stamp, hash))
 }
 
-/// Remembers the hash of an object that was just put into the cache.
+/// Caches the hash of an object that was just inserted into the artifact cache.
 pub(crate) fn remember_object(path: &Path, cache_dir: &Path, hash: &str) {
     let meta = fs::metadata(path)
         .ok()
         .filter(|m| m.len() >= CACHED_BYTES_MIN);
     if let (Some(meta), Some(entry)) = (meta, entry_path(cache_dir, path, HashMethod::Bytes)) {
-        // Not to remember costs time only.
+        // A missing entry only costs time.
         let _ = remember(cache_dir, &entry, FileStamp::of(&meta), hash);
     }
 }
 
-/// Where a path's entry is.
+/// The location of the cache entry for `path` and `method`.
 fn entry_path(cache_dir: &Path, path: &Path, method: HashMethod) -> Option<PathBuf> {
     let path = fs::canonicalize(path).ok()?;
     let mut name = path.as_os_str().as_bytes().to_vec();
@@ -145,13 +147,14 @@ fn lookup(entry: &Path, stamp: &FileStamp) -> Option<String> {
     (same && entry.checksum == checksum(&entry.blake3)).then_some(entry.blake3)
 }
 
-/// Whether it is an object of the cache that the directory `known` belongs to.
+/// Whether `path` is an object of the artifact cache that contains `cache_dir`.
 fn is_object(path: &Path, cache_dir: &Path) -> bool {
     let cache = cache_dir.parent();
     cache.is_some_and(|cache| path.starts_with(cache.join("objects")))
 }
 
-/// Whether a file has not been touched for a while. What time it is now, a new file of the cache tells.
+/// Whether a file is older than [`RACY_SECONDS`]. The current time is taken from a new file in the
+/// cache.
 fn is_old_enough(stamp: &FileStamp, cache_dir: &Path) -> io::Result<bool> {
     fs::create_dir_all(cache_dir)?;
     let now = tempfile::tempfile_in(cache_dir)?.metadata()?.mtime();

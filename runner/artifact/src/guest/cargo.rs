@@ -1,32 +1,35 @@
-//! Building a program with cargo, by the [`Recipe`] for all programs of guests.
+//! Cargo builds of guest crates, following the [`CargoRecipe`].
 //!
-//! The build has a target directory of its own in the cache, so that it neither waits for a build of the
-//! user nor writes into the project.
+//! A build uses its own target directory in the cache, so it neither waits for the user's builds
+//! nor writes into the project.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Output;
 
 use super::GuestCrate;
-use super::recipe::{Recipe, clean_environment};
+use super::recipe::{CargoRecipe, clean_environment};
 use super::sources::{self, CrateSources};
+use crate::cache::ProducedArtifact;
 use crate::error::ArtifactError;
-use crate::{ArtifactStore, BuildContext, ProducedArtifact, process};
+use crate::process;
+use crate::source::BuildContext;
+use crate::store::ArtifactStore;
 
-/// How many lines of cargo's messages are shown.
+/// The most lines of cargo's output that an error shows.
 const SHOWN_LINES: usize = 60;
 
-/// What instrumented code calls.
+/// The SanitizerCoverage callbacks that instrumented code calls.
 const SANCOV: &str = include_str!("../../../../sdk/sancov.s");
 
-/// A program with its sources.
+/// The build of one guest binary from hashed sources.
 pub(super) struct CargoBuild<'a> {
     wanted: &'a GuestCrate,
     sources: CrateSources,
-    /// The package's folder without links.
+    /// The package's canonical directory.
     dir: PathBuf,
-    /// Whether cargo and rustc may be started in the package's folder. Its configuration can name any
-    /// program as their wrapper or toolchain, so that is as good as running its build script.
+    /// Whether cargo and rustc may run in the package's directory. Its configuration can name any
+    /// program as wrapper or toolchain, so that needs the same trust as running its build script.
     is_trusted: bool,
 }
 
@@ -36,10 +39,10 @@ fn not_run(wanted: &GuestCrate) -> ArtifactError {
 }
 
 impl<'a> CargoBuild<'a> {
-    /// Looks at the sources.
+    /// Hashes the sources and checks them against the plan.
     ///
     /// # Errors
-    /// They cannot be read, or are not those that the plan was made with.
+    /// The sources cannot be read, or have changed since the plan was compiled.
     pub(super) fn new(
         store: &ArtifactStore,
         wanted: &'a GuestCrate,
@@ -49,7 +52,7 @@ impl<'a> CargoBuild<'a> {
             why,
         };
         let is_trusted = store.runs_commands();
-        // Hashing the sources has cargo write a missing lock file.
+        // Hashing the sources runs cargo if the lock file is missing.
         let is_locked = |root: PathBuf| root.join("Cargo.lock").exists();
         if !is_trusted && super::project(&wanted.folder).is_some_and(|root| !is_locked(root)) {
             return Err(not_run(wanted));
@@ -70,8 +73,8 @@ impl<'a> CargoBuild<'a> {
         })
     }
 
-    /// The end of its names in the cache: one for each program of each project, of which the last build is
-    /// kept.
+    /// The suffix of this binary's cache entries. It depends on the directory, binary and features
+    /// but not on the sources, so each build replaces the previous entry.
     pub(super) fn name(&self) -> String {
         let mut place = self.dir.as_os_str().as_encoded_bytes().to_vec();
         for part in std::iter::once(&self.wanted.bin).chain(&self.wanted.features) {
@@ -88,10 +91,11 @@ impl<'a> CargoBuild<'a> {
         format!("{:.32}-{:.16}", bin, blake3::hash(&place).to_hex())
     }
 
-    /// The hash of all that decides the program.
+    /// The hash of all build inputs: sources, binary, features, instrumentation and toolchain
+    /// version.
     ///
     /// # Errors
-    /// cargo or the compiler is not there.
+    /// cargo or rustc is not installed.
     pub(super) fn recipe(&self) -> Result<String, ArtifactError> {
         let mut hasher = blake3::Hasher::new();
         let mut add = |part: &str| {
@@ -109,10 +113,11 @@ impl<'a> CargoBuild<'a> {
         Ok(hasher.finalize().to_hex().to_string())
     }
 
-    /// What the compiler says about itself, in the project's folder, where a toolchain may be chosen.
+    /// The versions of cargo and rustc. They run in the project's directory, which may select a
+    /// toolchain.
     fn compiler(&self) -> Result<String, ArtifactError> {
         let mut said = String::new();
-        // Asked for more, cargo starts a dozen programs to tell of the host.
+        // `cargo -vV` would start a dozen programs to describe the host.
         for (program, option) in [("cargo", "-V"), ("rustc", "-vV")] {
             if !process::is_installed(program) {
                 return Err(self.no_cargo(program));
@@ -140,43 +145,42 @@ impl<'a> CargoBuild<'a> {
         }
     }
 
-    /// Builds, and puts the executable into the workshop.
+    /// Runs cargo and copies the executable into the scratch directory.
     ///
     /// # Errors
     /// cargo fails.
     pub(super) fn run(
         &self,
-        workshop: &BuildContext<'_>,
+        context: &BuildContext<'_>,
     ) -> Result<ProducedArtifact, ArtifactError> {
         if !self.is_trusted {
             return Err(not_run(self.wanted));
         }
-        let target = self.target_directory(workshop);
+        let target = self.target_directory(context);
         fs::create_dir_all(&target).map_err(ArtifactError::io("create", &target))?;
-        let more = match self.wanted.sancov {
+        let flags = match self.wanted.sancov {
             true => sancov_flags(&target)?,
             false => Vec::new(),
         };
-        let how = self.build_recipe(&target, &more);
+        let how = self.build_recipe(&target, &flags);
         let mut command = process::command("cargo");
-        how.tell(&mut command);
+        how.configure(&mut command);
         if !self.wanted.features.is_empty() {
             command
                 .arg("--features")
                 .arg(self.wanted.features.join(","));
         }
         let what = format!("building {} (cargo)", self.wanted.bin);
-        let step = workshop.progress.spinner(&what);
+        let step = context.progress.spinner(&what);
         let output =
             process::output(&mut command).map_err(ArtifactError::io("run", Path::new("cargo")))?;
         drop(step);
-        fs::write(workshop.log, &output.stderr)
-            .map_err(ArtifactError::io("write", workshop.log))?;
+        fs::write(context.log, &output.stderr).map_err(ArtifactError::io("write", context.log))?;
         if !output.status.success() {
-            return Err(self.failed(&output, workshop.log.to_owned()));
+            return Err(self.failed(&output, context.log.to_owned()));
         }
-        let made = how.made();
-        let file = workshop.scratch.join("program");
+        let made = how.executable();
+        let file = context.scratch.join("program");
         fs::copy(&made, &file).map_err(ArtifactError::io("copy", &made))?;
         Ok(ProducedArtifact {
             file,
@@ -185,24 +189,24 @@ impl<'a> CargoBuild<'a> {
         })
     }
 
-    /// One for each project, so that its programs share what they depend on.
-    fn target_directory(&self, workshop: &BuildContext<'_>) -> PathBuf {
+    /// One target directory per project, so that its binaries share compiled dependencies.
+    fn target_directory(&self, context: &BuildContext<'_>) -> PathBuf {
         let root = self.sources.root.as_os_str().as_encoded_bytes();
         let name = format!("{:.16}", blake3::hash(root).to_hex());
-        workshop
+        context
             .build
             .join(name + if self.wanted.sancov { "-sancov" } else { "" })
     }
 
-    /// How the program is built, with cargo's results in `target`.
-    fn build_recipe<'b>(&'b self, target: &'b Path, more: &'b [String]) -> Recipe<'b> {
-        Recipe {
-            folder: &self.dir,
+    /// The cargo settings for this binary, with `target` as the target directory.
+    fn build_recipe<'b>(&'b self, target: &'b Path, flags: &'b [String]) -> CargoRecipe<'b> {
+        CargoRecipe {
+            package_dir: &self.dir,
             root: &self.sources.root,
             bin: &self.wanted.bin,
             target,
             symbols: true,
-            more,
+            extra_flags: flags,
         }
     }
 
@@ -215,9 +219,10 @@ impl<'a> CargoBuild<'a> {
     }
 }
 
-/// The flags by which a stable compiler builds with SanitizerCoverage. What they link is put into `target`.
+/// The flags that enable SanitizerCoverage on stable rustc. Writes the callbacks that they link
+/// into `target`.
 fn sancov_flags(target: &Path) -> Result<Vec<String>, ArtifactError> {
-    // cargo goes by the flags, and not by what is in the file.
+    // cargo tracks the flags but not the file's content, so the file is named by its hash.
     let file = target.join(format!(
         "{:.16}.s",
         blake3::hash(SANCOV.as_bytes()).to_hex()
@@ -233,7 +238,7 @@ fn sancov_flags(target: &Path) -> Result<Vec<String>, ArtifactError> {
     ])
 }
 
-/// cargo's messages from the first error on; what it compiled before is of no interest.
+/// cargo's output from the first error on, truncated to [`SHOWN_LINES`].
 fn error_excerpt(said: &str) -> String {
     let lines: Vec<&str> = said.lines().collect();
     let first = lines

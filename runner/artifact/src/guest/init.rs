@@ -1,8 +1,8 @@
-//! The init of each machine model.
+//! The init executable of each machine model.
 //!
-//! A model's init speaks its protocol, and files that do not embed their init need the same bytes again.
-//! So the sources of each released init are archived (`.ci/freeze-init`), and built on demand once the
-//! built-in init has changed.
+//! Each model's init speaks that model's protocol, and recordings that do not embed their init need
+//! the same bytes again. So the sources of each released init are archived (`.ci/freeze-init`), and
+//! built on demand once the built-in init has changed.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,9 +12,12 @@ use std::io::{self, Read};
 use chaosrun_vmm::model::MachineModel;
 
 use super::INIT;
-use super::recipe::Recipe;
+use super::recipe::CargoRecipe;
+use crate::cache::ProducedArtifact;
 use crate::error::ArtifactError;
-use crate::{ArtifactStore, BuildContext, ProducedArtifact, process};
+use crate::process;
+use crate::source::BuildContext;
+use crate::store::ArtifactStore;
 
 /// The sources of [`INIT`], by their paths in the workspace.
 const SOURCES: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/init.rs"));
@@ -31,10 +34,10 @@ fn archive(model: u32) -> Option<&'static [u8]> {
     }
 }
 
-/// The executable of init for a machine model.
+/// The init executable for a machine model.
 ///
 /// # Errors
-/// It has to be built, and cargo is missing or fails.
+/// An archived init has to be built, and cargo is missing or fails.
 pub(crate) fn for_model(
     store: &ArtifactStore,
     model: u32,
@@ -50,7 +53,7 @@ pub(crate) fn for_model(
         format!("init-model-{model}"),
         blake3::hash(archive).to_hex(),
     );
-    let path = store.obtain(&name, &recipe, &|workshop| build(&files, model, workshop))?;
+    let path = store.obtain(&name, &recipe, &|context| build(&files, model, context))?;
     Ok(fs::read(&path)
         .map_err(ArtifactError::io("read", &path))?
         .into())
@@ -79,7 +82,7 @@ fn same_sources(archived: &BTreeMap<String, String>, current: &[(&str, &str)]) -
     archived.iter().all(|(path, text)| {
         let now = current.iter().find(|(own, _)| own == path);
         now.is_some_and(|(_, now)| match path.as_str() {
-            // The workspace's manifest changes with every dependency of the host's side.
+            // The workspace manifest changes with every host-side dependency.
             "Cargo.toml" => true,
             "Cargo.lock" => locked(text).is_subset(&locked(now)),
             _ => text == now,
@@ -90,7 +93,7 @@ fn same_sources(archived: &BTreeMap<String, String>, current: &[(&str, &str)]) -
 fn build(
     files: &BTreeMap<String, String>,
     model: u32,
-    workshop: &BuildContext<'_>,
+    context: &BuildContext<'_>,
 ) -> Result<ProducedArtifact, ArtifactError> {
     let what = format!("building the init of machine model {model}");
     if !process::is_installed("cargo") {
@@ -100,27 +103,27 @@ fn build(
             packages: vec!["rustup".to_owned()],
         });
     }
-    let root = workshop.scratch.join("sources");
+    let root = context.scratch.join("sources");
     for (name, text) in files {
         let path = root.join(name);
         fs::create_dir_all(path.parent().unwrap_or(&root))
             .and_then(|()| fs::write(&path, text))
             .map_err(ArtifactError::io("write", &path))?;
     }
-    let recipe = Recipe {
-        folder: &root.join("guests/init"),
+    let recipe = CargoRecipe {
+        package_dir: &root.join("guests/init"),
         root: &root,
         bin: BIN,
-        target: &workshop.scratch.join("target"),
+        target: &context.scratch.join("target"),
         symbols: false,
-        more: &[],
+        extra_flags: &[],
     };
     let mut command = process::command("cargo");
-    recipe.tell(&mut command);
-    let _step = workshop.progress.spinner(&what);
-    process::run_logged(&what, command.arg("--locked"), workshop)?;
+    recipe.configure(&mut command);
+    let _step = context.progress.spinner(&what);
+    process::run_logged(&what, command.arg("--locked"), context.log)?;
     Ok(ProducedArtifact {
-        file: recipe.made(),
+        file: recipe.executable(),
         version: format!("model {model}"),
         tree: None,
     })

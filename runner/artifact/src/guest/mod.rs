@@ -1,11 +1,14 @@
-//! The programs of guests: crates that chaosrun builds, executables that must fit the node, and the
-//! commands of directory trees.
+//! Guest programs: the embedded init, builds of guest crates, and checks that a node can execute a
+//! program.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use super::error::ArtifactError;
-use super::{ArtifactStore, BuildContext, ProducedArtifact, process};
+use crate::cache::ProducedArtifact;
+use crate::error::ArtifactError;
+use crate::process;
+use crate::source::BuildContext;
+use crate::store::ArtifactStore;
 
 mod cargo;
 pub(super) mod init;
@@ -15,20 +18,20 @@ pub(super) mod sources;
 #[cfg(test)]
 mod tests;
 
-/// The executable of chaosrun-init, the first process of guests, which the build script makes.
+/// The executable of chaosrun-init, PID 1 of every guest, embedded by the build script.
 pub const INIT: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/chaosrun-init"));
 
 /// The SDK's files, its licenses and the workspace manifest, by their paths in chaosrun's repository.
 pub const SDK_SOURCES: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/sdk.rs"));
 
-/// A program that cargo builds.
+/// A guest program that cargo builds from a crate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GuestCrate {
-    /// The package's folder.
+    /// The package's directory.
     pub folder: PathBuf,
-    /// The hash of its sources that the plan has; none takes them as they are.
+    /// The source hash in the plan. `None` accepts the current sources.
     pub source: Option<String>,
-    /// Which of its binaries.
+    /// The name of the binary target.
     pub bin: String,
     /// Cargo features.
     pub features: Vec<String>,
@@ -36,26 +39,27 @@ pub struct GuestCrate {
     pub sancov: bool,
 }
 
-/// Returns the executable of a crate: static, without symbols, the same bytes wherever the project
-/// is. It is built if the cache does not have it for these sources and this compiler.
+/// Returns a crate's executable: static, stripped, and identical wherever the project is checked
+/// out. It is built unless the cache has it for these sources and this toolchain.
 ///
 /// # Errors
-/// The sources are not those of the plan, cargo is missing, or it fails; its messages are in the error.
+/// The sources differ from the plan's, or cargo is missing or fails. The error includes cargo's
+/// messages.
 pub fn build(store: &ArtifactStore, wanted: &GuestCrate) -> Result<Vec<u8>, ArtifactError> {
     let built = cargo::CargoBuild::new(store, wanted)?;
     let recipe = built.recipe()?;
     let whole = unstripped(store, &built, &recipe)?;
-    // Symbols would be copied by each node at each boot.
-    let path = store.obtain(&format!("guest-{}", built.name()), &recipe, &|workshop| {
-        stripped(&whole, workshop)
+    // Strip the symbols, which every node would copy at every boot.
+    let path = store.obtain(&format!("guest-{}", built.name()), &recipe, &|context| {
+        stripped(&whole, context)
     })?;
     fs::read(&path).map_err(ArtifactError::io("read", &path))
 }
 
-/// The same executable with symbols, lines and types, for debuggers.
+/// The path of the same executable with debug information.
 ///
 /// # Errors
-/// As [`build`].
+/// See [`build`].
 pub fn with_symbols(store: &ArtifactStore, wanted: &GuestCrate) -> Result<PathBuf, ArtifactError> {
     let built = cargo::CargoBuild::new(store, wanted)?;
     unstripped(store, &built, &built.recipe()?)
@@ -69,20 +73,20 @@ pub(super) fn cached(store: &ArtifactStore, wanted: &GuestCrate) -> Option<(Path
     Some((find("guest").ok()??, find("symbols").ok()??))
 }
 
-/// A program as cargo makes it.
+/// The path of the executable with debug information, built on a cache miss.
 fn unstripped(
     store: &ArtifactStore,
     built: &cargo::CargoBuild<'_>,
     recipe: &str,
 ) -> Result<PathBuf, ArtifactError> {
-    store.obtain(&format!("symbols-{}", built.name()), recipe, &|workshop| {
-        built.run(workshop)
+    store.obtain(&format!("symbols-{}", built.name()), recipe, &|context| {
+        built.run(context)
     })
 }
 
-/// A program without its symbols.
-fn stripped(whole: &Path, workshop: &BuildContext<'_>) -> Result<ProducedArtifact, ArtifactError> {
-    let file = workshop.scratch.join("program");
+/// Writes a stripped copy of the executable `whole`.
+fn stripped(whole: &Path, context: &BuildContext<'_>) -> Result<ProducedArtifact, ArtifactError> {
+    let file = context.scratch.join("program");
     let mut command = process::command("strip");
     command.args(["--strip-all", "-o"]).arg(&file).arg(whole);
     let output = process::output(&mut command);
@@ -100,18 +104,18 @@ fn stripped(whole: &Path, workshop: &BuildContext<'_>) -> Result<ProducedArtifac
     })
 }
 
-/// The folder of the project that a package belongs to, whose files the compiler calls `/src/...`.
+/// The root of the workspace that contains a package. Debug information refers to it as `/src`.
 pub(super) fn project(folder: &Path) -> Option<PathBuf> {
     sources::sources(folder, false)
         .ok()
         .map(|sources| sources.root)
 }
 
-/// Makes sure that Linux can start the program of a guest: that it is for x86-64, and that what it
-/// is interpreted by, if anything, is in the guest's file system, which `has` tells.
+/// Checks that Linux can start a guest's program: it is a script or an x86-64 ELF file, and its
+/// interpreter, if any, exists. `has` tests whether a path exists in the guest.
 ///
 /// # Errors
-/// It is no such program.
+/// The program fails one of these checks.
 pub(super) fn check_program(
     guest: &str,
     program: &[u8],
@@ -132,12 +136,12 @@ pub(super) fn check_program(
         return Ok(());
     }
     bad(format!(
-        "it is started by `{interpreter}`, which is not in the guest's file system"
+        "it needs the interpreter `{interpreter}`, which is not in the guest's file system"
     ))
 }
 
-/// What a program is started by: none for a static executable, the first word behind `#!` for
-/// a script, and the program header PT_INTERP for a dynamically linked one (ELF-64).
+/// A program's interpreter: the first word after `#!` for a script, `PT_INTERP` for a dynamically
+/// linked ELF-64 file, and `None` for a static one.
 fn interpreter(program: &[u8]) -> Result<Option<String>, &'static str> {
     const EM_X86_64: u64 = 62;
     const PT_INTERP: u64 = 3;
@@ -162,7 +166,7 @@ fn interpreter(program: &[u8]) -> Result<Option<String>, &'static str> {
         )
     };
     if number(0x12, 2) != Some(EM_X86_64) {
-        return Err("it is for another processor than x86-64");
+        return Err("it is not built for x86-64");
     }
     let find = || -> Option<Option<String>> {
         let table = usize::try_from(number(0x20, 8)?).ok()?;
@@ -183,7 +187,7 @@ fn interpreter(program: &[u8]) -> Result<Option<String>, &'static str> {
     find().ok_or("its ELF headers are damaged")
 }
 
-/// Where a program is looked for that is named without a path.
+/// The directories that are searched for a program named without a path.
 const SEARCH_PATH: &[&str] = &[
     "usr/local/sbin",
     "usr/local/bin",
@@ -193,10 +197,10 @@ const SEARCH_PATH: &[&str] = &[
     "bin",
 ];
 
-/// The command of a directory tree, with the program's path made absolute.
+/// The command of a guest with a root file system, with the program's path made absolute.
 ///
 /// # Errors
-/// There is no command, or no such program in the tree.
+/// The command is empty, or its program is not in the search path.
 pub(super) fn tree_command(
     guest: &str,
     command: &[String],
@@ -212,7 +216,8 @@ pub(super) fn tree_command(
         return bad("it has no `command`".to_owned());
     };
     let path = if program.contains('/') {
-        // Links on the way are the guest's to follow, so a path is not looked for here.
+        // The path may lead through symbolic links, which the guest resolves, so it is not checked
+        // here.
         format!("/{}", program.trim_start_matches('/'))
     } else {
         let places = SEARCH_PATH

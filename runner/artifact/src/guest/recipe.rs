@@ -1,48 +1,48 @@
-//! How cargo is told to build a program for guests. chaosrun's build script has this file, too, and makes
-//! chaosrun-init by it.
+//! The cargo invocation for reproducible, static guest programs. The build script includes this
+//! file to build chaosrun-init the same way.
 //!
-//! The same sources give the same bytes, wherever the project and the folder for results are: paths are
-//! replaced in what the compiler writes, and nothing of the caller's environment that changes the result
-//! gets through.
+//! The same sources give the same bytes wherever the project and the target directory are: paths
+//! are remapped in the compiler's output, and environment variables that would affect the build are
+//! removed.
 
 use std::env;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// What programs are built for.
+/// The target triple of guest programs.
 const TARGET: &str = "x86_64-unknown-linux-gnu";
 
-/// A program, and where it is built.
+/// The settings of one cargo build.
 #[derive(Debug, Clone, Copy)]
-pub struct Recipe<'a> {
-    /// The package's folder.
-    pub folder: &'a Path,
-    /// The folder of its project, which has the `Cargo.lock`.
+pub struct CargoRecipe<'a> {
+    /// The package's directory.
+    pub package_dir: &'a Path,
+    /// The workspace root, which has the `Cargo.lock`.
     pub root: &'a Path,
-    /// Which of its binaries.
+    /// The name of the binary target.
     pub bin: &'a str,
-    /// The folder for what cargo makes.
+    /// cargo's target directory.
     pub target: &'a Path,
-    /// Whether it has symbols, lines and types for debuggers. Its code is the same.
+    /// Whether to include debug information. The machine code is the same either way.
     pub symbols: bool,
-    /// What else the compiler is told.
-    pub more: &'a [String],
+    /// Additional rustc flags.
+    pub extra_flags: &'a [String],
 }
 
-impl Recipe<'_> {
-    /// Has a command that starts cargo build the program.
-    pub fn tell(&self, command: &mut Command) {
+impl CargoRecipe<'_> {
+    /// Adds the arguments and environment of this build to a `cargo` command.
+    pub fn configure(&self, command: &mut Command) {
         clean_environment(command);
         command
-            .current_dir(self.folder)
+            .current_dir(self.package_dir)
             .args(["build", "--release", "--target", TARGET, "--bin", self.bin])
             .args(["--color", "never"])
             .arg("--manifest-path")
-            .arg(self.folder.join("Cargo.toml"))
+            .arg(self.package_dir.join("Cargo.toml"))
             .arg("--target-dir")
             .arg(self.target)
             .env("CARGO_ENCODED_RUSTFLAGS", self.flags().join("\x1f"))
-            // Symbols would be copied by each node at each boot.
+            // Every node would copy the symbols at every boot.
             .env(
                 "CARGO_PROFILE_RELEASE_STRIP",
                 if self.symbols { "none" } else { "symbols" },
@@ -55,12 +55,12 @@ impl Recipe<'_> {
             .env("SOURCE_DATE_EPOCH", "0");
     }
 
-    /// Where cargo leaves it.
-    pub fn made(&self) -> PathBuf {
+    /// The path of the built executable.
+    pub fn executable(&self) -> PathBuf {
         self.target.join(TARGET).join("release").join(self.bin)
     }
 
-    /// The compiler's flags. Where several prefixes fit, the compiler takes the last one.
+    /// The rustc flags. If several remapped prefixes match, rustc uses the last one.
     fn flags(&self) -> Vec<String> {
         let mut flags = vec!["-Ctarget-feature=+crt-static".to_owned()];
         let mut remap = |from: &Path, to: &str| {
@@ -70,17 +70,17 @@ impl Recipe<'_> {
             remap(&home, "/cargo");
         }
         remap(self.root, "/src");
-        if !self.folder.starts_with(self.root) {
-            remap(self.folder, "/src");
+        if !self.package_dir.starts_with(self.root) {
+            remap(self.package_dir, "/src");
         }
         remap(self.target, "/target");
-        flags.extend_from_slice(self.more);
+        flags.extend_from_slice(self.extra_flags);
         flags
     }
 }
 
-/// Takes away what the caller's environment says to cargo and the compiler, apart from where their
-/// files and the registries are, and how many of them may run at a time.
+/// Removes the caller's cargo and rustc variables from a command's environment, except those for
+/// cargo's home, registries, the network and the jobserver.
 pub fn clean_environment(command: &mut Command) {
     const KEPT: &[&str] = &[
         "CARGO_HOME",

@@ -1,9 +1,8 @@
-//! What decides the program that cargo makes of a crate: its sources, those of the crates of the same
-//! project that it depends on, what the project's manifest says about all of them, and the versions
-//! of what comes from registries, as `Cargo.lock` has them.
+//! The source hash of a guest crate. It covers the crate, its path dependencies, the shared tables
+//! of the workspace manifest, and the registry dependencies in `Cargo.lock`.
 //!
-//! Sources that a crate reads from outside of the folders of packages (`include!("../../x")`) do not
-//! count; neither do its environment and what its build script looks at.
+//! It does not cover files outside the package directories (`include!("../../x")`), environment
+//! variables, or other inputs of build scripts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -13,17 +12,17 @@ use toml::{Table, Value};
 use chaosrun_language::plan::artifacts::ArtifactLookupError;
 
 use super::recipe::clean_environment;
-use crate::host_files::reason;
-use crate::tree::{TreeHashDetail, hash_tree};
-use crate::{is_generated_dir, process};
+use crate::generated::is_generated_dir;
+use crate::process;
+use crate::tree::{TreeHashDetail, hash_tree, reason};
 
-/// How many local crates a crate may depend on.
+/// The most path dependencies that a crate may have, transitively.
 const MAX_PACKAGES: usize = 1000;
 
-/// The tables of a project's manifest that change what its members are compiled to.
+/// The top-level tables of a workspace manifest that affect how its members compile.
 const SHARED_TABLES: &[&str] = &["profile", "patch", "replace"];
 
-/// The same, below `[workspace]`.
+/// The keys in `[workspace]` that affect how its members compile.
 const WORKSPACE_TABLES: &[&str] = &["package", "dependencies", "resolver", "lints"];
 
 /// The sources of a crate.
@@ -31,32 +30,31 @@ const WORKSPACE_TABLES: &[&str] = &["package", "dependencies", "resolver", "lint
 pub struct CrateSources {
     /// The package's name.
     pub name: String,
-    /// The binary that is meant if none is named.
+    /// The default binary target.
     pub bin: String,
-    /// The folder with the `Cargo.lock`: the workspace's, or the package's own.
+    /// The directory with the `Cargo.lock`: the workspace's, or the package's own.
     pub root: PathBuf,
-    /// BLAKE3 of all that is known to decide the program, in hexadecimal digits.
+    /// The hexadecimal BLAKE3 hash of all known build inputs.
     pub blake3: String,
 }
 
-/// Finds and hashes the sources of the crate in `folder`; without `hashed` the hash is empty. A project that
-/// has no `Cargo.lock` gets one before it is hashed, if cargo can write it.
+/// Finds and hashes the sources of the crate in `dir`. Without `hashed`, the hash is empty.
+/// Hashing first has cargo generate a missing `Cargo.lock`.
 ///
 /// # Errors
-/// The folder has no manifest of a package, or a source or a dependency cannot be read.
-pub fn sources(folder: &Path, hashed: bool) -> Result<CrateSources, ArtifactLookupError> {
-    let manifest = manifest(folder)?;
+/// The directory has no package manifest, or a source file or dependency cannot be read.
+pub fn sources(dir: &Path, hashed: bool) -> Result<CrateSources, ArtifactLookupError> {
+    let manifest = manifest(dir)?;
     let package = table(&manifest, "package");
     let name = package
         .and_then(|p| p.get("name")?.as_str())
         .ok_or_else(|| ArtifactLookupError::Wrong("its Cargo.toml has no package name".into()))?
         .to_owned();
-    let folder =
-        std::fs::canonicalize(folder).map_err(|e| ArtifactLookupError::Missing(reason(&e)))?;
-    let root = workspace_root(&folder, &manifest);
+    let dir = std::fs::canonicalize(dir).map_err(|e| ArtifactLookupError::Missing(reason(&e)))?;
+    let root = workspace_root(&dir, &manifest);
     let bin = default_bin(&manifest, &name);
     let blake3 = if hashed {
-        hash(&folder, &root, &name)?
+        hash(&dir, &root, &name)?
     } else {
         String::new()
     };
@@ -68,7 +66,7 @@ pub fn sources(folder: &Path, hashed: bool) -> Result<CrateSources, ArtifactLook
     })
 }
 
-fn hash(folder: &Path, root: &Path, name: &str) -> Result<String, ArtifactLookupError> {
+fn hash(dir: &Path, root: &Path, name: &str) -> Result<String, ArtifactLookupError> {
     let workspace = if root.join("Cargo.toml").is_file() {
         self::manifest(root)?
     } else {
@@ -83,7 +81,7 @@ fn hash(folder: &Path, root: &Path, name: &str) -> Result<String, ArtifactLookup
         hasher.update(part);
     };
     add(b"chaosrun crate 1");
-    for (place, hash) in local_packages(folder, root, &workspace)? {
+    for (place, hash) in local_packages(dir, root, &workspace)? {
         add(place.as_bytes());
         add(hash.as_bytes());
     }
@@ -100,25 +98,25 @@ fn hash(folder: &Path, root: &Path, name: &str) -> Result<String, ArtifactLookup
     Ok(hasher.finalize().to_hex().to_string())
 }
 
-/// The crate and the crates of this host that it depends on, by their place in the project, with the
-/// hash of each one's files.
+/// The tree hashes of the crate and its transitive path dependencies, by path relative to the
+/// workspace.
 fn local_packages(
-    folder: &Path,
+    dir: &Path,
     root: &Path,
     workspace: &Table,
 ) -> Result<BTreeMap<String, String>, ArtifactLookupError> {
     let mut found = BTreeMap::new();
-    let mut pending = vec![folder.to_owned()];
+    let mut pending = vec![dir.to_owned()];
     let mut seen = BTreeSet::new();
-    while let Some(folder) = pending.pop() {
-        let folder = std::fs::canonicalize(&folder).map_err(|e| {
+    while let Some(dir) = pending.pop() {
+        let dir = std::fs::canonicalize(&dir).map_err(|e| {
             ArtifactLookupError::Missing(format!(
-                "its dependency `{}`: {}",
-                folder.display(),
+                "cannot find its dependency `{}`: {}",
+                dir.display(),
                 reason(&e)
             ))
         })?;
-        if !seen.insert(folder.clone()) {
+        if !seen.insert(dir.clone()) {
             continue;
         }
         if seen.len() > MAX_PACKAGES {
@@ -126,17 +124,17 @@ fn local_packages(
                 "it depends on more than {MAX_PACKAGES} crates by path"
             )));
         }
-        let manifest = manifest(&folder)?;
-        pending.extend(path_dependencies(&manifest, &folder, root, workspace));
-        // What cargo and we write must not change the hash, and a package inside of a package is another.
+        let manifest = manifest(&dir)?;
+        pending.extend(path_dependencies(&manifest, &dir, root, workspace));
+        // Skip hidden files, the output of cargo and chaosrun, and nested packages.
         let wanted = |path: &Path| {
             let name = path.file_name().unwrap_or_default().to_string_lossy();
             let written = name.starts_with('.') || name == "target";
             !written && !path.join("Cargo.toml").is_file() && !is_generated_dir(path)
         };
-        let (hash, _) = hash_tree(&folder, TreeHashDetail::Sources, &wanted)?;
-        // Where the project is must not count; a crate outside of it is known by its name only.
-        let place = match folder.strip_prefix(root) {
+        let (hash, _) = hash_tree(&dir, TreeHashDetail::Sources, &wanted)?;
+        // The checkout's location must not affect the hash, so a crate outside it is keyed by name.
+        let place = match dir.strip_prefix(root) {
             Ok(inside) => inside.display().to_string(),
             Err(_) => table(&manifest, "package")
                 .and_then(|p| p.get("name")?.as_str())
@@ -148,14 +146,9 @@ fn local_packages(
     Ok(found)
 }
 
-/// The folders of the crates that a manifest names by path, also by way of the workspace. Those that
-/// are only for tests do not count.
-fn path_dependencies(
-    manifest: &Table,
-    folder: &Path,
-    root: &Path,
-    workspace: &Table,
-) -> Vec<PathBuf> {
+/// The directories of a manifest's path dependencies, including those inherited from the workspace.
+/// Dev-dependencies are skipped.
+fn path_dependencies(manifest: &Table, dir: &Path, root: &Path, workspace: &Table) -> Vec<PathBuf> {
     let shared = table(workspace, "workspace").and_then(|w| table(w, "dependencies"));
     let targets = table(manifest, "target");
     let places = std::iter::once(manifest).chain(
@@ -169,7 +162,7 @@ fn path_dependencies(
         for kind in ["dependencies", "build-dependencies"] {
             for (key, value) in table(place, kind).into_iter().flatten() {
                 if let Some(path) = path(value) {
-                    found.push(folder.join(path));
+                    found.push(dir.join(path));
                 } else if value.get("workspace").and_then(Value::as_bool) == Some(true)
                     && let Some(path) = shared.and_then(|s| path(s.get(key)?))
                 {
@@ -181,27 +174,27 @@ fn path_dependencies(
     found
 }
 
-/// Has cargo write the `Cargo.lock` of a project that has none. Else the first build would, and the sources
-/// would be others than those that the plan was made with.
+/// Has cargo generate a missing `Cargo.lock`. Otherwise the first build would, and the sources
+/// would no longer match the plan's hash.
 fn lock(root: &Path) {
     let mut command = process::command("cargo");
     clean_environment(&mut command);
     command
         .current_dir(root)
         .args(["generate-lockfile", "--quiet"]);
-    // If it can't, the build says why, or need not write it either.
+    // On failure, the build either reports the cause or does not write the file either.
     let _ = process::output(&mut command);
 }
 
-/// Name, version, source and checksum of everything in `Cargo.lock` that the package needs, sorted.
-/// Without a lock file there is nothing to say.
+/// The name, version, source and checksum of every package in `Cargo.lock` that `name` depends on,
+/// sorted. Empty without a lock file.
 fn locked(root: &Path, name: &str) -> Result<BTreeSet<String>, ArtifactLookupError> {
     let text = match std::fs::read_to_string(root.join("Cargo.lock")) {
         Ok(text) => text,
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(BTreeSet::new()),
         Err(e) => {
             return Err(ArtifactLookupError::Missing(format!(
-                "its Cargo.lock: {}",
+                "cannot read its Cargo.lock: {}",
                 reason(&e)
             )));
         }
@@ -226,8 +219,8 @@ fn locked(root: &Path, name: &str) -> Result<BTreeSet<String>, ArtifactLookupErr
     let mut found = BTreeSet::new();
     let mut pending = vec![name.to_owned()];
     while let Some(wanted) = pending.pop() {
-        // A dependency is written as `name`, `name version` or `name version (source)`, as far as
-        // it takes to be unambiguous.
+        // cargo writes the shortest unambiguous form of `name`, `name version` and
+        // `name version (source)`.
         let mut words = wanted.split(' ');
         let (name, version) = (words.next().unwrap_or_default(), words.next());
         for package in by_name.get(name).into_iter().flatten() {
@@ -251,16 +244,16 @@ fn field<'a>(package: &'a Table, key: &str) -> &'a str {
     package.get(key).and_then(Value::as_str).unwrap_or_default()
 }
 
-/// The folder of the workspace that a package is in, or its own.
-fn workspace_root(folder: &Path, manifest: &Table) -> PathBuf {
+/// The root of the package's workspace, or its own directory if it has none.
+fn workspace_root(dir: &Path, manifest: &Table) -> PathBuf {
     if manifest.contains_key("workspace") {
-        return folder.to_owned();
+        return dir.to_owned();
     }
     let named = table(manifest, "package").and_then(|p| p.get("workspace")?.as_str());
-    if let Some(root) = named.and_then(|path| std::fs::canonicalize(folder.join(path)).ok()) {
+    if let Some(root) = named.and_then(|path| std::fs::canonicalize(dir.join(path)).ok()) {
         return root;
     }
-    for ancestor in folder.ancestors().skip(1) {
+    for ancestor in dir.ancestors().skip(1) {
         let Ok(manifest) = self::manifest(ancestor) else {
             continue;
         };
@@ -271,16 +264,16 @@ fn workspace_root(folder: &Path, manifest: &Table) -> PathBuf {
         let excluded = excluded.into_iter().flatten().filter_map(Value::as_str);
         if excluded
             .into_iter()
-            .any(|e| folder.starts_with(ancestor.join(e)))
+            .any(|e| dir.starts_with(ancestor.join(e)))
         {
             continue;
         }
         return ancestor.to_owned();
     }
-    folder.to_owned()
+    dir.to_owned()
 }
 
-/// `default-run`, or the only `[[bin]]`, or the one that is called as the package.
+/// `default-run`, or the only `[[bin]]`, or the binary named after the package.
 fn default_bin(manifest: &Table, name: &str) -> String {
     let run = table(manifest, "package").and_then(|p| p.get("default-run")?.as_str());
     let bins: Vec<&str> = manifest
@@ -297,25 +290,25 @@ fn default_bin(manifest: &Table, name: &str) -> String {
     }
 }
 
-fn manifest(folder: &Path) -> Result<Table, ArtifactLookupError> {
-    let text = match std::fs::read_to_string(folder.join("Cargo.toml")) {
+fn manifest(dir: &Path) -> Result<Table, ArtifactLookupError> {
+    let text = match std::fs::read_to_string(dir.join("Cargo.toml")) {
         Ok(text) => text,
-        Err(e) if folder.is_dir() => {
+        Err(e) if dir.is_dir() => {
             return Err(ArtifactLookupError::Wrong(format!(
-                "its Cargo.toml can't be read: {}",
+                "cannot read its Cargo.toml: {}",
                 reason(&e)
             )));
         }
         Err(_) => {
             return Err(ArtifactLookupError::Missing(
-                std::fs::metadata(folder)
+                std::fs::metadata(dir)
                     .err()
                     .map_or_else(|| "it is not a directory".into(), |e| reason(&e)),
             ));
         }
     };
     toml::from_str(&text).map_err(|e| {
-        ArtifactLookupError::Wrong(format!("its Cargo.toml is not right: {}", e.message()))
+        ArtifactLookupError::Wrong(format!("its Cargo.toml is invalid: {}", e.message()))
     })
 }
 
@@ -323,7 +316,7 @@ fn table<'a>(table: &'a Table, key: &str) -> Option<&'a Table> {
     table.get(key).and_then(Value::as_table)
 }
 
-/// A value as text, the same for the same value.
+/// A deterministic text form of a TOML value, for hashing.
 fn canonical(value: Option<&Value>) -> String {
     value.map(|value| format!("{value:?}")).unwrap_or_default()
 }
@@ -333,7 +326,7 @@ mod tests {
     use super::*;
     use std::fs;
 
-    /// A project of a crate `app` that depends on `lib` by path, and on what the lock file says.
+    /// A workspace whose crate `app` depends on `lib` by path and on `dep` through the lock file.
     fn project() -> tempfile::TempDir {
         let root = tempfile::tempdir().unwrap();
         let put = |path: &str, text: &str| {

@@ -1,4 +1,5 @@
-//! Crates are really built here, small ones without dependencies, so that no network is needed.
+//! Tests of guest builds. They run cargo on small crates without registry dependencies, so they
+//! need no network.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -7,7 +8,7 @@ use super::*;
 
 const GOOD: &str = "fn main() { println!(\"{} {}\", helper::WORD, file!()); panic!(\"here\") }";
 
-/// A project of a program and a library beside it.
+/// A workspace with a binary and a library.
 fn project(main: &str) -> tempfile::TempDir {
     let root = tempfile::tempdir().unwrap();
     let put = |path: &str, text: &str| {
@@ -130,7 +131,7 @@ fn a_checkout_that_cannot_be_written_is_no_obstacle() {
     .unwrap();
     set(0o755);
     built.unwrap();
-    // Root can write anywhere, so look that it did not.
+    // Root ignores the permissions, so check that nothing was written.
     assert_eq!(before, after);
 }
 
@@ -185,7 +186,7 @@ fn sources_that_are_not_those_of_the_plan_are_refused() {
 }
 
 #[test]
-fn a_folder_without_a_manifest_is_refused() {
+fn a_directory_without_a_manifest_is_refused() {
     let cache = tempfile::tempdir().unwrap();
     let error = build(&store(cache.path()), &app(cache.path())).unwrap_err();
     assert!(matches!(error, ArtifactError::BadCrate { .. }), "{error:?}");

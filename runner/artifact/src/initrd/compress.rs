@@ -1,4 +1,4 @@
-//! Compression of an initial RAM disk.
+//! Compression formats for an initrd.
 
 use std::io::Write;
 
@@ -6,21 +6,21 @@ use flate2::GzBuilder;
 
 use super::InitrdError;
 
-/// How an archive is compressed. The guest has to decompress it, at the price of about a hundred
-/// instructions per byte; so an uncompressed one boots fastest.
+/// The compression of an initrd. Decompression costs the guest about a hundred instructions per
+/// byte, so an uncompressed initrd boots fastest.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Compression {
-    /// Not at all.
+    /// Uncompressed.
     #[default]
     None,
-    /// gzip (RFC 1952), without name and time.
+    /// gzip (RFC 1952), without a file name or timestamp.
     Gzip,
     /// Zstandard (RFC 8878), in one frame whose window every kernel accepts.
     Zstd,
 }
 
 impl Compression {
-    /// Compresses.
+    /// Compresses an archive in this format.
     pub(super) fn apply(self, archive: Vec<u8>) -> Result<Vec<u8>, InitrdError> {
         let compressed = match self {
             Self::None => Ok(archive),
@@ -33,7 +33,7 @@ impl Compression {
 }
 
 fn gzip(archive: &[u8]) -> std::io::Result<Vec<u8>> {
-    // "Unknown" as operating system, so that the bytes do not tell where they were made.
+    // OS code 255 is "unknown", so that the output does not depend on the host.
     let builder = GzBuilder::new().mtime(0).operating_system(255);
     let mut writer = builder.write(Vec::new(), flate2::Compression::new(6));
     writer.write_all(archive)?;

@@ -1,10 +1,10 @@
-//! The `newc` format of cpio archives, as Linux's documentation of initramfs buffers describes it:
-//! a header of 110 characters (magic and 13 hexadecimal fields), the name with a final zero, and the
-//! content, both padded to four bytes.
+//! Writer for the cpio `newc` format, as described in Linux's initramfs buffer format. A record has
+//! a 110-character header (magic and 13 hexadecimal fields), the NUL-terminated name, and the
+//! content. Name and content are each padded to four bytes.
 //!
-//! Records with the same inode number and more than one link are names of one file. As cpio itself
-//! writes them, the last of them has the content and the others have none; Linux, which links each to
-//! the first one, takes the content from whichever has it.
+//! Records with the same inode number and a link count above one are hard links. As in GNU cpio,
+//! only the last of them has the content. Linux links each to the first, and takes the content from
+//! whichever has it.
 
 use std::collections::BTreeMap;
 
@@ -34,17 +34,17 @@ struct CpioRecord<'a> {
     content: &'a [u8],
 }
 
-/// The names of an inode that have not been written yet.
+/// An inode whose hard links have not all been written yet.
 struct PendingLinks {
     /// The inode's number in the archive.
     inode: u32,
     left: u32,
 }
 
-/// Writes an archive of entries, which come in the order of their paths.
+/// Writes an archive. The entries must be sorted by path.
 pub(super) fn write<'a>(entries: impl Iterator<Item = (&'a [u8], Number, &'a Inode)>) -> Vec<u8> {
     let mut archive = Vec::new();
-    // Inode 0 is the trailer's. Their number is bounded by the limit of the archive's size.
+    // Inode 0 is the trailer's. The archive's size limit keeps the counter from overflowing.
     let mut next = 1;
     let mut several: BTreeMap<Number, PendingLinks> = BTreeMap::new();
     for (name, number, inode) in entries {
@@ -77,7 +77,7 @@ pub(super) fn write<'a>(entries: impl Iterator<Item = (&'a [u8], Number, &'a Ino
     archive
 }
 
-/// The record of one of an inode's names; the last of them has the content.
+/// The record for one name of an inode. Only the last name has the content.
 fn record<'a>(number: u32, name: &'a [u8], inode: &'a Inode, is_last: bool) -> CpioRecord<'a> {
     let (kind, device, content): (_, _, &[u8]) = match &inode.node {
         FsNode::Directory => (S_IFDIR, (0, 0), &[]),
@@ -110,8 +110,8 @@ fn push(archive: &mut Vec<u8>, record: &CpioRecord<'_>) {
         record.links,
         MTIME,
         content_length,
-        0, // The device that the file was on: major,
-        0, // and minor.
+        0, // Major number of the containing device.
+        0, // Minor number of the containing device.
         record.device.0,
         record.device.1,
         name_length,

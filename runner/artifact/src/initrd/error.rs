@@ -1,4 +1,4 @@
-//! Why an initial RAM disk cannot be built.
+//! The errors of building an initrd.
 
 use std::io;
 use std::path::PathBuf;
@@ -6,48 +6,48 @@ use std::path::PathBuf;
 use miette::Diagnostic;
 use thiserror::Error;
 
-/// An initial RAM disk cannot be built.
+/// Why an initrd cannot be built.
 #[derive(Debug, Error, Diagnostic)]
 pub enum InitrdError {
-    /// A path that no file system could have.
-    #[error("`{path}` is not a path for an initrd: {reason}")]
+    /// A path or link target is malformed.
+    #[error("`{path}` is not a valid path in an initrd: {reason}")]
     #[diagnostic(
         code(chaosrun::initrd::bad_path),
         help("paths are relative to the root, at most 4095 bytes long, without `.` and `..`")
     )]
     BadPath {
-        /// The path, with what is not UTF-8 replaced.
+        /// The path, converted lossily to UTF-8.
         path: String,
-        /// What is wrong with it.
+        /// The reason why it is invalid.
         reason: &'static str,
     },
-    /// A path is a directory for one entry and something else for another.
-    #[error("`{path}` cannot be a directory and something else at the same time")]
+    /// A path is used both as a directory and as another file type.
+    #[error("`{path}` cannot be both a directory and a file")]
     #[diagnostic(
         code(chaosrun::initrd::conflict),
-        help("remove one of the two, or give it another name")
+        help("remove or rename one of the two")
     )]
     Conflict {
-        /// The path.
+        /// The conflicting path.
         path: String,
     },
-    /// A second name is wanted for what cannot have one.
+    /// A hard link's target is missing, a directory or a symbolic link.
     #[error("`{path}` cannot be a hard link to `{target}`")]
     #[diagnostic(
         code(chaosrun::initrd::bad_link),
-        help("add the file first; directories and symbolic links have one name")
+        help("add the target first; directories and symbolic links cannot have hard links")
     )]
     BadLink {
-        /// The path that is to be the link.
+        /// The path of the link.
         path: String,
-        /// What it should be linked to.
+        /// The link's target.
         target: String,
     },
     /// The archive is too large.
-    #[error("with `{path}` the initrd has more than {limit} bytes")]
+    #[error("adding `{path}` makes the initrd larger than {limit} bytes")]
     #[diagnostic(
         code(chaosrun::initrd::too_large),
-        help("it is unpacked into the guest's memory; put large files on a disk instead")
+        help("the initrd is unpacked into the guest's memory; put large files on a disk instead")
     )]
     TooLarge {
         /// The entry that went over the limit.
@@ -55,20 +55,20 @@ pub enum InitrdError {
         /// The limit in bytes.
         limit: u64,
     },
-    /// A directory has something that an archive cannot hold.
+    /// A host directory contains an unsupported file type, such as a socket.
     #[error("`{}` is neither a file, a directory, a link, a device nor a pipe", path.display())]
     #[diagnostic(code(chaosrun::initrd::bad_kind), help("remove it from the directory"))]
     BadKind {
-        /// Where it is on the host.
+        /// The file's path on the host.
         path: PathBuf,
     },
     /// Reading from the host failed.
     #[error("cannot read `{}`", path.display())]
     #[diagnostic(code(chaosrun::initrd::io), help("check the path and its permissions"))]
     Io {
-        /// Where on the host.
+        /// The file's path on the host.
         path: PathBuf,
-        /// What the operating system says.
+        /// The operating system's error.
         source: io::Error,
     },
     /// A compressor failed.
@@ -78,7 +78,7 @@ pub enum InitrdError {
         help("check the free memory, or leave the initrd uncompressed")
     )]
     Compress {
-        /// What the compressor says.
+        /// The compressor's error.
         source: io::Error,
     },
 }

@@ -1,4 +1,5 @@
-//! File systems that lie over others: an archive that only has what is new, and the layers of containers.
+//! Layer operations on an [`Initrd`], for container layers and for the files added on top of a root
+//! disk.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -7,17 +8,17 @@ use super::path::CleanPath;
 use super::{FsNode, Initrd, InitrdError, Inode, Number, cpio};
 
 impl Initrd {
-    /// Says that all that is there so far is in another file system, over which this one will lie. It counts
-    /// for [`contains`](Self::contains) and the like, and [`graft`](Self::graft) leaves it out.
+    /// Marks all current entries as the lower layer of an overlay. They remain visible to lookups
+    /// such as [`contains`](Self::contains), but [`graft`](Self::graft) skips them.
     pub(crate) fn start_overlay(&mut self) {
         self.lower_layer_end = self.next;
     }
 
-    /// Adds, below the directory `at`, what `other` has over the file system below it, with the directories
-    /// that this is in as they are there.
+    /// Copies the upper layer of `other` below the directory `at`, with the parent directories'
+    /// modes and owners.
     ///
     /// # Errors
-    /// Those of [`add`](Self::add).
+    /// See [`add`](Self::add).
     pub(crate) fn graft(&mut self, at: &str, other: &Self) -> Result<(), InitrdError> {
         for (path, number) in &other.entries {
             if *number < other.lower_layer_end {
@@ -38,7 +39,7 @@ impl Initrd {
         Ok(())
     }
 
-    /// Says to which user and group what is at a path belongs, if anything is there.
+    /// Sets the user and group IDs of the entry at `path`, if it exists.
     pub(crate) fn set_owner(&mut self, path: impl AsRef<[u8]>, owner: (u32, u32)) {
         let number = CleanPath::new(path.as_ref())
             .ok()
@@ -48,7 +49,7 @@ impl Initrd {
         }
     }
 
-    /// All that is there, in the order of the paths' bytes.
+    /// All entries, sorted bytewise by path.
     pub(crate) fn entries(&self) -> impl Iterator<Item = (&[u8], &Inode)> {
         let inode = |number| self.inodes.get(number);
         self.entries
@@ -56,18 +57,19 @@ impl Initrd {
             .filter_map(move |(path, number)| Some((path.as_ref(), inode(number)?)))
     }
 
-    /// What is at this very path.
+    /// The inode at `path`, without following symbolic links.
     pub(crate) fn get(&self, path: &[u8]) -> Option<&Inode> {
         self.at(&CleanPath::new(path).ok()?)
     }
 
-    /// A mark for what is added from now on.
+    /// The next inode number, which separates existing entries from later ones in
+    /// [`remove_older`](Self::remove_older).
     pub(crate) fn mark(&self) -> Number {
         self.next
     }
 
-    /// Removes what is at a path and, in a directory, all that is in it, unless it was added since `mark`.
-    /// With `only_inside`, the directory itself stays. An empty path is the root.
+    /// Recursively removes `path`, except for entries added since `mark`. With `only_inside`, the
+    /// directory itself stays. An empty path is the root.
     pub(crate) fn remove_older(&mut self, path: &[u8], mark: Number, only_inside: bool) {
         let path = CleanPath::new(path).ok();
         let bounds = match path.as_ref().map(CleanPath::inside) {
@@ -80,7 +82,7 @@ impl Initrd {
             .chain(itself)
             .map(|(path, number)| (path.clone(), *number))
             .partition(|(_, number)| *number < mark);
-        // Directories stay around what is new.
+        // Keep the parents of the remaining entries.
         let kept: BTreeSet<CleanPath> = newer.iter().flat_map(|(path, _)| path.parents()).collect();
         for (path, number) in older {
             if !kept.contains(&path) {

@@ -1,10 +1,9 @@
-//! Initial RAM disks: the archive that Linux unpacks as its first root file system.
+//! A builder for initial RAM disks (initrds): the cpio archive that Linux unpacks as its first root
+//! file system.
 //!
-//! The same entries give the same bytes, whoever builds them and whenever: all files were changed last at one
-//! time, owners are root unless somebody says otherwise, inode numbers count up, and entries are sorted by
-//! path.
-//! Several names of one file, which are hard links, stay that: the content is in the archive and in
-//! the guest's memory once.
+//! The output is reproducible: all files have the same mtime, the owner defaults to root, inode
+//! numbers are sequential, and entries are sorted by path. Hard links are preserved, so their
+//! content is stored once in the archive and in the guest's memory.
 
 use std::collections::BTreeMap;
 
@@ -26,17 +25,18 @@ use path::CleanPath;
 pub(crate) use scripts::normalize_script;
 pub(crate) use tree::is_linked;
 
-/// When all files were changed last: 2023-01-01T00:00:00Z, in Unix seconds. Nodes begin a year later. Files
-/// from before 1980 can't be put into ZIP archives.
+/// The mtime of all files: 2023-01-01T00:00:00Z, in Unix seconds. Nodes boot a year later. It is
+/// not 0, because ZIP cannot store dates before 1980.
 pub(crate) const MTIME: u32 = 1_672_531_200;
 
-/// The largest archive that is built, in bytes before compression.
+/// The size limit of an initrd, in bytes before compression.
 pub(crate) const SIZE_LIMIT: u64 = 2 << 30;
 
-/// The largest tree that is put on a disk, in bytes. The host has it in memory once, when that is done.
+/// The size limit of a root disk's tree, in bytes. The host holds the whole tree in memory while it
+/// builds the disk.
 pub(crate) const DISK_LIMIT: u64 = 8 << 30;
 
-/// What is at a path.
+/// The type and content of a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FsNode {
     /// A directory.
@@ -63,32 +63,32 @@ pub enum FsNode {
     Fifo,
 }
 
-/// A node with its permission bits (the low 12 bits of a mode), and how many paths it is at.
+/// A file with its permission bits (the low 12 bits of a mode) and its link count, `names`.
 #[derive(Debug, Clone)]
 pub(crate) struct Inode {
     pub(crate) mode: u32,
-    /// The numbers of the user and the group that it belongs to.
+    /// The user and group IDs.
     pub(crate) owner: (u32, u32),
     pub(crate) node: FsNode,
     names: u32,
 }
 
-/// Which inode is at a path.
+/// An inode number within an [`Initrd`].
 type Number = u32;
 
-/// An initial RAM disk under construction.
+/// An in-memory file system tree that can be written as an initrd.
 #[derive(Debug, Clone)]
 pub struct Initrd {
-    /// By path without a leading slash, as bytes; so a directory comes before what is in it.
+    /// Keyed by path without a leading slash. Bytewise order puts a directory before its entries.
     entries: BTreeMap<CleanPath, Number>,
     inodes: BTreeMap<Number, Inode>,
-    /// The number of the next inode; archives have numbers of their own.
+    /// The next inode number. The cpio writer renumbers inodes.
     next: Number,
-    /// The sum of the lengths of all contents and paths.
+    /// An upper bound of the archive's size: contents, paths and record overhead.
     size: u64,
-    /// What has a lower number is in a file system below this one, see [`Initrd::start_overlay`].
+    /// Inodes with a lower number belong to the lower layer; see [`Initrd::start_overlay`].
     lower_layer_end: Number,
-    /// The most that `size` may be.
+    /// The limit of `size`.
     limit: u64,
 }
 
@@ -111,7 +111,7 @@ impl Initrd {
         Self::default()
     }
 
-    /// An empty file system for a disk, where more has room.
+    /// An empty file system with the larger size limit of a root disk.
     pub(crate) fn for_disk() -> Self {
         Self {
             limit: DISK_LIMIT,
@@ -119,13 +119,12 @@ impl Initrd {
         }
     }
 
-    /// Adds `node` at `path`, and the directories above it (with mode 0755) as far as they are
-    /// missing. A leading slash makes no difference. `mode` counts as far as its low 12 bits. What
-    /// was at the path before is replaced.
+    /// Adds `node` at `path`, replacing any existing entry, and creates missing parent directories
+    /// with mode 0755. A leading slash is ignored. Only the low 12 bits of `mode` are used.
     ///
     /// # Errors
-    /// The path is malformed, leads through something that is not a directory, or would replace
-    /// a directory by something else or the reverse; or the archive gets too large.
+    /// The path is malformed, has a parent that is not a directory, or would replace a directory
+    /// with a file or the reverse; or the archive exceeds its size limit.
     pub fn add(
         &mut self,
         path: impl AsRef<[u8]>,
@@ -142,12 +141,12 @@ impl Initrd {
         self.put_new(path, mode & 0o7777, node)
     }
 
-    /// Adds another name, `path`, for what is at `target`: a hard link. Replacing what is at one of
-    /// the names later does not change what is at the others.
+    /// Adds `path` as a hard link to `target`. Replacing one of the names later does not affect the
+    /// others.
     ///
     /// # Errors
-    /// Those of [`add`](Self::add); nothing is at `target`, or a directory or a symbolic link is, of
-    /// which the format knows no second name.
+    /// See [`add`](Self::add). Also fails if `target` is missing, a directory or a symbolic link,
+    /// which the format cannot link.
     pub fn link(
         &mut self,
         path: impl AsRef<[u8]>,
@@ -174,13 +173,13 @@ impl Initrd {
         self.put(path, number, 0)
     }
 
-    /// Whether something is at this very path; links are not followed.
+    /// Whether `path` exists. Symbolic links are not followed.
     pub fn contains(&self, path: impl AsRef<[u8]>) -> bool {
         CleanPath::new(path.as_ref()).is_ok_and(|path| self.entries.contains_key(&path))
     }
 
-    /// Where a path leads if the links of directories on the way are followed, as in `/bin/sh` where `/bin`
-    /// is a link to `usr/bin`. What is at its end is not followed.
+    /// Resolves symbolic links in the parent components of a path, so `/bin/sh` becomes
+    /// `usr/bin/sh` if `/bin` links to `usr/bin`. The last component is not followed.
     pub(crate) fn resolve(&self, path: &str) -> String {
         let mut place = path.trim_matches('/').to_owned();
         // As many links as Linux follows.
@@ -213,7 +212,7 @@ impl Initrd {
         place
     }
 
-    /// What is in the regular file at this very path; none if there is something else or nothing.
+    /// The content of the regular file at `path`, if there is one. Symbolic links are not followed.
     pub fn content(&self, path: impl AsRef<[u8]>) -> Option<&[u8]> {
         let inode = self.at(&CleanPath::new(path.as_ref()).ok()?)?;
         match &inode.node {
@@ -222,10 +221,10 @@ impl Initrd {
         }
     }
 
-    /// Adds a regular file. See [`add`](Self::add).
+    /// Adds a regular file.
     ///
     /// # Errors
-    /// Those of [`add`](Self::add).
+    /// See [`add`](Self::add).
     pub fn file(
         &mut self,
         path: impl AsRef<[u8]>,
@@ -235,10 +234,10 @@ impl Initrd {
         self.add(path, mode, FsNode::File(content.into()))
     }
 
-    /// Adds a symbolic link. See [`add`](Self::add).
+    /// Adds a symbolic link.
     ///
     /// # Errors
-    /// Those of [`add`](Self::add).
+    /// See [`add`](Self::add).
     pub fn symlink(
         &mut self,
         path: impl AsRef<[u8]>,
@@ -247,11 +246,11 @@ impl Initrd {
         self.add(path, 0o777, FsNode::Symlink(target.into()))
     }
 
-    /// Adds `/dev/console`, which Linux opens for the first process; without it the process has no
-    /// standard output until it mounts devtmpfs.
+    /// Adds `/dev/console`, which Linux opens for PID 1. Without it, that process has no standard
+    /// output until it mounts devtmpfs.
     ///
     /// # Errors
-    /// Those of [`add`](Self::add).
+    /// See [`add`](Self::add).
     pub fn console(&mut self) -> Result<(), InitrdError> {
         self.add(
             "dev/console",
@@ -260,8 +259,8 @@ impl Initrd {
         )
     }
 
-    /// How many bytes of memory the file system takes once it is unpacked: whole pages for each content, and
-    /// what the kernel remembers of each file.
+    /// An estimate of the guest memory that the unpacked file system takes, in bytes: whole pages
+    /// for each file's content, plus the kernel's per-inode overhead.
     pub fn unpacked_size(&self) -> u64 {
         const PAGE: u64 = 4096;
         const INODE: u64 = 1024;
@@ -271,10 +270,10 @@ impl Initrd {
             .sum()
     }
 
-    /// The archive, compressed.
+    /// Writes the cpio archive and compresses it.
     ///
     /// # Errors
-    /// A compressor fails.
+    /// The compressor fails.
     pub fn build(&self, compression: Compression) -> Result<Vec<u8>, InitrdError> {
         let entries = self
             .entries
@@ -283,12 +282,12 @@ impl Initrd {
         compression.apply(cpio::write(entries))
     }
 
-    /// What is at a path.
+    /// The inode at `path`.
     fn at(&self, path: &CleanPath) -> Option<&Inode> {
         self.inodes.get(self.entries.get(path)?)
     }
 
-    /// Makes sure that there is a directory at `path`.
+    /// Creates the directory `path` unless it exists.
     fn require_directory(&mut self, path: CleanPath) -> Result<(), InitrdError> {
         match self.at(&path) {
             None => self.put_new(path, 0o755, FsNode::Directory),
@@ -299,7 +298,7 @@ impl Initrd {
         }
     }
 
-    /// Puts an inode that nothing else has at `path`.
+    /// Creates a new inode at `path`.
     fn put_new(&mut self, path: CleanPath, mode: u32, node: FsNode) -> Result<(), InitrdError> {
         let number = self.next;
         self.next += 1;
@@ -315,8 +314,8 @@ impl Initrd {
             .inspect_err(|_| drop(self.inodes.remove(&number)))
     }
 
-    /// Gives an inode the name `path`, in place of what is there; `length` is that of content which
-    /// the archive does not have yet.
+    /// Links an inode at `path`, replacing any existing entry. `length` is the size of the content
+    /// that this adds to the archive.
     fn put(&mut self, path: CleanPath, number: Number, length: u64) -> Result<(), InitrdError> {
         let is_directory = |inode: &Inode| inode.node == FsNode::Directory;
         let new = self.inodes.get(&number).is_some_and(is_directory);
@@ -327,7 +326,7 @@ impl Initrd {
                     path: path.to_string(),
                 });
             }
-            // The content stays as long as it has another name.
+            // The content stays while it has another link.
             Some(old) if old.names > 1 => own,
             Some(old) => own + old.length(),
             None => 0,
@@ -349,7 +348,7 @@ impl Initrd {
         Ok(())
     }
 
-    /// Takes one of its names from an inode, and drops it if that was the last.
+    /// Decrements an inode's link count, and drops the inode at zero.
     fn unlink(&mut self, number: Number) {
         if let Some(inode) = self.inodes.get_mut(&number) {
             inode.names -= 1;
@@ -361,7 +360,7 @@ impl Initrd {
 }
 
 impl Inode {
-    /// The bytes of the content in the archive.
+    /// The size of the content in the archive, in bytes.
     fn length(&self) -> u64 {
         match &self.node {
             FsNode::File(content) | FsNode::Symlink(content) => content.len() as u64,

@@ -1,4 +1,4 @@
-//! Paths inside an initial RAM disk.
+//! Validated paths inside an initrd.
 
 use std::fmt;
 
@@ -15,7 +15,7 @@ const NAME_MAX: usize = 255;
 pub(super) struct CleanPath(Vec<u8>);
 
 impl CleanPath {
-    /// Checks a path; slashes at its start are dropped.
+    /// Validates a path and strips its leading slashes.
     pub(super) fn new(path: &[u8]) -> Result<Self, InitrdError> {
         let bad = |reason| InitrdError::BadPath {
             path: lossy(path),
@@ -49,13 +49,13 @@ impl CleanPath {
         Ok(Self(path.to_owned()))
     }
 
-    /// The bounds between which, without them, lie the paths of all that is in this directory.
+    /// The exclusive bounds of the range of paths below this directory.
     pub(super) fn inside(&self) -> (Self, Self) {
         let with = |byte| Self([self.0.as_slice(), &[byte]].concat());
         (with(b'/'), with(b'/' + 1))
     }
 
-    /// The directories above, from the outermost one.
+    /// The ancestor directories, outermost first.
     pub(super) fn parents(&self) -> Vec<Self> {
         let slashes = self.0.iter().enumerate().filter(|&(_, &byte)| byte == b'/');
         slashes

@@ -1,13 +1,16 @@
-//! Makes scripts that were saved on Windows runnable.
+//! Conversion of scripts saved on Windows, whose CRLF line ends or byte order mark keep them from
+//! running.
 
 use super::{FsNode, Initrd};
 
 const BOM: &str = "\u{feff}";
 
-/// The content of a script with LF line ends and without a byte order mark; none if nothing changes.
+/// A script's content with LF line ends and without a byte order mark, or `None` if nothing
+/// changes.
 ///
-/// A script is UTF-8 text that starts with `#!` or is named `*.sh`. Its first line decides about the line
-/// ends, so a Unix script may contain CRLF on purpose, as in a here-document with an HTTP request.
+/// A script is UTF-8 text that starts with `#!` or is named `*.sh`. Line ends are converted only if
+/// the first line ends in CRLF, so a Unix script may contain CRLF on purpose, as in a here-document
+/// with an HTTP request.
 pub(crate) fn normalize_script(path: &[u8], content: &[u8]) -> Option<Vec<u8>> {
     let body = content.strip_prefix(BOM.as_bytes()).unwrap_or(content);
     if !body.starts_with(b"#!") && !path.ends_with(b".sh") {

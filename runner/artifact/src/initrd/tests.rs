@@ -1,4 +1,4 @@
-//! The builder against an independent reader of the format, and against hostile input.
+//! Tests of the initrd builder against an independent cpio parser, and with hostile input.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -9,7 +9,7 @@ use std::os::unix::net::UnixListener;
 
 use super::*;
 
-/// A record as it was read back: name, mode, device numbers, content, and the other fields.
+/// A cpio record as the test's parser reads it.
 #[derive(Debug, PartialEq, Eq)]
 struct ParsedRecord {
     name: Vec<u8>,
@@ -217,7 +217,7 @@ fn hard_links_of_a_tree_are_one_inode_whose_content_comes_once_and_last() {
         link("bin", 2, 2, ""),
         link("bin/box", 1, 3, ""),
         link("bin/ls", 1, 3, "program"),
-        // The name outside of the tree is none of the guest's.
+        // The link outside the tree does not count.
         link("single", 3, 1, "alone"),
     ];
     assert_eq!(links(&initrd), expected);
@@ -255,7 +255,7 @@ fn links_take_no_room_for_content_and_give_it_back_with_the_last_name() {
     for number in 0..8 {
         initrd.link(format!("link{number}"), "a").unwrap();
     }
-    // A third half fits only when the first one is gone, with all of its names.
+    // The third file fits only after every link to the first is gone.
     let most = vec![0; (SIZE_LIMIT / 2 - 4096) as usize];
     initrd.file("b", 0o644, most).unwrap();
     let third = vec![3; 8192];

@@ -1,4 +1,4 @@
-//! Taking a directory of the host into an initial RAM disk.
+//! Import of a host directory into an [`Initrd`].
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -11,17 +11,17 @@ use std::path::{Path, PathBuf};
 use super::{FsNode, Initrd, InitrdError};
 
 impl Initrd {
-    /// Adds everything below the host's directory `root`. Links are taken as links and never
-    /// followed, except that `root` itself may be one. Permission bits, device numbers and hard links
-    /// among the tree's files are kept; owners, times and extended attributes are not, and the holes
-    /// of sparse files become zeros.
+    /// Adds everything below the host directory `root`. Symbolic links are copied and never
+    /// followed, except that `root` itself may be one. Permission bits, device numbers and hard
+    /// links within the tree are preserved. Owners, timestamps and extended attributes are not, and
+    /// holes become zeros.
     ///
     /// # Errors
-    /// Something cannot be read, is a socket, does not fit beside what is there already, or makes
-    /// the archive too large.
+    /// An entry cannot be read, is a socket, conflicts with an existing entry, or makes the archive
+    /// too large.
     pub fn tree(&mut self, root: &Path) -> Result<(), InitrdError> {
-        // A list of what is still to be read, rather than recursion, so that no depth of nesting
-        // can exhaust the stack.
+        // An explicit stack instead of recursion, so that deep nesting cannot overflow the call
+        // stack.
         let mut pending = vec![(root.to_owned(), Vec::new())];
         let mut linked: BTreeMap<(u64, u64), Vec<u8>> = BTreeMap::new();
         while let Some((directory, inside)) = pending.pop() {
@@ -54,13 +54,13 @@ impl Initrd {
     }
 }
 
-/// Whether what is at a path has further names that an archive can have, too. Linux links neither
-/// directories nor, when it unpacks, symbolic links.
+/// Whether a file has hard links that an archive can represent. Linux links neither directories
+/// nor, when it unpacks an initrd, symbolic links.
 pub(crate) fn is_linked(metadata: &Metadata) -> bool {
     !metadata.is_dir() && !metadata.is_symlink() && metadata.nlink() > 1
 }
 
-/// The names in a directory in order of their bytes, so that errors are the same each time, too.
+/// The names in a directory, sorted bytewise so that errors are deterministic too.
 fn sorted_names(directory: &Path) -> Result<Vec<OsString>, InitrdError> {
     let names = || -> io::Result<Vec<OsString>> {
         fs::read_dir(directory)?
@@ -98,7 +98,7 @@ fn node(path: &Path, metadata: &Metadata, limit: u64) -> Result<FsNode, InitrdEr
     }
 }
 
-/// Reads a file, but never more than could be archived: it may be huge and sparse, or grow.
+/// Reads a file of at most `limit` bytes. The read is bounded too, because the file may grow.
 fn read(path: &Path, limit: u64) -> Result<Vec<u8>, InitrdError> {
     let too_large = || InitrdError::TooLarge {
         path: path.display().to_string(),

@@ -1,4 +1,4 @@
-//! Users and groups of a node.
+//! The users and groups in a node's `/etc/passwd` and `/etc/group`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,7 @@ use chaosrun_language::plan::user::GuestUser;
 const USERS: &str = "etc/passwd";
 const GROUPS: &str = "etc/group";
 
-/// The users that every Debian system has and programs ask for: names and numbers.
+/// The names and IDs of the users that programs expect on every Debian system.
 const STANDARD_USERS: [(&str, u32); 7] = [
     ("root", 0),
     ("daemon", 1),
@@ -20,16 +20,16 @@ const STANDARD_USERS: [(&str, u32); 7] = [
     ("nobody", 65_534),
 ];
 
-/// The first of the numbers that Debian gives to users of services.
+/// The first ID that Debian assigns to system users.
 const FIRST_SYSTEM_UID: u32 = 100;
 
-/// A user's number and that of the group.
+/// A user ID and a group ID.
 pub(super) type UserIds = (u32, u32);
 
-/// Finds the users that guests are run by, and adds those to the file system that it does not have.
+/// Resolves the users that guests run as, and adds missing ones to the file system.
 ///
 /// # Errors
-/// The file system has something else where the users should be.
+/// `/etc/passwd` or `/etc/group` cannot be written, because a conflicting entry exists.
 pub(super) fn accounts(
     root: &mut Initrd,
     users: &BTreeSet<&str>,
@@ -43,7 +43,7 @@ pub(super) fn accounts(
     for user in users {
         let ids = match GuestUser::parse(user) {
             Some(GuestUser::Numbers(user, group)) => (user, group),
-            // Whoever made the plan has seen to it that it is a name.
+            // The scenario compiler has validated the name.
             _ => match known.get(*user) {
                 Some(ids) => *ids,
                 None => {
@@ -64,14 +64,14 @@ pub(super) fn accounts(
     Ok(found)
 }
 
-/// Who runs the image of a container that says `user`, and the home of that user: a name or a number, perhaps
-/// with a group behind a colon, which is a name or a number, too. None if there is no such name.
+/// Resolves a container image's `User` to its IDs and home directory. The format is `USER[:GROUP]`,
+/// each a name or an ID. Returns `None` for an unknown name.
 pub(super) fn image_user(root: &Initrd, user: &str) -> Option<(UserIds, String)> {
     let (user, group) = match user.split_once(':') {
         Some((user, group)) => (user, Some(group)),
         None => (user, None),
     };
-    // The number or the name is in the field, and the fields are those of passwd(5) and group(5).
+    // Finds the passwd(5) or group(5) line with this name or ID, and returns its fields.
     let find = |file: &str, wanted: &str| {
         let text = String::from_utf8_lossy(root.content(file).unwrap_or_default()).into_owned();
         let fits = |line: &&str| {
@@ -100,7 +100,7 @@ pub(super) fn image_user(root: &Initrd, user: &str) -> Option<(UserIds, String)>
     Some(((own.0, group), home))
 }
 
-/// The users that the file system has.
+/// The users in the file system's `/etc/passwd`.
 fn read(root: &Initrd) -> BTreeMap<String, UserIds> {
     let text = String::from_utf8_lossy(root.content(USERS).unwrap_or_default()).into_owned();
     let account = |line: &str| {
@@ -112,7 +112,7 @@ fn read(root: &Initrd) -> BTreeMap<String, UserIds> {
     text.lines().filter_map(account).collect()
 }
 
-/// Adds those that are new to both files, in the order of their numbers.
+/// Appends the new users to `/etc/passwd` and `/etc/group`, in order of their IDs.
 fn add(
     root: &mut Initrd,
     known: &BTreeMap<String, UserIds>,
@@ -154,7 +154,7 @@ mod tests {
         assert_eq!(found["postgres"], (100, 100));
         assert_eq!(found["1000:50"], (1000, 50));
         assert_eq!(found["www-data"], (33, 33));
-        // What a file system has is kept.
+        // Existing accounts are not changed.
         let before = root.content(USERS).unwrap().to_vec();
         assert_eq!(accounts(&mut root, &users).unwrap(), found);
         assert_eq!(root.content(USERS).unwrap(), before);

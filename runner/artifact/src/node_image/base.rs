@@ -1,56 +1,91 @@
-//! The file system that a node's guest brings: in the node's memory, or on a disk that all nodes share.
+//! A node's base file system: the guest's directory, packages or container image. It goes into the
+//! initrd, or onto a read-only squashfs disk that nodes share.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::modules::ModuleIndex;
-use super::{ImageBuilder, NodeKernel, RootSource};
+use super::{ImageBuilder, NodeKernel};
+use crate::cache::ProducedArtifact;
 use crate::container::{self, ContainerSettings};
 use crate::disk_image::DiskFile;
 use crate::error::ArtifactError;
 use crate::initrd::Initrd;
-use crate::{BuildContext, ProducedArtifact, build_step, packages, squashfs};
+use crate::source::BuildContext;
+use crate::{build_step, packages, squashfs};
 use chaosrun_language::plan::kernel::KernelName;
 use chaosrun_language::plan::model::{
-    AddedFile, Artifact, BuildStep, DiskSpec, FileContent, NodeSpec, RootStorage,
+    AddedFile, Artifact, BuildStep, DiskSpec, FileContent, GuestSource, GuestSpec, NodeSpec,
+    RootStorage,
 };
 
-/// The drivers of a root file system on a disk, beside the disk's own.
+/// The kernel modules that a root disk needs, in addition to virtio-blk.
 pub(super) const DRIVERS: [&str; 2] = ["squashfs", "overlay"];
 
-/// A tree of more bytes is on a disk unless the scenario says otherwise.
+/// A tree with more bytes than this goes onto a root disk by default.
 const LARGE_TREE: u64 = 64 << 20;
 
-/// A single file of more bytes is where the tree is. One that changes often is better off in memory, as the
-/// disk is made anew with it.
+/// An added file with more bytes than this goes onto the root disk, if there is one. Smaller files
+/// stay in the initrd, so that changing them does not rebuild the disk.
 const LARGE_FILE: u64 = 32 << 20;
 
-/// What the names of root file systems begin with in the cache, and how many bytes it has for all of them.
+/// The name prefix of root disks in the cache. `CACHE_BYTES_MAX` limits their total size.
 const CACHE_PREFIX: &str = "root-";
 const CACHE_BYTES_MAX: u64 = 16 << 30;
 
-/// What a guest brings.
+/// The source of a node's root file system. At most one guest of a node provides it.
+pub(super) enum RootSource<'a> {
+    /// An initrd with its own init.
+    Initrd(&'a Artifact),
+    /// A directory tree.
+    Tree(&'a Artifact),
+    /// A tree of packages.
+    Packages(&'a [String], &'a Artifact),
+    /// A container image.
+    Image(&'a Artifact),
+    /// No root file system: the node has only standalone programs.
+    Nothing,
+}
+
+/// The source of a node's root file system. The scenario compiler ensures that there is at most
+/// one.
+pub(super) fn root_source<'a>(guests: &[(&str, &'a GuestSpec)]) -> RootSource<'a> {
+    let of = |guest: &'a GuestSpec| match &guest.program {
+        GuestSource::Initrd { file } => Some(RootSource::Initrd(file)),
+        GuestSource::Directory { tree } => Some(RootSource::Tree(tree)),
+        GuestSource::Packages { packages, tree } => Some(RootSource::Packages(packages, tree)),
+        GuestSource::Image { file } => Some(RootSource::Image(file)),
+        GuestSource::Crate { .. } | GuestSource::Binary { .. } => None,
+    };
+    guests
+        .iter()
+        .find_map(|(_, guest)| of(guest))
+        .unwrap_or(RootSource::Nothing)
+}
+
+/// A node's root file system before init and small files are added.
 #[derive(Default)]
 pub(super) struct BaseFilesystem {
-    /// The tree. Of one on a disk only some contents are known, and what is added to it lies over it.
+    /// The tree. With a root disk, only a few files have their content, and additions form the
+    /// upper layer.
     pub tree: Initrd,
-    /// The disk that it is on.
+    /// The root disk, if the tree is on one.
     pub disk: Option<Arc<DiskFile>>,
-    /// How it is started, if it is the image of a container.
+    /// The start-up settings, if the tree is a container image.
     pub settings: Option<ContainerSettings>,
 }
 
-/// A directory, or a large file, that is added to what a guest brings.
+/// A directory or large file that the scenario adds to the base file system.
 pub(super) struct AddedTree<'a> {
-    /// Where.
+    /// The destination path in the guest.
     at: &'a str,
-    /// Of what is in it.
+    /// The hash of the content.
     hash: String,
     bytes: u64,
     file: &'a AddedFile,
 }
 
-/// Whether it is one of those files that are where the tree is.
+/// Whether an added file exceeds [`LARGE_FILE`].
 pub(super) fn is_large(file: &Artifact) -> bool {
     matches!(file, Artifact::Content { size_bytes, .. } if *size_bytes > LARGE_FILE)
 }
@@ -92,17 +127,17 @@ impl ImageBuilder<'_> {
         Ok(found)
     }
 
-    /// What a command makes.
+    /// The output of a build step, which runs on a cache miss.
     pub(super) fn build_step_output(
         &self,
         made: &BuildStep,
     ) -> Result<build_step::BuildStepOutput, ArtifactError> {
-        let find = |from: &Artifact| self.contents.path(from, "what a command is given");
+        let find = |from: &Artifact| self.contents.path(from, "the input of a build step");
         build_step::obtain(self.store, made, &find)
     }
 
-    /// What the node's guest brings, read as far as needed. Where it is on a disk, so are the directories
-    /// and large files that are added to it.
+    /// Loads or builds a node's base file system. If it is on a root disk, the disk also contains
+    /// `added`.
     pub(super) fn base(
         &self,
         node: &NodeSpec,
@@ -121,7 +156,8 @@ impl ImageBuilder<'_> {
                 packages::wanted(self.store, names, artifact)?.hash
             }
         };
-        // To read an image takes so long that it is done once, wherever nodes have it.
+        // Flattening a container image is slow, so it is cached as squashfs even if it goes into
+        // the initrd.
         if !on_disk && !matches!(whole, RootSource::Image(_)) {
             return Ok(BaseFilesystem {
                 tree: self.content(whole, self.store.root(), Initrd::new())?,
@@ -136,8 +172,8 @@ impl ImageBuilder<'_> {
                 .to_hex()
                 .to_string();
         }
-        let file = self.squashfs(&hash, &|workshop| {
-            let mut tree = self.content(whole, workshop.scratch, Initrd::for_disk())?;
+        let file = self.squashfs(&hash, &|context| {
+            let mut tree = self.content(whole, context.scratch, Initrd::for_disk())?;
             for AddedTree { at, file, .. } in added {
                 let place = tree.resolve(at);
                 if let FileContent::Artifact(artifact) = &file.content {
@@ -170,7 +206,7 @@ impl ImageBuilder<'_> {
         })
     }
 
-    /// Puts what is in a directory that is added into an empty `tree`.
+    /// Reads an added directory into the empty `tree`.
     pub(super) fn directory(
         &self,
         content: &FileContent,
@@ -187,8 +223,7 @@ impl ImageBuilder<'_> {
         Ok(tree)
     }
 
-    /// Puts all that the guest brings into an empty `tree`. What has to be unpacked on the way is in the
-    /// directory `scratch`.
+    /// Reads the guest's root file system into the empty `tree`. Temporary files go into `scratch`.
     fn content(
         &self,
         whole: &RootSource<'_>,
@@ -198,9 +233,7 @@ impl ImageBuilder<'_> {
         let path = match whole {
             RootSource::Nothing | RootSource::Initrd(_) => return Ok(tree),
             RootSource::Image(artifact) => {
-                let path = self
-                    .contents
-                    .verified_path(artifact, "the image of a container")?;
+                let path = self.contents.verified_path(artifact, "a container image")?;
                 return container::read(&path, scratch);
             }
             RootSource::Tree(artifact) => self.contents.tree(artifact)?,
@@ -215,7 +248,7 @@ impl ImageBuilder<'_> {
         Ok(tree)
     }
 
-    /// Whether the tree is on a disk, which the kernel has to have drivers for.
+    /// Decides whether the tree goes onto a root disk, which needs the kernel's [`DRIVERS`].
     fn is_on_disk(
         &self,
         node: &NodeSpec,
@@ -244,7 +277,7 @@ impl ImageBuilder<'_> {
         match if is_kept { RootStorage::Disk } else { root } {
             RootStorage::Memory => Ok(false),
             RootStorage::Auto => Ok(able && bytes > LARGE_TREE),
-            // What a kernel of the user's own can do, its node will tell.
+            // The drivers of a user's own kernel are unknown, so init reports a failure at boot.
             RootStorage::Disk if able || node.kernel.name == KernelName::File => Ok(true),
             RootStorage::Disk => Err(ArtifactError::NoRootOnDisk {
                 node: node.name.clone(),
@@ -253,17 +286,17 @@ impl ImageBuilder<'_> {
         }
     }
 
-    /// The file system of a tree with this hash, as the cache has it, made if need be.
+    /// The path of the cached squashfs image for the tree with this hash, built on a cache miss.
     fn squashfs(
         &self,
         hash: &str,
         tree: &dyn Fn(&BuildContext<'_>) -> Result<Initrd, ArtifactError>,
     ) -> Result<PathBuf, ArtifactError> {
         let recipe = blake3::hash(format!("squashfs 2 {hash}").as_bytes());
-        let make = |workshop: &BuildContext<'_>| {
-            let step = (workshop.progress).spinner("putting a root file system on a disk");
-            let file = workshop.scratch.join("image");
-            squashfs::write(&tree(workshop)?, &file)?;
+        let make = |context: &BuildContext<'_>| {
+            let step = (context.progress).spinner("building a root disk");
+            let file = context.scratch.join("image");
+            squashfs::write(&tree(context)?, &file)?;
             drop(step);
             Ok(ProducedArtifact {
                 file,
@@ -271,7 +304,7 @@ impl ImageBuilder<'_> {
                 tree: None,
             })
         };
-        // Whoever changes his program leaves one of them each time.
+        // Every edit of the tree adds an entry, so old ones are evicted.
         let name = format!("{CACHE_PREFIX}{hash:.16}");
         let path = self.store.obtain(&name, recipe.to_hex().as_str(), &make)?;
         self.store.evict(CACHE_PREFIX, &name, CACHE_BYTES_MAX);
@@ -279,7 +312,7 @@ impl ImageBuilder<'_> {
     }
 }
 
-/// The hash of a tree to which directories and files are added.
+/// Combines a tree's hash with the paths and hashes of its additions.
 fn hash_with_additions(hash: String, added: &[AddedTree<'_>]) -> String {
     if added.is_empty() {
         return hash;

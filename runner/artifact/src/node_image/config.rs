@@ -1,28 +1,30 @@
-//! What a node's kernel and init are told.
+//! A node's kernel command line, and the configuration that its init receives.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
 use chaosrun_protocol::node as guest;
 
-use super::LaunchSpec;
+use super::start::LaunchSpec;
 use chaosrun_language::plan::kernel::KernelName;
 use chaosrun_language::plan::model::{
     DiskSpec, FileContent, GuestSpec, NodeSpec, Plan, ProcessSpec, ReadinessProbe, RestartPolicy,
 };
 use chaosrun_language::plan::placeholder::{self, PlaceholderExpander};
 
-/// Has virtio_net look for frames that were sent when it sends the next one. Else the device interrupts
-/// for each, and it takes all at once, so that there is nothing that anybody could wait for.
+/// Makes virtio_net reclaim sent buffers on the next transmit instead of taking an interrupt for
+/// each frame. The device completes every transmit immediately, so the driver never has to wait for
+/// one.
 const NO_TX_INTERRUPTS: &str = "virtio_net.napi_tx=0";
 
-/// What Debian's kernel would do beyond what a machine here has any use for: to keep a processor that
-/// does not speculate from giving secrets away, to wipe memory that it hands to itself, and to count
-/// how long tasks wait for resources, at each switch between them. `tiny` is built without.
+/// Turns off features of Debian's kernel that only cost time here: mitigations for speculative
+/// execution, which the emulated CPU does not have, zeroing of allocations, and pressure stall
+/// accounting on every context switch. `tiny` is built without them.
 const DEBIAN_PARAMETERS: [&str; 3] = ["mitigations=off", "init_on_alloc=0", "psi=0"];
 
-/// The kernel's command line: the console, a reset after a panic (so that the machine stops), no interrupts
-/// that tell nothing, what of the kernel's messages is shown, and the words of the scenario, which win.
+/// The kernel command line: the serial console, a reset on panic (which stops the machine), no
+/// transmit interrupts, and the log level. The scenario's parameters come last, so they take
+/// precedence.
 pub(super) fn cmdline(node: &NodeSpec) -> String {
     let mut words = vec![
         "console=ttyS0".to_owned(),
@@ -37,8 +39,8 @@ pub(super) fn cmdline(node: &NodeSpec) -> String {
     words.join(" ")
 }
 
-/// What init has to know. `programs` has what it starts for each guest; `on_disk` tells whether the root file
-/// system is on a disk.
+/// The configuration for a node's init. `programs` has each guest's command, and `on_disk` says
+/// whether the node has a root disk.
 pub(super) fn node_config(
     plan: &Plan,
     node: &NodeSpec,
@@ -73,7 +75,8 @@ pub(super) fn node_config(
     }
 }
 
-/// The processes of a guest: its program, and who runs its test commands, in the same surroundings.
+/// A guest's two possible processes: its program, and `chaosrun-guest compose`, which lists its
+/// test commands. Both have the same user, environment and working directory.
 fn processes(
     workload: &ProcessSpec,
     guest: &GuestSpec,
@@ -130,7 +133,7 @@ fn processes(
         };
         words.push(name.clone());
         if !has_program {
-            // Nobody else can say that the node is ready.
+            // Without a program, nothing else would report that the node is ready.
             words.push("ready".to_owned());
         }
         process(name, words)
@@ -138,7 +141,7 @@ fn processes(
     [program, tests]
 }
 
-/// What placeholders stand for on a node.
+/// Expands placeholders for one node.
 struct Placeholders<'a> {
     cast: PlaceholderExpander<'a>,
     node: usize,
@@ -154,13 +157,14 @@ impl<'a> Placeholders<'a> {
     }
 
     fn fill(&self, text: &str, guest: Option<&str>) -> String {
-        // A plan is made only if all of them stand for something.
+        // The scenario compiler has already rejected unknown placeholders.
         let filled = self.cast.expand(text, self.node, guest);
         filled.unwrap_or_else(|_| text.to_owned())
     }
 }
 
-/// The files whose texts are the node's own: those of its guests, and then those of the node itself.
+/// The files with placeholders, which differ between nodes: those of the guests, then those of the
+/// node.
 fn files(plan: &Plan, node: &NodeSpec, words: &Placeholders<'_>) -> Vec<guest::File> {
     let of_guests = node.workloads.iter().flat_map(|workload| {
         let name = workload.guest.as_str();
@@ -197,8 +201,8 @@ fn mounts(node: &NodeSpec) -> Vec<guest::Mount> {
     node.disks.iter().filter_map(mount).collect()
 }
 
-/// The first address of each node has the node's name; those on further networks have it with the
-/// network's behind, as in `n1.backup`.
+/// The host names of the cluster. A node's first address has the node's name, and each further
+/// address has the network's name appended, as in `n1.backup`.
 fn hosts(plan: &Plan) -> Vec<guest::Host> {
     let mut hosts = Vec::new();
     for node in &plan.nodes {

@@ -1,4 +1,4 @@
-//! The contents of the files that a plan names, each read once and verified.
+//! Access to the host files that a plan names by hash. Each is verified and read once.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -8,25 +8,24 @@ use std::sync::Arc;
 
 use crate::disk_image::DiskFile;
 use crate::error::ArtifactError;
-use crate::host_files::hash_file;
-use crate::tree::{TreeHashDetail, hash_tree};
+use crate::tree::{TreeHashDetail, hash_file, hash_tree};
 use chaosrun_language::plan::PlanOrigins;
 use chaosrun_language::plan::model::Artifact;
 
 /// The largest file that is read into memory, in bytes.
 const SIZE_LIMIT: u64 = 4 << 30;
 
-/// Files by their hash.
+/// The files and disk images of a plan that have been opened, by hash.
 pub(super) struct VerifiedContents<'a> {
     origins: &'a PlanOrigins,
     read: BTreeMap<String, Arc<[u8]>>,
     disks: BTreeMap<String, Arc<DiskFile>>,
-    /// Where hashes of disks are remembered.
+    /// The directory of the hash cache.
     hash_cache: PathBuf,
 }
 
 impl<'a> VerifiedContents<'a> {
-    /// Nothing is read yet. The hashes of disks are remembered in the directory `known`.
+    /// Creates an empty set. The hashes of disk images are cached in the directory `hash_cache`.
     pub(super) fn new(origins: &'a PlanOrigins, hash_cache: PathBuf) -> Self {
         Self {
             origins,
@@ -36,7 +35,7 @@ impl<'a> VerifiedContents<'a> {
         }
     }
 
-    /// Where an artifact is on this host. `what` names it in messages, with an article.
+    /// An artifact's path on this host. `what` describes it for errors, as in "a kernel".
     pub(super) fn path(&self, artifact: &Artifact, what: &str) -> Result<PathBuf, ArtifactError> {
         let hash = artifact.hash();
         self.origins
@@ -49,7 +48,7 @@ impl<'a> VerifiedContents<'a> {
             })
     }
 
-    /// The content of a file, which has to be what the plan says.
+    /// Reads a file, verifies it against the plan's hash, and keeps it for later calls.
     pub(super) fn file(
         &mut self,
         artifact: &Artifact,
@@ -64,7 +63,7 @@ impl<'a> VerifiedContents<'a> {
         Ok(content)
     }
 
-    /// The same, for what is needed once.
+    /// Like [`file`](Self::file), but does not keep the content.
     pub(super) fn read(&self, artifact: &Artifact, what: &str) -> Result<Vec<u8>, ArtifactError> {
         let path = self.path(artifact, what)?;
         let failed = || ArtifactError::io("read", &path);
@@ -87,7 +86,8 @@ impl<'a> VerifiedContents<'a> {
         Ok(content)
     }
 
-    /// Where a file is that is read piece by piece, which has to be what the plan says.
+    /// Verifies a file against the plan's hash without loading it into memory, and returns its
+    /// path.
     pub(super) fn verified_path(
         &self,
         artifact: &Artifact,
@@ -101,7 +101,7 @@ impl<'a> VerifiedContents<'a> {
         Ok(path)
     }
 
-    /// The file of a disk, which has to be what the plan says.
+    /// Opens a disk image and verifies it against the plan's hash.
     pub(super) fn disk(&mut self, artifact: &Artifact) -> Result<Arc<DiskFile>, ArtifactError> {
         if let Some(disk) = self.disks.get(artifact.hash()) {
             return Ok(Arc::clone(disk));
@@ -113,7 +113,7 @@ impl<'a> VerifiedContents<'a> {
         Ok(disk)
     }
 
-    /// Where a directory tree is, which has to be what the plan says.
+    /// Verifies a directory tree against the plan's hash, and returns its path.
     pub(super) fn tree(&self, artifact: &Artifact) -> Result<PathBuf, ArtifactError> {
         let path = self.path(artifact, "a directory tree")?;
         match hash_tree(&path, TreeHashDetail::FileSystem, &|_| true) {

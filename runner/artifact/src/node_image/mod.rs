@@ -1,18 +1,18 @@
-//! What a node of a plan boots: its kernel, its initial RAM disk, its command line, and its disks.
+//! Node images: the kernel, initrd, command line and disks that a node of a plan boots.
 //!
 //! ```text
 //! /init                       chaosrun-init, static
 //! /.chaosrun/modules/*.ko     the kernel's drivers for the machine's devices
-//! /.chaosrun/modules/order    their paths, in the order in which init loads them
-//! /.chaosrun/bin/<guest>      the programs of guests that are crates or binaries
-//! /usr/bin/chaosrun-guest     init again, for scripts in trees
+//! /.chaosrun/modules/order    their paths, in load order
+//! /.chaosrun/bin/<guest>      the programs of crate and binary guests
+//! /usr/bin/chaosrun-guest     the SDK's command for scripts
 //! ```
-//! The tree of a directory guest is the root itself, and added files are where the plan says. A guest
-//! that is a whole initial RAM disk keeps its own `/init`; only programs and files are added to it, and
-//! what our init would have asked the machine for, as `/.chaosrun/node.json`.
+//! A directory guest's tree is the root file system, and added files are at the paths in the plan.
+//! A guest that is a complete initrd keeps its own `/init`. It only gets programs, added files, and
+//! the node's configuration as `/.chaosrun/node.json`.
 //!
-//! The same plan and the same artifacts give the same bytes, and nodes that are alike have the same archive;
-//! nothing is compressed, since decompression costs the guest time.
+//! The same plan and artifacts give the same bytes, and nodes with the same guests and devices
+//! share one initrd. Nothing is compressed, because decompression costs the guest time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -22,12 +22,13 @@ use std::sync::Arc;
 use chaosrun_vmm::disk::DiskBacking;
 use chaosrun_vmm::model::MachineModel;
 
-use super::disk_image::DiskFile;
-use super::error::ArtifactError;
-use super::guest;
-use super::initrd::{Compression, Initrd, normalize_script};
-use super::sparse::SparseContent;
-use super::{ArtifactStore, KernelArtifact};
+use crate::disk_image::DiskFile;
+use crate::error::ArtifactError;
+use crate::guest;
+use crate::initrd::{Compression, Initrd, normalize_script};
+use crate::kernel::KernelArtifact;
+use crate::sparse::SparseContent;
+use crate::store::ArtifactStore;
 use chaosrun_language::plan::PlanOrigins;
 use chaosrun_language::plan::kernel::KernelName;
 use chaosrun_language::plan::model::{
@@ -38,8 +39,10 @@ use chaosrun_language::plan::placeholder;
 
 mod accounts;
 mod base;
+mod boot_archive;
 mod config;
 mod content;
+mod image;
 mod modules;
 mod start;
 mod symbols;
@@ -48,87 +51,26 @@ mod symbols;
 mod tests;
 
 use accounts::accounts;
-use base::BaseFilesystem;
+use base::{BaseFilesystem, RootSource, root_source};
+use boot_archive::{boot_archive, check_memory, concatenated};
 use content::VerifiedContents;
-use modules::{KernelModule, ModuleIndex};
 use start::LaunchSpec;
 
+pub use image::{DiskContent, DiskImage, NodeImage};
 pub use symbols::GuestSymbols;
 
-/// Where scripts find the command by which they tell what programs tell by the SDK.
+/// The path of `chaosrun-guest`, through which scripts use the SDK.
 const GUEST_TOOL_PATH: &str = "usr/bin/chaosrun-guest";
 
-/// The serial number of the disk with the root file system, if that is on one.
+/// The serial number of the root disk.
 const ROOT_DISK: &str = "chaosrun-root";
 
-/// What a node boots.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct NodeImage {
-    /// The node's name.
-    pub node: String,
-    /// An ELF vmlinux or a bzImage.
-    pub kernel: Arc<[u8]>,
-    /// The kernel's BLAKE3 hash in hexadecimal digits.
-    pub kernel_hash: String,
-    /// The initial RAM disk.
-    pub initrd: Arc<[u8]>,
-    /// The initial RAM disk's BLAKE3 hash in hexadecimal digits.
-    pub initrd_hash: String,
-    /// What init is told when it asks who it is, see [`chaosrun_protocol::node::NodeConfig`]; none if the
-    /// guest has an init of its own.
-    pub identity: Option<Arc<[u8]>>,
-    /// The kernel's command line.
-    pub cmdline: String,
-    /// The disks, in the order of `/dev/vda`, `/dev/vdb`, ...
-    pub disks: Vec<DiskImage>,
-}
-
-/// A disk as it is when the node is switched on for the first time.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct DiskImage {
-    /// Its name, which is also the serial number.
-    pub name: String,
-    /// Its size, a multiple of 512.
-    pub size_bytes: u64,
-    /// What it begins with; the rest is zeros. Disks of the same file share it.
-    pub content: DiskContent,
-    /// Whether writes are refused.
-    pub read_only: bool,
-    /// Whether writes wait in a volatile cache for a flush.
-    pub writeback: bool,
-}
-
-/// What a disk begins with.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum DiskContent {
-    /// Zeros.
-    Blank,
-    /// These bytes.
-    Bytes(Arc<[u8]>),
-    /// These pages.
-    Sparse(SparseContent),
-    /// What is in a file, which stays there.
-    File(Arc<DiskFile>),
-}
-
-impl NodeImage {
-    /// Makes sure that the files under the disks still are what they were when they were hashed; what
-    /// came of a run is to be believed only if they are behind it, too.
-    ///
-    /// # Errors
-    /// One of them has changed or could not be read.
-    pub fn verify(&self) -> Result<(), ArtifactError> {
-        self.disks.iter().try_for_each(|disk| match &disk.content {
-            DiskContent::File(file) => file.verify(),
-            DiskContent::Blank | DiskContent::Bytes(_) | DiskContent::Sparse(_) => Ok(()),
-        })
-    }
-}
-
-/// Makes the images of all nodes of a plan, in the plan's order. What is missing is fetched and built.
+/// Builds the images of all nodes of a plan, in the plan's order. Missing artifacts are fetched or
+/// built.
 ///
 /// # Errors
-/// An artifact is not available, has changed since the plan was made, or does not fit.
+/// An artifact is not available, has changed since the plan was compiled, or does not fit into the
+/// node.
 pub fn node_images(
     store: &ArtifactStore,
     plan: &Plan,
@@ -138,59 +80,45 @@ pub fn node_images(
     plan.nodes.iter().map(|node| images.node(node)).collect()
 }
 
-/// Makes images of nodes and keeps what they share.
+/// Builds the node images of a plan, and caches the parts that nodes share.
 pub struct ImageBuilder<'a> {
     store: &'a ArtifactStore,
     plan: &'a Plan,
     contents: VerifiedContents<'a>,
-    /// Kernels by the hash that the plan has for them.
+    /// Kernels by their hash in the plan.
     kernels: BTreeMap<String, Arc<NodeKernel>>,
-    /// Programs of crates and binaries, which several guests may have.
+    /// The executables of crates and binaries, which several guests may share.
     programs: Vec<(GuestSource, Arc<[u8]>)>,
     /// Empty file systems by size.
     formatted: BTreeMap<u64, SparseContent>,
-    /// All of an initial RAM disk but the node's own part, by what it was made of.
+    /// Shared initrds, keyed by their inputs.
     shared: BTreeMap<String, Arc<SharedInitrd>>,
 }
 
-/// A kernel in memory.
+/// A kernel loaded into memory.
 struct NodeKernel {
     kernel: KernelArtifact,
     bytes: Arc<[u8]>,
 }
 
-/// What like nodes share.
+/// The initrd that nodes with the same kernel, guests, devices and files share.
 struct SharedInitrd {
-    /// The archive, to which a node's own is appended if it can't ask.
+    /// The archive. For a guest with its own init, a per-node archive is appended to it.
     archive: Arc<[u8]>,
-    /// Its hash.
+    /// The hash of `archive`.
     hash: blake3::Hash,
-    /// What it takes once it is unpacked, in bytes.
+    /// The estimated size after unpacking, in bytes.
     unpacked: u64,
-    /// The disk with the root file system, if that is on one.
+    /// The root disk, if there is one.
     root: Option<Arc<DiskFile>>,
-    /// Whether its init asks who it is.
+    /// Whether the init is chaosrun's, which requests its configuration from the machine.
     requests_identity: bool,
-    /// What init starts for each guest.
+    /// The command that init starts for each guest.
     programs: BTreeMap<String, LaunchSpec>,
 }
 
-/// The file systems of which a node can have only one.
-enum RootSource<'a> {
-    /// An initial RAM disk with an init of its own.
-    Initrd(&'a Artifact),
-    /// A directory tree.
-    Tree(&'a Artifact),
-    /// A tree of packages.
-    Packages(&'a [String], &'a Artifact),
-    /// The image of a container.
-    Image(&'a Artifact),
-    /// None: only programs.
-    Nothing,
-}
-
 impl<'a> ImageBuilder<'a> {
-    /// Without any image yet.
+    /// Creates a builder. `origins` locates the plan's files on this host.
     #[must_use]
     pub fn new(store: &'a ArtifactStore, plan: &'a Plan, origins: &'a PlanOrigins) -> Self {
         Self {
@@ -204,10 +132,10 @@ impl<'a> ImageBuilder<'a> {
         }
     }
 
-    /// Makes the image of a node of the plan.
+    /// Builds the image of one node of the plan.
     ///
     /// # Errors
-    /// Those of [`node_images`].
+    /// See [`node_images`].
     pub fn node(&mut self, node: &NodeSpec) -> Result<NodeImage, ArtifactError> {
         let kernel = self.kernel(node)?;
         let shared = self.shared(node, &kernel)?;
@@ -233,7 +161,7 @@ impl<'a> ImageBuilder<'a> {
             .iter()
             .map(|disk| self.disk(disk))
             .collect::<Result<Vec<_>, _>>()?;
-        // Behind the others, whose names in `/dev` are then the same with it and without.
+        // The root disk comes last, so it does not change the other disks' names in `/dev`.
         disks.extend(shared.root.as_ref().map(|file| DiskImage {
             name: ROOT_DISK.to_owned(),
             size_bytes: file.len(),
@@ -253,7 +181,7 @@ impl<'a> ImageBuilder<'a> {
         })
     }
 
-    /// The node's kernel, which has to be the one that the plan means.
+    /// Loads the node's kernel and verifies it against the plan.
     fn kernel(&mut self, node: &NodeSpec) -> Result<Arc<NodeKernel>, ArtifactError> {
         let wanted = &node.kernel.image;
         if let Some(loaded) = self.kernels.get(wanted.hash()) {
@@ -274,7 +202,7 @@ impl<'a> ImageBuilder<'a> {
         } else {
             let mut kernel = self.store.kernel(name)?;
             if kernel.hash != wanted.hash() {
-                // A stored plan may mean the kernel that the name stood for before an update.
+                // A stored plan may refer to the kernel that had this name before an update.
                 kernel = (self.store.cached_kernel(name, wanted.hash())).unwrap_or(kernel);
             }
             let same = match wanted {
@@ -322,6 +250,8 @@ impl<'a> ImageBuilder<'a> {
             return Ok(Arc::clone(shared));
         }
         let shared = Arc::new(self.make_shared(node, kernel)?);
+        let (bytes, root_disk) = (shared.archive.len(), shared.root.is_some());
+        tracing::debug!(node = %node.name, bytes, root_disk, "built initrd");
         self.shared.insert(key, Arc::clone(&shared));
         Ok(shared)
     }
@@ -385,7 +315,7 @@ impl<'a> ImageBuilder<'a> {
             true => boot_archive(
                 base,
                 node,
-                kernel,
+                &kernel.kernel,
                 &guest::init::for_model(self.store, plan.model)?,
             )?,
             false => base.tree,
@@ -403,14 +333,14 @@ impl<'a> ImageBuilder<'a> {
         })
     }
 
-    /// Adds a guest's program and files, and tells what init has to start, if anything.
+    /// Adds a guest's program and files. Returns the command for init to start, if there is one.
     fn add_guest(
         &mut self,
         base: &mut BaseFilesystem,
         name: &str,
         guest: &GuestSpec,
     ) -> Result<Option<LaunchSpec>, ArtifactError> {
-        // The command may be one of them.
+        // Add the files first, because the command may be one of them.
         for file in &guest.files {
             self.add_file(base, file)?;
         }
@@ -455,10 +385,10 @@ impl<'a> ImageBuilder<'a> {
         let root = &mut base.tree;
         let path = root.resolve(&file.path);
         match &file.content {
-            // It is not the same on all nodes, so that it comes with what they are told.
+            // The text differs between nodes, so it is sent in the node's configuration instead.
             FileContent::Text(text) if placeholder::has_placeholder(text) => {}
             FileContent::Text(text) => root.file(&path, file.mode, text.as_bytes())?,
-            // It is on the disk already.
+            // The root disk already contains the file.
             FileContent::Artifact(artifact) if base.disk.is_some() && base::is_large(artifact) => {}
             FileContent::Artifact(artifact) => {
                 let content = self.contents.file(artifact, "a file")?;
@@ -485,7 +415,8 @@ impl<'a> ImageBuilder<'a> {
         MachineModel::try_from(self.plan.model).is_ok_and(MachineModel::normalizes_scripts)
     }
 
-    /// The content that a guest gets instead, if this is a script with CRLF line ends or a byte order mark.
+    /// The converted content, if this is a script with CRLF line ends or a byte order mark and the
+    /// machine model converts those.
     fn normalized(&self, path: &str, content: &[u8]) -> Option<Vec<u8>> {
         normalize_script(path.as_bytes(), content).filter(|_| self.normalizes_scripts())
     }
@@ -567,27 +498,12 @@ impl<'a> ImageBuilder<'a> {
     }
 }
 
-/// The file system of a node, of which the plan has made sure that there is only one.
-fn root_source<'a>(guests: &[(&str, &'a GuestSpec)]) -> RootSource<'a> {
-    let of = |guest: &'a GuestSpec| match &guest.program {
-        GuestSource::Initrd { file } => Some(RootSource::Initrd(file)),
-        GuestSource::Directory { tree } => Some(RootSource::Tree(tree)),
-        GuestSource::Packages { packages, tree } => Some(RootSource::Packages(packages, tree)),
-        GuestSource::Image { file } => Some(RootSource::Image(file)),
-        GuestSource::Crate { .. } | GuestSource::Binary { .. } => None,
-    };
-    guests
-        .iter()
-        .find_map(|(_, guest)| of(guest))
-        .unwrap_or(RootSource::Nothing)
-}
-
-/// Where the program of a guest is that is a crate or a binary.
+/// The path in the node of a crate or binary guest's program.
 fn program_path(guest: &str) -> String {
     format!("{}/{guest}", chaosrun_protocol::node::BIN)
 }
 
-/// The program of a guest that is a binary, as a file that is added.
+/// A binary guest's program, as an added file.
 fn binary((name, guest): &(&str, &GuestSpec)) -> Option<AddedFile> {
     let GuestSource::Binary { file } = &guest.program else {
         return None;
@@ -596,95 +512,5 @@ fn binary((name, guest): &(&str, &GuestSpec)) -> Option<AddedFile> {
         path: program_path(name),
         mode: 0o755,
         content: FileContent::Artifact(file.clone()),
-    })
-}
-
-/// What the kernel begins with: our init with its drivers, and the node's file system; or, if that is on a
-/// disk, what lies over it.
-fn boot_archive(
-    base: BaseFilesystem,
-    node: &NodeSpec,
-    kernel: &NodeKernel,
-    init: &[u8],
-) -> Result<Initrd, ArtifactError> {
-    let on_disk = base.disk.is_some();
-    let (mut first, over) = match on_disk {
-        true => (Initrd::new(), Some(base.tree)),
-        false => (base.tree, None),
-    };
-    add_modules(&mut first, node, kernel, on_disk)?;
-    first.console()?;
-    first.file("init", 0o755, init)?;
-    if let Some(over) = over {
-        first.graft(chaosrun_protocol::node::ADDED, &over)?;
-        // For scripts, which know it by another name.
-        let init = format!("{}/init", chaosrun_protocol::node::ADDED);
-        first.link(&init, "init")?;
-    }
-    Ok(first)
-}
-
-/// Adds the drivers of the devices that the node has, and the list of them.
-fn add_modules(
-    root: &mut Initrd,
-    node: &NodeSpec,
-    kernel: &NodeKernel,
-    on_disk: bool,
-) -> Result<(), ArtifactError> {
-    let Some(tree) = &kernel.kernel.modules else {
-        return Ok(());
-    };
-    let mut wanted = vec!["virtio_mmio", "virtio_console", "virtio_rng"];
-    if on_disk {
-        wanted.extend(base::DRIVERS);
-    }
-    if on_disk || !node.disks.is_empty() {
-        wanted.push("virtio_blk");
-    }
-    if !node.nics.is_empty() {
-        wanted.push("virtio_net");
-    }
-    let filesystems = node.disks.iter().map(DiskSpec::filesystem);
-    let of_modules = filesystems.filter(|filesystem| filesystem.package().is_some());
-    wanted.extend(of_modules.map(|filesystem| filesystem.name()));
-    wanted.extend(node.kernel.modules.iter().map(String::as_str));
-    let mut order = String::new();
-    for KernelModule { name, content } in ModuleIndex::open(tree)?.in_order(&wanted)? {
-        let path = format!("/.chaosrun/modules/{name}.ko");
-        root.file(&path, 0o644, content)?;
-        order += &path;
-        order.push('\n');
-    }
-    root.file(chaosrun_protocol::node::MODULES, 0o644, order)?;
-    Ok(())
-}
-
-/// Archives one after the other, each at a multiple of four bytes as Linux wants it.
-fn concatenated(archives: &[Arc<[u8]>]) -> Vec<u8> {
-    let mut all = Vec::with_capacity(archives.iter().map(|a| a.len() + 4).sum());
-    for archive in archives {
-        all.extend_from_slice(archive);
-        all.resize(all.len().next_multiple_of(4), 0);
-    }
-    all
-}
-
-/// What the kernel and its tables take of a node's memory, about.
-const KERNEL_BYTES: u64 = 24 << 20;
-
-/// Linux unpacks the archive into a file system that may take half of the memory that is neither the kernel's
-/// nor the archive's own.
-fn check_memory(node: &NodeSpec, initrd_bytes: u64, unpacked: u64) -> Result<(), ArtifactError> {
-    let taken = KERNEL_BYTES.saturating_add(initrd_bytes);
-    let room = node.memory_bytes.saturating_sub(taken) / 2;
-    // A kernel that is made for little memory takes less of it.
-    let is_small = initrd_bytes <= node.memory_bytes / 5 && unpacked <= KERNEL_BYTES / 2;
-    if unpacked <= room || is_small {
-        return Ok(());
-    }
-    Err(ArtifactError::Memory {
-        node: node.name.clone(),
-        memory_bytes: node.memory_bytes,
-        initrd_bytes,
     })
 }

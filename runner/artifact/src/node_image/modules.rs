@@ -1,7 +1,7 @@
-//! The kernel modules that a node needs, in the order in which they can be loaded.
+//! Selection of a node's kernel modules, in dependency order.
 //!
-//! A package does not have `modules.dep`, which is made at its installation; so the dependencies are
-//! read from the modules themselves, where the kernel's build leaves them in a section `.modinfo`.
+//! Packages do not contain `modules.dep`, which depmod generates at installation. So the
+//! dependencies are read from each module's `.modinfo` section.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -13,13 +13,13 @@ use crate::error::ArtifactError;
 /// The largest module that is read, in bytes after decompression.
 const SIZE_LIMIT: u64 = 64 << 20;
 
-/// The endings of modules' names; Debian compresses them since 2025.
+/// The file extensions of modules. Newer Debian kernels compress them.
 const EXTENSIONS: &[&str] = &[".ko", ".ko.xz", ".ko.zst", ".ko.gz"];
 
-/// A module as it goes into the guest.
+/// A module ready to be added to an initrd.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct KernelModule {
-    /// Its name, with `_` for `-`.
+    /// The module's name, with `-` replaced by `_`.
     pub name: String,
     /// The ELF file, uncompressed.
     pub content: Vec<u8>,
@@ -28,9 +28,9 @@ pub(super) struct KernelModule {
 /// All modules of a kernel.
 #[derive(Debug)]
 pub(super) struct ModuleIndex {
-    /// Where each module is.
+    /// The path of each module, by name.
     files: BTreeMap<String, PathBuf>,
-    /// The modules that are part of the kernel itself.
+    /// The modules that are built into the kernel.
     built_in: BTreeSet<String>,
     /// The directory, for messages.
     directory: PathBuf,
@@ -54,7 +54,7 @@ impl ModuleIndex {
                 let entry = entry.map_err(failed())?;
                 let name = entry.file_name().to_string_lossy().into_owned();
                 let path = entry.path();
-                // Links such as `build` lead out of the tree.
+                // Do not follow symbolic links: some, such as `build`, lead out of the tree.
                 if entry.file_type().map_err(failed())?.is_dir() {
                     pending.push(path);
                 } else if name == "modules.builtin" {
@@ -71,21 +71,22 @@ impl ModuleIndex {
         Ok(modules)
     }
 
-    /// Whether all of these are there or part of the kernel.
+    /// Whether all of the named modules exist as files or are built in.
     pub(super) fn has(&self, names: &[&str]) -> bool {
         let has = |name: &&str| self.built_in.contains(*name) || self.files.contains_key(*name);
         names.iter().all(has)
     }
 
-    /// The wanted modules with what they depend on, each after its dependencies. Modules that are
-    /// part of the kernel are left out.
+    /// The wanted modules and their dependencies, in topological order. Built-in modules are
+    /// skipped.
     ///
     /// # Errors
     /// A module is missing, cannot be read, or is damaged.
     pub(super) fn in_order(&self, wanted: &[&str]) -> Result<Vec<KernelModule>, ArtifactError> {
         let mut order = Vec::new();
         let mut seen = BTreeSet::new();
-        // Each module is visited twice: first its dependencies are put before it, then it is taken.
+        // Depth-first search. The first visit pushes a module's dependencies, and the last emits
+        // the module.
         let mut pending: Vec<ModuleVisit> = wanted
             .iter()
             .rev()
@@ -128,16 +129,16 @@ impl ModuleIndex {
     fn damaged(&self, name: &str) -> ArtifactError {
         let path = self.files.get(name).unwrap_or(&self.directory);
         ArtifactError::io("understand", path)(std::io::Error::other(
-            "it is not a 64-bit ELF file with a section .modinfo",
+            "not a 64-bit ELF file with a .modinfo section",
         ))
     }
 }
 
-/// A step of the search.
+/// An entry on the stack of the depth-first search.
 enum ModuleVisit {
-    /// The module has not been looked at.
+    /// The module has yet to be loaded and its dependencies pushed.
     First(String),
-    /// All that the module depends on is in order.
+    /// All dependencies of the module have been emitted.
     Last(KernelModule),
 }
 
@@ -145,7 +146,7 @@ fn normalize_name(name: &str) -> String {
     name.replace('-', "_")
 }
 
-/// The module that a file name or path stands for.
+/// The module name for a file name or path, or `None` if it has no module extension.
 fn module_name(path: &str) -> Option<String> {
     let file = path.rsplit('/').next()?;
     let stem = EXTENSIONS.iter().find_map(|end| file.strip_suffix(end))?;
@@ -171,8 +172,8 @@ fn read(path: &Path) -> std::io::Result<Vec<u8>> {
     Ok(content)
 }
 
-/// The modules that a module names in `depends=` of its section `.modinfo` (ELF-64 section headers;
-/// the section is a list of zero-terminated `key=value`). None if it is no such file.
+/// The modules in `depends=` of the `.modinfo` section, which is a list of NUL-terminated
+/// `key=value` strings. `None` if the file is not an ELF-64 module.
 fn depends(elf: &[u8]) -> Option<Vec<String>> {
     let section = modinfo(elf)?;
     let value = section

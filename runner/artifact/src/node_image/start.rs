@@ -1,4 +1,4 @@
-//! What init starts for a guest.
+//! The command, environment and user with which init starts a guest's program.
 
 use std::collections::BTreeMap;
 
@@ -8,25 +8,25 @@ use crate::error::ArtifactError;
 use crate::initrd::Initrd;
 use chaosrun_language::plan::model::GuestSpec;
 
-/// What init starts. What the scenario says for a node wins over all of it.
+/// A guest's launch settings. The scenario's settings for a node override them.
 #[derive(Default)]
 pub(super) struct LaunchSpec {
     /// The program and its first arguments.
     pub command: Vec<String>,
-    /// Whether names and addresses are filled into that; an image has none of ours.
+    /// Whether the command comes from the scenario. Only then are placeholders in it expanded.
     pub from_scenario: bool,
-    /// The arguments behind those, if the scenario has none.
+    /// The arguments that follow `command` if the scenario gives none.
     pub default_args: Vec<String>,
     /// The environment.
     pub env: BTreeMap<String, String>,
-    /// The directory that it starts in.
+    /// The working directory.
     pub directory: Option<String>,
-    /// Who runs it; none is root.
+    /// The user and group to run as. `None` is root.
     pub user: Option<UserIds>,
 }
 
 impl LaunchSpec {
-    /// What the scenario has written.
+    /// The settings for a command that the scenario gives.
     pub(super) fn of_scenario(command: Vec<String>) -> Self {
         Self {
             command,
@@ -35,11 +35,11 @@ impl LaunchSpec {
         }
     }
 
-    /// What the image of a container says, as far as the guest doesn't replace it: `command` replaces the
-    /// entry point and its arguments, `args` only the arguments, as in Kubernetes.
+    /// The settings of a container image, with the guest's overrides. As in Kubernetes, `command`
+    /// replaces the entry point and its arguments, and `args` replaces only the arguments.
     ///
     /// # Errors
-    /// Nothing says what is started, or the image wants a user whom it does not have.
+    /// Neither the image nor the guest has a command, or the image's user does not exist.
     pub(super) fn of_image(
         name: &str,
         guest: &GuestSpec,
@@ -65,11 +65,8 @@ impl LaunchSpec {
         start.directory = Some(settings.directory.clone()).filter(|path| !path.is_empty());
         if guest.user.is_none() {
             let wrong = || ArtifactError::Container {
-                what: format!("what the guest `{name}` is made of"),
-                why: format!(
-                    "it wants the user `{}`, whom it does not have",
-                    settings.user
-                ),
+                what: format!("the image of the guest `{name}`"),
+                why: format!("its user `{}` does not exist in the image", settings.user),
             };
             let (ids, home) = image_user(root, &settings.user).ok_or_else(wrong)?;
             start.user = Some(ids).filter(|ids| *ids != (0, 0));

@@ -1,4 +1,4 @@
-//! The programs of guests, for debuggers.
+//! Lookup of guest programs and their debug information.
 
 use std::fs;
 use std::path::PathBuf;
@@ -9,23 +9,24 @@ use crate::error::ArtifactError;
 use crate::guest;
 use chaosrun_language::plan::model::GuestSource;
 
-/// What a debugger needs of a program.
+/// A guest's program with the location of its debug information.
 #[derive(Debug, Clone)]
 pub struct GuestSymbols {
-    /// The program as nodes have it.
+    /// The executable as nodes run it.
     pub program: Arc<[u8]>,
-    /// The same program with symbols.
+    /// The path of the same executable with debug information.
     pub path: PathBuf,
-    /// Where the sources are that the symbols call `/src`; none if these say where they are themselves.
+    /// The host directory that the debug information calls `/src`. `None` if its paths are not
+    /// remapped.
     pub sources: Option<PathBuf>,
 }
 
 impl ImageBuilder<'_> {
-    /// A guest's program as a node has it, and the path of one with symbols for debuggers, which is built if
-    /// need be. None if the guest is something else than a crate or a binary.
+    /// A guest's program and its debug information, built on a cache miss. `None` if the guest is
+    /// neither a crate nor a binary.
     ///
     /// # Errors
-    /// Those of [`node_images`].
+    /// See [`node_images`](super::node_images).
     pub fn symbols(&mut self, name: &str) -> Result<Option<GuestSymbols>, ArtifactError> {
         let plan = self.plan;
         let Some(guest) = plan.guests.get(name) else {
@@ -87,7 +88,7 @@ impl NodeImage {
             let (size, name_end) = (field(54)?, HEADER + field(94)?);
             let name = rest.get(HEADER..name_end)?.strip_suffix(&[0])?;
             let start = name_end.next_multiple_of(4);
-            // Above a root disk, it is below the directory of added files.
+            // With a root disk, the path has the prefix of the directory of added files.
             if name.ends_with(&path.as_bytes()[1..]) {
                 return rest.get(start..start + size);
             }

@@ -1,4 +1,4 @@
-//! Images of plans whose kernels are files, so that nothing has to be fetched.
+//! Tests of node images. The kernels are local files, so nothing is fetched.
 
 use std::fs;
 use std::path::Path;
@@ -8,11 +8,11 @@ use crate::HostFiles;
 use chaosrun_language::plan::kernel::KernelName;
 use chaosrun_language::plan::{CompiledPlan, compile_all};
 
-/// A folder with files that scenarios name.
-fn folder() -> tempfile::TempDir {
-    let folder = tempfile::tempdir().unwrap();
+/// A directory with the files that the test scenarios name.
+fn dir() -> tempfile::TempDir {
+    let dir = tempfile::tempdir().unwrap();
     let put = |path: &str, content: &[u8]| {
-        let path = folder.path().join(path);
+        let path = dir.path().join(path);
         fs::create_dir_all(path.parent().unwrap()).unwrap();
         fs::write(path, content).unwrap();
     };
@@ -24,7 +24,7 @@ fn folder() -> tempfile::TempDir {
     put("tree/usr/bin/server", b"#!/bin/sh\n");
     put("tree/init", b"not ours");
     put("app.toml", b"key = 1\n");
-    folder
+    dir
 }
 
 /// The smallest file that counts as a static executable.
@@ -35,8 +35,8 @@ fn static_program() -> Vec<u8> {
     file
 }
 
-fn plan(folder: &Path, body: &str) -> CompiledPlan {
-    let path = folder.join("scenario.kdl");
+fn plan(dir: &Path, body: &str) -> CompiledPlan {
+    let path = dir.join("scenario.kdl");
     let text = format!(
         "scenario \"s\" schema=1 {{\nkernel path=\"kernel\"\n{body}\nrun duration=\"1s\"\n}}\n"
     );
@@ -101,16 +101,19 @@ const CLUSTER: &str = r#"
         disk "seed" base="image" size="4KiB"
     }"#;
 
-/// What init is told.
+/// The node configuration that init receives.
 fn identity(image: &NodeImage) -> chaosrun_protocol::node::NodeConfig {
-    let text = image.identity.as_ref().expect("init asks who it is");
-    chaosrun_protocol::node::NodeConfig::from_json(text).expect("it is understood")
+    let text = image
+        .identity
+        .as_ref()
+        .expect("the image has a node configuration");
+    chaosrun_protocol::node::NodeConfig::from_json(text).expect("the configuration is valid")
 }
 
 #[test]
 fn a_node_has_its_programs_files_and_configuration() {
-    let (folder, (_root, store)) = (folder(), store());
-    let compiled = plan(folder.path(), CLUSTER);
+    let (dir, (_root, store)) = (dir(), store());
+    let compiled = plan(dir.path(), CLUSTER);
     let image = images(&store, &compiled)
         .node(&compiled.plan.nodes[1])
         .unwrap();
@@ -157,8 +160,8 @@ fn a_node_has_its_programs_files_and_configuration() {
 
 #[test]
 fn disks_are_blank_or_share_their_image() {
-    let (folder, (_root, store)) = (folder(), store());
-    let compiled = plan(folder.path(), CLUSTER);
+    let (dir, (_root, store)) = (dir(), store());
+    let compiled = plan(dir.path(), CLUSTER);
     let mut images = images(&store, &compiled);
     let first = images.node(&compiled.plan.nodes[0]).unwrap().disks;
     let second = images.node(&compiled.plan.nodes[1]).unwrap().disks;
@@ -180,11 +183,11 @@ fn disks_are_blank_or_share_their_image() {
 
 #[test]
 fn a_disks_base_may_be_larger_than_whatever_is_read_into_memory() {
-    let (folder, (_root, store)) = (folder(), store());
-    let file = fs::File::create(folder.path().join("huge")).unwrap();
+    let (dir, (_root, store)) = (dir(), store());
+    let file = fs::File::create(dir.path().join("huge")).unwrap();
     file.set_len(1 << 40).unwrap();
     let compiled = plan(
-        folder.path(),
+        dir.path(),
         r#"guest "app" binary="app"
            node "n1" { guest "app"; disk "data" base="huge"; disk "other" image="huge" size="2TiB" }"#,
     );
@@ -195,7 +198,7 @@ fn a_disks_base_may_be_larger_than_whatever_is_read_into_memory() {
         .node(&compiled.plan.nodes[0])
         .unwrap();
     image.verify().unwrap();
-    // It is not what was planned any more.
+    // The image no longer matches the plan.
     file.set_len(1 << 39).unwrap();
     image.verify().unwrap_err();
     let changed = images(&store, &compiled).node(&compiled.plan.nodes[0]);
@@ -206,10 +209,10 @@ fn a_disks_base_may_be_larger_than_whatever_is_read_into_memory() {
 }
 
 #[test]
-fn the_same_plan_gives_the_same_bytes_in_another_folder() {
+fn the_same_plan_gives_the_same_bytes_in_another_directory() {
     let make = || {
-        let (folder, (_root, store)) = (folder(), store());
-        let compiled = plan(folder.path(), CLUSTER);
+        let (dir, (_root, store)) = (dir(), store());
+        let compiled = plan(dir.path(), CLUSTER);
         images(&store, &compiled)
             .node(&compiled.plan.nodes[0])
             .unwrap()
@@ -219,9 +222,9 @@ fn the_same_plan_gives_the_same_bytes_in_another_folder() {
 
 #[test]
 fn a_tree_is_the_root_and_has_our_init() {
-    let (folder, (_root, store)) = (folder(), store());
+    let (dir, (_root, store)) = (dir(), store());
     let compiled = plan(
-        folder.path(),
+        dir.path(),
         r#"guest "db" directory="tree" { command "server" "--port" "1" }
            node "n1" { guest "db" { args "-x" } }"#,
     );
@@ -238,9 +241,9 @@ fn a_tree_is_the_root_and_has_our_init() {
 
 #[test]
 fn a_whole_initrd_keeps_its_init_and_gets_programs_beside_it() {
-    let (folder, (_root, store)) = (folder(), store());
+    let (dir, (_root, store)) = (dir(), store());
     let compiled = plan(
-        folder.path(),
+        dir.path(),
         r#"guest "os" initrd="whole.cpio"
            guest "app" binary="app"
            node "n1" { guest "os"; guest "app" }"#,
@@ -258,9 +261,9 @@ fn a_whole_initrd_keeps_its_init_and_gets_programs_beside_it() {
 
 #[test]
 fn the_initrd_of_a_kernel_comes_first() {
-    let (folder, (_root, store)) = (folder(), store());
+    let (dir, (_root, store)) = (dir(), store());
     let compiled = plan(
-        folder.path(),
+        dir.path(),
         r#"node "n1" { kernel path="kernel" initrd="drivers.cpio" }"#,
     );
     let image = images(&store, &compiled)
@@ -271,10 +274,10 @@ fn the_initrd_of_a_kernel_comes_first() {
 
 #[test]
 fn files_changed_since_planning_are_refused() {
-    let (folder, (_root, store)) = (folder(), store());
-    let compiled = plan(folder.path(), CLUSTER);
+    let (dir, (_root, store)) = (dir(), store());
+    let compiled = plan(dir.path(), CLUSTER);
     for file in ["kernel", "app", "app.toml", "image"] {
-        let path = folder.path().join(file);
+        let path = dir.path().join(file);
         let before = fs::read(&path).unwrap();
         fs::write(&path, "changed").unwrap();
         let error = images(&store, &compiled).node(&compiled.plan.nodes[0]);
@@ -291,13 +294,13 @@ fn files_changed_since_planning_are_refused() {
 
 #[test]
 fn a_tree_that_changed_since_the_plan_is_refused() {
-    let (folder, (_root, store)) = (folder(), store());
+    let (dir, (_root, store)) = (dir(), store());
     let compiled = plan(
-        folder.path(),
+        dir.path(),
         r#"guest "db" directory="tree" { command "server" }
            node "n1" { guest "db" }"#,
     );
-    fs::write(folder.path().join("tree/new"), "x").unwrap();
+    fs::write(dir.path().join("tree/new"), "x").unwrap();
     let error = images(&store, &compiled).node(&compiled.plan.nodes[0]);
     assert!(
         matches!(error, Err(ArtifactError::Changed { .. })),
@@ -307,10 +310,10 @@ fn a_tree_that_changed_since_the_plan_is_refused() {
 
 #[test]
 fn files_that_do_not_fit_into_memory_are_refused() {
-    let (folder, (_root, store)) = (folder(), store());
-    fs::write(folder.path().join("app.toml"), vec![b'#'; 4 << 20]).unwrap();
+    let (dir, (_root, store)) = (dir(), store());
+    fs::write(dir.path().join("app.toml"), vec![b'#'; 4 << 20]).unwrap();
     let cluster = CLUSTER.replace("env A", "memory \"8MiB\"\nenv A");
-    let compiled = plan(folder.path(), &cluster);
+    let compiled = plan(dir.path(), &cluster);
     let error = images(&store, &compiled).node(&compiled.plan.nodes[0]);
     assert!(
         matches!(error, Err(ArtifactError::Memory { .. })),
@@ -320,8 +323,8 @@ fn files_that_do_not_fit_into_memory_are_refused() {
 
 #[test]
 fn a_plan_from_elsewhere_lacks_its_files() {
-    let (folder, (_root, store)) = (folder(), store());
-    let mut compiled = plan(folder.path(), CLUSTER);
+    let (dir, (_root, store)) = (dir(), store());
+    let mut compiled = plan(dir.path(), CLUSTER);
     compiled.origins = PlanOrigins::default();
     let error = images(&store, &compiled).node(&compiled.plan.nodes[0]);
     assert!(

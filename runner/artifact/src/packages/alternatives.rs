@@ -1,5 +1,5 @@
-//! Debian's alternatives: which of several programs has the name that they share, as `awk` and `editor` do.
-//! Packages offer theirs in the script that is executed when they are installed.
+//! Emulation of Debian's `update-alternatives`, which links a shared name such as `awk` to one of
+//! several programs. The candidates are parsed from the packages' `postinst` scripts.
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -8,16 +8,16 @@ use std::io;
 use std::os::unix::fs::symlink;
 use std::path::{Component, Path, PathBuf};
 
-/// What a package offers.
+/// One `update-alternatives --install` command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Alternative {
-    /// Links and what they lead to, both absolute. The first one names what is chosen.
+    /// Pairs of absolute link and target. The first is the master link, which identifies the group.
     links: Vec<(PathBuf, PathBuf)>,
-    /// The highest wins.
+    /// The alternative with the highest priority is linked.
     priority: i64,
 }
 
-/// What the text of a script offers. What it only finds out when it is executed is left out.
+/// The alternatives that a script installs. Commands with shell variables or quotes are skipped.
 pub(super) fn parse_alternatives(script: &str) -> Vec<Alternative> {
     let joined = script.replace("\\\n", " ");
     let commands = joined.lines().filter(|l| l.contains("update-alternatives"));
@@ -43,7 +43,7 @@ fn link<'a>(words: &mut impl Iterator<Item = &'a str>) -> Option<(PathBuf, PathB
     Some((literal_path(from)?, literal_path(to)?))
 }
 
-/// An absolute path that says where it leads.
+/// Parses an absolute path without `..` or shell syntax.
 fn literal_path(word: &str) -> Option<PathBuf> {
     let path = Path::new(word);
     let mut parts = path.components();
@@ -53,7 +53,8 @@ fn literal_path(word: &str) -> Option<PathBuf> {
     known.then(|| path.to_owned())
 }
 
-/// Makes the links of the best offers in the tree at `root`, where nothing has their names.
+/// Creates the links of each group's best alternative in the tree at `root`, without replacing
+/// existing files.
 pub(super) fn link_best(root: &Path, alternatives: &[Alternative]) -> io::Result<()> {
     let mut best: BTreeMap<&Path, &Alternative> = BTreeMap::new();
     for alternative in alternatives {
@@ -63,7 +64,7 @@ pub(super) fn link_best(root: &Path, alternatives: &[Alternative]) -> io::Result
         }
     }
     for (link, target) in best.values().flat_map(|alternative| &alternative.links) {
-        // Manuals are left out of trees.
+        // Skip missing targets, such as manual pages, which trees exclude.
         if fs::symlink_metadata(below(root, target)).is_ok() {
             link_to(root, &below(root, link), target)?;
         }
@@ -75,16 +76,16 @@ fn below(root: &Path, path: &Path) -> PathBuf {
     root.join(path.strip_prefix("/").unwrap_or(path))
 }
 
-/// Makes a link that leads there on this host, too.
+/// Creates a relative symbolic link, which resolves inside the tree on the host too.
 fn link_to(root: &Path, link: &Path, target: &Path) -> io::Result<()> {
     if fs::symlink_metadata(link).is_ok() {
         return Ok(());
     }
-    let folder = link.parent().unwrap_or(root);
-    fs::create_dir_all(folder)?;
-    // `/bin` is a link itself.
-    let (folder, root) = (folder.canonicalize()?, root.canonicalize()?);
-    let Ok(inside) = folder.strip_prefix(root) else {
+    let dir = link.parent().unwrap_or(root);
+    fs::create_dir_all(dir)?;
+    // The parent may be a symbolic link, as `/bin` is.
+    let (dir, root) = (dir.canonicalize()?, root.canonicalize()?);
+    let Ok(inside) = dir.strip_prefix(root) else {
         return Ok(());
     };
     let up = inside.components().map(|_| OsStr::new(".."));
@@ -96,7 +97,7 @@ fn link_to(root: &Path, link: &Path, target: &Path) -> io::Result<()> {
 mod tests {
     use super::*;
 
-    /// As packages of Debian have them.
+    /// An excerpt in the style of mawk's `postinst`.
     const MAWK: &str = "
 if [ \"$1\" = configure ]; then
     update-alternatives \\

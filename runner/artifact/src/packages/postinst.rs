@@ -1,11 +1,12 @@
-//! What scripts of Debian's packages would have made when they are installed, as far as programs miss it.
+//! Emulation of the effects of Debian's maintainer scripts that programs depend on: links for
+//! busybox and Java, the CA bundle, and standard directories.
 
 use std::fs;
 use std::io;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
 
-/// The commands that busybox is called by, unless a package has a program of that name.
+/// The commands that are linked to busybox, unless a package has a program of that name.
 const BUSYBOX_APPLETS: &[&str] = &[
     "[",
     "awk",
@@ -106,19 +107,19 @@ const BUSYBOX_APPLETS: &[&str] = &[
     "zcat",
 ];
 
-/// Where each version of Java has a directory.
+/// The directory of Java installations.
 const JAVA: &str = "usr/lib/jvm";
 
-/// Where packages have programs.
+/// The directories that packages install programs in.
 const BIN_DIRS: &[&str] = &["usr/bin", "usr/sbin"];
 
-/// The authorities whose certificates programs trust, and the file in which they look for them.
+/// The directory of CA certificates, and the bundle that programs read.
 const CA_CERTIFICATES: (&str, &str) = (
     "usr/share/ca-certificates",
     "etc/ssl/certs/ca-certificates.crt",
 );
 
-/// Makes it in the tree at `root`, whose `/bin` is a link to `/usr/bin` already.
+/// Applies the emulated scripts to the tree at `root`, whose `/usr` must already be merged.
 pub(super) fn emulate_postinst(root: &Path) -> io::Result<()> {
     link_java(root)?;
     link_commands(root)?;
@@ -128,7 +129,7 @@ pub(super) fn emulate_postinst(root: &Path) -> io::Result<()> {
         fs::create_dir_all(&path)?;
         fs::set_permissions(&path, fs::Permissions::from_mode(mode))?;
     }
-    // An absolute link would lead out of the tree on this host.
+    // An absolute link would lead out of the tree on the host.
     let run = root.join("var/run");
     match fs::symlink_metadata(&run) {
         Ok(_) => Ok(()),
@@ -136,7 +137,7 @@ pub(super) fn emulate_postinst(root: &Path) -> io::Result<()> {
     }
 }
 
-/// Links the programs of the newest Java, which users find by alternatives.
+/// Links the programs of the newest Java into `/usr/bin`, as its alternatives would.
 fn link_java(root: &Path) -> io::Result<()> {
     let Ok(versions) = fs::read_dir(root.join(JAVA)) else {
         return Ok(());
@@ -173,19 +174,19 @@ fn link_commands(root: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Joins the certificates of all authorities.
+/// Concatenates all CA certificates into the bundle.
 fn bundle_certificates(root: &Path) -> io::Result<()> {
     let (from, to) = CA_CERTIFICATES;
-    let mut folders = vec![root.join(from)];
+    let mut dirs = vec![root.join(from)];
     let mut certificates = Vec::new();
-    while let Some(folder) = folders.pop() {
-        let Ok(entries) = fs::read_dir(folder) else {
+    while let Some(dir) = dirs.pop() {
+        let Ok(entries) = fs::read_dir(dir) else {
             continue;
         };
         for entry in entries {
             let path = entry?.path();
             if path.is_dir() {
-                folders.push(path);
+                dirs.push(path);
             } else if path.extension().is_some_and(|end| end == "crt") {
                 certificates.push(path);
             }

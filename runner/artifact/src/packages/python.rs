@@ -1,26 +1,28 @@
-//! Compiled modules of Python, which Debian makes when a package is installed. Without them a program
-//! compiles all that it imports at each start, which takes seconds of a node's time.
+//! Byte-compilation of Python modules, which Debian does at installation. Without it, a program
+//! compiles all its imports at every start, which takes seconds of virtual time.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use crate::error::{ArtifactError, tail};
-use crate::{BuildContext, host_tools, process};
+use crate::process;
+use crate::source::BuildContext;
 
-/// Where modules are, below `usr/lib`, besides those of each version.
+/// The directory below `usr/lib` with the modules that all Python versions share.
 const SHARED_MODULES_DIR: &str = "python3";
 
-/// Has the tree's own interpreter compile the modules that the tree has. What is no module of its version, as
-/// templates are, stays as it is. A compiled module knows the hash of its source, so that a module that
-/// somebody replaces is compiled anew.
-pub(super) fn compile_all(root: &Path, workshop: &BuildContext<'_>) -> Result<(), ArtifactError> {
+/// Compiles the tree's modules with the tree's own interpreter. Files that do not compile, such as
+/// templates, are skipped. The `.pyc` files are hash-checked, so Python recompiles a module whose
+/// source is replaced.
+pub(super) fn compile_all(root: &Path, context: &BuildContext<'_>) -> Result<(), ArtifactError> {
     let Some(version) = version(root) else {
         return Ok(());
     };
-    let step = workshop.progress.spinner("compiling Python's modules");
-    let mut command = host_tools::command_in(root, &format!("usr/bin/{version}"));
+    let step = context.progress.spinner("compiling Python modules");
+    let mut command = process::command_in(root, &format!("usr/bin/{version}"));
     let loader = PathBuf::from(command.get_program());
-    // Nothing of the user's Python takes part, and sets are in the same order each time.
+    // Ignore the user's Python settings, and fix the hash seed so that sets are serialized in the
+    // same order.
     command.env_clear().envs([
         ("LC_ALL", "C.UTF-8"),
         ("PYTHONHASHSEED", "0"),
@@ -34,19 +36,19 @@ pub(super) fn compile_all(root: &Path, workshop: &BuildContext<'_>) -> Result<()
     }
     let ran = process::output(&mut command).map_err(ArtifactError::io("run", &loader))?;
     drop(step);
-    // It is 1 if there was something that is no module of its version; but it has got to its own ones.
+    // Exit code 1 means that some files did not compile. Accept it if the standard library did.
     let compiled = root.join("usr/lib").join(&version).join("__pycache__");
     match ran.status.code() {
         Some(0 | 1) if compiled.is_dir() => Ok(()),
         _ => Err(ArtifactError::Build {
             what: format!("compiling the modules of {version} ({})", ran.status),
             output: tail(&String::from_utf8_lossy(&ran.stderr)),
-            log: workshop.log.to_owned(),
+            log: context.log.to_owned(),
         }),
     }
 }
 
-/// The interpreter that `python3` is, if the tree has one that can compile.
+/// The target of the `python3` link, such as `python3.11`, if that version has `compileall`.
 fn version(root: &Path) -> Option<String> {
     let target = fs::read_link(root.join("usr/bin/python3")).ok()?;
     let version = target.to_str()?.to_owned();

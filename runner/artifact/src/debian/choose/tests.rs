@@ -1,4 +1,4 @@
-//! Choosing kernels from archives as Debian and Ubuntu have them.
+//! Tests of kernel selection against package indexes modeled on Debian's and Ubuntu's.
 
 use super::*;
 
@@ -67,7 +67,7 @@ fn bookworm() -> PackageIndex {
     ])
 }
 
-/// What forky and sid have since 7.2.
+/// The split packages that forky and sid use since Linux 7.2.
 fn sid() -> PackageIndex {
     let kind = "7.2.13+deb14-cloud-amd64";
     let version = "7.2.13-1";
@@ -214,7 +214,7 @@ fn a_part_that_is_missing_is_named() {
         text.contains("linux-modules-7.2.13+deb14-cloud-amd64"),
         "{text}"
     );
-    // So is one of another version.
+    // A part with the wrong version is reported as missing too.
     let mut stanzas = all(&sid());
     for stanza in &mut stanzas {
         if stanza.package.starts_with("linux-binary-") {
