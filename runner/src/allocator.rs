@@ -137,8 +137,9 @@ pub(crate) fn release_unused() {
     unsafe { sys::mi_collect(true) };
 }
 
-/// Enables the reserve, and shrinks the allocators' arenas under `ulimit -v` or `ulimit -d`, to leave address space for
-/// guest RAM. By default mimalloc reserves 1 GiB at a time, and glibc 64 MiB for each thread.
+/// Enables the reserve, and shrinks the allocators' arenas under `ulimit -v` or `ulimit -d`, to leave
+/// address space for guest RAM. By default mimalloc reserves 1 GiB at a time, and glibc 64 MiB for each
+/// thread.
 ///
 /// Call it from `.init_array`, because the first allocation already reserves an arena.
 ///

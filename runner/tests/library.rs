@@ -8,6 +8,7 @@ use chaosrun::campaign::{
     Campaign, CampaignEvent, CampaignOptions, ErrorClass, OutputError, ReplayMode, Reproduction,
     RunOptions, SeedChoice, SnapshotOutcome, Verification, VerifyOptions,
 };
+use chaosrun::filter::SelectionArgs;
 use miette::Diagnostic;
 use tempfile::TempDir;
 
@@ -176,10 +177,15 @@ fn errors_have_a_class_a_code_and_their_details() {
     assert_eq!(error.class(), ErrorClass::InvalidScenario);
     assert!(error.to_string().contains("no-such-property"), "{error}");
 
-    let error = campaign.run(&[], &RunOptions::default()).unwrap_err();
+    let project = Project::new("no-panic");
+    let mut options = CampaignOptions::default();
+    options.selection = SelectionArgs::new(vec!["tag(slow)".to_owned()], None);
+    let none = Campaign::new(options)
+        .load(&[project.path("s.kdl")])
+        .unwrap();
+    let error = campaign.run(&none, &RunOptions::default()).unwrap_err();
     assert_eq!(error.class(), ErrorClass::NothingSelected);
 
-    let project = Project::new("no-panic");
     std::fs::write(project.path("out"), "a file").unwrap();
     let scenarios = campaign.load(&[project.path("s.kdl")]).unwrap();
     let error = campaign

@@ -9,8 +9,9 @@ use crate::recording::resolve_path;
 use crate::scenario::source;
 
 impl Campaign {
-    /// Warns about each file that now differs from its recorded text, so that a user who has fixed a scenario
-    /// does not mistake an old run for a run of the fix. Names are relative to `dir`; missing files are skipped.
+    /// Warns about each file that now differs from its recorded text, so that a user who has fixed a
+    /// scenario does not mistake an old run for a run of the fix. Names are relative to `dir`; missing
+    /// files are skipped.
     pub(crate) fn note_edits(&self, dir: &Path, texts: &BTreeMap<String, String>) {
         for (name, recorded) in texts {
             if let Some(current) = current_text(dir, name)

@@ -61,8 +61,8 @@ impl Campaign {
         self.load_with(&paths, NEWEST_MODEL, None, &SeedChoice::Scenario)
     }
 
-    /// Like [`Self::load`]. `model` is the default machine model, `store` replaces the user's store for missing
-    /// artifacts, and a scenario is dropped if this CI partition has none of `seeds`.
+    /// Like [`Self::load`]. `model` is the default machine model, `store` replaces the user's store for
+    /// missing artifacts, and a scenario is dropped if this CI partition has none of `seeds`.
     pub(crate) fn load_with(
         &self,
         paths: &[PathBuf],
@@ -77,8 +77,8 @@ impl Campaign {
         {
             return Ok(selected);
         }
-        // Fetch the artifacts and compile again. Otherwise these plans would differ from all later ones, which
-        // identify kernels and packages by content.
+        // Fetch the artifacts and compile again. Otherwise these plans would differ from all later
+        // ones, which identify kernels and packages by content.
         for scenario in selected
             .iter()
             .filter(|scenario| lacks_artifacts(scenario.plan()))

@@ -215,7 +215,8 @@ impl OpenRecording {
         check_prefix(&self.recording, outcome)
     }
 
-    /// Writes the recording to `path` with Debian's kernels and packages embedded, for replay without a network.
+    /// Writes the recording to `path` with Debian's kernels and packages embedded, for replay without a
+    /// network.
     ///
     /// # Errors
     /// Fails if the images are too large to embed or the file cannot be written.
@@ -365,7 +366,7 @@ fn recording_in(dir: &Path) -> Result<PathBuf, ReproduceError> {
         first,
         others: match found.len() {
             0 => String::new(),
-            more => format!(" (or one of {more} more)"),
+            more => format!(", the first of {} recordings below it", more + 1),
         },
     })
 }

@@ -78,8 +78,8 @@ pub enum SnapshotOutcome {
 }
 
 impl Campaign {
-    /// Runs a scenario to the first step boundary at or after `at_ns` (virtual nanoseconds since power-on), and
-    /// writes a snapshot to `path`. The default seed is the scenario's first.
+    /// Runs a scenario to the first step boundary at or after `at_ns` (virtual nanoseconds since
+    /// power-on), and writes a snapshot to `path`. The default seed is the scenario's first.
     ///
     /// # Errors
     /// Fails if the run cannot execute or ends before that time, or if the file cannot be written.

@@ -48,7 +48,7 @@ pub(super) struct CommonRunArgs {
     /// Number of threads [default: one per CPU]. Does not affect results.
     #[arg(short, long, value_name = "N")]
     jobs: Option<NonZeroUsize>,
-    /// The output directory [default: `chaosrun-out/<scenario>`].
+    /// The output directory (default: `chaosrun-out/<scenario>`).
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
     /// Delete an earlier search's findings from the output directory.
