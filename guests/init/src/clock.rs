@@ -1,8 +1,9 @@
-//! The time of day, which the kernel reads from a clock of whole seconds when it boots.
+//! The guest's real-time clock. At boot, the kernel reads it from an RTC with a resolution of one
+//! second.
 //!
-//! The machine knows the date to the nanosecond, and how much of it is the doing of faults. Once, before
-//! any program starts, CLOCK_REALTIME is set to it. From then on it takes the steps that faults take, and
-//! no others: what a program of the guest does to its clock stays.
+//! The machine knows the date to the nanosecond, and the offset that faults have added to it. Init
+//! sets CLOCK_REALTIME to that date once, before any program starts. After that it applies only the
+//! steps that faults make, so a program's own changes to the clock persist.
 
 use std::io;
 
@@ -10,34 +11,34 @@ use chaosrun_sdk::__private::{date, date_moved};
 
 use crate::{report, sys};
 
-/// How often the clock is compared with the machine's. An interrupt between the two readings makes one
-/// comparison wrong, in one direction; the least wrong of several is right.
+/// The number of samples per measurement. An interrupt between the two readings can only make a
+/// sample too large, so the minimum is used.
 const COMPARISONS: usize = 8;
-/// What a clock may still be wrong after it was set. Steps are exact, but a clock that is made of a counter
-/// has parts of a nanosecond, and one that is not is read a moment before the machine is asked.
-const EXACT_NS: i64 = 1_000;
-/// What the kernel makes the time of.
-const SOURCE: &str = "/sys/devices/system/clocksource/clocksource0/current_clocksource";
+/// The error that is tolerated after setting the clock. Steps are exact, but a TSC-based clock has
+/// fractions of a nanosecond, and any other is read slightly before the machine's date.
+const TOLERANCE_NS: i64 = 1_000;
+/// The name of the kernel's current clock source.
+const CLOCKSOURCE: &str = "/sys/devices/system/clocksource/clocksource0/current_clocksource";
 
-/// Which part of what faults did to the date the clock shows.
+/// Tracks how much of the faults' date offset has been applied to CLOCK_REALTIME.
 #[derive(Debug, Default)]
-pub struct WallClock {
+pub struct RealtimeClock {
     followed_ns: i64,
 }
 
-impl WallClock {
-    /// Sets the clock.
+impl RealtimeClock {
+    /// Sets CLOCK_REALTIME to the machine's date.
     pub fn set(&mut self) {
-        let by_counter = std::fs::read_to_string(SOURCE).is_ok_and(|name| name.trim() == "tsc");
-        let Some((error, followed)) = compared(by_counter) else {
-            // No machine of chaosrun answers, and that was told already.
+        let uses_tsc = std::fs::read_to_string(CLOCKSOURCE).is_ok_and(|name| name.trim() == "tsc");
+        let Some((error, followed)) = measure_lag(uses_tsc) else {
+            // Init is not running under chaosrun, which has already been reported.
             return;
         };
         self.followed_ns = followed;
-        let wrong = |error: i64| io::Error::other(format!("it is still {error} ns slow"));
-        let set = sys::step_clock(error).and_then(|()| match compared(by_counter) {
-            // A fault that came meanwhile is followed when the command comes.
-            Some((error, now)) if now == followed && error.abs() > EXACT_NS && by_counter => {
+        let wrong = |error: i64| io::Error::other(format!("the clock is still {error} ns behind"));
+        let set = sys::step_clock(error).and_then(|()| match measure_lag(uses_tsc) {
+            // If a fault moved the date meanwhile, its `ClockFollow` command will apply the step.
+            Some((error, now)) if now == followed && error.abs() > TOLERANCE_NS && uses_tsc => {
                 Err(wrong(error))
             }
             _ => Ok(()),
@@ -45,12 +46,12 @@ impl WallClock {
         report::attempt("set the clock", set);
     }
 
-    /// Takes the step that it has not taken yet.
+    /// Applies the part of the faults' offset that has not been applied yet.
     ///
     /// # Errors
-    /// If the machine does not tell, or the kernel does not want such a date.
+    /// The machine does not report its date, or the kernel rejects the new one.
     pub fn follow(&mut self) -> Result<(), String> {
-        let moved = date_moved().ok_or("the machine does not tell the date")?;
+        let moved = date_moved().ok_or("the machine does not report its date")?;
         sys::step_clock(moved.saturating_sub(self.followed_ns))
             .map_err(|error| error.to_string())?;
         self.followed_ns = moved;
@@ -58,16 +59,17 @@ impl WallClock {
     }
 }
 
-/// By how much the clock is slow, and how far faults have moved the date of which that is true.
-fn compared(by_counter: bool) -> Option<(i64, i64)> {
+/// How far CLOCK_REALTIME lags behind the machine's date, and the faults' offset at that time, in
+/// nanoseconds.
+fn measure_lag(uses_tsc: bool) -> Option<(i64, i64)> {
     loop {
         let moved = date_moved()?;
         let mut least = i64::MAX;
         for _ in 0..COMPARISONS {
-            let shown = sys::date_ns();
-            least = least.min(date(by_counter)?.saturating_sub(shown));
+            let realtime = sys::date_ns();
+            least = least.min(date(uses_tsc)?.saturating_sub(realtime));
         }
-        // A fault that came in between has spoilt it.
+        // Retry if a fault moved the date during the measurement.
         if date_moved()? == moved {
             return Some((least, moved));
         }

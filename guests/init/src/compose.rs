@@ -1,7 +1,7 @@
-//! `chaosrun-guest compose`: tells the host which test commands there are, so that it runs them.
+//! `chaosrun-guest compose`: reports a directory's test commands to the host, which schedules them.
 //!
-//! A test is a directory of programs. The beginning of a program's name says what it is for; these names and
-//! their rules are those of Antithesis's test composer, so that tests written for it run here.
+//! A test is a directory of programs, and a program's name prefix gives its role. The prefixes and
+//! their rules are those of Antithesis's test composer, so tests written for it run unchanged.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -17,8 +17,9 @@ const HELPER: &str = "helper_";
 /// The most programs that are listed besides the commands. The listing has to fit into one message.
 const MAX_UNRECOGNIZED: usize = 100;
 
-/// Tells of the commands of a directory, which run as the workload `like` does. False if there are none.
-pub fn tell(directory: &str, like: &str) -> bool {
+/// Reports the commands in a directory. They will run with the user and environment of the service
+/// `like`. Returns false if there are none.
+pub fn report_commands(directory: &str, like: &str) -> bool {
     let listing = list(Path::new(directory), like);
     send_event(TestCommands::EVENT, &listing);
     if let Some(error) = &listing.error {
@@ -30,7 +31,7 @@ pub fn tell(directory: &str, like: &str) -> bool {
     listing.error.is_none()
 }
 
-/// The commands of a directory, and those of the tests in its subdirectories.
+/// Lists the commands in a directory, and those of the tests in its subdirectories.
 fn list(directory: &Path, like: &str) -> TestListing {
     let mut listing = TestListing::from(TestCommands {
         like: like.to_owned(),
@@ -47,7 +48,8 @@ fn list(directory: &Path, like: &str) -> TestListing {
     listing
 }
 
-/// Adds the files of a test. The directories in the test without a name are tests, too.
+/// Adds the files of a test. The top-level test has an empty name, and its subdirectories are tests
+/// too.
 fn add_test(directory: &Path, test: &str, listing: &mut TestListing) -> io::Result<()> {
     for entry in entries(directory)? {
         let name = entry.file_name().unwrap_or_default().to_string_lossy();
@@ -101,10 +103,10 @@ mod tests {
 
     #[test]
     fn a_test_is_a_directory_or_each_of_those_in_it() {
-        let folder = std::env::temp_dir().join(format!("compose-{}", std::process::id()));
-        let _ = fs::remove_dir_all(&folder);
+        let temp_dir = std::env::temp_dir().join(format!("compose-{}", std::process::id()));
+        let _ = fs::remove_dir_all(&temp_dir);
         let put = |path: &str| {
-            let path = folder.join(path);
+            let path = temp_dir.join(path);
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(
                 &path,
@@ -122,7 +124,7 @@ mod tests {
         put("bank/finaly_balance");
         put("helper_old/first_open");
         put("empty/readme");
-        let path = |name: &str| folder.join("bank").join(name).display().to_string();
+        let path = |name: &str| temp_dir.join("bank").join(name).display().to_string();
         let commands = [path("eventually_balance"), path("parallel_driver_move")];
         let found = |directory: &Path, name: &str| {
             let listing = list(directory, "app");
@@ -132,10 +134,10 @@ mod tests {
             assert_eq!(tests.len(), 1);
             tests[name].clone()
         };
-        assert_eq!(found(&folder.join("bank"), ""), commands);
-        assert_eq!(found(&folder, "bank"), commands);
-        assert!(list(&folder.join("empty"), "app").error.is_some());
-        assert!(list(&folder.join("none"), "app").error.is_some());
-        fs::remove_dir_all(&folder).unwrap();
+        assert_eq!(found(&temp_dir.join("bank"), ""), commands);
+        assert_eq!(found(&temp_dir, "bank"), commands);
+        assert!(list(&temp_dir.join("empty"), "app").error.is_some());
+        assert!(list(&temp_dir.join("none"), "app").error.is_some());
+        fs::remove_dir_all(&temp_dir).unwrap();
     }
 }

@@ -1,4 +1,4 @@
-//! The host's commands, from the console device.
+//! The control channel: the host's commands to init, as JSON lines on the virtio console.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{ErrorKind, Read};
@@ -12,46 +12,48 @@ use chaosrun_protocol::control::{Command, MAX_LINE, RESEED_LINE};
 use crate::{identity, report, sys};
 
 const DEVICE: &str = "/dev/hvc0";
-/// How long the driver may take to make the device.
-const PATIENCE_MS: u64 = 2_000;
-/// How long a command takes at most that the host gives when it hears of the start, and each of its parts:
-/// the driver hands on a few bytes at a time, with some ticks of the kernel between them.
-const PAUSE_NS: u64 = 25_000_000;
-/// virtio's number of console devices.
+/// How long to wait for the driver to create the device.
+const DEVICE_TIMEOUT_MS: u64 = 2_000;
+/// The timeout for the host's initial commands and for each further piece of one. The driver
+/// delivers a few bytes at a time, some kernel ticks apart.
+const INITIAL_TIMEOUT_NS: u64 = 25_000_000;
+/// The virtio device ID of a console.
 const VIRTIO_CONSOLE: &str = "0x0003";
 
-/// The console device, if the machine has one.
+/// The virtio console, if the machine has one.
 #[derive(Debug)]
-pub struct Control {
-    file: Option<File>,
-    lines: Lines,
+pub struct ControlChannel {
+    fd: Option<File>,
+    lines: CommandParser,
 }
 
-impl Control {
-    /// Opens the device. A machine without one has no commands.
+impl ControlChannel {
+    /// Opens the device. On a machine without one, the channel never yields a command.
     pub fn open() -> Self {
-        let file = if is_promised() {
-            sys::wait_for(PATIENCE_MS, || Path::new(DEVICE).exists().then_some(()));
+        let file = if has_virtio_console() {
+            sys::wait_for(DEVICE_TIMEOUT_MS, || {
+                Path::new(DEVICE).exists().then_some(())
+            });
             report::attempt(format_args!("open {DEVICE}"), open_device())
         } else {
             None
         };
         Self {
-            file,
-            lines: Lines::default(),
+            fd: file,
+            lines: CommandParser::default(),
         }
     }
 
-    /// What becomes readable when a command comes.
-    pub fn file(&self) -> Option<RawFd> {
-        self.file.as_ref().map(AsRawFd::as_raw_fd)
+    /// The descriptor to poll for commands.
+    pub fn fd(&self) -> Option<RawFd> {
+        self.fd.as_ref().map(AsRawFd::as_raw_fd)
     }
 
-    /// The commands that come at the start. The host has been told of it.
-    pub fn first(&mut self) -> Vec<Command> {
+    /// Waits briefly for the commands that the host sends when it learns that the node has booted.
+    pub fn read_initial(&mut self) -> Vec<Command> {
         let mut commands = Vec::new();
-        while let Some(file) = self.file() {
-            if sys::wait_readable(&[file], Some(PAUSE_NS)) != [true] {
+        while let Some(file) = self.fd() {
+            if sys::wait_readable(&[file], Some(INITIAL_TIMEOUT_NS)) != [true] {
                 break;
             }
             commands.extend(self.read());
@@ -62,11 +64,11 @@ impl Control {
         commands
     }
 
-    /// The commands that have come. What is no command is answered here.
+    /// Reads the pending commands without blocking. Malformed lines are reported to the host here.
     pub fn read(&mut self) -> Vec<Command> {
         let mut buffer = [0; 1024];
         let mut commands = Vec::new();
-        while let Some(file) = &mut self.file {
+        while let Some(file) = &mut self.fd {
             match file.read(&mut buffer) {
                 Ok(length) if length > 0 => {
                     commands.extend(
@@ -77,8 +79,8 @@ impl Control {
                 }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => break,
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                // The host closed it. Asking again and again would only burn time.
-                Ok(_) | Err(_) => self.file = None,
+                // The host closed the channel. Stop polling it, or the loop would spin.
+                Ok(_) | Err(_) => self.fd = None,
             }
         }
         if std::mem::take(&mut self.lines.reseed) {
@@ -97,8 +99,8 @@ impl Control {
     }
 }
 
-/// Whether the machine has a console device, with a driver or yet without.
-fn is_promised() -> bool {
+/// Whether the machine has a virtio console, even if its driver has not bound yet.
+fn has_virtio_console() -> bool {
     let Ok(devices) = fs::read_dir("/sys/bus/virtio/devices") else {
         return false;
     };
@@ -118,17 +120,17 @@ fn open_device() -> std::io::Result<File> {
     Ok(file)
 }
 
-/// Puts lines together, none of them longer than a command may be.
+/// Assembles bytes into command lines of at most [`MAX_LINE`] bytes.
 #[derive(Debug, Default)]
-struct Lines {
+struct CommandParser {
     line: Vec<u8>,
     too_long: bool,
     /// Whether [`RESEED_LINE`] has arrived.
     reseed: bool,
 }
 
-impl Lines {
-    /// Takes a byte; the last one of a line gives the command or why it is none.
+impl CommandParser {
+    /// Adds a byte. At the end of a line, returns the command or a parse error.
     fn push(&mut self, byte: u8) -> Option<Result<Command, String>> {
         if byte != b'\n' {
             self.too_long |= self.line.len() >= MAX_LINE;
@@ -149,7 +151,7 @@ impl Lines {
             self.reseed = true;
             return None;
         }
-        Some(Command::from_line(&line).map_err(|error| format!("not a command: {error}")))
+        Some(Command::from_line(&line).map_err(|error| format!("invalid command: {error}")))
     }
 }
 
@@ -158,13 +160,13 @@ mod tests {
     use super::*;
     use chaosrun_protocol::control::Action;
 
-    fn push_all(lines: &mut Lines, bytes: &[u8]) -> Vec<Result<Command, String>> {
+    fn push_all(lines: &mut CommandParser, bytes: &[u8]) -> Vec<Result<Command, String>> {
         bytes.iter().filter_map(|&byte| lines.push(byte)).collect()
     }
 
     #[test]
     fn commands_come_in_pieces_and_several_at_once() {
-        let mut lines = Lines::default();
+        let mut lines = CommandParser::default();
         assert!(push_all(&mut lines, br#"{"id":1,"action":{"memo"#).is_empty());
         let second = "ry_release\":{\"of\":7}}}\r\n\n{\"id\":2,\"action\":{\"clock_follow\":{}}}\n";
         let commands = push_all(&mut lines, second.as_bytes());
@@ -175,14 +177,14 @@ mod tests {
 
     #[test]
     fn the_reseed_line_is_noted_and_not_answered() {
-        let mut lines = Lines::default();
+        let mut lines = CommandParser::default();
         assert!(push_all(&mut lines, RESEED_LINE.as_bytes()).is_empty());
         assert!(lines.reseed);
     }
 
     #[test]
     fn garbage_is_answered_and_does_not_spoil_the_next_line() {
-        let mut lines = Lines::default();
+        let mut lines = CommandParser::default();
         let mut bytes = vec![b'x'; 3 * MAX_LINE];
         bytes.extend(b"\n\xff\xfe\n{}\n{\"id\":9,\"action\":{\"clock_follow\":{}}}\n");
         let commands = push_all(&mut lines, &bytes);

@@ -1,4 +1,5 @@
-//! The virtio devices, which a machine shows only when it has been asked who it is.
+//! Probing of virtio-mmio devices, which the machine exposes only after init has requested its
+//! identity.
 
 use std::fs;
 use std::path::Path;
@@ -7,25 +8,25 @@ use crate::report;
 
 const DEVICES: &str = "/sys/bus/platform/devices";
 const DRIVER: &str = "/sys/bus/platform/drivers/virtio-mmio";
-/// What the firmware calls the places of virtio devices.
-const PLACE: &str = "LNRO0005:";
+/// The name prefix of virtio-mmio slots, which is their ACPI hardware ID.
+const ACPI_ID: &str = "LNRO0005:";
 
-/// Has the driver look again where it found nothing, in order, so that the kernel's names for disks and
-/// interfaces are in the machine's order.
-pub fn find() {
-    let Ok(places) = fs::read_dir(DEVICES) else {
+/// Binds the driver to the slots that were empty at boot. They are probed in order, so the kernel's
+/// names for disks and interfaces follow the machine's order.
+pub fn probe_all() {
+    let Ok(slots) = fs::read_dir(DEVICES) else {
         return;
     };
-    let mut empty: Vec<String> = places
+    let mut empty: Vec<String> = slots
         .flatten()
-        .filter_map(|place| place.file_name().into_string().ok())
-        .filter(|name| name.starts_with(PLACE))
+        .filter_map(|slot| slot.file_name().into_string().ok())
+        .filter(|name| name.starts_with(ACPI_ID))
         .filter(|name| !Path::new(DEVICES).join(name).join("driver").exists())
         .collect();
     empty.sort();
-    for place in empty {
-        // A whole number of bytes at once is what the kernel takes for a name.
-        let asked = fs::write(format!("{DRIVER}/bind"), &place);
-        report::attempt(format_args!("find the device at {place}"), asked);
+    for slot in empty {
+        // sysfs needs the whole name in a single write.
+        let bound = fs::write(format!("{DRIVER}/bind"), &slot);
+        report::attempt(format_args!("probe the device at {slot}"), bound);
     }
 }

@@ -1,4 +1,5 @@
-//! Names of disks: `/dev/disk/by-id/virtio-NAME`, as udev would make them from the serial number.
+//! The node's disks: mounting them, and the `/dev/disk/by-id/virtio-NAME` links that udev would
+//! create from their serial numbers.
 
 use std::fs;
 use std::io::{self, Read};
@@ -8,32 +9,32 @@ use std::process::Command;
 
 use chaosrun_protocol::node::{Mount, Workload};
 
-use crate::workload::ENVIRONMENT;
+use crate::service::ENVIRONMENT;
 use crate::{mounts, report, superblock, sys};
 
 const DIRECTORY: &str = "/dev/disk/by-id";
 
-/// Makes a link for each disk that has a serial number, and has requests go straight to it.
-pub fn name_all() {
+/// Creates a link for each disk that has a serial number, and turns off its I/O scheduler.
+pub fn link_all() {
     let Ok(disks) = fs::read_dir("/sys/block") else {
         return;
     };
     for disk in disks.flatten() {
-        // As with NVMe, there is no head for which to sort them. Some kernels have no schedulers anyway.
+        // As with NVMe, sorting requests gains nothing. Some kernels have no schedulers anyway.
         let _ = fs::write(disk.path().join("queue/scheduler"), "none");
         let serial = fs::read_to_string(disk.path().join("serial")).unwrap_or_default();
         if let Some(name) = link_name(&serial) {
             let device = Path::new("/dev").join(disk.file_name());
             report::attempt(
-                format_args!("name the disk {serial:?}"),
+                format_args!("create the link for the disk {serial:?}"),
                 link(&device, &name),
             );
         }
     }
 }
 
-/// Mounts the disks, and tells whether all of it went well. Those that nobody has written to are for `owner`,
-/// a user and a group.
+/// Mounts the disks and returns whether all succeeded. Empty file systems are given to `owner`, a
+/// user and group ID.
 pub fn mount_all(mounts: &[Mount], owner: Option<(u32, u32)>) -> bool {
     let mut good = true;
     for mount in mounts {
@@ -49,12 +50,12 @@ pub fn mount_all(mounts: &[Mount], owner: Option<(u32, u32)>) -> bool {
     good
 }
 
-/// Mounts a disk.
+/// Mounts a disk, formatting it first if requested and blank, and repairing a torn ext4 superblock.
 pub fn mount(mount: &Mount, owner: Option<(u32, u32)>) -> io::Result<()> {
     let device = device(&mount.disk).ok_or(io::ErrorKind::InvalidInput)?;
     fs::create_dir_all(&mount.path)?;
     if mount.make && is_blank(&device)? {
-        make(&device, &mount.filesystem)?;
+        mkfs(&device, &mount.filesystem)?;
     }
     let attach = || sys::mount_disk(&device, &mount.path, &mount.filesystem, mount.read_only);
     if let Err(error) = attach() {
@@ -73,15 +74,15 @@ pub fn mount(mount: &Mount, owner: Option<(u32, u32)>) -> io::Result<()> {
     }
 }
 
-/// Whether there is nothing where file systems begin.
+/// Whether the first 128 KiB, where file systems have their superblock, are all zeros.
 fn is_blank(device: &str) -> io::Result<bool> {
     let mut start = vec![0; 128 << 10];
     fs::File::open(device)?.read_exact(&mut start)?;
     Ok(start.iter().all(|byte| *byte == 0))
 }
 
-/// Makes an empty file system, with the program that the node has for that.
-fn make(device: &str, filesystem: &str) -> io::Result<()> {
+/// Formats a device with the node's `mkfs.FILESYSTEM`.
+fn mkfs(device: &str, filesystem: &str) -> io::Result<()> {
     let program = format!("mkfs.{filesystem}");
     let mut command = Command::new(&program);
     command.envs(ENVIRONMENT).args(["-q", device]);
@@ -97,20 +98,20 @@ fn make(device: &str, filesystem: &str) -> io::Result<()> {
     }
 }
 
-/// Whether a file system is root's and has nothing but what it was made with.
+/// Whether a file system's root belongs to root and contains at most `lost+found`.
 fn is_new(path: &Path) -> io::Result<bool> {
     let own = |entry: io::Result<fs::DirEntry>| entry.is_ok_and(|e| e.file_name() == "lost+found");
     Ok(fs::metadata(path)?.uid() == 0 && fs::read_dir(path)?.all(own))
 }
 
-/// The user for whom disks are: the one that all of a node's programs have that have one.
+/// The owner for new file systems: the user of the node's services, if all that name one agree.
 pub fn owner(workloads: &[Workload]) -> Option<(u32, u32)> {
     let mut users = workloads.iter().filter_map(|workload| workload.user);
     let first = users.next()?;
     users.all(|user| user == first).then_some(first)
 }
 
-/// The link to the disk of this name.
+/// The path of the link to the disk with this name.
 pub fn device(disk: &str) -> Option<String> {
     link_name(disk).map(|name| format!("{DIRECTORY}/{name}"))
 }
@@ -120,7 +121,7 @@ fn link(device: &Path, name: &str) -> io::Result<()> {
     symlink(device, Path::new(DIRECTORY).join(name))
 }
 
-/// The link's name, without what a file name cannot have.
+/// The link's name for a serial number, with unsuitable characters replaced by `_`.
 fn link_name(serial: &str) -> Option<String> {
     let serial = serial.trim_matches(|c: char| c.is_whitespace() || c == '\0');
     let clean = |c: char| {

@@ -1,4 +1,4 @@
-//! Files that are this node's own.
+//! Per-node files from the node's configuration, whose text has placeholders expanded.
 
 use std::fs;
 use std::io;
@@ -9,29 +9,30 @@ use chaosrun_protocol::node::File;
 
 use crate::{report, sys};
 
-/// What tells that a root file system has them.
+/// A file on the overlay disk that records that the files have been written.
 const MARKER: &str = "files";
 
-/// Writes them. Where the root file system outlives the node, of which `kept` is the disk, that is done only
-/// once, so that programs find there what they have made of them.
-pub fn write_all(files: &[File], kept: Option<&Path>) {
-    let marker = kept.map(|kept| kept.join(MARKER));
-    let is_there = marker.as_ref().is_some_and(|marker| marker.exists());
+/// Writes the files. With a persistent root, whose overlay disk is mounted at `overlay`, files on
+/// the root file system are written only at the first boot, so that programs' changes to them
+/// survive.
+pub fn write_all(files: &[File], overlay: Option<&Path>) {
+    let marker = overlay.map(|overlay| overlay.join(MARKER));
+    let already_written = marker.as_ref().is_some_and(|marker| marker.exists());
     for file in files {
-        if !is_there || !is_on_root(Path::new(&file.path)) {
+        if !already_written || !is_on_root(Path::new(&file.path)) {
             report::attempt(format_args!("write {}", file.path), write(file));
         }
     }
-    if let Some(marker) = marker.filter(|_| !is_there) {
+    if let Some(marker) = marker.filter(|_| !already_written) {
         // A crash must not leave the marker without the files.
-        sys::write_back();
-        report::attempt("note that files are written", fs::write(marker, ""));
+        sys::sync();
+        report::attempt("create the marker for written files", fs::write(marker, ""));
     }
 }
 
-/// Whether a file is on the root file system, and not on one that is mounted in there.
+/// Whether a path is on the root file system rather than on a mount below it.
 fn is_on_root(path: &Path) -> bool {
-    let device = |path: &Path| fs::metadata(path).map(|there| there.dev()).ok();
+    let device = |path: &Path| fs::metadata(path).map(|metadata| metadata.dev()).ok();
     let directory = path.ancestors().skip(1).find_map(device);
     directory == device(Path::new("/"))
 }

@@ -1,5 +1,6 @@
-//! Who this node is. Until the machine is asked for that, nothing in it depends on it, so that what comes
-//! before is the same for all nodes that boot the same, and has to be executed only once.
+//! The node's identity: its configuration and its kernel's random seed. Nothing in the machine
+//! depends on the identity until init requests it, so nodes with the same image share one boot
+//! snapshot up to that point.
 
 use chaosrun_protocol::node::{self, NodeConfig};
 use chaosrun_sdk::__private::node as told_by_machine;
@@ -8,27 +9,26 @@ use chaosrun_sdk::random::ChaosRng;
 
 use crate::{report, sys};
 
-/// The stream of random numbers that the kernel's generator is seeded with.
+/// The tape stream that seeds the kernel's random number generator.
 const STREAM: &str = "chaosrun/kernel";
-/// How many of them.
-const NUMBERS: usize = 8;
+/// The size of the seed in 64-bit words.
+const SEED_WORDS: usize = 8;
 
-/// What is to be done here; nothing, if nobody says so.
-pub fn ask() -> NodeConfig {
+/// Requests the node's configuration from the machine, or else reads it from [`node::PATH`]. On
+/// failure, reports the error and returns an empty configuration.
+pub fn fetch_config() -> NodeConfig {
     let text = match told_by_machine() {
         Some(text) => text,
         None => match std::fs::read(node::PATH) {
             Ok(text) => text,
             Err(error) => {
-                report::trouble(format!("can't read {}: {error}", node::PATH));
+                report::error(format!("can't read {}: {error}", node::PATH));
                 return NodeConfig::default();
             }
         },
     };
     NodeConfig::from_json(&text).unwrap_or_else(|error| {
-        report::trouble(format!(
-            "the description of this node is not understood: {error}"
-        ));
+        report::error(format!("invalid node configuration: {error}"));
         NodeConfig::default()
     })
 }
@@ -40,6 +40,9 @@ pub fn reseed() {
         return;
     }
     let mut numbers = ChaosRng::named(STREAM);
-    let seed: [u64; NUMBERS] = std::array::from_fn(|_| numbers.next());
-    report::attempt("seed the kernel's random numbers", sys::seed_random(&seed));
+    let seed: [u64; SEED_WORDS] = std::array::from_fn(|_| numbers.next());
+    report::attempt(
+        "seed the kernel's random number generator",
+        sys::seed_random(&seed),
+    );
 }

@@ -1,7 +1,8 @@
-//! Explains why a program does not start.
+//! Diagnosis of programs that fail to start.
 //!
-//! The kernel answers "No such file or directory" for a script with CRLF line ends, a missing interpreter
-//! and a missing dynamic loader alike, and `execvp` hands whatever it does not recognise to `/bin/sh`.
+//! The kernel answers "No such file or directory" for a script with CRLF line ends, a missing
+//! interpreter and a missing dynamic loader alike, and `execvp` passes any file that it does not
+//! recognize to `/bin/sh`.
 
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -10,25 +11,25 @@ use std::path::{Path, PathBuf};
 
 use chaosrun_protocol::node::Workload;
 
-use crate::workload::ENVIRONMENT;
+use crate::service::ENVIRONMENT;
 
 /// How much of a file is examined. Linkers put the loader's path right after the program headers.
 const HEAD_BYTES: u64 = 4096;
-/// How many interpreters of interpreters Linux follows.
+/// The deepest nesting of interpreters that Linux follows.
 const MAX_DEPTH: usize = 4;
 const ELF: &[u8] = b"\x7fELF";
 const BOM: &[u8] = b"\xef\xbb\xbf";
 const SHELLS: [&str; 4] = ["sh", "ash", "bash", "dash"];
 const CRLF: &str = "has CRLF line ends; convert it to LF";
 
-/// Finds programs as a workload does.
+/// Resolves and inspects programs with a service's `PATH` and working directory.
 pub struct Launcher<'a> {
     search_path: &'a str,
     directory: &'a Path,
 }
 
 impl<'a> Launcher<'a> {
-    /// Uses the workload's `PATH` and working directory.
+    /// Uses the settings of a service.
     pub fn of(workload: &'a Workload) -> Self {
         let default = ENVIRONMENT.iter().find(|(name, _)| *name == "PATH");
         let own = workload.env.get("PATH").map(String::as_str);
@@ -104,7 +105,7 @@ impl<'a> Launcher<'a> {
     }
 }
 
-/// What keeps Linux from executing a file, as a predicate.
+/// Why Linux cannot execute a file, phrased to follow the file's name.
 fn problem(path: &Path, directory: &Path, depth: usize) -> Option<String> {
     let Ok(metadata) = fs::metadata(path) else {
         return Some("is not in the guest; add its package".to_owned());
@@ -158,7 +159,7 @@ fn shebang(head: &[u8]) -> Option<String> {
     Some(line.trim_matches([' ', '\t']).to_owned())
 }
 
-/// What a Windows editor has done to a script.
+/// Reports CRLF line ends or a byte order mark in a script.
 fn encoding_problem(head: &[u8]) -> Option<String> {
     if first_line(head).ends_with(b"\r") {
         return Some(CRLF.to_owned());

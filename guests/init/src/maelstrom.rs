@@ -20,11 +20,11 @@ mod services;
 mod transport;
 mod workloads;
 
-use relay::{Action, Relay};
-use transport::{Endpoint, NODE_PORT, Received};
+use relay::{Relay, RelayAction};
+use transport::{Endpoint, NODE_PORT, ReceivedMessage};
 pub use workloads::run as run_clients;
 
-/// How often a machine that has not answered yet is greeted again.
+/// The interval between greetings to a machine that has not answered.
 const GREETING_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Runs this machine's node, one of the comma-separated `nodes`, and returns its exit code.
@@ -38,9 +38,9 @@ pub fn run(nodes: &str, command: &[&str]) -> i32 {
     }
 }
 
-/// What wakes the relay.
-enum Input {
-    Network(Received),
+/// An event for the relay's main loop.
+enum RelayInput {
+    Network(ReceivedMessage),
     Line(Vec<u8>),
     Closed,
 }
@@ -49,7 +49,7 @@ fn node(nodes: &str, command: &[&str]) -> io::Result<i32> {
     let (program, args) = command.split_first().ok_or(io::ErrorKind::InvalidInput)?;
     let name = fs::read_to_string("/proc/sys/kernel/hostname")?;
     let (sender, inputs) = mpsc::channel();
-    let mut endpoint = Endpoint::bind(NODE_PORT, sender.clone(), Input::Network)?;
+    let mut endpoint = Endpoint::bind(NODE_PORT, sender.clone(), RelayInput::Network)?;
     let mut child = Command::new(program)
         .args(args)
         .stdin(Stdio::piped())
@@ -65,7 +65,7 @@ fn node(nodes: &str, command: &[&str]) -> io::Result<i32> {
     });
     thread::spawn(move || {
         let lines = BufReader::new(stdout).split(b'\n').map_while(Result::ok);
-        let mut inputs = lines.map(Input::Line).chain([Input::Closed]);
+        let mut inputs = lines.map(RelayInput::Line).chain([RelayInput::Closed]);
         inputs.try_for_each(|input| sender.send(input).ok())
     });
     let nodes = nodes.split(',').map(str::to_owned).collect();
@@ -80,10 +80,10 @@ fn node(nodes: &str, command: &[&str]) -> io::Result<i32> {
         for action in relay.take_actions() {
             match action {
                 // A node that has closed its input receives nothing more.
-                Action::Deliver(line) => drop(to_node.send(line)),
-                Action::Send(address, text) => endpoint.send(address, text),
-                Action::Initialized => chaosrun_sdk::lifecycle::setup_complete(&()),
-                Action::Warn(text) => eprintln!("chaosrun-guest: {text}"),
+                RelayAction::Deliver(line) => drop(to_node.send(line)),
+                RelayAction::Send(address, text) => endpoint.send(address, text),
+                RelayAction::Initialized => chaosrun_sdk::lifecycle::setup_complete(&()),
+                RelayAction::Warn(text) => eprintln!("chaosrun-guest: {text}"),
             }
         }
         let input = match relay.is_waiting() {
@@ -91,9 +91,9 @@ fn node(nodes: &str, command: &[&str]) -> io::Result<i32> {
             false => inputs.recv().map_err(RecvTimeoutError::from),
         };
         match input {
-            Ok(Input::Network(received)) => relay.on_network(received),
-            Ok(Input::Line(line)) => relay.on_output(&String::from_utf8_lossy(&line)),
-            Ok(Input::Closed) | Err(RecvTimeoutError::Disconnected) => break,
+            Ok(RelayInput::Network(received)) => relay.on_network(received),
+            Ok(RelayInput::Line(line)) => relay.on_output(&String::from_utf8_lossy(&line)),
+            Ok(RelayInput::Closed) | Err(RecvTimeoutError::Disconnected) => break,
             Err(RecvTimeoutError::Timeout) => {}
         }
     }

@@ -1,46 +1,44 @@
-//! The first process of chaosrun's guests.
+//! chaosrun-init, PID 1 of chaosrun's guests.
 //!
-//! It mounts what programs expect, opens the SDK's ports, loads kernel modules, asks the machine who it is,
-//! finds its devices, names disks, brings up the network, serves the names of nodes, sets the clock, starts
-//! the workloads, restarts them by their policy, carries out the host's commands, and reports all of it. It
-//! never ends: a first process that ends is a kernel panic. What fails at the start is told (on the console
-//! and to the host), and the rest goes on.
-//!
-//! Scripts call the same program by the name `chaosrun-guest`.
+//! Init mounts the virtual file systems, opens the SDK's I/O ports, loads kernel modules, and
+//! requests the node's configuration from the machine. It then sets up devices, disks, the network,
+//! DNS and the clock. Finally it supervises the node's services, executes the host's commands, and
+//! reports to the host. It never exits, because that would panic the kernel. A failed set-up step
+//! is reported on the console and to the host, and the boot continues.
 
 mod clock;
+mod collect;
 mod compose;
 mod control;
 mod debugger;
 mod devices;
+mod disk_full;
 mod disks;
-mod family;
+mod dns;
 mod files;
-mod full;
-mod gather;
 mod identity;
+mod json_lines;
 mod kcov;
-mod keeper;
 mod launch;
-mod lines;
 mod maelstrom;
 mod memory;
 mod modules;
 mod mounts;
-mod names;
 mod network;
 mod notify;
 mod output;
 mod probe;
+mod process_tree;
 mod report;
 mod root;
-mod runtime;
+mod service;
+mod subreaper;
 mod superblock;
 mod supervisor;
 mod sys;
 mod systemd;
 mod tell;
-mod workload;
+mod tmpfiles;
 
 use std::path::Path;
 
@@ -50,62 +48,64 @@ fn main() {
         std::process::exit(tell::run(&words.collect::<Vec<_>>()));
     }
     if sys::pid() != 1 {
-        // chaosrun's debugger starts it by its own file, which is there whatever a node has.
+        // chaosrun's debugger runs these helpers through init's executable, which every node has.
         match (words.next().as_deref(), words.next()) {
-            (Some("threads"), _) => return debugger::list(),
-            (Some("file"), Some(path)) => return debugger::hold_file(&path),
+            (Some("threads"), _) => return debugger::list_threads(),
+            (Some("file"), Some(path)) => return debugger::expose_file(&path),
             (Some("files"), Some(pattern)) => {
                 let patterns: Vec<String> = std::iter::once(pattern).chain(words).collect();
-                return gather::hold(&patterns);
+                return collect::expose_files(&patterns);
             }
             _ => {}
         }
-        eprintln!("chaosrun-init is the first process of a guest; it does nothing elsewhere");
+        eprintln!("chaosrun-init must run as PID 1 of a chaosrun guest");
         std::process::exit(2);
     }
     mounts::mount_all();
     report::open();
     modules::load_all();
     report::stage("modules");
-    // What comes before is the same for all nodes that boot the same.
-    let mut config = identity::ask();
+    // Everything before this point is identical for nodes with the same image, and is in the boot
+    // snapshot.
+    let mut config = identity::fetch_config();
     identity::reseed();
     if !config.hostname.is_empty() {
-        report::attempt("name the host", sys::set_hostname(&config.hostname));
+        report::attempt("set the host name", sys::set_hostname(&config.hostname));
     }
-    devices::find();
-    disks::name_all();
-    let kept = root::take_kept(&mut config.mounts);
-    let rooted = config.root.as_ref().is_none_or(|disk| {
-        let what = format_args!("go to the root file system on the disk {disk}");
-        report::attempt(what, root::enter(disk, kept.as_ref())).is_some()
+    devices::probe_all();
+    disks::link_all();
+    let overlay = root::take_overlay_disk(&mut config.mounts);
+    let has_root = config.root.as_ref().is_none_or(|disk| {
+        let what = format_args!("mount the root file system on the disk {disk}");
+        report::attempt(what, root::enter(disk, overlay.as_ref())).is_some()
     });
     report::stage("disks");
     network::bring_up(&config);
     report::stage("network");
-    let control = control::Control::open();
-    let all = config.mounts.iter().chain(&kept).cloned();
-    let disks = full::Disks::new(all.collect());
+    let control = control::ControlChannel::open();
+    let all = config.mounts.iter().chain(&overlay).cloned();
+    let disks = disk_full::DiskFiller::new(all.collect());
     let expected = !config.workloads.is_empty();
-    let workloads = if rooted && disks::mount_all(&config.mounts, disks::owner(&config.workloads)) {
+    let workloads = if has_root && disks::mount_all(&config.mounts, disks::owner(&config.workloads))
+    {
         config.workloads
     } else {
-        // A program that finds its data gone would make it anew, and nobody would know why.
-        report::trouble("no program is started without its disk".to_owned());
+        // A program that finds its data missing would recreate it, and hide the cause.
+        report::error("no program is started, because a disk could not be mounted".to_owned());
         Vec::new()
     };
-    runtime::make_all();
+    tmpfiles::create_all();
     files::write_all(
         &config.files,
-        kept.as_ref().map(|_| Path::new(root::WRITTEN)),
+        overlay.as_ref().map(|_| Path::new(root::WRITTEN)),
     );
-    let names = report::attempt("serve names", names::Names::open(config.hosts));
+    let names = report::attempt("start the DNS server", dns::DnsServer::open(config.hosts));
     report::stage("mounted");
-    // As late as can be, so that what comes before is the same whatever the date is.
-    let mut clock = clock::WallClock::default();
+    // Set the clock as late as possible, so that the earlier steps do not depend on the date.
+    let mut clock = clock::RealtimeClock::default();
     clock.set();
     supervisor::Supervisor::new(workloads, expected, control, clock)
         .with_disks(disks)
-        .with_names(names.flatten())
+        .with_dns(names.flatten())
         .run();
 }

@@ -1,4 +1,4 @@
-//! Memory pressure: a process that holds memory, and that the kernel takes last when it runs out.
+//! The memory pressure fault: a child process that locks memory and is exempt from the OOM killer.
 
 use std::io::{self, Read};
 use std::os::fd::{AsRawFd, RawFd};
@@ -7,35 +7,35 @@ use chaosrun_protocol::InitReport;
 
 use crate::{report, sys};
 
-/// The process that holds memory.
+/// A child process that holds memory.
 #[derive(Debug)]
-pub struct Holder {
+pub struct MemoryHolder {
     pid: libc::pid_t,
-    /// The command that took the memory.
-    pub of: u64,
-    /// Says one byte when it holds all, and ends when the process ends.
+    /// The ID of the command that took the memory.
+    pub command_id: u64,
+    /// Yields one byte once all the memory is locked, or EOF if the process exits.
     answers: io::PipeReader,
-    /// The command that is still to be answered.
-    command: Option<u64>,
+    /// The ID of the command, until its result has been reported.
+    unanswered: Option<u64>,
 }
 
-impl Holder {
-    /// Starts to take memory, for this command.
+impl MemoryHolder {
+    /// Forks a process that takes `bytes` of memory for the command with this ID.
     ///
     /// # Errors
-    /// If there is not that much memory, or no process can be started.
+    /// The node has less memory than that, or the fork fails.
     pub fn start(bytes: u64, command: u64) -> io::Result<Self> {
         let total = sys::total_memory()?;
-        // The kernel would end all others in vain, and then give up itself.
+        // The OOM killer would kill every other process in vain, and the kernel would then panic.
         if bytes >= total {
-            let text = format!("the node has {total} bytes of memory, and {bytes} are to be taken");
+            let text = format!("cannot take {bytes} bytes of memory: the node has only {total}");
             return Err(io::Error::other(text));
         }
         let bytes = usize::try_from(bytes).map_err(|_| io::ErrorKind::InvalidInput)?;
         let (answers, mut answer) = io::pipe()?;
         let pid = sys::fork(|| {
-            // The kernel must end others for want of memory, and not this one.
-            let _ = sys::outlive_want();
+            // The OOM killer must choose other processes.
+            let _ = sys::disable_oom_kill();
             if let Err(error) = sys::hold_memory(bytes) {
                 return error.raw_os_error().unwrap_or(1);
             }
@@ -46,34 +46,34 @@ impl Holder {
         })?;
         Ok(Self {
             pid,
-            of: command,
+            command_id: command,
             answers,
-            command: Some(command),
+            unanswered: Some(command),
         })
     }
 
-    /// What becomes readable when it has answered; nothing once it has.
-    pub fn awaited(&self) -> Option<RawFd> {
-        self.command.map(|_| self.answers.as_raw_fd())
+    /// The descriptor to poll for the result, until that has been reported.
+    pub fn pending_fd(&self) -> Option<RawFd> {
+        self.unanswered.map(|_| self.answers.as_raw_fd())
     }
 
-    /// It has answered, or is no more.
-    pub fn answered(&mut self) {
+    /// Reports the command's result to the host. Call it when [`Self::pending_fd`] is readable.
+    pub fn report_result(&mut self) {
         let mut byte = [0];
         let holds = matches!(self.answers.read(&mut byte), Ok(1));
-        if let Some(id) = self.command.take() {
+        if let Some(id) = self.unanswered.take() {
             report::send(if holds {
                 InitReport::CommandDone { id }
             } else {
-                let reason = "the kernel does not give that much memory".into();
+                let reason = "the kernel could not provide that much memory".into();
                 InitReport::CommandFailed { id, reason }
             });
         }
     }
 
-    /// Gives the memory back.
+    /// Frees the memory by killing the process.
     pub fn release(self) {
-        // A process that is gone needs no signal.
+        // The process may already have exited.
         let _ = sys::signal(self.pid, libc::SIGKILL);
     }
 }

@@ -1,4 +1,4 @@
-//! Kernel modules.
+//! Loading of the kernel modules in the initrd.
 
 use std::fs::{self, File};
 
@@ -6,10 +6,10 @@ use chaosrun_protocol::node::MODULES;
 
 use crate::{report, sys};
 
-/// Loads those that the initial RAM disk lists, in their order, with the parameters that the kernel's command
-/// line has for them. One that is there already, or built in, is fine.
+/// Loads the modules that the initrd lists, in order, with their parameters from the kernel command
+/// line. A module that is already loaded or built in is not an error.
 pub fn load_all() {
-    // A kernel in which all is built in needs no list.
+    // The list is absent if the kernel has everything built in.
     let list = fs::read_to_string(MODULES).unwrap_or_default();
     let line = fs::read_to_string("/proc/cmdline").unwrap_or_default();
     for path in list.lines() {
@@ -24,8 +24,9 @@ pub fn load_all() {
     }
 }
 
-/// What the command line says to the module of this file, in words as `module.name=value`. The kernel reads
-/// them itself only if the module is built in. It takes `-` and `_` for the same.
+/// A module's parameters from the `module.name=value` words of the command line, which the kernel
+/// itself applies only to built-in modules. As in the kernel, `-` and `_` in the name are
+/// equivalent.
 fn parameters(path: &str, line: &str) -> String {
     let file = path.rsplit('/').next().unwrap_or_default();
     let module = file.split('.').next().unwrap_or_default().replace('-', "_");

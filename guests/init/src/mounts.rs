@@ -1,4 +1,4 @@
-//! The file systems that programs expect.
+//! The virtual file systems that programs expect: `/dev`, `/proc`, `/sys`, `/run` and `/tmp`.
 
 use std::fs;
 use std::io;
@@ -7,22 +7,22 @@ use std::path::Path;
 
 use crate::sys;
 
-/// In memory, unless that would hide the guest's files or bypass a disk at `/`.
+/// A tmpfs, unless that would hide the guest's files or bypass a disk at `/`.
 pub const TMP: &str = "/tmp";
-/// Always in memory, and starts with what the guest has there.
+/// Always a tmpfs, initialized with a copy of the guest's files.
 pub const RUN: &str = "/run";
-/// Where the initial RAM disk's `/run` is while a tmpfs is mounted in its place.
+/// Where the initrd's `/run` is moved before a tmpfs is mounted in its place.
 const ORIGINAL_RUN: &str = "/.chaosrun/run";
 
-struct Mount {
+struct VirtualMount {
     kind: &'static str,
     at: &'static str,
     data: &'static str,
-    /// Without it nothing works that follows.
+    /// Whether a failure to mount it is reported.
     needed: bool,
 }
 
-const MOUNTS: [Mount; 7] = [
+const MOUNTS: [VirtualMount; 7] = [
     mount("devtmpfs", "/dev", "mode=755", true),
     mount("proc", "/proc", "", true),
     mount("sysfs", "/sys", "", true),
@@ -32,7 +32,7 @@ const MOUNTS: [Mount; 7] = [
     mount("tmpfs", "/dev/shm", "mode=1777", false),
 ];
 
-/// What devtmpfs does not make by itself.
+/// The standard links that devtmpfs does not create, as pairs of target and link.
 const LINKS: [(&str, &str); 5] = [
     ("/proc/self/fd", "/dev/fd"),
     ("/proc/self/fd/0", "/dev/stdin"),
@@ -41,8 +41,13 @@ const LINKS: [(&str, &str); 5] = [
     ("/proc/mounts", "/etc/mtab"),
 ];
 
-const fn mount(kind: &'static str, at: &'static str, data: &'static str, needed: bool) -> Mount {
-    Mount {
+const fn mount(
+    kind: &'static str,
+    at: &'static str,
+    data: &'static str,
+    needed: bool,
+) -> VirtualMount {
+    VirtualMount {
         kind,
         at,
         data,
@@ -50,18 +55,19 @@ const fn mount(kind: &'static str, at: &'static str, data: &'static str, needed:
     }
 }
 
-/// Where file systems are mounted that are in none of the others.
+/// The mount points that are not nested in another one.
 pub fn outermost() -> impl Iterator<Item = &'static str> {
     let inside = |path: &str| {
         MOUNTS
             .iter()
             .any(|mount| path.starts_with(&format!("{}/", mount.at)))
     };
-    let places = MOUNTS.iter().map(|mount| mount.at);
-    places.filter(move |path| !inside(path))
+    let mount_points = MOUNTS.iter().map(|mount| mount.at);
+    mount_points.filter(move |path| !inside(path))
 }
 
-/// Mounts them, and takes the console for what this process and its children say.
+/// Mounts the file systems, connects the standard streams to the console, and raises the limit of
+/// open files.
 pub fn mount_all() {
     let set_aside =
         || fs::create_dir_all(ORIGINAL_RUN).and_then(|()| fs::rename(RUN, ORIGINAL_RUN));
@@ -92,7 +98,7 @@ pub fn mount_all() {
     if has_tmp && let Err(error) = share_tmp() {
         eprintln!("init: can't make {TMP} writable: {error}");
     }
-    let _ = sys::allow_open_files(65_536, 524_288);
+    let _ = sys::set_open_files_limit(65_536, 524_288);
 }
 
 /// Whether a path is a directory that is not empty, and not a symbolic link to one.

@@ -1,4 +1,4 @@
-//! Network interfaces and names of hosts.
+//! Configuration of the network interfaces, the default route and `/etc/hosts`.
 
 use std::ffi::CString;
 use std::fs::{self, OpenOptions};
@@ -12,10 +12,10 @@ use socket2::{Domain, Socket, Type};
 
 use crate::{report, sys};
 
-/// How long a driver may take to make an interface.
-const PATIENCE_MS: u64 = 5_000;
+/// How long to wait for the driver to create an interface.
+const INTERFACE_TIMEOUT_MS: u64 = 5_000;
 
-/// Brings up the loopback and each interface, and lets programs find hosts by name.
+/// Brings up the loopback and all other interfaces, and writes `/etc/hosts`.
 pub fn bring_up(config: &NodeConfig) {
     report::attempt(
         "bring up the loopback interface",
@@ -31,21 +31,22 @@ pub fn bring_up(config: &NodeConfig) {
             report::attempt("add the default route", added);
         }
     }
-    report::attempt("write /etc/hosts", name_hosts(&config.hosts));
+    report::attempt("write /etc/hosts", write_hosts(&config.hosts));
 }
 
 /// Configures an interface and returns its name.
 fn bring_up_nic(nic: &Nic) -> io::Result<String> {
-    let name = sys::wait_for(PATIENCE_MS, || interface_with(&nic.mac))
-        .ok_or_else(|| io::Error::other("there is no interface with this address"))?;
+    let name = sys::wait_for(INTERFACE_TIMEOUT_MS, || interface_with(&nic.mac))
+        .ok_or_else(|| io::Error::other("no interface has this MAC address"))?;
     sys::configure_interface(&name, nic.address, mask(nic.prefix_len), nic.mtu)?;
     Ok(name)
 }
 
-/// The highest address of the subnet that no node has, if there is one.
+/// The default gateway: the highest address in the subnet that no node has, if there is one.
 ///
-/// Nothing answers there. Without a gateway, the node would ask its neighbours for addresses of other
-/// networks, and one that is also on such a network would answer. Multicast and broadcast bypass it.
+/// Nothing answers at that address. Without a gateway, the node would send ARP requests for
+/// addresses of other networks, and a neighbor that is also on such a network would answer.
+/// Multicast and broadcast bypass the gateway.
 fn gateway(nic: &Nic, hosts: &[Host]) -> Option<Ipv4Addr> {
     let mask = mask(nic.prefix_len).to_bits();
     let network = nic.address.to_bits() & mask;
@@ -53,13 +54,14 @@ fn gateway(nic: &Nic, hosts: &[Host]) -> Option<Ipv4Addr> {
     addresses.rfind(|free| *free != nic.address && hosts.iter().all(|host| host.address != *free))
 }
 
-/// Without this route, multicast and broadcast fail unless a program names an interface.
+/// Adds the default route. Without it, multicast and broadcast fail unless a program names an
+/// interface.
 fn add_default_route(interface: &str, gateway: Option<Ipv4Addr>) -> io::Result<()> {
     let (socket, name) = (
         Socket::new(Domain::IPV4, Type::DGRAM, None)?,
         CString::new(interface)?,
     );
-    // SAFETY: all zeros are a valid route.
+    // SAFETY: all zeros are a valid `rtentry`.
     let mut route: libc::rtentry = unsafe { std::mem::zeroed() };
     route.rt_dst = sys::socket_address(Ipv4Addr::UNSPECIFIED);
     route.rt_genmask = route.rt_dst;
@@ -76,7 +78,7 @@ fn add_default_route(interface: &str, gateway: Option<Ipv4Addr>) -> io::Result<(
     }
 }
 
-/// The interface with this hardware address.
+/// The name of the interface with this MAC address.
 fn interface_with(mac: &str) -> Option<String> {
     fs::read_dir("/sys/class/net")
         .ok()?
@@ -95,13 +97,13 @@ fn mask(prefix_len: u8) -> Ipv4Addr {
     Ipv4Addr::from_bits(bits.unwrap_or(0))
 }
 
-/// Adds the hosts to /etc/hosts. Names are looked up there and nowhere else, unless the guest brought
-/// a configuration that says otherwise.
-fn name_hosts(hosts: &[Host]) -> io::Result<()> {
+/// Appends the hosts to `/etc/hosts`, and makes that file the only source of names unless the guest
+/// has its own `nsswitch.conf`.
+fn write_hosts(hosts: &[Host]) -> io::Result<()> {
     fs::create_dir_all("/etc")?;
     let before = fs::read_to_string("/etc/hosts").ok();
     let lines = host_lines(hosts, before.is_none());
-    // They are there already if the root file system has outlived the node.
+    // A persistent root already has the lines from an earlier boot.
     if !before.is_some_and(|before| before.ends_with(&lines)) {
         let mut file = OpenOptions::new()
             .create(true)
@@ -112,7 +114,7 @@ fn name_hosts(hosts: &[Host]) -> io::Result<()> {
     if !Path::new("/etc/nsswitch.conf").exists() {
         fs::write("/etc/nsswitch.conf", "hosts: files\n")?;
     }
-    // A host with several addresses is found by each, as on every Debian.
+    // Return all addresses of a host, as Debian does by default.
     if !Path::new("/etc/host.conf").exists() {
         fs::write("/etc/host.conf", "multi on\n")?;
     }
@@ -163,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn hosts_are_added_behind_what_is_there() {
+    fn hosts_are_appended() {
         let hosts = [Host {
             name: "n2".into(),
             address: Ipv4Addr::new(10, 1, 0, 2),

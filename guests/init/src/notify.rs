@@ -1,5 +1,5 @@
-//! Programs that tell systemd when they are ready, as `sd_notify(3)` describes it: datagrams of lines, which
-//! go to a socket that the program's environment names.
+//! Readiness notification as in `sd_notify(3)`: a program sends `READY=1` to the datagram socket
+//! that its environment names.
 
 use std::io;
 use std::os::fd::{AsRawFd, RawFd};
@@ -9,21 +9,21 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 /// The variable that names the socket.
 pub const VARIABLE: &str = "NOTIFY_SOCKET";
 
-/// What says that a program is ready.
+/// The line by which a program reports that it is ready.
 const READY: &[u8] = b"READY=1";
 
-/// A workload's socket. It has no file, so that every user of the node can write to it.
+/// A service's notification socket. It is in the abstract namespace, so every user can write to it.
 #[derive(Debug)]
-pub struct Notify {
+pub struct NotifySocket {
     name: String,
     socket: UnixDatagram,
 }
 
-impl Notify {
-    /// The socket of the workload of this name.
+impl NotifySocket {
+    /// Binds the socket for the service of this name.
     ///
     /// # Errors
-    /// If it can't be made, or there is one.
+    /// The socket cannot be created, or its name is in use.
     pub fn open(workload: &str) -> io::Result<Self> {
         let name = format!("chaosrun/{workload}");
         let socket = UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(&name)?)?;
@@ -31,19 +31,21 @@ impl Notify {
         Ok(Self { name, socket })
     }
 
-    /// How programs are told about it: an at sign stands for the byte 0 that such names begin with.
+    /// The value of [`VARIABLE`]. The `@` stands for the leading zero byte of an abstract name.
     pub fn address(&self) -> String {
         format!("@{}", self.name)
     }
 
-    /// What becomes readable when a program tells something.
-    pub fn file(&self) -> RawFd {
+    /// The descriptor to poll for notifications.
+    pub fn fd(&self) -> RawFd {
         self.socket.as_raw_fd()
     }
 
-    /// Reads one datagram. True if it says that the program is ready; all else is for systemd only.
+    /// Reads one datagram, and returns whether it contains `READY=1`. Other notifications are
+    /// ignored.
     pub fn read(&self) -> bool {
-        // A longer one is cut off. Files that come along are closed, which is what their senders wait for.
+        // Longer datagrams are truncated. Passed descriptors are closed, which is what their
+        // senders wait for.
         let mut buffer = [0; 4096];
         let length = self.socket.recv(&mut buffer).unwrap_or(0);
         buffer[..length]
@@ -59,18 +61,18 @@ mod tests {
     #[test]
     fn only_ready_programs_are_ready() {
         let name = format!("test-{}", std::process::id());
-        let notify = Notify::open(&name).unwrap();
-        assert!(Notify::open(&name).is_err());
+        let notify = NotifySocket::open(&name).unwrap();
+        assert!(NotifySocket::open(&name).is_err());
         let program = UnixDatagram::unbound().unwrap();
         let address = SocketAddr::from_abstract_name(&notify.address()[1..]).unwrap();
-        let tell = |text: &[u8]| {
+        let send = |text: &[u8]| {
             program.send_to_addr(text, &address).unwrap();
             notify.read()
         };
-        assert!(!tell(b"STATUS=READY=1 comes later\nREADY=0"));
-        assert!(tell(b"STATUS=serving\nREADY=1\n"));
-        assert!(tell(b"READY=1"));
-        assert!(!tell(b"STOPPING=1"));
-        assert!(!notify.read(), "nothing is there");
+        assert!(!send(b"STATUS=READY=1 comes later\nREADY=0"));
+        assert!(send(b"STATUS=serving\nREADY=1\n"));
+        assert!(send(b"READY=1"));
+        assert!(!send(b"STOPPING=1"));
+        assert!(!notify.read(), "no datagram is pending");
     }
 }

@@ -1,41 +1,42 @@
-//! What several workloads say, line by line on one console.
+//! Multiplexing of several services' output onto one console, line by line.
 
 use std::io::{self, PipeReader, Read, Write};
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use crate::lines::PIPE_CAPACITY;
+use crate::json_lines::PIPE_CAPACITY;
 use crate::sys;
 
-/// The most bytes of a line that are held back. A longer line is written in pieces, without a newline
-/// between them, which would hide a pattern.
-const LINE: usize = 64 * 1024;
-/// The most bytes of one read.
-const READ: usize = 4096;
-/// How long a line that does not end is held back, in nanoseconds. Programs write lines in pieces, and a
-/// prompt is what nothing follows.
-const PATIENCE_NS: u64 = 20_000_000;
+/// The most bytes of a line that are buffered. A longer line is written in pieces, without added
+/// newlines, which could split a pattern that the host looks for.
+const LINE_BYTES_MAX: usize = 64 * 1024;
+/// The size of one read.
+const READ_BYTES: usize = 4096;
+/// How long an incomplete line is buffered. Programs write lines in pieces, but a prompt without a
+/// newline must still appear.
+const IDLE_FLUSH_NS: u64 = 20_000_000;
 
-/// The output whose line the console shows and has not ended; 0 for none.
-static OPEN: AtomicU32 = AtomicU32::new(0);
-/// Outputs so far, which gives each its number.
+/// The number of the output whose incomplete line is on the console, or 0 for none.
+static OPEN_LINE_OWNER: AtomicU32 = AtomicU32::new(0);
+/// The number of outputs created so far.
 static OUTPUTS: AtomicU32 = AtomicU32::new(0);
 
-/// The output of a workload that is not alone: each line gets the workload's name in front.
+/// The stdout and stderr of a service that shares the console. Each line is prefixed with the
+/// service's name.
 #[derive(Debug)]
-pub struct Output {
+pub struct ConsoleOutput {
     pipe: PipeReader,
     number: u32,
-    lines: Prefixed,
-    /// When its last byte came.
+    lines: LinePrefixer,
+    /// When the last byte arrived.
     since_ns: u64,
 }
 
-impl Output {
-    /// A pipe that a workload writes to, and this end of it.
+impl ConsoleOutput {
+    /// Creates a pipe. Returns the output that reads from it, and the write end for the service.
     ///
     /// # Errors
-    /// If there are no more files.
+    /// The pipe cannot be created.
     pub fn new(name: &str) -> io::Result<(Self, io::PipeWriter)> {
         let (pipe, writer) = io::pipe()?;
         let file = std::fs::File::from(OwnedFd::from(pipe.try_clone()?));
@@ -43,29 +44,29 @@ impl Output {
         let output = Self {
             pipe,
             number: OUTPUTS.fetch_add(1, Ordering::Relaxed) + 1,
-            lines: Prefixed::new(name),
+            lines: LinePrefixer::new(name),
             since_ns: 0,
         };
         Ok((output, writer))
     }
 
-    /// What becomes readable when the workload says something.
-    pub fn file(&self) -> RawFd {
+    /// The descriptor to poll for output.
+    pub fn fd(&self) -> RawFd {
         self.pipe.as_raw_fd()
     }
 
-    /// Shows what has come. False when nobody can write any more.
-    pub fn show(&mut self) -> bool {
-        self.show_reads(1)
+    /// Forwards one read to the console. Returns false once all writers have closed the pipe.
+    pub fn forward(&mut self) -> bool {
+        self.forward_reads(1)
     }
 
-    /// Shows everything that is in the pipe. False when nobody can write any more.
+    /// Forwards everything in the pipe. Returns false once all writers have closed it.
     pub fn drain(&mut self) -> bool {
-        self.show_reads(PIPE_CAPACITY / READ + 1)
+        self.forward_reads(PIPE_CAPACITY / READ_BYTES + 1)
     }
 
-    fn show_reads(&mut self, reads: usize) -> bool {
-        let mut buffer = [0; READ];
+    fn forward_reads(&mut self, reads: usize) -> bool {
+        let mut buffer = [0; READ_BYTES];
         for _ in 0..reads {
             let length = match self.pipe.read(&mut buffer) {
                 Ok(length) => length,
@@ -74,7 +75,7 @@ impl Output {
                     return matches!(kind, io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted);
                 }
             };
-            self.interrupted();
+            self.restart_if_interrupted();
             if length == 0 {
                 let rest = self.lines.finish();
                 self.write(&rest);
@@ -87,35 +88,36 @@ impl Output {
         true
     }
 
-    /// When the line that it holds back is to be shown although it has not ended.
-    pub fn shows_at(&self) -> Option<u64> {
+    /// When the buffered incomplete line must be flushed, if there is one.
+    pub fn flush_deadline(&self) -> Option<u64> {
         let holds = !self.lines.line.is_empty();
-        holds.then(|| self.since_ns.saturating_add(PATIENCE_NS))
+        holds.then(|| self.since_ns.saturating_add(IDLE_FLUSH_NS))
     }
 
-    /// Shows the line that it holds back, if that is due.
-    pub fn show_held(&mut self, now_ns: u64) {
-        if self.shows_at().is_some_and(|at| at <= now_ns) {
-            self.interrupted();
-            let held = self.lines.begin();
+    /// Flushes the buffered incomplete line if its deadline has passed.
+    pub fn flush_if_due(&mut self, now_ns: u64) {
+        if self.flush_deadline().is_some_and(|at| at <= now_ns) {
+            self.restart_if_interrupted();
+            let held = self.lines.flush();
             self.write(&held);
         }
     }
 
-    /// A line of it that has begun on the console, and that another one has ended since, begins anew.
-    fn interrupted(&mut self) {
-        if OPEN.load(Ordering::Relaxed) != self.number {
+    /// If another output has ended this one's incomplete line on the console, the rest needs the
+    /// prefix again.
+    fn restart_if_interrupted(&mut self) {
+        if OPEN_LINE_OWNER.load(Ordering::Relaxed) != self.number {
             self.lines.begun = false;
         }
     }
 
-    /// Writes to the console, and ends the line there that is another one's.
+    /// Writes to the console, after ending another output's incomplete line.
     fn write(&mut self, bytes: &[u8]) {
         if bytes.is_empty() {
             return;
         }
         let open = if self.lines.begun { self.number } else { 0 };
-        let before = OPEN.swap(open, Ordering::Relaxed);
+        let before = OPEN_LINE_OWNER.swap(open, Ordering::Relaxed);
         let mut console = io::stdout();
         if before != 0 && before != self.number {
             let _ = console.write_all(b"\n");
@@ -125,17 +127,17 @@ impl Output {
     }
 }
 
-/// Puts a name in front of each line. A line is held back until it is whole or has to be shown, so that
-/// lines of several workloads do not mix.
+/// Prefixes each line with a name. A line is buffered until it is complete or flushed, so that the
+/// lines of several services do not mix.
 #[derive(Debug)]
-struct Prefixed {
+struct LinePrefixer {
     prefix: String,
     line: Vec<u8>,
-    /// Whether the line's beginning is on the console.
+    /// Whether the start of the current line is already on the console.
     begun: bool,
 }
 
-impl Prefixed {
+impl LinePrefixer {
     fn new(name: &str) -> Self {
         Self {
             prefix: format!("{name}: "),
@@ -144,49 +146,49 @@ impl Prefixed {
         }
     }
 
-    /// The lines that are whole with these bytes.
+    /// Adds bytes, and returns the output that is ready for the console.
     fn push(&mut self, bytes: &[u8]) -> Vec<u8> {
-        let mut shown = Vec::new();
+        let mut emitted = Vec::new();
         for &byte in bytes {
             if byte == b'\n' {
-                self.end_line(&mut shown);
+                self.end_line(&mut emitted);
                 continue;
             }
             self.line.push(byte);
-            if self.line.len() >= LINE {
-                self.show_line(&mut shown);
+            if self.line.len() >= LINE_BYTES_MAX {
+                self.emit_line(&mut emitted);
             }
         }
-        shown
+        emitted
     }
 
-    /// What there is of the line.
-    fn begin(&mut self) -> Vec<u8> {
-        let mut shown = Vec::new();
-        self.show_line(&mut shown);
-        shown
+    /// Returns the buffered part of the current line.
+    fn flush(&mut self) -> Vec<u8> {
+        let mut emitted = Vec::new();
+        self.emit_line(&mut emitted);
+        emitted
     }
 
-    /// What is left when nothing follows.
+    /// Returns the last line, with a newline, at the end of input.
     fn finish(&mut self) -> Vec<u8> {
-        let mut shown = Vec::new();
+        let mut emitted = Vec::new();
         if !self.line.is_empty() || self.begun {
-            self.end_line(&mut shown);
+            self.end_line(&mut emitted);
         }
-        shown
+        emitted
     }
 
-    fn end_line(&mut self, shown: &mut Vec<u8>) {
-        self.show_line(shown);
-        shown.push(b'\n');
+    fn end_line(&mut self, emitted: &mut Vec<u8>) {
+        self.emit_line(emitted);
+        emitted.push(b'\n');
         self.begun = false;
     }
 
-    fn show_line(&mut self, shown: &mut Vec<u8>) {
+    fn emit_line(&mut self, emitted: &mut Vec<u8>) {
         if !self.begun {
-            shown.extend(self.prefix.as_bytes());
+            emitted.extend(self.prefix.as_bytes());
         }
-        shown.append(&mut self.line);
+        emitted.append(&mut self.line);
         self.begun = true;
     }
 }
@@ -197,7 +199,7 @@ mod tests {
 
     #[test]
     fn whole_lines_carry_the_name() {
-        let mut lines = Prefixed::new("db");
+        let mut lines = LinePrefixer::new("db");
         assert_eq!(lines.push(b"one\ntw"), b"db: one\n");
         assert_eq!(lines.push(b"o\n\n"), b"db: two\ndb: \n");
         assert_eq!(lines.push(b"rest"), b"");
@@ -206,15 +208,15 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_has_begun_goes_on_without_the_name() {
-        let mut lines = Prefixed::new("db");
+    fn a_flushed_line_continues_without_the_prefix() {
+        let mut lines = LinePrefixer::new("db");
         assert_eq!(lines.push(b"log"), b"");
-        assert_eq!(lines.begin(), b"db: log");
+        assert_eq!(lines.flush(), b"db: log");
         assert_eq!(lines.push(b"in: "), b"");
-        assert_eq!(lines.begin(), b"in: ");
+        assert_eq!(lines.flush(), b"in: ");
         assert_eq!(lines.push(b"me\nnext"), b"me\n");
-        assert_eq!(lines.begin(), b"db: next");
-        // Another one's line came between.
+        assert_eq!(lines.flush(), b"db: next");
+        // Another output interrupted the line.
         lines.begun = false;
         assert_eq!(lines.push(b"!\n"), b"db: !\n");
         assert_eq!(lines.finish(), b"");
@@ -222,9 +224,9 @@ mod tests {
 
     #[test]
     fn an_endless_line_is_shown_without_breaks() {
-        let mut lines = Prefixed::new("db");
-        let shown = lines.push(&[b'x'; 10 * LINE]);
-        assert!(shown == [b"db: ", &[b'x'; 10 * LINE][..]].concat());
+        let mut lines = LinePrefixer::new("db");
+        let emitted = lines.push(&[b'x'; 10 * LINE_BYTES_MAX]);
+        assert!(emitted == [b"db: ", &[b'x'; 10 * LINE_BYTES_MAX][..]].concat());
         assert!(lines.line.is_empty());
     }
 }

@@ -1,4 +1,5 @@
-//! What is told to the host, and on the console where only that may be left.
+//! Init's reports to the host over the SDK. Errors also go to the console, in case the SDK is
+//! unavailable.
 
 use std::fmt::Display;
 use std::fs;
@@ -9,58 +10,63 @@ use chaosrun_sdk::Connection;
 
 use crate::sys;
 
-/// Opens the SDK's ports, for this process and all of its descendants, where the processor does not let every
-/// program use them. The marker tells them; it is removed again if nobody listens at the port.
+/// Opens the SDK's I/O ports for init and its descendants, unless the CPU already lets every
+/// program use them. Creates the marker file by which programs detect the SDK, and removes it if no
+/// machine answers.
 pub fn open() {
-    // The kernel has work with such a permission at each switch between tasks.
+    // Avoid `ioperm` if possible, because an I/O bitmap slows down context switches.
     if !chaosrun_sdk::__private::is_open()
         && let Err(error) = sys::open_ports(PORT.into(), PORT_COUNT.into())
     {
         eprintln!(
-            "init: the kernel does not give programs I/O ports (CONFIG_X86_IOPL_IOPERM), so that this node \
-             can't be told who it is, and has no disks, networks and SDK: {error}"
+            "init: the kernel does not let programs use I/O ports (CONFIG_X86_IOPL_IOPERM), \
+             so this node cannot get its configuration and has no disks, networks or SDK: \
+             {error}"
         );
         return;
     }
     let directory = MARKER
         .rsplit_once('/')
         .map_or("/", |(directory, _)| directory);
-    attempt("make the SDK's marker", fs::create_dir_all(directory));
-    attempt("make the SDK's marker", fs::write(MARKER, ""));
+    attempt(
+        "create the SDK's marker file",
+        fs::create_dir_all(directory),
+    );
+    attempt("create the SDK's marker file", fs::write(MARKER, ""));
     if chaosrun_sdk::init() == Connection::Machine {
         stage("mounts");
     } else {
-        attempt("remove the SDK's marker", fs::remove_file(MARKER));
+        attempt("remove the SDK's marker file", fs::remove_file(MARKER));
     }
 }
 
-/// Tells the host.
+/// Sends a report to the host.
 pub fn send(report: InitReport) {
     chaosrun_sdk::__private::send(Message::Init(report));
 }
 
-/// Tells the host something in the name of a program.
+/// Sends a message to the host on behalf of the process `pid`.
 pub fn send_for(pid: libc::pid_t, message: Message) {
     chaosrun_sdk::__private::send_for(pid.unsigned_abs(), message);
 }
 
-/// A stage of the start is done.
+/// Reports that a boot stage is complete.
 pub fn stage(name: &str) {
     send(InitReport::Stage { name: name.into() });
 }
 
-/// Something is wrong, and the start goes on.
-pub fn trouble(text: String) {
+/// Reports a non-fatal error on the console and to the host.
+pub fn error(text: String) {
     eprintln!("init: {text}");
     send(InitReport::Trouble { text });
 }
 
-/// Tells what failed, if it failed.
+/// Reports a failed step as "can't WHAT: ERROR", and returns the value of a successful one.
 pub fn attempt<T>(what: impl Display, result: std::io::Result<T>) -> Option<T> {
     match result {
         Ok(value) => Some(value),
-        Err(error) => {
-            trouble(format!("can't {what}: {error}"));
+        Err(cause) => {
+            error(format!("can't {what}: {cause}"));
             None
         }
     }

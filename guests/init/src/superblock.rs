@@ -1,8 +1,8 @@
-//! Repairs an ext4 superblock that a power loss has torn.
+//! Repair of an ext4 superblock that a power loss has torn.
 //!
-//! The superblock spans two sectors, with the fields that change in the first and the checksum in the
-//! second, and mounting writes it without the journal. Linux refuses it if only one sector arrived. A real
-//! system runs `e2fsck` at boot, which guests do not have.
+//! The superblock spans two sectors, with the fields that change in the first and the checksum in
+//! the second, and mounting writes it without the journal. Linux refuses it if only one sector was
+//! written. A real system runs `e2fsck` at boot, which guests do not have.
 
 use std::fs::{File, OpenOptions};
 use std::io;

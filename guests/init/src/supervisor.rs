@@ -1,4 +1,5 @@
-//! The loop in which init spends its life: one thread that waits for whatever happens next.
+//! Init's main loop: a single thread that polls for exits, output, timers, DNS queries and host
+//! commands.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -9,269 +10,268 @@ use chaosrun_protocol::InitReport;
 use chaosrun_protocol::control::{Action, Command};
 use chaosrun_protocol::node;
 
-use crate::clock::WallClock;
-use crate::control::Control;
-use crate::full::Disks;
-use crate::memory::Holder;
-use crate::names::Names;
-use crate::output::Output;
-use crate::workload::{Asked, Workload};
+use crate::clock::RealtimeClock;
+use crate::control::ControlChannel;
+use crate::disk_full::DiskFiller;
+use crate::dns::DnsServer;
+use crate::memory::MemoryHolder;
+use crate::output::ConsoleOutput;
+use crate::service::{KillRequest, Service};
 use crate::{report, sys};
 
-/// All workloads, and what may ask something of them.
+/// The node's services, and the state of the faults that init injects.
 #[derive(Debug)]
 pub struct Supervisor {
-    workloads: Vec<Workload>,
-    control: Control,
-    holders: Vec<Holder>,
-    disks: Disks,
-    clock: WallClock,
-    names: Option<Names>,
+    services: Vec<Service>,
+    control: ControlChannel,
+    holders: Vec<MemoryHolder>,
+    disks: DiskFiller,
+    clock: RealtimeClock,
+    dns: Option<DnsServer>,
     children: Option<File>,
-    told_of_end: bool,
-    /// Whether there should be workloads, even if there are none.
-    expected: bool,
-    told_of_nothing: bool,
+    reported_all_ended: bool,
+    /// Whether the configuration has services, even if none could be started.
+    expects_services: bool,
+    reported_nothing_left: bool,
 }
 
-/// How often the loop looks for children that ended, should the kernel not tell.
-const WITHOUT_NOTICE_NS: u64 = 100_000_000;
+/// The polling interval for exited children if the SIGCHLD signalfd is unavailable.
+const REAP_INTERVAL_NS: u64 = 100_000_000;
 
 impl Supervisor {
-    /// The workloads wait for [`Supervisor::run`]. `expected` says whether there should be any, even if there
-    /// are none.
+    /// Creates a supervisor; [`Supervisor::run`] starts the services. `expected` says whether the
+    /// configuration has services, even if `workloads` is empty because a disk failed to mount.
     pub fn new(
         workloads: Vec<node::Workload>,
         expected: bool,
-        control: Control,
-        clock: WallClock,
+        control: ControlChannel,
+        clock: RealtimeClock,
     ) -> Self {
         let shares_console = workloads.len() > 1;
         let workloads: Vec<_> = workloads
             .into_iter()
-            .map(|workload| Workload::new(workload, shares_console))
+            .map(|workload| Service::new(workload, shares_console))
             .collect();
         Self {
-            // A node without workloads has nothing whose end could be told.
-            told_of_end: workloads.is_empty(),
-            expected,
-            told_of_nothing: false,
-            workloads,
+            // A node without services never reports that they have ended.
+            reported_all_ended: workloads.is_empty(),
+            expects_services: expected,
+            reported_nothing_left: false,
+            services: workloads,
             control,
             holders: Vec::new(),
-            disks: Disks::new(Vec::new()),
+            disks: DiskFiller::new(Vec::new()),
             clock,
-            names: None,
+            dns: None,
             children: report::attempt("watch processes", sys::watch_children()),
         }
     }
 
-    /// With these file systems, which commands fill.
-    pub fn with_disks(mut self, disks: Disks) -> Self {
+    /// Sets the file systems that the `disk-full` fault can fill.
+    pub fn with_disks(mut self, disks: DiskFiller) -> Self {
         self.disks = disks;
         self
     }
 
-    /// With this server for names, which programs ask.
-    pub fn with_names(mut self, names: Option<Names>) -> Self {
-        self.names = names;
+    /// Sets the DNS server whose queries the loop answers.
+    pub fn with_dns(mut self, names: Option<DnsServer>) -> Self {
+        self.dns = names;
         self
     }
 
-    /// Supervises for ever.
+    /// Runs the loop forever.
     pub fn run(mut self) -> ! {
-        // A disk that has been full since before the start is full when programs start. All other
-        // commands are about programs.
+        // A disk that was full before this boot must be full before the services start. All other
+        // commands refer to services, so they come afterwards.
         let is_first = |command: &Command| matches!(command.action, Action::DisksFull { .. });
         let commands = match self.disks.can_be_full() {
-            true => self.control.first(),
+            true => self.control.read_initial(),
             false => Vec::new(),
         };
         let (first, others): (Vec<_>, Vec<_>) = commands.into_iter().partition(is_first);
         first.iter().for_each(|command| self.answer(command));
-        self.attend();
+        self.run_due();
         report::stage("workloads");
         others.iter().for_each(|command| self.answer(command));
-        // Nothing that ends may ever wake it, if nothing could be started.
-        self.tell_of_end();
+        // Report now: if nothing could be started, no exit will ever wake the loop.
+        self.report_exits();
         loop {
             self.wait();
             self.reap();
             for command in self.control.read() {
                 self.answer(&command);
             }
-            self.attend();
-            self.tell_of_end();
+            self.run_due();
+            self.report_exits();
         }
     }
 
-    fn attend(&mut self) {
+    fn run_due(&mut self) {
         loop {
             let ready = self.ready();
-            for workload in &mut self.workloads {
-                workload.know(&ready);
-                workload.attend(sys::now_ns());
+            for workload in &mut self.services {
+                workload.update_dependencies(&ready);
+                workload.run_due(sys::now_ns());
             }
-            // Others may have waited for one that is ready now.
+            // A service that has just become ready may unblock others.
             if ready == self.ready() {
                 break;
             }
         }
     }
 
-    /// The workloads that have been ready.
+    /// The names of the services that have been ready.
     fn ready(&self) -> BTreeSet<String> {
-        let ready = self
-            .workloads
-            .iter()
-            .filter(|workload| workload.was_ready());
+        let ready = self.services.iter().filter(|workload| workload.was_ready());
         ready.map(|workload| workload.name().to_owned()).collect()
     }
 
-    /// Waits for the next start, death, command or output, shows the latter and takes notice of deaths.
+    /// Blocks until the next timer or readable descriptor, then handles output, notifications and
+    /// exits.
     fn wait(&mut self) {
         let now = sys::now_ns();
         let due = self
-            .workloads
+            .services
             .iter()
             .filter_map(|workload| workload.due(now));
         let mut timeout = due.min().map(|at| at.saturating_sub(now));
         if self.children.is_none() {
-            timeout = Some(timeout.unwrap_or(u64::MAX).min(WITHOUT_NOTICE_NS));
+            timeout = Some(timeout.unwrap_or(u64::MAX).min(REAP_INTERVAL_NS));
         }
-        if let Some(at) = self.held_until() {
+        if let Some(at) = self.flush_deadline() {
             timeout = Some(timeout.unwrap_or(u64::MAX).min(at.saturating_sub(now)));
         }
         let children = self.children.as_ref().map(AsRawFd::as_raw_fd);
-        let mut files: Vec<RawFd> = children.into_iter().chain(self.control.file()).collect();
-        files.extend(self.names.as_ref().map(Names::file));
-        files.extend(self.holders.iter().filter_map(Holder::awaited));
-        files.extend(self.workloads.iter().filter_map(Workload::file));
-        files.extend(self.workloads.iter().filter_map(Workload::lines_file));
-        files.extend(self.workloads.iter().filter_map(Workload::notify_file));
-        for workload in &mut self.workloads {
-            files.extend(workload.outputs().iter().map(|output| output.file()));
+        let mut files: Vec<RawFd> = children.into_iter().chain(self.control.fd()).collect();
+        files.extend(self.dns.as_ref().map(DnsServer::fd));
+        files.extend(self.holders.iter().filter_map(MemoryHolder::pending_fd));
+        files.extend(self.services.iter().filter_map(Service::subreaper_fd));
+        files.extend(self.services.iter().filter_map(Service::lines_fd));
+        files.extend(self.services.iter().filter_map(Service::notify_fd));
+        for workload in &mut self.services {
+            files.extend(workload.outputs().iter().map(|output| output.fd()));
         }
         let ready = sys::wait_readable(&files, timeout);
         let is_ready = |file: RawFd| {
             let mut both = files.iter().zip(&ready);
             both.any(|(&other, &ready)| ready && other == file)
         };
-        if let Some(names) = self.names.as_ref().filter(|names| is_ready(names.file())) {
+        if let Some(names) = self.dns.as_ref().filter(|names| is_ready(names.fd())) {
             names.answer();
         }
         for holder in &mut self.holders {
-            if holder.awaited().is_some_and(is_ready) {
-                holder.answered();
+            if holder.pending_fd().is_some_and(is_ready) {
+                holder.report_result();
             }
         }
-        for workload in &mut self.workloads {
-            // What it wrote comes before its end.
-            let has_news = workload.file().is_some_and(is_ready);
-            workload.outputs().retain_mut(|output| match has_news {
+        for workload in &mut self.services {
+            // Forward a service's output before reporting its exit.
+            let has_event = workload.subreaper_fd().is_some_and(is_ready);
+            workload.outputs().retain_mut(|output| match has_event {
                 true => output.drain(),
-                false => !is_ready(output.file()) || output.show(),
+                false => !is_ready(output.fd()) || output.forward(),
             });
-            if has_news || workload.lines_file().is_some_and(is_ready) {
-                workload.take_lines();
+            if has_event || workload.lines_fd().is_some_and(is_ready) {
+                workload.forward_lines();
             }
-            if workload.notify_file().is_some_and(is_ready) {
-                workload.take_notice();
+            if workload.notify_fd().is_some_and(is_ready) {
+                workload.on_notify();
             }
-            if has_news {
-                workload.take_news(sys::now_ns());
-                if workload.file().is_none() {
+            if has_event {
+                workload.on_subreaper_event(sys::now_ns());
+                if workload.subreaper_fd().is_none() {
                     finish_lines(workload);
                 }
             }
         }
-        self.show_held();
+        self.flush_output();
     }
 
-    /// When a line that does not end has to be shown.
-    fn held_until(&mut self) -> Option<u64> {
-        let workloads = self.workloads.iter_mut();
-        let held = workloads.filter_map(|w| w.outputs().iter().filter_map(Output::shows_at).min());
+    /// The earliest time at which an incomplete line must be flushed.
+    fn flush_deadline(&mut self) -> Option<u64> {
+        let workloads = self.services.iter_mut();
+        let held = workloads.filter_map(|w| {
+            w.outputs()
+                .iter()
+                .filter_map(ConsoleOutput::flush_deadline)
+                .min()
+        });
         held.min()
     }
 
-    /// Shows lines that do not end.
-    fn show_held(&mut self) {
+    /// Flushes the incomplete lines that are due.
+    fn flush_output(&mut self) {
         let now = sys::now_ns();
-        for output in self.workloads.iter_mut().flat_map(|w| w.outputs()) {
-            output.show_held(now);
+        for output in self.services.iter_mut().flat_map(|w| w.outputs()) {
+            output.flush_if_due(now);
         }
     }
 
-    /// Lets all children go that ended: keepers, holders of memory, orphans of those, and commands that
-    /// looked whether a workload is ready.
+    /// Reaps all exited children: subreapers, memory holders, their orphans, and probe commands.
     fn reap(&mut self) {
         if let Some(children) = &mut self.children {
             let mut notices = [0; 1024];
             while matches!(children.read(&mut notices), Ok(length) if length > 0) {}
         }
         while let Some((child, end)) = sys::reap() {
-            for workload in &mut self.workloads {
-                workload.child_ended(child, end);
+            for workload in &mut self.services {
+                workload.on_child_exit(child, end);
             }
         }
     }
 
-    fn tell_of_end(&mut self) {
-        self.workloads.retain_mut(|workload| !workload.is_done());
-        let ended = self.workloads.iter().all(Workload::has_ended);
-        if ended && !self.told_of_end {
+    fn report_exits(&mut self) {
+        self.services.retain_mut(|workload| !workload.is_done());
+        let ended = self.services.iter().all(Service::has_ended);
+        if ended && !self.reported_all_ended {
             report::send(InitReport::AllEnded);
         }
-        self.told_of_end = ended;
-        let mut workloads = self.workloads.iter_mut();
-        let nothing = self.expected
+        self.reported_all_ended = ended;
+        let mut workloads = self.services.iter_mut();
+        let nothing = self.expects_services
             && ended
             && workloads.all(|workload| workload.outputs().is_empty())
             && !sys::has_children();
-        if nothing && !self.told_of_nothing {
-            // Whoever waits for something on the console has to see all of it first.
+        if nothing && !self.reported_nothing_left {
+            // Drain the console first, because the host may be waiting for a pattern on it.
             sys::drain_console();
             report::send(InitReport::NothingLeft);
         }
-        self.told_of_nothing = nothing;
+        self.reported_nothing_left = nothing;
     }
 
-    /// Carries out a command, and says how it ended; a command that takes time answers later.
+    /// Executes a command and reports its result, unless the command completes asynchronously.
     fn answer(&mut self, command: &Command) {
         let id = command.id;
-        match self.carry_out(command) {
+        match self.execute(command) {
             Ok(true) => report::send(InitReport::CommandDone { id }),
             Ok(false) => {}
             Err(reason) => report::send(InitReport::CommandFailed { id, reason }),
         }
     }
 
-    /// Whether it is done.
-    fn carry_out(&mut self, command: &Command) -> Result<bool, String> {
+    /// Executes a command. Returns false if its result will be reported later.
+    fn execute(&mut self, command: &Command) -> Result<bool, String> {
         let (id, now) = (command.id, sys::now_ns());
         match &command.action {
             Action::ProcessKill {
                 process,
                 restart_after_ns,
             } => {
-                let asked = restart_after_ns.map_or(Asked::Killed, |after_ns| Asked::Restarted {
-                    after_ns,
-                    by: id,
+                let request = restart_after_ns.map_or(KillRequest::Kill, |after_ns| {
+                    KillRequest::Restart { after_ns, by: id }
                 });
-                self.each(process.as_deref(), |workload| workload.kill(asked, now))
+                self.for_matching(process.as_deref(), |workload| workload.kill(request, now))
             }
             Action::ProcessPause { process } => {
-                self.each(process.as_deref(), |workload| workload.pause(id))
+                self.for_matching(process.as_deref(), |workload| workload.pause(id))
             }
             Action::ProcessResume { of } => {
-                self.workloads.iter_mut().for_each(|w| w.resume(*of));
+                self.services.iter_mut().for_each(|w| w.resume(*of));
                 Ok(true)
             }
             Action::ProcessStart { of } => {
-                self.workloads
-                    .iter_mut()
-                    .for_each(|w| w.start_now(*of, now));
+                self.services.iter_mut().for_each(|w| w.start_now(*of, now));
                 Ok(true)
             }
             Action::ProcessRestart {
@@ -279,21 +279,23 @@ impl Supervisor {
                 restart_after_ns: after_ns,
                 grace_ns,
                 signal,
-            } => self.each(process.as_deref(), |workload| {
+            } => self.for_matching(process.as_deref(), |workload| {
                 let (after_ns, by) = (*after_ns, id);
                 let grace = (*grace_ns > 0).then_some((*signal, *grace_ns));
-                workload.restart(Asked::Restarted { after_ns, by }, grace, now);
+                workload.restart(KillRequest::Restart { after_ns, by }, grace, now);
                 Ok(())
             }),
             Action::ClockFollow {} => self.clock.follow().map(|()| true),
             Action::MemoryTake { bytes } => {
-                let holder = Holder::start(*bytes, id).map_err(|error| error.to_string())?;
+                let holder = MemoryHolder::start(*bytes, id).map_err(|error| error.to_string())?;
                 self.holders.push(holder);
                 Ok(false)
             }
             Action::MemoryRelease { of } => {
-                let released = self.holders.extract_if(.., |holder| holder.of == *of);
-                released.for_each(Holder::release);
+                let released = self
+                    .holders
+                    .extract_if(.., |holder| holder.command_id == *of);
+                released.for_each(MemoryHolder::release);
                 Ok(true)
             }
             Action::Run {
@@ -303,11 +305,11 @@ impl Supervisor {
                 like,
             } => {
                 let like = like.as_ref().map(|name| {
-                    let mut workloads = self.workloads.iter();
+                    let mut workloads = self.services.iter();
                     let found = workloads.find(|workload| workload.name() == name);
-                    found.ok_or(format!("there is no workload {name:?}"))
+                    found.ok_or(format!("there is no process named {name:?}"))
                 });
-                let like = like.transpose()?.map(Workload::config);
+                let like = like.transpose()?.map(Service::config);
                 let workload = node::Workload {
                     name: process.clone(),
                     program: program.clone(),
@@ -320,23 +322,22 @@ impl Supervisor {
                     needs: Vec::new(),
                     covered: false,
                 };
-                self.workloads.push(Workload::errand(workload, id));
+                self.services.push(Service::one_shot(workload, id));
                 Ok(true)
             }
             Action::DisksFull { disks } => self.disks.fill(disks).map(|()| true),
         }
     }
 
-    /// Does something to the workload of this name, or to each. Of all workloads, one that can do it is
-    /// enough.
-    fn each(
+    /// Applies `action` to the named service, or to all. Succeeds if it succeeds for at least one.
+    fn for_matching(
         &mut self,
         process: Option<&str>,
-        mut action: impl FnMut(&mut Workload) -> Result<(), String>,
+        mut action: impl FnMut(&mut Service) -> Result<(), String>,
     ) -> Result<bool, String> {
-        let chosen = |workload: &&mut Workload| process.is_none_or(|name| name == workload.name());
+        let chosen = |workload: &&mut Service| process.is_none_or(|name| name == workload.name());
         let results: Vec<_> = self
-            .workloads
+            .services
             .iter_mut()
             .filter(chosen)
             .map(&mut action)
@@ -347,12 +348,12 @@ impl Supervisor {
         Err(results
             .into_iter()
             .find_map(Result::err)
-            .unwrap_or_else(|| format!("there is no workload {:?}", process.unwrap_or("at all"))))
+            .unwrap_or_else(|| format!("there is no process named {:?}", process.unwrap_or("*"))))
     }
 }
 
-/// Passes on the last JSON lines of a workload whose processes have all ended.
-fn finish_lines(workload: &mut Workload) {
+/// Forwards the last JSON lines of a service whose processes have all exited.
+fn finish_lines(workload: &mut Service) {
     let killed = workload.was_killed();
     let messages = workload.lines().map(|lines| lines.finish(killed));
     for message in messages.unwrap_or_default() {

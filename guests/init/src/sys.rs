@@ -1,4 +1,4 @@
-//! The operating system's interface, as far as the standard library lacks it.
+//! Safe wrappers for the system calls that the standard library lacks.
 
 use std::ffi::CString;
 use std::fs::{self, File, OpenOptions};
@@ -10,7 +10,7 @@ use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 use std::ptr;
 
-/// Turns the result of a system call into an error.
+/// Converts a negative return value to the error in `errno`.
 fn check(result: libc::c_int) -> io::Result<libc::c_int> {
     if result < 0 {
         Err(io::Error::last_os_error())
@@ -19,20 +19,20 @@ fn check(result: libc::c_int) -> io::Result<libc::c_int> {
     }
 }
 
-fn text(value: &str) -> io::Result<CString> {
+fn c_string(value: &str) -> io::Result<CString> {
     CString::new(value).map_err(|_| io::Error::from_raw_os_error(libc::EINVAL))
 }
 
-/// This process.
+/// The PID of this process.
 pub fn pid() -> libc::pid_t {
-    // SAFETY: getpid takes nothing and cannot fail.
+    // SAFETY: getpid has no arguments and cannot fail.
     unsafe { libc::getpid() }
 }
 
 /// Mounts a file system that has no device.
 pub fn mount(kind: &str, at: &str, data: &str) -> io::Result<()> {
-    let (kind, at, data) = (text(kind)?, text(at)?, text(data)?);
-    // SAFETY: all pointers are texts that end with a zero and outlive the call.
+    let (kind, at, data) = (c_string(kind)?, c_string(at)?, c_string(data)?);
+    // SAFETY: all pointers are NUL-terminated strings that outlive the call.
     check(unsafe {
         libc::mount(
             kind.as_ptr(),
@@ -47,9 +47,10 @@ pub fn mount(kind: &str, at: &str, data: &str) -> io::Result<()> {
 
 /// Mounts the file system of a disk.
 pub fn mount_disk(device: &str, at: &str, kind: &str, read_only: bool) -> io::Result<()> {
-    let (device, at, kind) = (text(device)?, text(at)?, text(kind)?);
+    let (device, at, kind) = (c_string(device)?, c_string(at)?, c_string(kind)?);
     let flags = if read_only { libc::MS_RDONLY } else { 0 };
-    // SAFETY: all pointers are texts that end with a zero and outlive the call; no data is passed.
+    // SAFETY: the pointers are NUL-terminated strings that outlive the call, and the data may be
+    // null.
     check(unsafe {
         libc::mount(
             device.as_ptr(),
@@ -62,11 +63,12 @@ pub fn mount_disk(device: &str, at: &str, kind: &str, read_only: bool) -> io::Re
     Ok(())
 }
 
-/// Moves what is mounted at one place to another, with all that is mounted in there.
+/// Moves a mount and the mounts below it.
 pub fn move_mount(from: &str, to: &str) -> io::Result<()> {
-    let (from, to) = (text(from)?, text(to)?);
+    let (from, to) = (c_string(from)?, c_string(to)?);
     let nothing = std::ptr::null();
-    // SAFETY: both paths end with a zero and outlive the call, which looks at nothing else.
+    // SAFETY: both paths are NUL-terminated and outlive the call. `MS_MOVE` ignores the null
+    // pointers.
     check(unsafe {
         libc::mount(
             from.as_ptr(),
@@ -79,8 +81,8 @@ pub fn move_mount(from: &str, to: &str) -> io::Result<()> {
     Ok(())
 }
 
-/// Makes a mounted file system the root of this process and its children. The initial one can't be
-/// unmounted, but it can be covered.
+/// Makes a mount the root of this process and its future children, as `switch_root` does. The
+/// initramfs cannot be unmounted, so the new root is mounted over it.
 pub fn change_root(path: &str) -> io::Result<()> {
     std::env::set_current_dir(path)?;
     move_mount(".", "/")?;
@@ -88,38 +90,38 @@ pub fn change_root(path: &str) -> io::Result<()> {
     std::env::set_current_dir("/")
 }
 
-/// Writes to disks what is to be written, and returns when it is there.
-pub fn write_back() {
-    // SAFETY: the call takes nothing and always succeeds.
+/// Flushes all file systems, and blocks until that is done.
+pub fn sync() {
+    // SAFETY: sync has no arguments and cannot fail.
     unsafe { libc::sync() }
 }
 
-/// What a file system has.
+/// The capacity of a file system.
 #[derive(Clone, Copy, Debug)]
-pub struct Space {
-    /// All blocks.
+pub struct FilesystemSpace {
+    /// The total number of blocks.
     pub blocks: u64,
-    /// Inodes that are free.
+    /// The number of free inodes.
     pub free_inodes: u64,
 }
 
-/// What the file system at `path` has.
-pub fn space(path: &str) -> io::Result<Space> {
-    let path = text(path)?;
-    // SAFETY: all zeros are valid numbers, which the call replaces; both pointers outlive it.
+/// The capacity of the file system at `path`.
+pub fn space(path: &str) -> io::Result<FilesystemSpace> {
+    let path = c_string(path)?;
+    // SAFETY: all zeros are a valid `statvfs`, and both pointers outlive the call.
     let space = unsafe {
         let mut space: libc::statvfs = mem::zeroed();
         check(libc::statvfs(path.as_ptr(), &raw mut space))?;
         space
     };
-    Ok(Space {
+    Ok(FilesystemSpace {
         blocks: space.f_blocks,
         free_inodes: space.f_ffree,
     })
 }
 
-/// A new file without a name in the directory at `path`.
-pub fn nameless_file(path: &str) -> io::Result<File> {
+/// Creates an `O_TMPFILE` file in the directory `path`.
+pub fn unnamed_file(path: &str) -> io::Result<File> {
     OpenOptions::new()
         .write(true)
         .custom_flags(libc::O_TMPFILE)
@@ -127,15 +129,15 @@ pub fn nameless_file(path: &str) -> io::Result<File> {
         .open(path)
 }
 
-/// Kills a child, and waits until nothing of it is left.
+/// Kills a child and reaps it.
 pub fn kill_and_wait(pid: libc::pid_t) -> io::Result<()> {
-    // SAFETY: both calls take numbers, and a pointer to nothing.
+    // SAFETY: both calls take integers, and waitpid accepts a null status pointer.
     unsafe {
         check(libc::kill(pid, libc::SIGKILL))?;
         while let Err(error) = check(libc::waitpid(pid, ptr::null_mut(), 0)) {
             match error.raw_os_error() {
                 Some(libc::EINTR) => {}
-                // Somebody else has taken notice of its end.
+                // The child has already been reaped.
                 Some(libc::ECHILD) => break,
                 _ => return Err(error),
             }
@@ -151,42 +153,43 @@ pub fn take_console() -> io::Result<()> {
         .write(true)
         .open("/dev/console")?;
     for standard in 0..3 {
-        // SAFETY: both are open files of this process, and nothing owns the standard ones.
+        // SAFETY: the console is open, and no Rust object owns the standard descriptors.
         check(unsafe { libc::dup2(console.as_raw_fd(), standard) })?;
     }
     Ok(())
 }
 
-/// How many files a process may open: by itself, and if it asks.
-pub fn allow_open_files(soft: u64, hard: u64) -> io::Result<()> {
+/// Sets the soft and hard `RLIMIT_NOFILE`.
+pub fn set_open_files_limit(soft: u64, hard: u64) -> io::Result<()> {
     let limit = libc::rlimit {
         rlim_cur: soft,
         rlim_max: hard,
     };
-    // SAFETY: the pointer is to a limit that outlives the call.
+    // SAFETY: the limit outlives the call.
     check(unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &raw const limit) })?;
     Ok(())
 }
 
-/// Lets this process and all that it starts use I/O ports.
+/// Lets this process and its descendants use a range of I/O ports.
 pub fn open_ports(from: libc::c_ulong, count: libc::c_ulong) -> io::Result<()> {
-    // SAFETY: the ports belong to chaosrun, and nothing else listens there.
+    // SAFETY: the ports belong to chaosrun's SDK device, which cannot corrupt this process.
     check(unsafe { libc::ioperm(from, count, 1) })?;
     Ok(())
 }
 
-/// Names the host.
+/// Sets the host name.
 pub fn set_hostname(name: &str) -> io::Result<()> {
-    // SAFETY: the pointer and the length are of one text.
+    // SAFETY: the pointer and the length describe the same string.
     check(unsafe { libc::sethostname(name.as_ptr().cast(), name.len()) })?;
     Ok(())
 }
 
-/// Adds to the kernel's random numbers, and has it draw from that at once.
+/// Adds entropy to the kernel's pool, and reseeds its generator immediately.
 pub fn seed_random(seed: &[u64; 8]) -> io::Result<()> {
-    /// `struct rand_pool_info` of `linux/random.h`: how many bits are to be counted, how many bytes come.
+    /// `struct rand_pool_info` of `linux/random.h`: the entropy to credit in bits, and the buffer's
+    /// size.
     #[repr(C)]
-    struct Info {
+    struct RandPoolInfo {
         bits: libc::c_int,
         bytes: libc::c_int,
         seed: [u64; 8],
@@ -195,13 +198,14 @@ pub fn seed_random(seed: &[u64; 8]) -> io::Result<()> {
     const ADD_ENTROPY: libc::c_ulong = 0x4008_5203;
     const RESEED: libc::c_ulong = 0x5207;
     let bytes = mem::size_of_val(seed) as libc::c_int;
-    let info = Info {
+    let info = RandPoolInfo {
         bits: 8 * bytes,
         bytes,
         seed: *seed,
     };
     let device = OpenOptions::new().write(true).open("/dev/urandom")?;
-    // SAFETY: the device is open, and the structure is what the first call reads; the second takes nothing.
+    // SAFETY: the device is open, the first request reads a `rand_pool_info`, and the second has no
+    // argument.
     unsafe {
         check(libc::ioctl(
             device.as_raw_fd(),
@@ -213,31 +217,31 @@ pub fn seed_random(seed: &[u64; 8]) -> io::Result<()> {
     Ok(())
 }
 
-/// Loads a kernel module with these parameters, `name=value` and parted by spaces.
+/// Loads a kernel module with space-separated `name=value` parameters.
 pub fn load_module(file: &File, parameters: &str) -> io::Result<()> {
-    let parameters = text(parameters)?;
+    let parameters = c_string(parameters)?;
     let (file, parameters) = (file.as_raw_fd(), parameters.as_ptr());
-    // SAFETY: the file is open, and the parameters are a text.
+    // SAFETY: the file is open, and the parameters are a NUL-terminated string.
     let result = unsafe { libc::syscall(libc::SYS_finit_module, file, parameters, 0) };
     check(result as libc::c_int)?;
     Ok(())
 }
 
-/// Gives an interface its address, and brings it up.
+/// Sets an interface's address, netmask and MTU, and brings it up.
 pub fn configure_interface(
     name: &str,
     address: Ipv4Addr,
     mask: Ipv4Addr,
     mtu: Option<u32>,
 ) -> io::Result<()> {
-    // SAFETY: socket takes numbers only.
+    // SAFETY: socket takes only integers.
     let socket = check(unsafe { libc::socket(libc::AF_INET, libc::SOCK_DGRAM, 0) })?;
-    // SAFETY: the file was just opened, and nothing else owns it.
+    // SAFETY: the descriptor was just opened, and nothing else owns it.
     let socket = unsafe { File::from_raw_fd(socket) };
     let control = |request: libc::c_ulong, fill: &mut dyn FnMut(&mut libc::ifreq)| {
-        let mut interface = named(name)?;
+        let mut interface = interface_request(name)?;
         fill(&mut interface);
-        // SAFETY: the requests below all take this struct.
+        // SAFETY: all requests below take an `ifreq`.
         check(unsafe { libc::ioctl(socket.as_raw_fd(), request as _, &raw mut interface) })?;
         Ok::<_, io::Error>(interface)
     };
@@ -262,9 +266,9 @@ pub fn configure_interface(
     Ok(())
 }
 
-/// A request about the interface of this name.
-fn named(name: &str) -> io::Result<libc::ifreq> {
-    // SAFETY: all zeros are a valid request.
+/// An `ifreq` for the interface with this name.
+fn interface_request(name: &str) -> io::Result<libc::ifreq> {
+    // SAFETY: all zeros are a valid `ifreq`.
     let mut request: libc::ifreq = unsafe { mem::zeroed() };
     if name.len() >= request.ifr_name.len() {
         return Err(io::Error::from_raw_os_error(libc::EINVAL));
@@ -275,7 +279,7 @@ fn named(name: &str) -> io::Result<libc::ifreq> {
     Ok(request)
 }
 
-/// An IPv4 address in the shape in which all addresses fit: the port, and then the address.
+/// An IPv4 address as a generic `sockaddr`, whose data is a zero port followed by the address.
 pub fn socket_address(address: Ipv4Addr) -> libc::sockaddr {
     let mut data = [0; 14];
     for (to, from) in data[2..6].iter_mut().zip(address.octets()) {
@@ -287,7 +291,7 @@ pub fn socket_address(address: Ipv4Addr) -> libc::sockaddr {
     }
 }
 
-/// Nanoseconds of a clock that is never set.
+/// CLOCK_MONOTONIC in nanoseconds.
 pub fn now_ns() -> u64 {
     let time = clock(libc::CLOCK_MONOTONIC).unwrap_or(libc::timespec {
         tv_sec: 0,
@@ -301,12 +305,12 @@ fn clock(clock: libc::clockid_t) -> io::Result<libc::timespec> {
         tv_sec: 0,
         tv_nsec: 0,
     };
-    // SAFETY: the pointer is to a time that outlives the call.
+    // SAFETY: the `timespec` outlives the call.
     check(unsafe { libc::clock_gettime(clock, &raw mut time) })?;
     Ok(time)
 }
 
-/// The time of day in nanoseconds since 1970.
+/// CLOCK_REALTIME in nanoseconds since 1970.
 pub fn date_ns() -> i64 {
     let time = clock(libc::CLOCK_REALTIME).unwrap_or(libc::timespec {
         tv_sec: 0,
@@ -317,52 +321,53 @@ pub fn date_ns() -> i64 {
         .saturating_add(time.tv_nsec)
 }
 
-/// Adds nanoseconds to the time of day, exactly, whatever time that takes.
+/// Steps CLOCK_REALTIME by an exact offset, independent of how long the call takes.
 pub fn step_clock(by_ns: i64) -> io::Result<()> {
     if by_ns == 0 {
         return Ok(());
     }
     let before = adjust_clock(0, 0)?;
     let stepped = adjust_clock(libc::ADJ_SETOFFSET | libc::ADJ_NANO, by_ns);
-    // The unit stays, for whoever adjusts the clock next, and counts in microseconds.
+    // `ADJ_NANO` persists, so restore microseconds for programs that adjust the clock later.
     if before & libc::STA_NANO == 0 {
         adjust_clock(libc::ADJ_MICRO, 0)?;
     }
     stepped.map(drop)
 }
 
-/// Asks the kernel for changes of its clock, and gives the clock's state.
+/// Calls `adjtimex`, and returns the clock's status bits.
 fn adjust_clock(modes: libc::c_uint, by_ns: i64) -> io::Result<libc::c_int> {
-    // SAFETY: all zeros are a valid request, which changes nothing.
+    // SAFETY: all zeros are a valid `timex`, which changes nothing.
     let mut request: libc::timex = unsafe { mem::zeroed() };
     request.modes = modes;
     request.time.tv_sec = by_ns.div_euclid(1_000_000_000);
     // With ADJ_NANO these are nanoseconds.
     request.time.tv_usec = by_ns.rem_euclid(1_000_000_000);
-    // SAFETY: the pointer is to a request that outlives the call.
+    // SAFETY: the request outlives the call.
     check(unsafe { libc::adjtimex(&raw mut request) })?;
     Ok(request.status)
 }
 
-/// Asks every 10 ms until there is an answer, or the time is over.
-pub fn wait_for<T>(patience_ms: u64, mut ask: impl FnMut() -> Option<T>) -> Option<T> {
-    for _ in 0..patience_ms / 10 {
-        if let Some(answer) = ask() {
+/// Calls `poll` every 10 ms until it returns a value or the timeout expires.
+pub fn wait_for<T>(timeout_ms: u64, mut poll: impl FnMut() -> Option<T>) -> Option<T> {
+    for _ in 0..timeout_ms / 10 {
+        if let Some(answer) = poll() {
             return Some(answer);
         }
         std::thread::sleep(std::time::Duration::from_millis(10));
     }
-    ask()
+    poll()
 }
 
 /// Sends a signal to a process.
 pub fn signal(pid: libc::pid_t, signal: libc::c_int) -> io::Result<()> {
-    // SAFETY: kill takes numbers only.
+    // SAFETY: kill takes only integers.
     check(unsafe { libc::kill(pid, signal) })?;
     Ok(())
 }
 
-/// Has a thread of another process stop as soon as it can, until this one ends.
+/// Attaches to another process's thread with ptrace and interrupts it. It stays stopped until this
+/// process exits.
 pub fn interrupt_thread(thread: libc::pid_t) -> io::Result<()> {
     let nothing = ptr::null_mut::<libc::c_void>();
     for request in [libc::PTRACE_SEIZE, libc::PTRACE_INTERRUPT] {
@@ -374,17 +379,17 @@ pub fn interrupt_thread(thread: libc::pid_t) -> io::Result<()> {
     Ok(())
 }
 
-/// Whether a thread has stopped since it was interrupted. It is told once.
+/// Whether an interrupted thread has stopped. Returns true only once.
 pub fn has_stopped(thread: libc::pid_t) -> bool {
-    // SAFETY: waitpid takes numbers, and a pointer to nothing.
+    // SAFETY: waitpid takes integers and accepts a null status pointer.
     let found = unsafe { libc::waitpid(thread, ptr::null_mut(), libc::__WALL | libc::WNOHANG) };
     found == thread
 }
 
-/// The registers of a thread that is stopped, in the order of `user_regs_struct`.
+/// The registers of a stopped thread, in the order of `user_regs_struct`.
 pub fn registers(thread: libc::pid_t) -> io::Result<[u64; 27]> {
     let mut registers = [0_u64; 27];
-    // SAFETY: the kernel writes a `user_regs_struct`, which is as many numbers of this size.
+    // SAFETY: the kernel writes a `user_regs_struct`, which is exactly 27 words.
     let read = unsafe {
         let nothing = ptr::null_mut::<libc::c_void>();
         libc::ptrace(
@@ -400,30 +405,30 @@ pub fn registers(thread: libc::pid_t) -> io::Result<[u64; 27]> {
     }
 }
 
-/// Writes a word to the memory of a thread that is stopped.
+/// Writes a word to the memory of a stopped thread.
 pub fn write_word(thread: libc::pid_t, address: u64, word: u64) -> io::Result<()> {
-    // SAFETY: the address is one of the other process, and the word is passed as it is.
+    // SAFETY: the address is in the other process, and the word is passed by value.
     match unsafe { libc::ptrace(libc::PTRACE_POKEDATA, thread, address, word) } {
         0 => Ok(()),
         _ => Err(io::Error::last_os_error()),
     }
 }
 
-/// Lets others run for a while.
+/// Sleeps for this many microseconds.
 pub fn sleep_us(microseconds: u64) {
     std::thread::sleep(std::time::Duration::from_micros(microseconds));
 }
 
-/// How a process ended.
+/// How a process terminated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum End {
-    /// With this exit code.
+pub enum ExitReason {
+    /// It exited with this code.
     Code(i32),
-    /// By this signal.
+    /// It was killed by this signal.
     Signal(i32),
 }
 
-impl End {
+impl ExitReason {
     fn of(status: libc::c_int) -> Self {
         if libc::WIFSIGNALED(status) {
             Self::Signal(libc::WTERMSIG(status))
@@ -433,72 +438,71 @@ impl End {
     }
 }
 
-/// Lets a child that has ended go, if there is one.
-pub fn reap() -> Option<(libc::pid_t, End)> {
+/// Reaps one exited child without blocking.
+pub fn reap() -> Option<(libc::pid_t, ExitReason)> {
     let mut status = 0;
-    // SAFETY: the pointer is to a number that outlives the call.
+    // SAFETY: the status outlives the call.
     let pid = unsafe { libc::waitpid(-1, &raw mut status, libc::WNOHANG) };
-    (pid > 0).then(|| (pid, End::of(status)))
+    (pid > 0).then(|| (pid, ExitReason::of(status)))
 }
 
-/// Makes a named pipe that everybody may write to.
+/// Creates a named pipe that every user can write to.
 pub fn make_pipe(path: &Path) -> io::Result<()> {
     let name = CString::new(path.as_os_str().as_encoded_bytes())?;
-    // SAFETY: the name is a text that outlives the call.
+    // SAFETY: the name is NUL-terminated and outlives the call.
     check(unsafe { libc::mkfifo(name.as_ptr(), 0o666) })?;
-    // Whatever this process's mask is.
+    // mkfifo applied the umask, so set the mode again.
     fs::set_permissions(path, fs::Permissions::from_mode(0o666))
 }
 
-/// Waits for a child to end. None if there are no children.
-pub fn wait_for_child() -> Option<(libc::pid_t, End)> {
+/// Blocks until a child exits, and reaps it. Returns `None` if there are no children.
+pub fn wait_for_child() -> Option<(libc::pid_t, ExitReason)> {
     loop {
         let mut status = 0;
-        // SAFETY: the pointer is to a number that outlives the call.
+        // SAFETY: the status outlives the call.
         match check(unsafe { libc::waitpid(-1, &raw mut status, 0) }) {
-            Ok(pid) => return Some((pid, End::of(status))),
+            Ok(pid) => return Some((pid, ExitReason::of(status))),
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             Err(_) => return None,
         }
     }
 }
 
-/// Lets orphaned descendants become this process's children.
-pub fn keep_orphans() -> io::Result<()> {
-    // SAFETY: prctl with this command takes numbers only.
+/// Makes this process the reaper of its orphaned descendants, and names it `keeper`.
+pub fn become_subreaper() -> io::Result<()> {
+    // SAFETY: this prctl option takes only integers.
     check(unsafe { libc::prctl(libc::PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) })?;
-    // SAFETY: the name is a text that outlives the call.
+    // SAFETY: the name is a static NUL-terminated string.
     check(unsafe { libc::prctl(libc::PR_SET_NAME, c"keeper".as_ptr(), 0, 0, 0) })?;
     Ok(())
 }
 
-/// Lets the kernel end others for want of memory, and never this process. What it starts from now on
-/// inherits that.
-pub fn outlive_want() -> io::Result<()> {
+/// Exempts this process from the OOM killer. Children that it starts later inherit the exemption.
+pub fn disable_oom_kill() -> io::Result<()> {
     std::fs::write("/proc/self/oom_score_adj", "-1000")
 }
 
-/// Whether any process is left besides this one: all processes of user space descend from it, and those whose
-/// parents ended are its children.
+/// Whether this process has children. For init, that means whether any other user process exists.
 pub fn has_children() -> bool {
-    // SAFETY: the information is plain data for which zeros are valid, and outlives the call.
+    // SAFETY: all zeros are a valid `siginfo_t`, which outlives the call.
     let result = unsafe {
-        let mut told: libc::siginfo_t = mem::zeroed();
+        let mut info: libc::siginfo_t = mem::zeroed();
         let options = libc::WEXITED | libc::WNOHANG | libc::WNOWAIT;
-        libc::waitid(libc::P_ALL, 0, &raw mut told, options)
+        libc::waitid(libc::P_ALL, 0, &raw mut info, options)
     };
     result == 0 || io::Error::last_os_error().raw_os_error() != Some(libc::ECHILD)
 }
 
-/// Waits until the console has shown what was written to it.
+/// Blocks until the console has transmitted all pending output.
 pub fn drain_console() {
-    // SAFETY: the call takes a number only.
+    // SAFETY: tcdrain takes only an integer.
     unsafe { libc::tcdrain(libc::STDOUT_FILENO) };
 }
 
-/// A file that becomes readable when a child ends.
+/// Blocks SIGCHLD and returns a signalfd for it.
 pub fn watch_children() -> io::Result<File> {
-    // SAFETY: the set is made empty before it is used, and all pointers are to it.
+    // SAFETY: the set is initialized before use and outlives the calls, and the new descriptor has
+    // no other owner.
     unsafe {
         let mut set: libc::sigset_t = mem::zeroed();
         libc::sigemptyset(&raw mut set);
@@ -519,8 +523,8 @@ pub fn watch_children() -> io::Result<File> {
 
 /// Makes the calling process the leader of a session, with no signals blocked. Called between fork and
 /// exec.
-pub fn become_leader() -> io::Result<()> {
-    // SAFETY: these calls are allowed between fork and exec, and the pointers are to one set.
+pub fn become_session_leader() -> io::Result<()> {
+    // SAFETY: these calls are async-signal-safe, and the set outlives them.
     unsafe {
         check(libc::setsid())?;
         let mut none: libc::sigset_t = mem::zeroed();
@@ -534,7 +538,8 @@ pub fn become_leader() -> io::Result<()> {
     Ok(())
 }
 
-/// Waits until one of the files is readable or hung up, or the time (nanoseconds) is over, and says which.
+/// Blocks until a descriptor is readable or hung up, or the timeout expires. Returns which
+/// descriptors are ready.
 pub fn wait_readable(files: &[RawFd], timeout_ns: Option<u64>) -> Vec<bool> {
     let mut polled: Vec<libc::pollfd> = files
         .iter()
@@ -549,7 +554,7 @@ pub fn wait_readable(files: &[RawFd], timeout_ns: Option<u64>) -> Vec<bool> {
         tv_nsec: (ns % 1_000_000_000) as libc::c_long,
     });
     let timeout = timeout.as_ref().map_or(ptr::null(), ptr::from_ref);
-    // SAFETY: the pointers are to the files and the timeout, which outlive the call.
+    // SAFETY: the array and the timeout outlive the call.
     let ready = unsafe {
         libc::ppoll(
             polled.as_mut_ptr(),
@@ -564,9 +569,9 @@ pub fn wait_readable(files: &[RawFd], timeout_ns: Option<u64>) -> Vec<bool> {
         .collect()
 }
 
-/// Makes a terminal pass bytes as they are.
+/// Puts a terminal into raw mode.
 pub fn make_raw(terminal: &File) -> io::Result<()> {
-    // SAFETY: the pointers are to settings that the first call fills in.
+    // SAFETY: `tcgetattr` initializes the settings, which outlive the calls.
     unsafe {
         let mut settings: libc::termios = mem::zeroed();
         check(libc::tcgetattr(terminal.as_raw_fd(), &raw mut settings))?;
@@ -580,9 +585,9 @@ pub fn make_raw(terminal: &File) -> io::Result<()> {
     Ok(())
 }
 
-/// Makes reads of a file return instead of waiting.
+/// Sets `O_NONBLOCK` on a file.
 pub fn make_nonblocking(file: &File) -> io::Result<()> {
-    // SAFETY: fcntl with these commands takes numbers only.
+    // SAFETY: these fcntl commands take only integers.
     unsafe {
         let flags = check(libc::fcntl(file.as_raw_fd(), libc::F_GETFL))?;
         check(libc::fcntl(
@@ -594,22 +599,22 @@ pub fn make_nonblocking(file: &File) -> io::Result<()> {
     Ok(())
 }
 
-/// Starts a copy of this process that runs `child` and then ends with its result as exit code. This
-/// process has one thread, so that the copy may do anything.
+/// Forks a process that runs `child` and exits with its result. The caller must be single-threaded,
+/// so that the child is not limited to async-signal-safe calls.
 pub fn fork(child: impl FnOnce() -> i32) -> io::Result<libc::pid_t> {
-    // SAFETY: there is one thread, so that no lock is held by another one.
+    // SAFETY: the process is single-threaded, so no other thread can hold a lock.
     let pid = check(unsafe { libc::fork() })?;
     if pid == 0 {
         let code = child();
-        // SAFETY: _exit takes a number and does not return.
+        // SAFETY: _exit takes an integer and does not return.
         unsafe { libc::_exit(code) };
     }
     Ok(pid)
 }
 
-/// How much memory the kernel has to give, in bytes.
+/// The total usable RAM, in bytes.
 pub fn total_memory() -> io::Result<u64> {
-    // SAFETY: all zeros are valid, and the pointer is to what the call fills in.
+    // SAFETY: all zeros are a valid `sysinfo`, which outlives the call.
     unsafe {
         let mut info: libc::sysinfo = mem::zeroed();
         check(libc::sysinfo(&raw mut info))?;
@@ -617,9 +622,10 @@ pub fn total_memory() -> io::Result<u64> {
     }
 }
 
-/// Takes memory that is there and stays there: every page of it, until the process ends.
+/// Allocates memory and locks all of its pages until the process exits.
 pub fn hold_memory(bytes: usize) -> io::Result<()> {
-    // SAFETY: the kernel chooses where, so that nothing is overwritten, and nobody uses the memory.
+    // SAFETY: the kernel chooses the address, so no mapping is replaced, and the memory is never
+    // accessed.
     unsafe {
         let at = libc::mmap(
             ptr::null_mut(),
@@ -637,22 +643,22 @@ pub fn hold_memory(bytes: usize) -> io::Result<()> {
     Ok(())
 }
 
-/// The next child of this process is the first process of a world of its own, whose mounts are its own, too,
-/// and whose outermost control group is this process's.
-pub fn part_from_children() -> io::Result<()> {
-    // SAFETY: unshare takes a number.
+/// Unshares the PID, mount and cgroup namespaces. The next child becomes PID 1 of the new
+/// namespace, with private mounts and this process's cgroup as its root.
+pub fn unshare_namespaces() -> io::Result<()> {
+    // SAFETY: unshare takes only an integer.
     check(unsafe {
         libc::unshare(libc::CLONE_NEWPID | libc::CLONE_NEWNS | libc::CLONE_NEWCGROUP)
     })?;
     let (root, nothing) = (c"/".as_ptr(), std::ptr::null());
     let flags = libc::MS_REC | libc::MS_PRIVATE;
-    // SAFETY: the path ends with a zero, and the call looks at nothing else.
+    // SAFETY: the path is NUL-terminated, and a propagation change ignores the null pointers.
     check(unsafe { libc::mount(nothing, root, nothing, flags, nothing.cast()) })?;
     Ok(())
 }
 
-/// Sleeps until a signal comes.
+/// Sleeps until a signal arrives.
 pub fn pause() {
-    // SAFETY: pause takes nothing.
+    // SAFETY: pause has no arguments.
     unsafe { libc::pause() };
 }

@@ -1,7 +1,7 @@
-//! `chaosrun-guest systemd UNIT...`: systemd as one of a node's programs, as in a container.
+//! `chaosrun-guest systemd UNIT...`: runs systemd as one of a node's programs, as in a container.
 //!
-//! It is the first process of its own processes, and not of the node. So the node's network, its disks and
-//! all faults are as with any other program, and what systemd starts belongs to it.
+//! systemd is PID 1 of its own PID namespace, not of the node. So the network, disks and faults
+//! work as for any other program, and its units are part of its process tree.
 
 use std::fs;
 use std::io;
@@ -12,26 +12,27 @@ use std::process::{Command, Stdio};
 use chaosrun_protocol::Message;
 use chaosrun_sdk::__private::send_for;
 
-use crate::sys::{self, End};
+use crate::sys::{self, ExitReason};
 use crate::tell::NAME;
 
 mod accounts;
 
 const SYSTEMD: &str = "/usr/lib/systemd/systemd";
-/// Where the node has its control groups; a kernel does not mount them twice at one place.
-const GROUPS: &str = "/run/chaosrun/groups";
-/// The one that systemd takes for the outermost one.
-const OWN_GROUP: &str = "/run/chaosrun/groups/systemd";
+/// The mount point of the node's cgroup hierarchy. It is not `/sys/fs/cgroup`, because the kernel
+/// refuses to mount cgroup2 twice at one path.
+const CGROUP_ROOT: &str = "/run/chaosrun/groups";
+/// The cgroup that becomes the root of systemd's cgroup namespace.
+const SYSTEMD_CGROUP: &str = "/run/chaosrun/groups/systemd";
 const SYSTEMCTL: &str = "/usr/bin/systemctl";
 const TARGET: &str = "chaosrun.target";
-/// Why it could not start all that it was to.
-const TROUBLE: &str = "/run/chaosrun/trouble";
+/// The file that records which units failed to start.
+const FAILURE_FILE: &str = "/run/chaosrun/trouble";
 const READY: &str = "chaosrun-ready.service";
 
-/// Services write to the journal, and that to the console, which is where people look.
+/// Forwards the journal to the console, where users look for the services' output.
 const JOURNAL: &str = "[Journal]\nStorage=volatile\nForwardToConsole=yes\nMaxLevelConsole=info\n";
 
-/// Runs systemd until it ends, and returns the exit code.
+/// Runs systemd until it exits, and returns its exit code.
 pub fn run(units: &[&str]) -> i32 {
     match start(units) {
         Ok(code) => code,
@@ -44,11 +45,11 @@ pub fn run(units: &[&str]) -> i32 {
 
 fn start(units: &[&str]) -> io::Result<i32> {
     if !Path::new(SYSTEMD).exists() {
-        let why = "there is none; add `systemd` to the guest's `packages`";
+        let why = "systemd is not installed; add `systemd` to the guest's `packages`";
         return Err(io::Error::other(why));
     }
     let units: Vec<String> = units.iter().map(|unit| full_name(unit)).collect();
-    // By itself it would tell of each user that it adds.
+    // Discard the output, which lists every added user.
     let mut sysusers = Command::new("/usr/bin/systemd-sysusers");
     sysusers
         .stdout(Stdio::null())
@@ -56,24 +57,24 @@ fn start(units: &[&str]) -> io::Result<i32> {
         .status()?;
     accounts::add_all(&units)?;
     configure(&units)?;
-    let _ = fs::remove_file(TROUBLE);
-    fs::create_dir_all(GROUPS)?;
-    if let Err(error) = sys::mount("cgroup2", GROUPS, "")
+    let _ = fs::remove_file(FAILURE_FILE);
+    fs::create_dir_all(CGROUP_ROOT)?;
+    if let Err(error) = sys::mount("cgroup2", CGROUP_ROOT, "")
         && error.raw_os_error() != Some(libc::EBUSY)
     {
-        let why = format!("the kernel has no control groups, as Debian's have ({error})");
+        let why = format!("the kernel has no cgroup2 support; use a Debian kernel ({error})");
         return Err(io::Error::other(why));
     }
-    fs::create_dir_all(OWN_GROUP)?;
+    fs::create_dir_all(SYSTEMD_CGROUP)?;
     let code = wait_for(sys::fork(boot)?);
-    // Behind all that systemd says when it ends, so that nobody has to look for it.
-    if let Ok(trouble) = fs::read_to_string(TROUBLE) {
-        eprintln!("chaosrun-guest: {trouble}");
+    // Print the failures after systemd's shutdown messages, where they are easy to find.
+    if let Ok(failure) = fs::read_to_string(FAILURE_FILE) {
+        eprintln!("chaosrun-guest: {failure}");
     }
     Ok(code)
 }
 
-/// Starts systemd as the first process of its own ones, and returns its exit code.
+/// Starts systemd as PID 1 of new namespaces, and returns its exit code.
 fn boot() -> i32 {
     let first = || {
         let proc = sys::mount("proc", "/proc", "");
@@ -87,63 +88,64 @@ fn boot() -> i32 {
         eprintln!("chaosrun-guest: can't start systemd: {error}");
         127
     };
-    // Zero is whoever writes it.
-    let grouped = fs::write(format!("{OWN_GROUP}/cgroup.procs"), "0");
-    let parted = grouped.and_then(|()| sys::part_from_children());
-    match parted.and_then(|()| sys::fork(first)) {
+    // Writing 0 moves the calling process.
+    let grouped = fs::write(format!("{SYSTEMD_CGROUP}/cgroup.procs"), "0");
+    let unshared = grouped.and_then(|()| sys::unshare_namespaces());
+    match unshared.and_then(|()| sys::fork(first)) {
         Ok(systemd) => {
-            // It wants the group for itself. Where that fails it says so, and goes on.
-            let _ = fs::write(format!("{GROUPS}/cgroup.procs"), "0");
+            // Leave the cgroup, which systemd expects to have to itself. If this fails, systemd
+            // warns and continues.
+            let _ = fs::write(format!("{CGROUP_ROOT}/cgroup.procs"), "0");
             wait_for(systemd)
         }
         Err(error) => {
-            eprintln!("chaosrun-guest: can't part systemd from the node: {error}");
+            eprintln!("chaosrun-guest: can't create namespaces for systemd: {error}");
             1
         }
     }
 }
 
-/// Waits for a child to end, and returns its exit code.
+/// Waits for a child to exit, and returns its exit code.
 fn wait_for(child: libc::pid_t) -> i32 {
     loop {
         match sys::wait_for_child() {
-            Some((pid, End::Code(code))) if pid == child => return code,
-            Some((pid, End::Signal(signal))) if pid == child => return 128 + signal,
+            Some((pid, ExitReason::Code(code))) if pid == child => return code,
+            Some((pid, ExitReason::Signal(signal))) if pid == child => return 128 + signal,
             Some(_) => {}
             None => return 1,
         }
     }
 }
 
-/// `chaosrun-guest systemd-started PROCESS UNIT...`, which systemd calls when it has started all that it was
-/// to start: says that the node is ready, in the name of that process, or ends systemd.
+/// `chaosrun-guest systemd-started PROCESS UNIT...`, which systemd runs after starting the units.
+/// Reports readiness on behalf of `process` if they all started, and otherwise makes systemd exit.
 pub fn started(process: u32, units: &[&str]) -> i32 {
-    let troubles: Vec<String> = units.iter().filter_map(|unit| trouble(unit)).collect();
-    if troubles.is_empty() {
+    let failures: Vec<String> = units.iter().filter_map(|unit| unit_failure(unit)).collect();
+    if failures.is_empty() {
         let details = "{}".into();
         send_for(process, Message::SetupComplete { details });
         return 0;
     }
-    let _ = fs::write(TROUBLE, troubles.join("; "));
+    let _ = fs::write(FAILURE_FILE, failures.join("; "));
     let ended = Command::new(SYSTEMCTL).args(["exit", "1"]).status();
     ended.ok().and_then(|status| status.code()).unwrap_or(1)
 }
 
-/// What is wrong with a unit that was to be started.
-fn trouble(unit: &str) -> Option<String> {
-    let mut ask = Command::new(SYSTEMCTL);
-    ask.args([
+/// Why a unit failed to start, if it did.
+fn unit_failure(unit: &str) -> Option<String> {
+    let mut systemctl = Command::new(SYSTEMCTL);
+    systemctl.args([
         "show",
         "--property=LoadState,ActiveState,Result",
         "--",
         unit,
     ]);
-    let told = match ask.output() {
+    let properties = match systemctl.output() {
         Ok(output) => String::from_utf8_lossy(&output.stdout).into_owned(),
-        Err(error) => return Some(format!("systemctl can't be asked: {error}")),
+        Err(error) => return Some(format!("can't run systemctl: {error}")),
     };
     let value = |key| {
-        let mut values = told.lines().filter_map(|line| line.split_once('='));
+        let mut values = properties.lines().filter_map(|line| line.split_once('='));
         values
             .find(|(known, _)| *known == key)
             .map(|(_, value)| value)
@@ -156,7 +158,8 @@ fn trouble(unit: &str) -> Option<String> {
     failed.then(|| format!("{unit} failed: {result}"))
 }
 
-/// Writes what systemd is to do. What is in `/run` wins over what packages bring, and is new in each life.
+/// Writes systemd's units and configuration. Files in `/run` override those of packages, and are
+/// recreated at each boot.
 fn configure(units: &[String]) -> io::Result<()> {
     let write = |path: &str, content: &str| {
         let path = Path::new(path);
@@ -165,11 +168,11 @@ fn configure(units: &[String]) -> io::Result<()> {
     };
     let names = units.join(" ");
     let target = format!(
-        "[Unit]\nDescription=What the scenario starts\nRequires=basic.target {READY}\nAfter={READY}\n"
+        "[Unit]\nDescription=The scenario's units\nRequires=basic.target {READY}\nAfter={READY}\n"
     );
     write(&format!("/run/systemd/system/{TARGET}"), &target)?;
     let ready = format!(
-        "[Unit]\nDescription=Tells that it has started\nWants={names}\nAfter=basic.target {names}\n\
+        "[Unit]\nDescription=Report readiness to chaosrun\nWants={names}\nAfter=basic.target {names}\n\
          [Service]\nType=oneshot\nRemainAfterExit=yes\n\
          ExecStart={NAME} systemd-started {} {names}\n",
         std::process::id()
@@ -185,7 +188,7 @@ fn configure(units: &[String]) -> io::Result<()> {
         environment.join(" ")
     );
     write("/run/systemd/system.conf.d/chaosrun.conf", &manager)?;
-    // Without it, systemd takes each start for the first one and asks who it is to be.
+    // Without a machine ID, systemd treats every boot as the first and prompts for settings.
     let id = "/etc/machine-id";
     if fs::read_to_string(id).unwrap_or_default().trim().is_empty() {
         let host = fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
@@ -194,7 +197,7 @@ fn configure(units: &[String]) -> io::Result<()> {
     Ok(())
 }
 
-/// A unit without an ending is a service.
+/// Appends `.service` to a unit name that has no type suffix.
 fn full_name(unit: &str) -> String {
     let kind = unit.rsplit_once('.').map_or("", |(_, kind)| kind);
     match kind {
@@ -203,7 +206,7 @@ fn full_name(unit: &str) -> String {
     }
 }
 
-/// A variable as systemd-system.conf(5) has it.
+/// Quotes an environment variable for systemd-system.conf(5).
 fn assignment(name: &str, value: &str) -> String {
     let mut text = format!("\"{name}=");
     for letter in value.chars() {
@@ -217,7 +220,7 @@ fn assignment(name: &str, value: &str) -> String {
     text + "\""
 }
 
-/// The identity of a machine as machine-id(5) has it, which is the same in all of a node's lives.
+/// A machine-id(5) derived from the host name, so that it is stable across restarts.
 fn machine_id(host: &str) -> String {
     // FNV-1a.
     let hash = host.bytes().fold(
@@ -232,7 +235,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn units_are_services_unless_they_say_something_else() {
+    fn a_unit_without_a_suffix_is_a_service() {
         assert_eq!(full_name("nginx"), "nginx.service");
         assert_eq!(
             full_name("postgresql@15-main"),
@@ -243,13 +246,13 @@ mod tests {
     }
 
     #[test]
-    fn values_stay_as_they_are_between_quotes() {
+    fn values_are_escaped() {
         assert_eq!(assignment("A", "b c"), "\"A=b c\"");
         assert_eq!(assignment("A", "50% \"\\\n"), "\"A=50%% \\\"\\\\\\n\"");
     }
 
     #[test]
-    fn hosts_have_identities_of_their_own() {
+    fn each_host_has_its_own_machine_id() {
         assert_eq!(machine_id("n1"), machine_id("n1"));
         assert_ne!(machine_id("n1"), machine_id("n2"));
         assert_eq!(machine_id("").trim().len(), 32);

@@ -34,15 +34,16 @@ Tells chaosrun what a script knows.
 
 A VALUE is JSON; anything else is a text. The exit code is that of the COMMAND, and 2 for wrong words.";
 
-/// Does what the words say, and returns the exit code.
+/// Runs the subcommand in `words`, and returns the exit code.
 pub fn run(words: &[String]) -> i32 {
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
-    match tell(&words) {
+    match dispatch(&words) {
         Some(code) => code,
         None => {
             eprintln!("{HELP}");
             if !matches!(words[..], [] | ["help" | "--help" | "-h"]) {
-                // The script meant to report something, and may not look at the exit code.
+                // Report the error to the host too: the script meant to report something, and may
+                // ignore the exit code.
                 let status = InputStatus::Unreadable {
                     source: script(),
                     count: 1,
@@ -55,10 +56,10 @@ pub fn run(words: &[String]) -> i32 {
     }
 }
 
-fn tell(words: &[&str]) -> Option<i32> {
+fn dispatch(words: &[&str]) -> Option<i32> {
     match words {
         ["compose", directory, like, ready @ ..] => {
-            if !compose::tell(directory, like) {
+            if !compose::report_commands(directory, like) {
                 return Some(1);
             }
             if !ready.is_empty() {
@@ -76,17 +77,19 @@ fn tell(words: &[&str]) -> Option<i32> {
         ["systemd-started", process, units @ ..] => {
             return Some(systemd::started(process.parse().ok()?, units));
         }
-        ["always", message, command @ ..] => return checked(Kind::Always, message, command),
-        ["sometimes", message, command @ ..] => return checked(Kind::Sometimes, message, command),
+        ["always", message, command @ ..] => return assert_command(Kind::Always, message, command),
+        ["sometimes", message, command @ ..] => {
+            return assert_command(Kind::Sometimes, message, command);
+        }
         ["random", end] => println!("{}", random::below(end.parse().ok()?)),
-        // It is the script that is ready, however often it says so.
+        // Attribute readiness to the calling script, so that repeated calls count as one process.
         ["ready"] => send_for(std::os::unix::process::parent_id(), message(words)?),
         _ => send(message(words)?),
     }
     Some(0)
 }
 
-/// The message that the words are.
+/// The SDK message for a subcommand, or `None` if its arguments are invalid.
 fn message(words: &[&str]) -> Option<Message> {
     Some(match words {
         ["ready"] => Message::SetupComplete {
@@ -133,7 +136,7 @@ fn message(words: &[&str]) -> Option<Message> {
 }
 
 /// Asserts that a command succeeds.
-fn checked(kind: Kind, message: &str, command: &[&str]) -> Option<i32> {
+fn assert_command(kind: Kind, message: &str, command: &[&str]) -> Option<i32> {
     let (program, args) = command.split_first()?;
     let status = Command::new(program).args(args).status();
     let code = status.as_ref().ok().and_then(ExitStatus::code);
@@ -160,14 +163,14 @@ fn assertion(kind: Kind, message: &str, condition: bool, details: &Json) -> Mess
     })
 }
 
-/// The script that asks: the first word behind its interpreter that is no option.
+/// The name of the calling script: the parent's first argument that is not an option.
 fn script() -> String {
     let parent = std::os::unix::process::parent_id();
     let line = std::fs::read(format!("/proc/{parent}/cmdline")).unwrap_or_default();
     let line = String::from_utf8_lossy(&line);
     let mut words = line.split('\0').skip(1);
     let script = words.find(|word| !word.is_empty() && !word.starts_with('-'));
-    // What stands behind `sh -c` is no file.
+    // The argument of `sh -c` is not a file name.
     let script = script.filter(|word| !word.contains([' ', '\n']));
     script.unwrap_or("script").to_owned()
 }
@@ -185,7 +188,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn words_become_messages() {
+    fn arguments_become_messages() {
         let operation = message(&["history", "kv", "3", "ok", "read", "x", "7"]);
         let Some(Message::History(operation)) = operation else {
             panic!("{operation:?}")
@@ -214,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_words_are_no_messages() {
+    fn invalid_arguments_are_refused() {
         for words in [
             &[][..],
             &["ready", "now"],
@@ -223,14 +226,14 @@ mod tests {
             &["history", "kv", "1", "done", "read", "x"],
             &["always", "m"],
         ] {
-            assert_eq!(tell(words), None, "{words:?}");
+            assert_eq!(dispatch(words), None, "{words:?}");
         }
     }
 
     #[test]
     fn the_exit_code_is_that_of_the_command() {
-        assert_eq!(tell(&["always", "m", "true"]), Some(0));
-        assert_eq!(tell(&["sometimes", "m", "sh", "-c", "exit 3"]), Some(3));
-        assert_eq!(tell(&["always", "m", "/no/such/program"]), Some(1));
+        assert_eq!(dispatch(&["always", "m", "true"]), Some(0));
+        assert_eq!(dispatch(&["sometimes", "m", "sh", "-c", "exit 3"]), Some(3));
+        assert_eq!(dispatch(&["always", "m", "/no/such/program"]), Some(1));
     }
 }

@@ -11,7 +11,7 @@ use chaosrun_sdk::random;
 use chaosrun_sdk::serde_json::{Value as Json, json};
 
 use super::GREETING_INTERVAL;
-use super::transport::{self, Endpoint, NODE_PORT, Received, SERVICE_PORT};
+use super::transport::{self, Endpoint, NODE_PORT, ReceivedMessage, SERVICE_PORT};
 use crate::sys;
 
 /// How long a client waits for a reply.
@@ -23,16 +23,16 @@ const DEFINITE: [u64; 9] = [1, 10, 11, 12, 14, 20, 21, 22, 30];
 
 /// Why a request did not succeed.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Failure {
-    /// It did not happen and never will, with the error code.
+pub enum RequestError {
+    /// The request did not and will not take effect. Contains the error code.
     Definite(u64),
-    /// It may have happened, or may happen later.
+    /// The request may have taken effect, or may do so later.
     Indefinite,
 }
 
-/// A client.
-pub struct Client {
-    /// `N` of its name `cN`, from 1.
+/// One client process of a Maelstrom workload.
+pub struct MaelstromClient {
+    /// The `N` in the client's name `cN`, starting at 1.
     pub number: u16,
     /// The nodes, with the addresses of their relays.
     pub nodes: Vec<(String, SocketAddr)>,
@@ -42,11 +42,11 @@ pub struct Client {
     slowest_reply: Option<Duration>,
     workload: String,
     endpoint: Endpoint,
-    inbox: Receiver<Received>,
+    inbox: Receiver<ReceivedMessage>,
     last_id: u64,
 }
 
-impl Client {
+impl MaelstromClient {
     /// Opens a client of the comma-separated `nodes`.
     pub fn new(number: u16, workload: &str, nodes: &str) -> io::Result<Self> {
         let hosts = transport::hosts()?;
@@ -86,12 +86,12 @@ impl Client {
     }
 
     /// Sends a request to a random node, and returns the body of the reply.
-    pub fn ask_any(&mut self, body: Json) -> Result<Json, Failure> {
-        self.ask(random::below(self.nodes.len() as u64) as usize, body)
+    pub fn request_any(&mut self, body: Json) -> Result<Json, RequestError> {
+        self.request(random::below(self.nodes.len() as u64) as usize, body)
     }
 
     /// Sends a request to the node with this index, and returns the body of the reply.
-    pub fn ask(&mut self, node: usize, mut body: Json) -> Result<Json, Failure> {
+    pub fn request(&mut self, node: usize, mut body: Json) -> Result<Json, RequestError> {
         std::thread::sleep(Duration::from_millis(1 + random::below(20)));
         self.last_id += 1;
         body["msg_id"] = self.last_id.into();
@@ -107,7 +107,7 @@ impl Client {
         let waited = || Duration::from_nanos(sys::now_ns().saturating_sub(sent_ns));
         loop {
             let reply = self.inbox.recv_timeout(timeout.saturating_sub(waited()));
-            let reply = reply.map_err(|_| Failure::Indefinite)?.message["body"].take();
+            let reply = reply.map_err(|_| RequestError::Indefinite)?.message["body"].take();
             if reply["in_reply_to"] == self.last_id {
                 self.slowest_reply = self.slowest_reply.max(Some(waited()));
                 return outcome(body["type"].as_str().unwrap_or_default(), reply);
@@ -121,16 +121,16 @@ impl Client {
 }
 
 /// Interprets the reply to a request of this type.
-fn outcome(request: &str, reply: Json) -> Result<Json, Failure> {
+fn outcome(request: &str, reply: Json) -> Result<Json, RequestError> {
     if reply["type"] == "error" {
         let code = reply["code"]
             .as_u64()
             .filter(|code| DEFINITE.contains(code));
-        return Err(code.map_or(Failure::Indefinite, Failure::Definite));
+        return Err(code.map_or(RequestError::Indefinite, RequestError::Definite));
     }
     if reply["type"] != format!("{request}_ok") {
         eprintln!("chaosrun-guest: expected `{request}_ok` or `error`, found {reply}");
-        return Err(Failure::Indefinite);
+        return Err(RequestError::Indefinite);
     }
     Ok(reply)
 }
@@ -143,7 +143,7 @@ mod tests {
     fn only_the_protocols_definite_codes_are_definite() {
         let error = |code: Json| outcome("write", json!({ "type": "error", "code": code }));
         for code in [1, 10, 11, 12, 14, 20, 21, 22, 30] {
-            assert_eq!(error(json!(code)), Err(Failure::Definite(code)));
+            assert_eq!(error(json!(code)), Err(RequestError::Definite(code)));
         }
         for code in [
             json!(0),
@@ -154,7 +154,7 @@ mod tests {
             json!("11"),
             Json::Null,
         ] {
-            assert_eq!(error(code), Err(Failure::Indefinite));
+            assert_eq!(error(code), Err(RequestError::Indefinite));
         }
     }
 
@@ -162,6 +162,6 @@ mod tests {
     fn a_reply_of_another_type_is_no_acknowledgement() {
         assert!(outcome("write", json!({ "type": "write_ok" })).is_ok());
         let other = outcome("write", json!({ "type": "read_ok" }));
-        assert_eq!(other, Err(Failure::Indefinite));
+        assert_eq!(other, Err(RequestError::Indefinite));
     }
 }

@@ -1,17 +1,17 @@
-//! Routes one node's messages, and takes the node through Maelstrom's set-up.
+//! The relay, which routes one node's messages and performs Maelstrom's set-up for it.
 //!
-//! In Maelstrom every node and service can receive from the start, and no client sends a request before
-//! `init` and `topology` are answered. Here machines boot at different times and nodes restart, so the
-//! relay holds messages back until their receiver is ready for them.
+//! In Maelstrom, every node and service can receive from the start, and no client sends a request
+//! before `init` and `topology` are answered. In chaosrun, machines boot at different times and
+//! nodes restart, so the relay holds messages back until their receiver is ready.
 //!
 //! Besides Maelstrom's messages, which have a `body`, machines exchange these:
 //!
 //! | message | meaning |
 //! |---|---|
-//! | `{"hello": NODE}` | a relay asks who is listening |
-//! | `{"welcome": NAME}` | the answer of a relay, or of the services |
+//! | `{"hello": NODE}` | a relay asks whether the peer is listening |
+//! | `{"welcome": NAME}` | the reply of a relay or of the services |
 //! | `{"workload": NAME}` | a client asks whether the node is set up; its requests have this field too |
-//! | `{"ready": NODE}` | the answer, once it is |
+//! | `{"ready": NODE}` | the reply, once the node is set up |
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -19,16 +19,16 @@ use std::net::{IpAddr, SocketAddr};
 use chaosrun_sdk::serde_json::{self, Value as Json, json};
 
 use super::services;
-use super::transport::{Hosts, NODE_PORT, Received, SERVICE_PORT};
+use super::transport::{Hosts, NODE_PORT, ReceivedMessage, SERVICE_PORT};
 
 /// The client that sends `init` and `topology`.
 const SETUP_CLIENT: &str = "c0";
 /// How many bytes are held for a machine that has not answered yet. Further messages are lost.
 const MAX_HELD_BYTES: usize = 8 << 20;
 
-/// What the relay asks its process to do.
+/// An effect that the relay's main loop must perform.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Action {
+pub enum RelayAction {
     /// Write a line to the node.
     Deliver(String),
     /// Send a message over the network.
@@ -39,9 +39,9 @@ pub enum Action {
     Warn(String),
 }
 
-/// How far the node's set-up has come.
+/// The phase of the node's set-up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Setup {
+enum SetupPhase {
     AwaitingInit,
     /// Whether a topology follows depends on the workload, which only the clients know.
     AwaitingWorkload,
@@ -49,16 +49,16 @@ enum Setup {
     Done,
 }
 
-/// A machine that messages go to.
+/// A machine that the relay sends messages to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum Machine {
+enum Peer {
     Node(String),
     Clients,
 }
 
 /// Messages that wait for a machine to answer a greeting, with their ports.
 #[derive(Debug, Default)]
-struct Held {
+struct PendingMessages {
     messages: Vec<(u16, String)>,
     bytes: usize,
 }
@@ -69,14 +69,14 @@ pub struct Relay {
     name: String,
     nodes: Vec<String>,
     hosts: Hosts,
-    setup: Setup,
+    setup: SetupPhase,
     workload: Option<String>,
     /// The machines that are known to listen.
-    listening: BTreeMap<Machine, IpAddr>,
-    held: BTreeMap<Machine, Held>,
-    /// Requests of clients that wait for the end of the set-up.
+    listening: BTreeMap<Peer, IpAddr>,
+    held: BTreeMap<Peer, PendingMessages>,
+    /// Client requests that are held until the set-up is done.
     requests: Vec<String>,
-    actions: Vec<Action>,
+    actions: Vec<RelayAction>,
 }
 
 impl Relay {
@@ -87,7 +87,7 @@ impl Relay {
             name: name.to_owned(),
             nodes,
             hosts,
-            setup: Setup::AwaitingInit,
+            setup: SetupPhase::AwaitingInit,
             workload: None,
             listening: BTreeMap::new(),
             held: BTreeMap::new(),
@@ -96,14 +96,14 @@ impl Relay {
         };
         relay.deliver(SETUP_CLIENT, &init);
         for node in relay.nodes.clone() {
-            relay.greet_machine(&Machine::Node(node));
+            relay.greet_machine(&Peer::Node(node));
         }
-        relay.greet_machine(&Machine::Clients);
+        relay.greet_machine(&Peer::Clients);
         relay
     }
 
-    /// Takes what is to be done, in order.
-    pub fn take_actions(&mut self) -> Vec<Action> {
+    /// Takes the pending actions, in order.
+    pub fn take_actions(&mut self) -> Vec<RelayAction> {
         std::mem::take(&mut self.actions)
     }
 
@@ -119,20 +119,21 @@ impl Relay {
         }
     }
 
-    fn greet_machine(&mut self, machine: &Machine) {
+    fn greet_machine(&mut self, machine: &Peer) {
         let (addresses, port): (BTreeSet<&IpAddr>, _) = match machine {
-            Machine::Node(name) => (self.hosts.get(name).into_iter().collect(), NODE_PORT),
+            Peer::Node(name) => (self.hosts.get(name).into_iter().collect(), NODE_PORT),
             // Any machine of the cluster may have the clients.
-            Machine::Clients => (self.hosts.values().collect(), SERVICE_PORT),
+            Peer::Clients => (self.hosts.values().collect(), SERVICE_PORT),
         };
         let hello = json!({ "hello": self.name }).to_string();
-        let send = |address: &IpAddr| Action::Send(SocketAddr::new(*address, port), hello.clone());
+        let send =
+            |address: &IpAddr| RelayAction::Send(SocketAddr::new(*address, port), hello.clone());
         self.actions.extend(addresses.into_iter().map(send));
     }
 
     /// Handles a message from another machine.
-    pub fn on_network(&mut self, received: Received) {
-        let Received {
+    pub fn on_network(&mut self, received: ReceivedMessage) {
+        let ReceivedMessage {
             text,
             mut message,
             from,
@@ -141,9 +142,9 @@ impl Relay {
             .as_str()
             .filter(|_| message["body"].is_null())
         {
-            self.found(Machine::Node(node.to_owned()), from.ip());
+            self.found(Peer::Node(node.to_owned()), from.ip());
             let welcome = json!({ "welcome": self.name }).to_string();
-            self.actions.push(Action::Send(from, welcome));
+            self.actions.push(RelayAction::Send(from, welcome));
             return;
         }
         if from.port() == NODE_PORT {
@@ -151,12 +152,12 @@ impl Relay {
                 .as_str()
                 .filter(|_| message["body"].is_null())
             {
-                Some(node) => self.found(Machine::Node(node.to_owned()), from.ip()),
-                None => self.actions.push(Action::Deliver(text)),
+                Some(node) => self.found(Peer::Node(node.to_owned()), from.ip()),
+                None => self.actions.push(RelayAction::Deliver(text)),
             }
             return;
         }
-        self.found(Machine::Clients, from.ip());
+        self.found(Peer::Clients, from.ip());
         let workload = message
             .as_object_mut()
             .and_then(|all| all.remove("workload"));
@@ -164,11 +165,11 @@ impl Relay {
             self.workload = Some(workload);
         }
         match (from.port() == SERVICE_PORT, message["body"].is_null()) {
-            (true, false) => self.actions.push(Action::Deliver(text)),
+            (true, false) => self.actions.push(RelayAction::Deliver(text)),
             (false, false) => self.requests.push(message.to_string()),
-            (false, true) if self.setup == Setup::Done => {
+            (false, true) if self.setup == SetupPhase::Done => {
                 let ready = json!({ "ready": self.name }).to_string();
-                self.actions.push(Action::Send(from, ready));
+                self.actions.push(RelayAction::Send(from, ready));
             }
             (_, true) => {}
         }
@@ -198,30 +199,30 @@ impl Relay {
         }
     }
 
-    /// Where a name listens. A node can reply to a client whose request another node has forwarded, so
-    /// this does not depend on who has sent messages here.
-    fn route(&self, name: &str) -> Option<(Machine, u16)> {
-        let node = || (Machine::Node(name.to_owned()), NODE_PORT);
+    /// The peer and port for a destination name. This does not depend on earlier traffic, because a
+    /// node can reply to a client whose request another node forwarded.
+    fn route(&self, name: &str) -> Option<(Peer, u16)> {
+        let node = || (Peer::Node(name.to_owned()), NODE_PORT);
         let is_host = self.hosts.contains_key(name);
         if is_host && self.nodes.iter().any(|node| node == name) {
             return Some(node());
         }
         if services::NAMES.contains(&name) {
-            return Some((Machine::Clients, SERVICE_PORT));
+            return Some((Peer::Clients, SERVICE_PORT));
         }
         let client = name
             .strip_prefix('c')
             .and_then(|number| number.parse().ok());
         match client.and_then(|number| SERVICE_PORT.checked_add(number)) {
-            Some(port) => Some((Machine::Clients, port)),
+            Some(port) => Some((Peer::Clients, port)),
             None => is_host.then(node),
         }
     }
 
-    fn send(&mut self, machine: Machine, port: u16, text: String) {
+    fn send(&mut self, machine: Peer, port: u16, text: String) {
         if let Some(address) = self.listening.get(&machine) {
             self.actions
-                .push(Action::Send(SocketAddr::new(*address, port), text));
+                .push(RelayAction::Send(SocketAddr::new(*address, port), text));
             return;
         }
         let held = self.held.entry(machine).or_default();
@@ -231,7 +232,7 @@ impl Relay {
         }
     }
 
-    fn found(&mut self, machine: Machine, address: IpAddr) {
+    fn found(&mut self, machine: Peer, address: IpAddr) {
         let held = self.held.remove(&machine).unwrap_or_default();
         self.listening.entry(machine.clone()).or_insert(address);
         for (port, text) in held.messages {
@@ -241,24 +242,24 @@ impl Relay {
 
     fn on_setup_reply(&mut self, body: &Json) {
         match (self.setup, body["type"].as_str()) {
-            (Setup::AwaitingInit, Some("init_ok")) => {
-                self.setup = Setup::AwaitingWorkload;
-                self.actions.push(Action::Initialized);
+            (SetupPhase::AwaitingInit, Some("init_ok")) => {
+                self.setup = SetupPhase::AwaitingWorkload;
+                self.actions.push(RelayAction::Initialized);
             }
-            (Setup::AwaitingTopology, Some("topology_ok")) => self.setup = Setup::Done,
-            (Setup::AwaitingInit, _) => self.warn(format!("expected `init_ok`, found {body}")),
-            (Setup::AwaitingTopology, _) => {
+            (SetupPhase::AwaitingTopology, Some("topology_ok")) => self.setup = SetupPhase::Done,
+            (SetupPhase::AwaitingInit, _) => self.warn(format!("expected `init_ok`, found {body}")),
+            (SetupPhase::AwaitingTopology, _) => {
                 self.warn(format!("expected `topology_ok`, found {body}"));
             }
-            (Setup::AwaitingWorkload | Setup::Done, _) => {}
+            (SetupPhase::AwaitingWorkload | SetupPhase::Done, _) => {}
         }
         self.continue_setup();
     }
 
     fn continue_setup(&mut self) {
         match (self.setup, self.workload.as_deref()) {
-            (Setup::AwaitingWorkload, Some("broadcast")) => {
-                self.setup = Setup::AwaitingTopology;
+            (SetupPhase::AwaitingWorkload, Some("broadcast")) => {
+                self.setup = SetupPhase::AwaitingTopology;
                 let neighbors = |node| {
                     let others = self.nodes.iter().filter(|other| *other != node);
                     (node, others.collect::<Vec<_>>())
@@ -267,22 +268,22 @@ impl Relay {
                 let body = json!({ "type": "topology", "msg_id": 2, "topology": topology });
                 self.deliver(SETUP_CLIENT, &body);
             }
-            (Setup::AwaitingWorkload, Some(_)) => self.setup = Setup::Done,
+            (SetupPhase::AwaitingWorkload, Some(_)) => self.setup = SetupPhase::Done,
             _ => {}
         }
-        if self.setup == Setup::Done {
+        if self.setup == SetupPhase::Done {
             self.actions
-                .extend(self.requests.drain(..).map(Action::Deliver));
+                .extend(self.requests.drain(..).map(RelayAction::Deliver));
         }
     }
 
     fn deliver(&mut self, src: &str, body: &Json) {
         let message = json!({ "src": src, "dest": self.name, "body": body });
-        self.actions.push(Action::Deliver(message.to_string()));
+        self.actions.push(RelayAction::Deliver(message.to_string()));
     }
 
     fn warn(&mut self, text: String) {
-        self.actions.push(Action::Warn(text));
+        self.actions.push(RelayAction::Warn(text));
     }
 }
 
@@ -308,7 +309,8 @@ mod tests {
     }
 
     fn receive(relay: &mut Relay, from: &str, message: &Json) {
-        let received = Received::parse(message.to_string().as_bytes(), from.parse().unwrap());
+        let received =
+            ReceivedMessage::parse(message.to_string().as_bytes(), from.parse().unwrap());
         relay.on_network(received.unwrap());
     }
 
@@ -321,7 +323,7 @@ mod tests {
     /// The types of the messages that the node has received since the last call.
     fn delivered(relay: &mut Relay) -> Vec<Json> {
         let kind = |action| match action {
-            Action::Deliver(line) => {
+            RelayAction::Deliver(line) => {
                 Some(serde_json::from_str::<Json>(&line).unwrap()["body"]["type"].clone())
             }
             _ => None,
@@ -329,8 +331,8 @@ mod tests {
         relay.take_actions().into_iter().filter_map(kind).collect()
     }
 
-    fn sent(to: &str, text: String) -> Action {
-        Action::Send(to.parse().unwrap(), text)
+    fn sent(to: &str, text: String) -> RelayAction {
+        RelayAction::Send(to.parse().unwrap(), text)
     }
 
     #[test]
@@ -370,7 +372,7 @@ mod tests {
     fn an_error_does_not_complete_init() {
         let mut relay = relay();
         write(&mut relay, "c0", "error");
-        assert!(matches!(relay.take_actions()[..], [Action::Warn(_)]));
+        assert!(matches!(relay.take_actions()[..], [RelayAction::Warn(_)]));
     }
 
     #[test]

@@ -8,7 +8,7 @@ use std::sync::mpsc::Receiver;
 use chaosrun_sdk::random;
 use chaosrun_sdk::serde_json::{Value as Json, json};
 
-use super::transport::{Endpoint, Received};
+use super::transport::{Endpoint, ReceivedMessage};
 
 /// The names of the services.
 pub const NAMES: [&str; 4] = ["lin-kv", "seq-kv", "lww-kv", "lin-tso"];
@@ -29,13 +29,13 @@ const MAX_GOSSIP_DELAY: u64 = 16;
 /// The clocks of those replicas differ by less than this many requests.
 const MAX_CLOCK_SKEW: u64 = 4;
 
-/// Chooses a number below its argument.
+/// Returns a random number below its argument.
 type Choose<'a> = &'a mut dyn FnMut(u64) -> u64;
 
 /// Answers requests, and the greetings of relays, for as long as the process lives.
-pub fn serve(mut endpoint: Endpoint, inbox: &Receiver<Received>, workload: &str) {
+pub fn serve(mut endpoint: Endpoint, inbox: &Receiver<ReceivedMessage>, workload: &str) {
     let mut services = Services::default();
-    for Received { message, from, .. } in inbox {
+    for ReceivedMessage { message, from, .. } in inbox {
         let reply = if message["body"].is_null() {
             json!({ "welcome": "services", "workload": workload })
         } else {
@@ -55,8 +55,8 @@ pub fn error(code: u64, text: &str) -> Json {
 #[derive(Default)]
 struct Services {
     linearizable: BTreeMap<String, Json>,
-    sequential: Sequential,
-    last_write_wins: LastWriteWins,
+    sequential: SequentialKv,
+    last_write_wins: LastWriteWinsKv,
     next_timestamp: u64,
 }
 
@@ -107,9 +107,10 @@ fn apply(body: &Json, current: Option<&Json>) -> (Json, Option<Json>) {
     }
 }
 
-/// `seq-kv`: a request that changes nothing can run in the past, but not before its client's last one.
+/// `seq-kv`: a request that changes nothing can run on a past version, but not before its client's
+/// previous request.
 #[derive(Default)]
-struct Sequential {
+struct SequentialKv {
     values: BTreeMap<String, Json>,
     /// The number of writes so far.
     version: u64,
@@ -119,7 +120,7 @@ struct Sequential {
     seen: BTreeMap<String, u64>,
 }
 
-impl Sequential {
+impl SequentialKv {
     fn handle(&mut self, client: String, key: String, body: &Json, choose: Choose<'_>) -> Json {
         let seen = self.seen.entry(client).or_default();
         let lag = choose((self.version - *seen).min(self.replaced.len() as u64) + 1);
@@ -147,21 +148,21 @@ impl Sequential {
 
 /// `lww-kv`: each request goes to a random replica, and of two writes the higher timestamp wins.
 #[derive(Default)]
-struct LastWriteWins {
+struct LastWriteWinsKv {
     /// The number of requests so far, which serves as the time.
     now: u64,
-    writes: BTreeMap<String, Vec<Write>>,
+    writes: BTreeMap<String, Vec<ReplicatedWrite>>,
 }
 
-struct Write {
+struct ReplicatedWrite {
     /// The replica's clock, and the true time to break ties.
     timestamp: (u64, u64),
     value: Json,
-    /// When each replica learns of it.
+    /// The time at which each replica learns of the write.
     arrivals: [u64; REPLICAS],
 }
 
-impl LastWriteWins {
+impl LastWriteWinsKv {
     fn handle(&mut self, key: String, body: &Json, choose: Choose<'_>) -> Json {
         self.now += 1;
         let now = self.now;
@@ -178,7 +179,7 @@ impl LastWriteWins {
         if let Some(value) = written {
             let mut arrivals = [(); REPLICAS].map(|()| now + 1 + choose(MAX_GOSSIP_DELAY));
             arrivals[replica] = now;
-            writes.push(Write {
+            writes.push(ReplicatedWrite {
                 timestamp: (now + choose(MAX_CLOCK_SKEW), now),
                 value,
                 arrivals,
@@ -195,9 +196,9 @@ mod tests {
     use super::*;
 
     /// One service, with seeded choices.
-    struct Service(Services, &'static str, u64);
+    struct SeededService(Services, &'static str, u64);
 
-    impl Service {
+    impl SeededService {
         fn new(name: &'static str, seed: u64) -> Self {
             Self(Services::default(), name, seed)
         }
@@ -237,7 +238,7 @@ mod tests {
 
     #[test]
     fn lin_kv_always_has_the_latest_value() {
-        let mut kv = Service::new("lin-kv", 1);
+        let mut kv = SeededService::new("lin-kv", 1);
         assert_eq!(
             kv.ask("n1", json!({ "type": "read", "key": "x" }))["code"],
             20
@@ -251,7 +252,7 @@ mod tests {
 
     #[test]
     fn lin_tso_counts_up() {
-        let mut tso = Service::new("lin-tso", 1);
+        let mut tso = SeededService::new("lin-tso", 1);
         for (expected, client) in ["n1", "n2", "n1"].into_iter().enumerate() {
             let reply = tso.ask(client, json!({ "type": "ts" }));
             assert_eq!(reply, json!({ "type": "ts_ok", "ts": expected }));
@@ -260,7 +261,7 @@ mod tests {
 
     #[test]
     fn seq_kv_is_stale_but_keeps_each_clients_order() {
-        let (mut kv, mut last, mut stale) = (Service::new("seq-kv", 1), None, 0);
+        let (mut kv, mut last, mut stale) = (SeededService::new("seq-kv", 1), None, 0);
         for value in 0..200 {
             kv.write("n1", "x", value);
             kv.write("n1", "y", value);
@@ -278,7 +279,7 @@ mod tests {
     #[test]
     fn seq_kv_can_order_a_redundant_write_into_the_past() {
         let outcome = |seed| {
-            let mut kv = Service::new("seq-kv", seed);
+            let mut kv = SeededService::new("seq-kv", seed);
             kv.write("n1", "x", 1);
             while kv.cas("n2", 1, 2, false)["type"] != "cas_ok" {}
             kv.write("n1", "x", 1);
@@ -294,7 +295,7 @@ mod tests {
     fn lww_kv_loses_writes_and_then_converges() {
         let (mut winners, mut first_reads) = (BTreeSet::new(), BTreeSet::new());
         for seed in 0..50 {
-            let mut kv = Service::new("lww-kv", seed);
+            let mut kv = SeededService::new("lww-kv", seed);
             kv.write("n1", "x", 1);
             kv.write("n1", "x", 2);
             let reads: Vec<_> = (0..40).map(|_| kv.read("n1", "x")).collect();

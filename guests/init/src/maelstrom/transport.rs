@@ -1,7 +1,8 @@
-//! Carries messages between machines.
+//! The transport of Maelstrom messages between machines.
 //!
-//! A small message is one datagram, which the scenario's network can lose, delay or reorder. A large one
-//! has its own TCP connection, because its fragments would overflow buffers even on a perfect network.
+//! A small message is one UDP datagram, which the scenario's network can lose, delay or reorder. A
+//! large one has its own TCP connection, because its fragments would overflow buffers even on a
+//! perfect network.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -42,7 +43,7 @@ pub fn hosts() -> io::Result<Hosts> {
 
 /// A message from the network.
 #[derive(Debug)]
-pub struct Received {
+pub struct ReceivedMessage {
     /// The message as it was sent. Parsing it and printing it again could round its numbers.
     pub text: String,
     /// The parsed message.
@@ -51,7 +52,7 @@ pub struct Received {
     pub from: SocketAddr,
 }
 
-impl Received {
+impl ReceivedMessage {
     /// Parses a message. Returns `None` for anything else, such as a message that was cut off.
     pub fn parse(bytes: &[u8], from: SocketAddr) -> Option<Self> {
         let text = String::from_utf8(bytes.to_vec()).ok()?;
@@ -68,22 +69,23 @@ impl Received {
 pub struct Endpoint {
     socket: UdpSocket,
     port: u16,
-    /// A queue of large messages for each destination, so that one that is cut off delays no other.
+    /// A queue of large messages for each destination, so that an unreachable one does not delay
+    /// the others.
     queues: BTreeMap<SocketAddr, Sender<String>>,
 }
 
 impl Endpoint {
-    /// Listens on `port`, and sends what arrives to `inbox`.
+    /// Listens on `port`, and sends incoming messages to `inbox`.
     pub fn bind<T: Send + 'static>(
         port: u16,
         inbox: Sender<T>,
-        wrap: fn(Received) -> T,
+        wrap: fn(ReceivedMessage) -> T,
     ) -> io::Result<Self> {
         let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port))?;
-        // As much as the kernel allows, for bursts.
+        // A large buffer for bursts. The kernel caps it at its limit.
         SockRef::from(&socket).set_recv_buffer_size(4 << 20)?;
         let listener = TcpListener::bind((Ipv4Addr::UNSPECIFIED, port))?;
-        let deliver = move |received: Option<Received>| {
+        let deliver = move |received: Option<ReceivedMessage>| {
             if let Some(received) = received {
                 // The receiver goes away only when the process ends.
                 let _ = inbox.send(wrap(received));
@@ -93,7 +95,7 @@ impl Endpoint {
         thread::spawn(move || {
             let mut buffer = vec![0; usize::from(u16::MAX)];
             while let Ok((length, from)) = datagrams.recv_from(&mut buffer) {
-                deliver_datagram(Received::parse(&buffer[..length], from));
+                deliver_datagram(ReceivedMessage::parse(&buffer[..length], from));
             }
         });
         thread::spawn(move || {
@@ -121,7 +123,7 @@ impl Endpoint {
             thread::spawn(move || {
                 for text in &messages {
                     if send_large(to, port, &text).is_err() {
-                        // The destination is unreachable, so what has queued up meanwhile is lost too.
+                        // The destination is unreachable, so drop the queued messages too.
                         messages.try_iter().for_each(drop);
                     }
                 }
@@ -141,11 +143,11 @@ fn send_large(to: SocketAddr, port: u16, text: &str) -> io::Result<()> {
     stream.write_all(text.as_bytes())
 }
 
-fn receive_large(mut stream: TcpStream) -> Option<Received> {
+fn receive_large(mut stream: TcpStream) -> Option<ReceivedMessage> {
     stream.set_read_timeout(Some(STALL_TIMEOUT)).ok()?;
     let sender = stream.peer_addr().ok()?.ip();
     let mut bytes = Vec::new();
     stream.read_to_end(&mut bytes).ok()?;
     let (port, message) = bytes.split_first_chunk()?;
-    Received::parse(message, SocketAddr::new(sender, u16::from_be_bytes(*port)))
+    ReceivedMessage::parse(message, SocketAddr::new(sender, u16::from_be_bytes(*port)))
 }

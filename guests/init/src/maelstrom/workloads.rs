@@ -1,4 +1,4 @@
-//! Maelstrom's workloads: what the clients send, and what they check.
+//! Maelstrom's workloads: the requests that clients send, and the checks on the replies.
 //!
 //! <https://github.com/jepsen-io/maelstrom/blob/main/doc/workloads.md>
 
@@ -13,51 +13,53 @@ use chaosrun_sdk::lifecycle::setup_complete;
 use chaosrun_sdk::random;
 use chaosrun_sdk::serde_json::{Value as Json, json};
 
-use super::clients::{Client, Failure};
+use super::clients::{MaelstromClient, RequestError};
 use super::services::{self, KEY_DOES_NOT_EXIST};
 use super::transport::{Endpoint, SERVICE_PORT};
 
 /// The number of concurrent clients of `lin-kv`.
 const CLIENTS: u16 = 4;
-/// The number of keys that they use.
+/// The number of keys that the `lin-kv` clients use.
 const KEYS: u64 = 3;
 /// How many updates are sent between two reads of all nodes.
 const BATCH: usize = 5;
-/// How many missing values a report of a read names.
+/// The most missing values that the report of a read lists.
 const MAX_MISSING: usize = 10;
 
 /// The kind and the message of an assertion. Scenarios refer to the messages, so they cannot change.
-type Asserted = (Kind, &'static str);
+type AssertionSpec = (Kind, &'static str);
 
-const ECHO: Asserted = (Kind::Always, "an echo is what was sent");
-const NEW: Asserted = (Kind::Always, "an id is a new one");
-const SENT: Asserted = (Kind::Always, "nodes have only what was sent");
-const SHARED: Asserted = (Kind::Reachable, "all nodes have all that was taken");
+const ECHO: AssertionSpec = (Kind::Always, "an echo is what was sent");
+const NEW: AssertionSpec = (Kind::Always, "an id is a new one");
+const SENT: AssertionSpec = (Kind::Always, "nodes have only what was sent");
+const SHARED: AssertionSpec = (Kind::Reachable, "all nodes have all that was taken");
 
-/// Runs the services and the clients of a workload for ever. Returns an exit code if they cannot start.
+/// Runs the services and the clients of a workload forever. Returns an exit code if they cannot
+/// start.
 pub fn run(workload: &str, nodes: &str) -> i32 {
-    let (asserted, clients, body): (&[Asserted], u16, fn(&mut Client)) = match workload {
-        "echo" => (&[ECHO], 1, echo),
-        "unique-ids" => (&[NEW], 1, unique_ids),
-        "broadcast" => (&[SENT, SHARED], 1, |client| {
-            set(client, ["broadcast", "message", "messages"]);
-        }),
-        "g-set" => (&[SENT, SHARED], 1, |client| {
-            set(client, ["add", "element", "value"]);
-        }),
-        "g-counter" => (&[SHARED], 1, |client| counter(client, &[1, 2, 3, 4])),
-        "pn-counter" => (&[SHARED], 1, |client| {
-            counter(client, &[-4, -3, -1, 1, 2, 5])
-        }),
-        "lin-kv" => (&[], CLIENTS, registers),
-        _ => {
-            eprintln!(
-                "chaosrun-guest: unknown workload `{workload}`; expected echo, unique-ids, broadcast, \
+    let (asserted, clients, body): (&[AssertionSpec], u16, fn(&mut MaelstromClient)) =
+        match workload {
+            "echo" => (&[ECHO], 1, echo),
+            "unique-ids" => (&[NEW], 1, unique_ids),
+            "broadcast" => (&[SENT, SHARED], 1, |client| {
+                set(client, ["broadcast", "message", "messages"]);
+            }),
+            "g-set" => (&[SENT, SHARED], 1, |client| {
+                set(client, ["add", "element", "value"]);
+            }),
+            "g-counter" => (&[SHARED], 1, |client| counter(client, &[1, 2, 3, 4])),
+            "pn-counter" => (&[SHARED], 1, |client| {
+                counter(client, &[-4, -3, -1, 1, 2, 5])
+            }),
+            "lin-kv" => (&[], CLIENTS, registers),
+            _ => {
+                eprintln!(
+                    "chaosrun-guest: unknown workload `{workload}`; expected echo, unique-ids, broadcast, \
                  g-set, g-counter, pn-counter or lin-kv"
-            );
-            return 2;
-        }
-    };
+                );
+                return 2;
+            }
+        };
     // Without the catalog, nodes that never reply would have no assertion to fail.
     let sites = asserted.iter().copied().map(site).collect();
     send(Message::Catalog { sites });
@@ -67,10 +69,15 @@ pub fn run(workload: &str, nodes: &str) -> i32 {
     1
 }
 
-fn start(workload: &str, nodes: &str, clients: u16, body: fn(&mut Client)) -> io::Result<()> {
+fn start(
+    workload: &str,
+    nodes: &str,
+    clients: u16,
+    body: fn(&mut MaelstromClient),
+) -> io::Result<()> {
     let (sender, inbox) = mpsc::channel();
     let endpoint = Endpoint::bind(SERVICE_PORT, sender, identity)?;
-    let clients = (1..=clients).map(|number| Client::new(number, workload, nodes));
+    let clients = (1..=clients).map(|number| MaelstromClient::new(number, workload, nodes));
     let mut clients = clients.collect::<io::Result<Vec<_>>>()?;
     thread::scope(|scope| {
         scope.spawn(move || services::serve(endpoint, &inbox, workload));
@@ -84,7 +91,7 @@ fn start(workload: &str, nodes: &str, clients: u16, body: fn(&mut Client)) -> io
     Ok(())
 }
 
-fn site((kind, message): Asserted) -> Site {
+fn site((kind, message): AssertionSpec) -> Site {
     Site {
         kind,
         message: message.into(),
@@ -95,7 +102,7 @@ fn site((kind, message): Asserted) -> Site {
     }
 }
 
-fn assert(asserted: Asserted, condition: bool, details: &Json) {
+fn assert(asserted: AssertionSpec, condition: bool, details: &Json) {
     send(Message::Assert(Assertion {
         site: site(asserted),
         condition,
@@ -103,19 +110,19 @@ fn assert(asserted: Asserted, condition: bool, details: &Json) {
     }));
 }
 
-fn echo(client: &mut Client) {
+fn echo(client: &mut MaelstromClient) {
     loop {
         let echo = json!(format!("echo {}", random::below(1 << 20)));
-        if let Ok(reply) = client.ask_any(json!({ "type": "echo", "echo": echo })) {
+        if let Ok(reply) = client.request_any(json!({ "type": "echo", "echo": echo })) {
             assert(ECHO, reply["echo"] == echo, &reply);
         }
     }
 }
 
-fn unique_ids(client: &mut Client) {
+fn unique_ids(client: &mut MaelstromClient) {
     let mut known = BTreeSet::new();
     loop {
-        if let Ok(reply) = client.ask_any(json!({ "type": "generate" })) {
+        if let Ok(reply) = client.request_any(json!({ "type": "generate" })) {
             assert(NEW, known.insert(reply["id"].to_string()), &reply);
         }
     }
@@ -124,16 +131,17 @@ fn unique_ids(client: &mut Client) {
 /// Reports how far each node has caught up with the acknowledged updates.
 ///
 /// Only the host knows when faults and the run end, so it decides whether updates are lost; see
-/// `property::replication` in the judge for the events.
-struct Replication {
-    /// For each node, how many of the first acknowledged updates its last read had.
+/// `property::replication` in chaosrun-judge for the events.
+struct ReplicationTracker {
+    /// For each node, the length of the prefix of acknowledged updates that its last read
+    /// contained.
     present: Vec<usize>,
-    /// How many all nodes need for [`SHARED`] to be reached again.
+    /// The number of updates that all nodes must have for [`SHARED`] to be reached again.
     target: usize,
 }
 
-impl Replication {
-    fn start(client: &mut Client) -> Self {
+impl ReplicationTracker {
+    fn start(client: &mut MaelstromClient) -> Self {
         client.adapts_timeout = true;
         let nodes: Vec<&str> = client.nodes.iter().map(|(name, _)| name.as_str()).collect();
         event("chaosrun.replicas", &json!({ "nodes": nodes }));
@@ -146,7 +154,7 @@ impl Replication {
     /// Reports a read that had the first `present` of `acknowledged` updates.
     fn read(
         &mut self,
-        client: &Client,
+        client: &MaelstromClient,
         node: usize,
         present: usize,
         acknowledged: usize,
@@ -177,21 +185,21 @@ fn event(name: &str, details: &Json) {
 
 /// Adds values to a replicated set. The names are those of the request, of its value, and of the list in
 /// the reply to `read`.
-fn set(client: &mut Client, [add, element, elements]: [&str; 3]) {
-    let mut replication = Replication::start(client);
+fn set(client: &mut MaelstromClient, [add, element, elements]: [&str; 3]) {
+    let mut replication = ReplicationTracker::start(client);
     let (mut sent, mut acknowledged) = (0_u64, Vec::new());
     loop {
         for _ in 0..BATCH {
             sent += 1;
             if client
-                .ask_any(json!({ "type": add, element: sent }))
+                .request_any(json!({ "type": add, element: sent }))
                 .is_ok()
             {
                 acknowledged.push(sent);
             }
         }
         for node in 0..client.nodes.len() {
-            let Ok(reply) = client.ask(node, json!({ "type": "read" })) else {
+            let Ok(reply) = client.request(node, json!({ "type": "read" })) else {
                 continue;
             };
             // Some languages write an empty list as null.
@@ -220,8 +228,8 @@ fn set(client: &mut Client, [add, element, elements]: [&str; 3]) {
 
 /// Adds to a replicated counter. Later updates would hide a lost one in the sum, so each batch waits until
 /// all nodes have caught up.
-fn counter(client: &mut Client, deltas: &[i64]) {
-    let mut replication = Replication::start(client);
+fn counter(client: &mut MaelstromClient, deltas: &[i64]) {
+    let mut replication = ReplicationTracker::start(client);
     // Each indefinite update may or may not be part of the sum.
     let (mut sums, mut acknowledged) = (BTreeSet::from([0_i64]), 0_usize);
     loop {
@@ -229,15 +237,15 @@ fn counter(client: &mut Client, deltas: &[i64]) {
         for _ in 0..BATCH {
             let delta = random::choice(deltas).copied().unwrap_or(1);
             let added: BTreeSet<i64> = sums.iter().map(|sum| sum + delta).collect();
-            match client.ask_any(json!({ "type": "add", "delta": delta })) {
+            match client.request_any(json!({ "type": "add", "delta": delta })) {
                 Ok(_) => (sums, acknowledged) = (added, acknowledged + 1),
-                Err(Failure::Indefinite) => sums.extend(added),
-                Err(Failure::Definite(_)) => {}
+                Err(RequestError::Indefinite) => sums.extend(added),
+                Err(RequestError::Definite(_)) => {}
             }
         }
         loop {
             for node in 0..client.nodes.len() {
-                let Ok(reply) = client.ask(node, json!({ "type": "read" })) else {
+                let Ok(reply) = client.request(node, json!({ "type": "read" })) else {
                     continue;
                 };
                 let value = reply["value"].as_i64();
@@ -257,7 +265,7 @@ fn counter(client: &mut Client, deltas: &[i64]) {
 }
 
 /// Reads, writes and compares registers, and records the history `lin-kv`.
-fn registers(client: &mut Client) {
+fn registers(client: &mut MaelstromClient) {
     let mut process = u64::from(client.number);
     loop {
         let key = random::below(KEYS);
@@ -280,16 +288,16 @@ fn registers(client: &mut Client) {
             }));
         };
         record(OpKind::Invoke, &value);
-        match client.ask_any(body) {
+        match client.request_any(body) {
             Ok(reply) if f == "read" => record(OpKind::Ok, &reply["value"]),
             Ok(_) => record(OpKind::Ok, &value),
-            Err(Failure::Definite(KEY_DOES_NOT_EXIST)) if f == "read" => {
+            Err(RequestError::Definite(KEY_DOES_NOT_EXIST)) if f == "read" => {
                 record(OpKind::Ok, &Json::Null)
             }
-            Err(Failure::Definite(_)) => record(OpKind::Fail, &value),
-            Err(Failure::Indefinite) => {
+            Err(RequestError::Definite(_)) => record(OpKind::Fail, &value),
+            Err(RequestError::Indefinite) => {
                 record(OpKind::Info, &value);
-                // The operation stays open for ever, so the client continues as a new process.
+                // The operation stays open forever, so the client continues as a new process.
                 process += u64::from(CLIENTS);
             }
         }

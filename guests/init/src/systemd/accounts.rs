@@ -1,20 +1,21 @@
-//! The users that units want, whom scripts of packages would have added, and what belongs to them.
+//! Creation of the users, groups and directories that systemd units need and that packages'
+//! maintainer scripts would have created.
 
 use std::fs;
 use std::io;
 use std::os::unix::fs::lchown;
 use std::path::Path;
 
-const UNITS: [&str; 2] = ["/etc/systemd/system", "/usr/lib/systemd/system"];
-/// Where directories may be called like a user.
-const PLACES: [&str; 4] = ["/var/lib", "/var/log", "/var/cache", "/etc"];
-/// The first number of those who are added here. systemd gives its own from 999 down.
-const FIRST: u32 = 900;
+const UNIT_DIRS: [&str; 2] = ["/etc/systemd/system", "/usr/lib/systemd/system"];
+/// The directories in which a subdirectory named after a service's user belongs to that user.
+const OWNED_DIRS: [&str; 4] = ["/var/lib", "/var/log", "/var/cache", "/etc"];
+/// The first ID for added accounts. systemd allocates its own from 999 downwards.
+const FIRST_ID: u32 = 900;
 
-/// Adds those that the node does not have.
+/// Adds the units' `User` and `Group` accounts that the node lacks.
 pub fn add_all(units: &[String]) -> io::Result<()> {
     for unit in units {
-        let text = text_of(unit);
+        let text = read_unit(unit);
         let user = setting(&text, "User");
         let group = setting(&text, "Group").or(user);
         let is_name = |name: &&str| name.parse::<u32>().is_err();
@@ -29,21 +30,21 @@ pub fn add_all(units: &[String]) -> io::Result<()> {
         let account = |id| format!("{id}:{group}::/var/lib/{user}:/usr/sbin/nologin");
         let (id, new) = add("/etc/passwd", user, account)?;
         if new {
-            // Scripts would have made the first two, and most programs need one of them.
-            for place in &PLACES[..2] {
-                fs::create_dir_all(Path::new(place).join(user))?;
+            // Most services need a directory in `/var/lib` or `/var/log`.
+            for parent in &OWNED_DIRS[..2] {
+                fs::create_dir_all(Path::new(parent).join(user))?;
             }
-            for place in PLACES {
-                give(&Path::new(place).join(user), id, group)?;
+            for parent in OWNED_DIRS {
+                chown_tree(&Path::new(parent).join(user), id, group)?;
             }
         }
     }
     Ok(())
 }
 
-/// What a unit's file says; of one that is none, nothing.
-fn text_of(unit: &str) -> String {
-    // `a@b.service` is made of `a@.service`.
+/// The text of a unit's file, or an empty string if there is none.
+fn read_unit(unit: &str) -> String {
+    // `a@b.service` is an instance of the template `a@.service`.
     let template = match (unit.split_once('@'), unit.rsplit_once('.')) {
         (Some((name, _)), Some((_, kind))) => format!("{name}@.{kind}"),
         _ => unit.to_owned(),
@@ -51,13 +52,13 @@ fn text_of(unit: &str) -> String {
     let names = [unit, &template];
     let mut files = names
         .iter()
-        .flat_map(|name| UNITS.map(|place| Path::new(place).join(name)));
+        .flat_map(|name| UNIT_DIRS.map(|parent| Path::new(parent).join(name)));
     files
         .find_map(|file| fs::read_to_string(file).ok())
         .unwrap_or_default()
 }
 
-/// The last value of a setting.
+/// The last value of a setting, unless it is empty or contains `%` or `:`.
 fn setting<'a>(text: &'a str, key: &str) -> Option<&'a str> {
     let mut values = text
         .lines()
@@ -68,8 +69,8 @@ fn setting<'a>(text: &'a str, key: &str) -> Option<&'a str> {
         .filter(|value| !value.is_empty() && !value.contains(['%', ':']))
 }
 
-/// The number that a name has in a file as passwd(5) or group(5), and whether it is new there. `rest` is what
-/// stands behind the password.
+/// Looks up or appends a name in a passwd(5) or group(5) file. Returns its ID, and whether it was
+/// added. `rest` formats the fields after the password.
 fn add(file: &str, name: &str, rest: impl FnOnce(u32) -> String) -> io::Result<(u32, bool)> {
     let mut text = fs::read_to_string(file).unwrap_or_default();
     let accounts = text.lines().filter_map(|line| {
@@ -81,7 +82,7 @@ fn add(file: &str, name: &str, rest: impl FnOnce(u32) -> String) -> io::Result<(
         return Ok((*id, false));
     }
     let taken = |id: &u32| accounts.iter().any(|(_, other)| other == id);
-    let id = (FIRST..).find(|id| !taken(id)).unwrap_or(FIRST);
+    let id = (FIRST_ID..).find(|id| !taken(id)).unwrap_or(FIRST_ID);
     if !text.is_empty() && !text.ends_with('\n') {
         text.push('\n');
     }
@@ -90,15 +91,15 @@ fn add(file: &str, name: &str, rest: impl FnOnce(u32) -> String) -> io::Result<(
     Ok((id, true))
 }
 
-/// Gives a directory, and all that is in it, to somebody, if it is there.
-fn give(path: &Path, user: u32, group: u32) -> io::Result<()> {
+/// Recursively changes the owner of `path`, if it exists.
+fn chown_tree(path: &Path, user: u32, group: u32) -> io::Result<()> {
     let Ok(data) = fs::symlink_metadata(path) else {
         return Ok(());
     };
     lchown(path, Some(user), Some(group))?;
     if data.is_dir() {
         for entry in fs::read_dir(path)? {
-            give(&entry?.path(), user, group)?;
+            chown_tree(&entry?.path(), user, group)?;
         }
     }
     Ok(())
@@ -109,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_unit_says_whose_it_is() {
+    fn settings_are_read_from_a_unit() {
         let unit = "[Service]\nUser=redis\n UserX=1\n#User=root\nGroup = x\nExecStart=/bin/true\n";
         assert_eq!(setting(unit, "User"), Some("redis"));
         assert_eq!(setting("User=%i\n", "User"), None);

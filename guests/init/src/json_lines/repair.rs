@@ -1,11 +1,11 @@
-//! Turns what common JSON writers produce into strict JSON.
+//! Conversion of the output of common JSON writers to strict JSON.
 //!
-//! `NaN` and `Infinity` become strings. Bytes that are not UTF-8, lone surrogates and unknown escapes are
-//! spelled out instead of replaced, so that different values of a history stay different.
+//! `NaN` and `Infinity` become strings. Invalid UTF-8, lone surrogates and unknown escapes are
+//! spelled out instead of replaced, so that distinct values in a history stay distinct.
 
 use std::fmt::Write;
 
-/// What writers print for numbers that JSON lacks, in lower case and without a sign.
+/// The spellings of non-finite numbers, in lower case and without a sign.
 const NOT_FINITE: [&str; 3] = ["nan", "inf", "infinity"];
 
 /// The object as strict JSON without white space, if it has no other defects.
@@ -62,7 +62,8 @@ fn copy_word(word: &str, out: &mut String) {
     }
 }
 
-/// Copies a string that starts behind its opening quote, and returns what follows it.
+/// Copies a string, given the text after its opening quote. Returns the text after its closing
+/// quote.
 fn copy_string<'a>(mut rest: &'a str, out: &mut String) -> &'a str {
     out.push('"');
     while let Some(at) = rest

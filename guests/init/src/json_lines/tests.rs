@@ -1,4 +1,5 @@
-//! A violated assertion is read or reported, however its line is written.
+//! Tests that a violated assertion is decoded or reported as unreadable, however its line is
+//! written.
 
 use chaosrun_protocol::message::is_placeholder;
 use chaosrun_protocol::{Assertion, Envelope};
@@ -19,7 +20,7 @@ fn violation(details: &[u8]) -> Vec<u8> {
 /// It must not matter how the bytes are split into reads.
 fn decoded(bytes: &[u8], killed: bool) -> (Vec<Assertion>, u64) {
     let results = [1, 7, 4096, usize::MAX].map(|size| {
-        let mut decoder = Decoder::new("app");
+        let mut decoder = JsonLinesDecoder::new("app");
         let mut all: Vec<Message> = bytes
             .chunks(size)
             .flat_map(|read| decoder.push(read))

@@ -1,5 +1,5 @@
-//! The directories that packages want to find at each start, as tmpfiles.d(5) describes them. Of that, only
-//! what makes directories is done.
+//! Creation of the directories that packages declare in tmpfiles.d(5). Only the `d` and `D` types
+//! are supported.
 
 use std::fs;
 use std::io;
@@ -8,20 +8,20 @@ use std::path::{Path, PathBuf};
 
 use crate::report;
 
-const PLACES: [&str; 2] = ["/usr/lib/tmpfiles.d", "/etc/tmpfiles.d"];
+const CONFIG_DIRS: [&str; 2] = ["/usr/lib/tmpfiles.d", "/etc/tmpfiles.d"];
 
-/// A directory that is wanted.
+/// A directory from a tmpfiles.d line.
 #[derive(Debug, PartialEq, Eq)]
-struct Wanted {
+struct DirectorySpec {
     path: String,
     mode: u32,
     user: String,
     group: String,
 }
 
-/// Makes those that are not there.
-pub fn make_all() {
-    let mut files: Vec<PathBuf> = PLACES
+/// Creates the declared directories that do not exist.
+pub fn create_all() {
+    let mut files: Vec<PathBuf> = CONFIG_DIRS
         .iter()
         .flat_map(fs::read_dir)
         .flatten()
@@ -34,36 +34,37 @@ pub fn make_all() {
         .filter_map(|file| fs::read_to_string(file).ok());
     for wanted in texts.flat_map(|text| text.lines().filter_map(parse).collect::<Vec<_>>()) {
         if !Path::new(&wanted.path).exists() {
-            report::attempt(format_args!("make {}", wanted.path), make(&wanted));
+            report::attempt(format_args!("create {}", wanted.path), create(&wanted));
         }
     }
 }
 
-fn make(wanted: &Wanted) -> io::Result<()> {
+fn create(wanted: &DirectorySpec) -> io::Result<()> {
     fs::create_dir_all(&wanted.path)?;
-    // A user whom the node does not have is nobody's whose program runs here.
+    // Leave the owner unchanged for an unknown user, since no program on this node runs as that
+    // user.
     let owner = (
-        number("/etc/passwd", &wanted.user),
-        number("/etc/group", &wanted.group),
+        lookup_id("/etc/passwd", &wanted.user),
+        lookup_id("/etc/group", &wanted.group),
     );
     chown(&wanted.path, owner.0, owner.1)?;
     fs::set_permissions(&wanted.path, fs::Permissions::from_mode(wanted.mode))
 }
 
-/// A line that makes a directory, as in `d /run/mysqld 0755 mysql root -`.
-fn parse(line: &str) -> Option<Wanted> {
+/// Parses a line that declares a directory, such as `d /run/mysqld 0755 mysql root -`.
+fn parse(line: &str) -> Option<DirectorySpec> {
     let mut fields = line.split_whitespace();
     let kind = fields
         .next()?
         .trim_end_matches(['!', '-', '+', '=', '~', '^', '$']);
     let path = fields.next()?;
-    // `%` stands for something that only systemd knows.
+    // `%` starts a specifier, which only systemd can expand.
     if !["d", "D"].contains(&kind) || !path.starts_with('/') || path.contains('%') {
         return None;
     }
     let mut field = || fields.next().filter(|field| *field != "-");
     let mode = field().map(|mode| mode.trim_start_matches(['~', ':']));
-    Some(Wanted {
+    Some(DirectorySpec {
         path: path.to_owned(),
         mode: mode
             .and_then(|mode| u32::from_str_radix(mode, 8).ok())
@@ -73,8 +74,8 @@ fn parse(line: &str) -> Option<Wanted> {
     })
 }
 
-/// The number that a file as passwd(5) or group(5) has for a name.
-fn number(file: &str, name: &str) -> Option<u32> {
+/// The ID for a name in a passwd(5) or group(5) file.
+fn lookup_id(file: &str, name: &str) -> Option<u32> {
     let text = fs::read_to_string(file).ok()?;
     let line = text
         .lines()
@@ -90,7 +91,7 @@ mod tests {
     fn only_lines_that_make_directories_count() {
         let wanted = |path: &str, mode, user: &str, group: &str| {
             let [path, user, group] = [path, user, group].map(str::to_owned);
-            Some(Wanted {
+            Some(DirectorySpec {
                 path,
                 mode,
                 user,

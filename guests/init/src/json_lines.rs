@@ -1,7 +1,7 @@
-//! JSON lines from programs that use an Antithesis SDK, or no SDK at all.
+//! The SDK's JSON lines interface, for programs that use an Antithesis SDK or no SDK at all.
 //!
-//! Each workload has a named pipe for them, whose path is in its environment. Whatever does not become a
-//! message is reported to the host, because it may have been a violated assertion.
+//! Each service has a named pipe, whose path is in its environment. Input that cannot be decoded is
+//! reported to the host, because it may have been a violated assertion.
 
 mod frame;
 mod repair;
@@ -20,7 +20,7 @@ use chaosrun_protocol::{Kind, Message};
 use chaosrun_sdk::__private::{messages, send};
 
 use crate::sys;
-use frame::{Frame, Framer};
+use frame::{Framer, JsonFrame};
 use repair::repair;
 
 /// The variables that name the pipe. The first is Antithesis's.
@@ -31,29 +31,29 @@ const DIRECTORY_VARIABLE: &str = "ANTITHESIS_OUTPUT_DIR";
 /// The pipe's name in that directory.
 const FILE_NAME: &str = "sdk.jsonl";
 
-/// The most that a pipe holds unless root raises `fs.pipe-max-size`, in bytes. Reading this much drains a
-/// pipe, and a writer that never stops cannot keep init from its other work.
+/// The largest capacity of a pipe unless root raises `fs.pipe-max-size`, in bytes. Reading this
+/// much drains a pipe, and the bound keeps an endless writer from starving init's other work.
 pub const PIPE_CAPACITY: usize = 1 << 20;
 
-/// A workload's pipe.
+/// A service's named pipe for JSON lines.
 #[derive(Debug)]
-pub struct Lines {
+pub struct JsonLinesPipe {
     directory: String,
     path: String,
     pipe: File,
-    decoder: Decoder,
+    decoder: JsonLinesDecoder,
 }
 
-impl Lines {
-    /// The pipe of the workload of this name.
+impl JsonLinesPipe {
+    /// Creates the pipe for the service of this name.
     ///
     /// # Errors
-    /// If it can't be made. The host is told that the workload's lines are lost.
+    /// The pipe cannot be created. This is also reported to the host, as lost input.
     pub fn open(workload: &str) -> io::Result<Self> {
         let directory = Path::new(MARKER).parent().unwrap_or(Path::new("/run"));
         let directory = format!("{}/{workload}.output", directory.display());
         let path = format!("{directory}/{FILE_NAME}");
-        let decoder = Decoder::new(workload);
+        let decoder = JsonLinesDecoder::new(workload);
         let pipe = open_pipe(&directory, Path::new(&path)).inspect_err(|error| {
             send(decoder.unreadable(1, format!("its pipe could not be created: {error}")));
         })?;
@@ -65,18 +65,18 @@ impl Lines {
         })
     }
 
-    /// The environment through which programs find it.
+    /// The environment variables through which programs find the pipe.
     pub fn variables(&self) -> impl Iterator<Item = (&str, &str)> {
         let paths = VARIABLES.into_iter().map(|name| (name, &*self.path));
         paths.chain([(DIRECTORY_VARIABLE, &*self.directory)])
     }
 
-    /// What becomes readable when a program writes.
-    pub fn file(&self) -> RawFd {
+    /// The descriptor to poll for input.
+    pub fn fd(&self) -> RawFd {
         self.pipe.as_raw_fd()
     }
 
-    /// The messages of everything that is in the pipe.
+    /// Drains the pipe and decodes its messages.
     pub fn read(&mut self) -> Vec<Message> {
         let mut bytes = Vec::new();
         // An empty pipe ends this with `WouldBlock`.
@@ -86,8 +86,8 @@ impl Lines {
         self.decoder.push(&bytes)
     }
 
-    /// The last messages after all writers have ended. `killed` says whether the host ended them, in which
-    /// case half a line is to be expected.
+    /// Decodes the remaining input after all writers have exited. If the host `killed` them, a
+    /// partial last line is expected and not reported as an error.
     pub fn finish(&mut self, killed: bool) -> Vec<Message> {
         let mut messages = self.read();
         messages.extend(self.decoder.finish(killed));
@@ -95,9 +95,9 @@ impl Lines {
     }
 }
 
-impl Drop for Lines {
+impl Drop for JsonLinesPipe {
     fn drop(&mut self) {
-        // There may be thousands of commands in a run.
+        // Clean up, because a run may have thousands of one-shot commands.
         let _ = fs::remove_dir_all(&self.directory);
     }
 }
@@ -110,7 +110,7 @@ fn open_pipe(directory: &str, path: &Path) -> io::Result<File> {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
         _ => {}
     }
-    // As a writer, too, so that it does not end when all others have gone.
+    // Open it for writing too, so that reads do not return EOF when the last writer closes.
     let mut options = OpenOptions::new();
     options
         .read(true)
@@ -121,12 +121,12 @@ fn open_pipe(directory: &str, path: &Path) -> io::Result<File> {
 
 /// Turns the bytes of one pipe into messages, including those that report unreadable input.
 #[derive(Debug)]
-struct Decoder {
+struct JsonLinesDecoder {
     source: String,
     framer: Framer,
 }
 
-impl Decoder {
+impl JsonLinesDecoder {
     fn new(source: &str) -> Self {
         Self {
             source: source.to_owned(),
@@ -139,7 +139,7 @@ impl Decoder {
         let mut frames = Vec::new();
         self.framer.push(bytes, &mut frames);
         let mut messages = self.decode(&frames, true);
-        // The run may end before the rest comes, so the host has to know now.
+        // Report partial input now, because the run may end before the rest arrives.
         let source = self.source.clone();
         match (was_partial, self.framer.is_partial()) {
             (true, true) if frames.is_empty() => {}
@@ -160,7 +160,7 @@ impl Decoder {
         messages
     }
 
-    fn decode(&self, frames: &[Frame], reports_errors: bool) -> Vec<Message> {
+    fn decode(&self, frames: &[JsonFrame], reports_errors: bool) -> Vec<Message> {
         let (mut all, mut count, mut first) = (Vec::new(), 0, None);
         for frame in frames {
             match decode_frame(frame) {
@@ -187,15 +187,15 @@ impl Decoder {
     }
 }
 
-fn decode_frame(frame: &Frame) -> Result<Vec<Message>, String> {
+fn decode_frame(frame: &JsonFrame) -> Result<Vec<Message>, String> {
     match frame {
-        Frame::Object(text) => messages(&repair(text)),
-        // A violation stands whatever the rest would have been.
-        Frame::Truncated(text) => match messages(&repair(text)) {
+        JsonFrame::Object(text) => messages(&repair(text)),
+        // A violation counts, whatever the missing part would have been.
+        JsonFrame::Truncated(text) => match messages(&repair(text)) {
             Ok(messages) if messages.iter().any(is_violation) => Ok(messages),
-            _ => Err("the JSON object breaks off before its closing brace".to_owned()),
+            _ => Err("the JSON object ends before its closing brace".to_owned()),
         },
-        Frame::Stray(text) => {
+        JsonFrame::Stray(text) => {
             let text = String::from_utf8_lossy(text);
             Err(format!("`{}` is not a JSON object", text.trim_end()))
         }

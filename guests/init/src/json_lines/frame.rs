@@ -1,7 +1,7 @@
-//! Splits a stream of bytes into JSON objects of bounded size.
+//! A streaming splitter of bytes into JSON objects of bounded size.
 //!
-//! An object ends at its closing brace, wherever the newlines are. A member that is too long is replaced
-//! by a placeholder while it streams by, so that the members behind it are still read.
+//! An object ends at its closing brace, wherever the newlines are. An oversized member is replaced
+//! by a placeholder as it streams by, so that later members are still read.
 
 use chaosrun_protocol::message::placeholder;
 
@@ -11,30 +11,30 @@ const MAX_MEMBER: usize = 64 * 1024;
 const MAX_OBJECT: usize = 4 * MAX_MEMBER;
 /// How much of a line that is not JSON is quoted, in bytes.
 const MAX_QUOTED: usize = 60;
-/// The depth of the members of an inner object.
+/// The nesting depth of an inner object's members, such as the fields of `antithesis_assert`.
 const INNER: usize = 2;
 
 /// A piece of the stream.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Frame {
+pub enum JsonFrame {
     /// Text between matching braces.
     Object(Vec<u8>),
-    /// An object that breaks off, closed after its last complete inner member; empty if it has none.
+    /// An incomplete object, closed after its last complete inner member. Empty if it has none.
     Truncated(Vec<u8>),
     /// The start of text outside any object.
     Stray(Vec<u8>),
 }
 
-/// A member that is being dropped.
+/// An oversized member that is being dropped.
 #[derive(Debug)]
-struct Skip {
+struct SkippedMember {
     depth: usize,
     bytes: usize,
-    /// Whether its start is kept, so that it needs no placeholder.
+    /// Whether the member is truncated instead of replaced by a placeholder.
     is_shortened: bool,
 }
 
-/// The state between two reads.
+/// The splitter's state between reads.
 #[derive(Debug, Default)]
 pub struct Framer {
     /// The current object, or stray text while `depth` is 0.
@@ -47,14 +47,14 @@ pub struct Framer {
     value_starts: [Option<usize>; INNER],
     /// Where in `text` the last complete inner member ends.
     complete_until: usize,
-    skip: Option<Skip>,
+    skip: Option<SkippedMember>,
 }
 
 impl Framer {
-    /// Adds bytes, and the frames that they complete.
-    pub fn push(&mut self, bytes: &[u8], frames: &mut Vec<Frame>) {
+    /// Consumes bytes, and appends the completed frames to `frames`.
+    pub fn push(&mut self, bytes: &[u8], frames: &mut Vec<JsonFrame>) {
         for &byte in bytes {
-            // The writer gave up on an object, or another one wrote into it.
+            // Detect an object that its writer abandoned, or that another writer interrupted.
             let breaks_off = match self.in_string {
                 true => byte == b'\n',
                 false => byte == b'{' && self.at_line_start && !self.expects_value(),
@@ -75,8 +75,8 @@ impl Framer {
         !self.text.is_empty()
     }
 
-    /// Ends the current frame, because no more of it will come.
-    pub fn finish(&mut self) -> Option<Frame> {
+    /// Ends the current frame, because no more of it will arrive.
+    pub fn finish(&mut self) -> Option<JsonFrame> {
         let Self {
             mut text,
             depth,
@@ -84,21 +84,21 @@ impl Framer {
             ..
         } = std::mem::take(self);
         if depth == 0 {
-            return (!text.is_empty()).then_some(Frame::Stray(text));
+            return (!text.is_empty()).then_some(JsonFrame::Stray(text));
         }
         text.truncate(complete_until);
         if !text.is_empty() {
             text.extend(b"}}");
         }
-        Some(Frame::Truncated(text))
+        Some(JsonFrame::Truncated(text))
     }
 
-    /// Whether the text ends with a key, as in the layout that gives each brace a line of its own.
+    /// Whether the text ends with a key, so that a brace on the next line starts its value.
     fn expects_value(&self) -> bool {
         self.text.trim_ascii_end().ends_with(b":")
     }
 
-    fn outside(&mut self, byte: u8, frames: &mut Vec<Frame>) {
+    fn outside(&mut self, byte: u8, frames: &mut Vec<JsonFrame>) {
         match byte {
             b'\n' => frames.extend(self.finish()),
             b'{' => {
@@ -113,7 +113,7 @@ impl Framer {
         }
     }
 
-    fn inside(&mut self, byte: u8, frames: &mut Vec<Frame>) {
+    fn inside(&mut self, byte: u8, frames: &mut Vec<JsonFrame>) {
         let is_syntax = !self.in_string;
         if is_syntax && matches!(byte, b',' | b'}' | b']') {
             self.end_member();
@@ -134,13 +134,13 @@ impl Framer {
             _ => {}
         }
         if self.depth == 0 {
-            frames.push(Frame::Object(std::mem::take(self).text));
+            frames.push(JsonFrame::Object(std::mem::take(self).text));
         } else if self.text.len() > MAX_MEMBER && self.skip.is_none() && !self.escaped {
             self.limit();
         }
     }
 
-    /// The member at the current depth is complete.
+    /// Handles the end of a member at the current depth.
     fn end_member(&mut self) {
         if let Some(skip) = self.skip.take_if(|skip| skip.depth == self.depth)
             && !skip.is_shortened
@@ -162,7 +162,7 @@ impl Framer {
             [_, Some(start)] if length - start > MAX_MEMBER => (INNER, start),
             _ if length <= MAX_OBJECT => return,
             [Some(start), _] => (1, start),
-            // No member is to blame, so the rest is dropped and the object will not parse.
+            // No single member is too long, so drop the rest. The object then fails to parse.
             [None, _] => (0, length),
         };
         // An assertion's message names its property, so it has to stay a string.
@@ -177,7 +177,7 @@ impl Framer {
             (self.value_starts[1], self.complete_until) = (None, 0);
         }
         let bytes = length - start;
-        self.skip = Some(Skip {
+        self.skip = Some(SkippedMember {
             depth,
             bytes,
             is_shortened,

@@ -1,10 +1,10 @@
-//! File systems that are full, as far as programs can tell.
+//! The `disk-full` fault, which makes writes to an ext4 file system fail with ENOSPC.
 //!
-//! Nothing is written for that. All free space is made the reserve that ext4 keeps for itself, from which
-//! it finishes what it has promised to programs and gives nothing to new files, not even root's. That
-//! knob is in memory, so that a crash leaves nothing behind and no program can remove what fills its disk.
-//! A new file needs no space at first, but an inode. Those are taken by a process that holds files without
-//! names, which are gone with it, or with the machine, since a journal knows of them.
+//! No data is written. Instead, all free space is added to ext4's `reserved_clusters`, which ext4
+//! uses to complete accepted writes but never gives to new ones, even root's. The setting is in
+//! memory, so a crash leaves no trace and programs cannot free space by deleting a filler file. An
+//! empty file needs only an inode, so a helper process takes all free inodes as `O_TMPFILE` files.
+//! They are freed when it exits, or after a crash by the journal's orphan cleanup.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -15,52 +15,56 @@ use chaosrun_protocol::node::Mount;
 
 use crate::{disks, sys};
 
-/// Inodes are taken if they are no more than this part of the files that the kernel would have open, which
-/// is a measure of its memory: each open file takes about 2 KiB of it.
-const OPEN_FILES_PART: u64 = 2;
-/// By how many powers of two a cluster may be larger than a block.
+/// Inodes are taken only if there are at most `fs.file-max` divided by this. That limit reflects
+/// the node's memory, of which each open file takes about 2 KiB.
+const FILE_MAX_DIVISOR: u64 = 2;
+/// The largest log2 of the number of blocks in an ext4 cluster.
 const CLUSTER_BITS_MAX: u32 = 16;
 
-/// The file systems of a node.
+/// The node's mounted disks, and which of them are full.
 #[derive(Debug)]
-pub struct Disks {
+pub struct DiskFiller {
     mounts: Vec<Mount>,
-    full: BTreeMap<String, Full>,
+    full: BTreeMap<String, FilledDisk>,
 }
 
-/// A file system that is full.
+/// The state needed to undo the fault on one file system.
 #[derive(Debug)]
-struct Full {
-    /// Where the size of its reserve is read and written.
+struct FilledDisk {
+    /// The path of `reserved_clusters` in sysfs.
     reserve: PathBuf,
-    /// What was there.
+    /// The original value of `reserved_clusters`.
     before: String,
-    inodes: Option<Inodes>,
+    inodes: Option<InodeHolder>,
 }
 
-impl Disks {
-    /// What is mounted, none of it full.
+impl DiskFiller {
+    /// Creates a filler for these mounts, none of them full.
     pub fn new(mounts: Vec<Mount>) -> Self {
         let full = BTreeMap::new();
         Self { mounts, full }
     }
 
-    /// Whether there is any that can be written to.
+    /// Whether any disk is writable.
     pub fn can_be_full(&self) -> bool {
         self.mounts.iter().any(|mount| !mount.read_only)
     }
 
-    /// From now on these disks are full, and no others.
+    /// Makes exactly the `wanted` disks full, and restores the others.
     ///
     /// # Errors
-    /// What could not be done to which disk; the rest is done.
+    /// Lists the disks that failed. The others are still handled.
     pub fn fill(&mut self, wanted: &[String]) -> Result<(), String> {
         let mut failures = Vec::new();
         let over: Vec<String> = self.full.keys().cloned().collect();
         for disk in over.iter().filter(|disk| !wanted.contains(disk)) {
             let full = self.full.remove(disk);
-            let emptied = full.map_or(Ok(()), Full::empty);
-            failures.extend(emptied.err().map(|error| format!("empty {disk}: {error}")));
+            let emptied = full.map_or(Ok(()), FilledDisk::restore);
+            failures.extend(
+                emptied
+                    .err()
+                    .map(|error| format!("restore the free space of {disk}: {error}")),
+            );
         }
         for disk in wanted {
             if self.full.contains_key(disk) {
@@ -77,21 +81,21 @@ impl Disks {
         }
     }
 
-    fn fill_one(&self, disk: &str) -> io::Result<Full> {
+    fn fill_one(&self, disk: &str) -> io::Result<FilledDisk> {
         let mount = self.mounts.iter().find(|mount| mount.disk == disk);
-        let mount = mount.ok_or_else(|| io::Error::other("it is not mounted"))?;
+        let mount = mount.ok_or_else(|| io::Error::other("the disk is not mounted"))?;
         let device = disks::device(disk).ok_or(ErrorKind::InvalidInput)?;
         let device = fs::canonicalize(device)?;
         let name = device.file_name().ok_or(ErrorKind::InvalidInput)?;
-        let knobs = Path::new("/sys/fs/ext4").join(name);
-        let reserve = knobs.join("reserved_clusters");
+        let sysfs_dir = Path::new("/sys/fs/ext4").join(name);
+        let reserve = sysfs_dir.join("reserved_clusters");
         let before = fs::read_to_string(&reserve)?.trim().to_owned();
         let space = sys::space(&mount.path)?;
         reserve_all(&reserve, space.blocks)?;
-        let inodes = (has_journal(&knobs) && space.free_inodes <= inodes_max())
-            .then(|| Inodes::take(&mount.path, space.free_inodes))
+        let inodes = (has_journal(&sysfs_dir) && space.free_inodes <= inodes_max())
+            .then(|| InodeHolder::take(&mount.path, space.free_inodes))
             .transpose()?;
-        Ok(Full {
+        Ok(FilledDisk {
             reserve,
             before,
             inodes,
@@ -99,15 +103,15 @@ impl Disks {
     }
 }
 
-impl Full {
-    fn empty(self) -> io::Result<()> {
-        let freed = self.inodes.map_or(Ok(()), Inodes::free);
+impl FilledDisk {
+    fn restore(self) -> io::Result<()> {
+        let freed = self.inodes.map_or(Ok(()), InodeHolder::free);
         fs::write(self.reserve, self.before).and(freed)
     }
 }
 
-/// Makes all space of a file system of so many blocks its reserve. The kernel counts that in clusters and
-/// takes no more than there are.
+/// Reserves all space of a file system with `blocks` blocks. The kernel counts in clusters and
+/// rejects more than exist, so each cluster size is tried in turn.
 fn reserve_all(reserve: &Path, blocks: u64) -> io::Result<()> {
     let mut result = Err(ErrorKind::InvalidInput.into());
     for bits in 0..=CLUSTER_BITS_MAX {
@@ -121,35 +125,35 @@ fn reserve_all(reserve: &Path, blocks: u64) -> io::Result<()> {
     result
 }
 
-/// Whether a crash frees the inodes of files without names.
-fn has_journal(knobs: &Path) -> bool {
-    let task = fs::read_to_string(knobs.join("journal_task")).unwrap_or_default();
+/// Whether the file system has a journal, which frees the inodes of unnamed files after a crash.
+fn has_journal(sysfs_dir: &Path) -> bool {
+    let task = fs::read_to_string(sysfs_dir.join("journal_task")).unwrap_or_default();
     task.trim().parse::<u32>().is_ok()
 }
 
-/// How many inodes can be held without want of memory.
+/// The most inodes that can be held without running out of memory.
 fn inodes_max() -> u64 {
     let max = fs::read_to_string("/proc/sys/fs/file-max").unwrap_or_default();
-    max.trim().parse::<u64>().unwrap_or(0) / OPEN_FILES_PART
+    max.trim().parse::<u64>().unwrap_or(0) / FILE_MAX_DIVISOR
 }
 
-/// A process that holds all inodes that were free.
+/// A child process that holds all free inodes of a file system.
 #[derive(Debug)]
-struct Inodes {
+struct InodeHolder {
     pid: libc::pid_t,
 }
 
-impl Inodes {
-    /// Takes so many inodes of the file system at `path`, and returns when they are taken.
+impl InodeHolder {
+    /// Takes `count` inodes of the file system at `path`, and blocks until the child has them.
     fn take(path: &str, count: u64) -> io::Result<Self> {
         let (mut answers, mut answer) = io::pipe()?;
         let pid = sys::fork(|| {
-            // The kernel must end others for want of memory, and not this one.
+            // The OOM killer must choose other processes.
             let _ = fs::write("/proc/self/oom_score_adj", "-1000");
             let limit = count.saturating_add(64);
-            let _ = sys::allow_open_files(limit, limit);
+            let _ = sys::set_open_files_limit(limit, limit);
             let mut held = Vec::new();
-            while let Ok(file) = sys::nameless_file(path) {
+            while let Ok(file) = sys::unnamed_file(path) {
                 held.push(file);
             }
             let _ = answer.write_all(b"!");
@@ -162,13 +166,13 @@ impl Inodes {
         Ok(Self { pid })
     }
 
-    /// Gives the inodes back, and returns when they are free.
+    /// Kills the child, and blocks until its inodes are free.
     fn free(self) -> io::Result<()> {
         sys::kill_and_wait(self.pid)
     }
 }
 
-/// Waits for an answer, or for the end of who would give it.
+/// Blocks until the child writes a byte or exits.
 fn wait(answers: &mut PipeReader) {
     while matches!(answers.read(&mut [0]), Err(error) if error.kind() == ErrorKind::Interrupted) {}
 }

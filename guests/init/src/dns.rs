@@ -1,5 +1,6 @@
-//! A DNS server for the names of nodes (RFC 1035), for programs that don't look into `/etc/hosts`. It is
-//! where containers of Docker have theirs, so that configurations that name it work as they are.
+//! A DNS server (RFC 1035) for node names, for programs that do not read `/etc/hosts`. It listens
+//! on the address of Docker's embedded server, so configurations that name that address work
+//! unchanged.
 
 use std::fs;
 use std::io;
@@ -16,34 +17,34 @@ use socket2::{Domain, Socket, Type};
 
 /// The address of the server.
 const SERVER: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::new(127, 0, 0, 11), 53);
-/// How programs find it.
-const CONFIGURATION: &str = "/etc/resolv.conf";
-/// Names keep their addresses for as long as a run takes, but nobody has to remember them.
-const SECONDS: u32 = 0;
-/// The longest question that is read. Longer ones are no questions for names.
-const LONGEST: usize = 4096;
+/// The resolver configuration, which points programs to the server.
+const RESOLV_CONF: &str = "/etc/resolv.conf";
+/// Records never change during a run, but caching them gains nothing.
+const TTL_SECONDS: u32 = 0;
+/// The size of the receive buffer. Ordinary queries are much shorter.
+const QUERY_BYTES_MAX: usize = 4096;
 
-/// The server.
+/// The server's socket and host table.
 #[derive(Debug)]
-pub struct Names {
+pub struct DnsServer {
     socket: UdpSocket,
     hosts: Vec<Host>,
 }
 
-impl Names {
-    /// A server for these hosts; none if the node is configured to ask others.
+impl DnsServer {
+    /// Starts a server for these hosts. Returns `None` if `resolv.conf` names only other servers.
     ///
     /// # Errors
-    /// If the node can't be configured, or somebody has the address.
+    /// `resolv.conf` cannot be written, or the address is in use.
     pub fn open(hosts: Vec<Host>) -> io::Result<Option<Self>> {
-        let configuration = fs::read_to_string(CONFIGURATION).unwrap_or_default();
+        let configuration = fs::read_to_string(RESOLV_CONF).unwrap_or_default();
         match servers(&configuration).next() {
-            None => configure(Path::new(CONFIGURATION))?,
+            None => configure(Path::new(RESOLV_CONF))?,
             Some(_) if servers(&configuration).any(|server| server == SERVER.ip().to_string()) => {}
             Some(_) => return Ok(None),
         }
         let socket = Socket::new(Domain::IPV4, Type::DGRAM, None)?;
-        // So that a server of the node's own can have the port at all addresses.
+        // Let a DNS server of the guest bind port 53 on the wildcard address.
         socket.set_reuse_address(true)?;
         socket.set_reuse_port(true)?;
         socket.set_nonblocking(true)?;
@@ -52,38 +53,38 @@ impl Names {
         Ok(Some(Self { socket, hosts }))
     }
 
-    /// What becomes readable when a program asks.
-    pub fn file(&self) -> RawFd {
+    /// The descriptor to poll for queries.
+    pub fn fd(&self) -> RawFd {
         self.socket.as_raw_fd()
     }
 
-    /// Answers one question.
+    /// Answers one query.
     pub fn answer(&self) {
-        let mut buffer = [0; LONGEST];
-        let Ok((length, program)) = self.socket.recv_from(&mut buffer) else {
+        let mut buffer = [0; QUERY_BYTES_MAX];
+        let Ok((length, client)) = self.socket.recv_from(&mut buffer) else {
             return;
         };
         if let Some(answer) = answer(&buffer[..length], &self.hosts) {
-            self.tell(&answer, program);
+            self.send(&answer, client);
         }
     }
 
-    /// A program that does not wait for its answer misses nothing.
-    fn tell(&self, answer: &[u8], program: SocketAddr) {
-        let _ = self.socket.send_to(answer, program);
+    /// Sends a response. Errors are ignored, because the client may have stopped waiting.
+    fn send(&self, answer: &[u8], client: SocketAddr) {
+        let _ = self.socket.send_to(answer, client);
     }
 }
 
-/// Has programs ask this server.
+/// Points `resolv.conf` to this server.
 fn configure(file: &Path) -> io::Result<()> {
-    // In images of systems it may lead to where a daemon would write it.
+    // In system images, the file may be a link to a path that a daemon would write.
     if file.is_symlink() {
         fs::remove_file(file)?;
     }
     fs::write(file, format!("nameserver {}\n", SERVER.ip()))
 }
 
-/// The servers that a resolv.conf(5) names.
+/// The name servers in a resolv.conf(5).
 fn servers(configuration: &str) -> impl Iterator<Item = &str> {
     configuration.lines().filter_map(|line| {
         let mut words = line.split_whitespace();
@@ -92,7 +93,7 @@ fn servers(configuration: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-/// The answer to a message, if it is a question.
+/// The response to a message, or `None` if it is not a query.
 fn answer(message: &[u8], hosts: &[Host]) -> Option<Vec<u8>> {
     let asked = Packet::parse(message).ok()?;
     if asked.has_flags(PacketFlag::RESPONSE) {
@@ -121,7 +122,7 @@ fn answer(message: &[u8], hosts: &[Host]) -> Option<Vec<u8>> {
     reply.build_bytes_vec_compressed().ok()
 }
 
-/// What is known of a name; none if there is no such name.
+/// The records that answer a question, or `None` if the name does not exist.
 fn find<'a>(question: &Question<'a>, hosts: &[Host]) -> Option<Vec<ResourceRecord<'a>>> {
     let name = question.qname.to_string();
     let own = Host {
@@ -130,8 +131,8 @@ fn find<'a>(question: &Question<'a>, hosts: &[Host]) -> Option<Vec<ResourceRecor
     };
     let hosts = || hosts.iter().chain([&own]);
     let is_asked = |kind: TYPE| [QTYPE::TYPE(kind), QTYPE::ANY].contains(&question.qtype);
-    let record = |data| ResourceRecord::new(question.qname.clone(), CLASS::IN, SECONDS, data);
-    if let Some(address) = reversed(&name) {
+    let record = |data| ResourceRecord::new(question.qname.clone(), CLASS::IN, TTL_SECONDS, data);
+    if let Some(address) = reverse_lookup_address(&name) {
         let mut same = hosts().filter(|host| host.address == address).peekable();
         same.peek()?;
         let names = same.filter_map(|host| Some(PTR(Name::new(&host.name).ok()?.into_owned())));
@@ -149,8 +150,8 @@ fn find<'a>(question: &Question<'a>, hosts: &[Host]) -> Option<Vec<ResourceRecor
     Some(records.filter(|_| is_asked(TYPE::A)).collect())
 }
 
-/// The address of which a name asks whose it is, as in `2.0.1.10.in-addr.arpa`.
-fn reversed(name: &str) -> Option<Ipv4Addr> {
+/// The address in a reverse lookup's name, such as `2.0.1.10.in-addr.arpa`.
+fn reverse_lookup_address(name: &str) -> Option<Ipv4Addr> {
     let name = name.to_ascii_lowercase();
     let address: Ipv4Addr = name.strip_suffix(".in-addr.arpa")?.parse().ok()?;
     let [a, b, c, d] = address.octets();
@@ -169,7 +170,7 @@ mod tests {
         vec![host("n1", 1), host("n2", 2), host("n2.backup", 3)]
     }
 
-    /// The code of the answer and what it says.
+    /// Sends a query, and returns the response code and the records.
     fn ask(name: &str, kind: TYPE) -> (RCODE, Vec<RData<'static>>) {
         let mut packet = Packet::new_query(7);
         packet.set_flags(PacketFlag::RECURSION_DESIRED);
@@ -204,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn a_known_name_without_such_a_record_is_no_unknown_name() {
+    fn a_missing_record_type_is_not_nxdomain() {
         assert_eq!(ask("n2", TYPE::AAAA), (RCODE::NoError, vec![]));
         for name in ["n3", "n2.n1", "9.0.1.10.in-addr.arpa"] {
             assert_eq!(ask(name, TYPE::A), (RCODE::NameError, vec![]), "{name}");
@@ -212,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_question_gets_no_answer_or_a_refusal() {
+    fn invalid_queries_are_ignored_or_refused() {
         let answered = |packet: Packet<'_>| answer(&packet.build_bytes_vec().unwrap(), &hosts());
         assert_eq!(answered(Packet::new_reply(1)), None);
         assert_eq!(answer(b"hello", &hosts()), None);

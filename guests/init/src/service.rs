@@ -1,0 +1,640 @@
+//! A supervised program: starting it, restarting it by its policy, and applying process faults to
+//! it. The protocol calls its configuration a `Workload`.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::io;
+use std::os::fd::RawFd;
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use chaosrun_protocol::node::{self, Ready, Restart};
+use chaosrun_protocol::port::COVERAGE_PORT;
+use chaosrun_protocol::port::MARKER;
+use chaosrun_protocol::{InitReport, Message};
+
+use crate::json_lines::JsonLinesPipe;
+use crate::kcov;
+use crate::launch::Launcher;
+use crate::notify::{self, NotifySocket};
+use crate::output::ConsoleOutput;
+use crate::probe::ReadinessPoller;
+use crate::process_tree::{self, PASSES, StopProgress, StoppedProcess};
+use crate::report;
+use crate::subreaper::{Subreaper, SubreaperEvent};
+use crate::sys::{self, ExitReason};
+
+/// The delay before a restart by policy. It doubles after each run shorter than a second, so that a
+/// crash loop does not flood the console.
+const FIRST_DELAY_NS: u64 = 100_000_000;
+const MAX_DOUBLINGS: u32 = 6;
+const SHORT_RUN_NS: u64 = 1_000_000_000;
+/// The interval for retrying a kill or pause that has not reached the whole process tree.
+const RETRY_NS: u64 = 10_000_000;
+
+/// The default environment of every program.
+pub const ENVIRONMENT: [(&str, &str); 3] = [
+    (
+        "PATH",
+        "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/.chaosrun/bin",
+    ),
+    ("HOME", "/"),
+    ("TERM", "linux"),
+];
+
+/// The lifecycle state of a service.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ServiceState {
+    /// Starts at this time, or once the previous process tree has exited.
+    Waiting {
+        at_ns: u64,
+    },
+    Running {
+        pid: libc::pid_t,
+        since_ns: u64,
+    },
+    Ended,
+}
+
+/// Whether the host asked to kill a service, and what happens afterwards.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum KillRequest {
+    /// The host has not asked.
+    None,
+    /// Kill it, and let the restart policy decide.
+    Kill,
+    /// Kill it and restart it after `after_ns`. `by` is the command's ID.
+    Restart { after_ns: u64, by: u64 },
+}
+
+/// The active pause faults of a service.
+#[derive(Debug, Default)]
+struct PauseState {
+    /// The IDs of the pause commands that have not been undone.
+    by: BTreeSet<u64>,
+    stopped: Vec<StoppedProcess>,
+    /// Whether some processes were still running at the last attempt.
+    is_pending: bool,
+}
+
+/// A program that init supervises, with its process tree.
+#[derive(Debug)]
+pub struct Service {
+    config: node::Workload,
+    state: ServiceState,
+    attempt: u32,
+    short_runs: u32,
+    kill_request: KillRequest,
+    shares_console: bool,
+    /// The ID of the host command, if this is a one-shot command instead of a configured service.
+    command_id: Option<u64>,
+    outputs: Vec<ConsoleOutput>,
+    /// The pipe for its JSON lines, unless the SDK is unavailable.
+    lines: Option<JsonLinesPipe>,
+    /// The readiness probe, until it succeeds.
+    probe: Option<ReadinessPoller>,
+    /// The `sd_notify` socket, if the service reports readiness that way.
+    notify: Option<NotifySocket>,
+    /// Whether the service has been ready at least once.
+    was_ready: bool,
+    /// Whether its first start is waiting for other services to become ready.
+    awaits_dependencies: bool,
+    /// Present while any process of its tree is alive.
+    subreaper: Option<Subreaper>,
+    /// Whether the whole process tree is being killed.
+    is_killing: bool,
+    /// The end of a restart's grace period, when the remaining processes are killed.
+    grace_deadline: Option<u64>,
+    pause: PauseState,
+}
+
+impl Service {
+    /// Creates a service that starts as soon as its dependencies are ready.
+    pub fn new(config: node::Workload, shares_console: bool) -> Self {
+        Self {
+            lines: None,
+            probe: None,
+            notify: None,
+            was_ready: false,
+            awaits_dependencies: !config.needs.is_empty(),
+            config,
+            state: ServiceState::Waiting { at_ns: 0 },
+            attempt: 0,
+            short_runs: 0,
+            kill_request: KillRequest::None,
+            shares_console,
+            command_id: None,
+            outputs: Vec::new(),
+            subreaper: None,
+            is_killing: false,
+            grace_deadline: None,
+            pause: PauseState::default(),
+        }
+    }
+
+    /// Creates a one-shot command for the host command with this ID.
+    pub fn one_shot(config: node::Workload, number: u64) -> Self {
+        Self {
+            command_id: Some(number),
+            ..Self::new(config, true)
+        }
+    }
+
+    /// Whether the service has been ready. Always false without a `ready` condition.
+    pub fn was_ready(&self) -> bool {
+        self.was_ready
+    }
+
+    /// Unblocks the first start if all of the service's dependencies are in `ready`.
+    pub fn update_dependencies(&mut self, ready: &BTreeSet<String>) {
+        self.awaits_dependencies &= !self.config.needs.iter().all(|name| ready.contains(name));
+    }
+
+    /// The service's configuration.
+    pub fn config(&self) -> &node::Workload {
+        &self.config
+    }
+
+    /// Whether this is a one-shot command that has exited and whose output has been forwarded.
+    pub fn is_done(&self) -> bool {
+        self.command_id.is_some()
+            && self.has_ended()
+            && self.subreaper.is_none()
+            && self.outputs.is_empty()
+    }
+
+    pub fn name(&self) -> &str {
+        &self.config.name
+    }
+
+    /// The earliest time at which [`Self::run_due`] has work to do.
+    pub fn due(&self, now_ns: u64) -> Option<u64> {
+        let again = (self.is_killing && self.subreaper.is_some() || self.pause.is_pending)
+            .then(|| now_ns.saturating_add(RETRY_NS));
+        let start = match self.state {
+            ServiceState::Waiting { at_ns }
+                if self.subreaper.is_none() && !self.awaits_dependencies =>
+            {
+                Some(at_ns)
+            }
+            _ => None,
+        };
+        let probe = self.probe.as_ref().and_then(ReadinessPoller::due);
+        let due = again.into_iter().chain(start).chain(probe);
+        due.chain(self.grace_deadline).min()
+    }
+
+    /// Whether the service has exited and will not restart.
+    pub fn has_ended(&self) -> bool {
+        self.state == ServiceState::Ended
+    }
+
+    /// The output pipes. Empty if the service writes directly to the console.
+    pub fn outputs(&mut self) -> &mut Vec<ConsoleOutput> {
+        &mut self.outputs
+    }
+
+    /// The descriptor to poll for its subreaper's events.
+    pub fn subreaper_fd(&self) -> Option<RawFd> {
+        self.subreaper.as_ref().map(Subreaper::fd)
+    }
+
+    /// The descriptor to poll for its JSON lines.
+    pub fn lines_fd(&self) -> Option<RawFd> {
+        self.lines.as_ref().map(JsonLinesPipe::fd)
+    }
+
+    /// The pipe for its JSON lines.
+    pub fn lines(&mut self) -> Option<&mut JsonLinesPipe> {
+        self.lines.as_mut()
+    }
+
+    /// Whether a host command killed its most recent process.
+    pub fn was_killed(&self) -> bool {
+        self.kill_request != KillRequest::None
+    }
+
+    /// Forwards its pending JSON lines to the host.
+    pub fn forward_lines(&mut self) {
+        let pid = match self.state {
+            ServiceState::Running { pid, .. } => pid,
+            _ => 0,
+        };
+        for message in self
+            .lines
+            .as_mut()
+            .map(JsonLinesPipe::read)
+            .unwrap_or_default()
+        {
+            report::send_for(pid, message);
+        }
+    }
+
+    /// The descriptor to poll for `sd_notify` messages.
+    pub fn notify_fd(&self) -> Option<RawFd> {
+        self.notify.as_ref().map(NotifySocket::fd)
+    }
+
+    /// Handles one `sd_notify` message.
+    pub fn on_notify(&mut self) {
+        let ready = self.notify.as_ref().is_some_and(NotifySocket::read);
+        self.report_if_ready(ready);
+    }
+
+    /// Handles the exit of a child of init, which may be this service's probe command.
+    pub fn on_child_exit(&mut self, child: libc::pid_t, end: ExitReason) {
+        let ready = self
+            .probe
+            .as_mut()
+            .is_some_and(|probe| probe.on_child_exit(child, end));
+        self.report_if_ready(ready);
+    }
+
+    /// Polls the readiness probe if it is due.
+    fn poll_readiness(&mut self, now_ns: u64) {
+        let is_due = |probe: &mut ReadinessPoller| probe.due().is_some_and(|at| at <= now_ns);
+        if let Some(mut probe) = self.probe.take_if(is_due) {
+            let ready = probe.poll(now_ns, |program| self.command(program));
+            if let Some((program, error)) = probe.take_first_error() {
+                let reason = Launcher::of(&self.config).explain(&program, &error);
+                eprintln!(
+                    "init: can't start the `ready` command of {} ({program}): {reason}",
+                    self.name()
+                );
+            }
+            self.probe = Some(probe);
+            self.report_if_ready(ready);
+        }
+    }
+
+    /// If `ready`, reports readiness to the host on behalf of the running process.
+    fn report_if_ready(&mut self, ready: bool) {
+        if let ServiceState::Running { pid, .. } = self.state
+            && ready
+        {
+            self.probe = None;
+            self.was_ready = true;
+            report::send_for(
+                pid,
+                Message::SetupComplete {
+                    details: "{}".into(),
+                },
+            );
+        }
+    }
+
+    /// Performs the work that is due: retries a kill or pause, starts the service, and polls its
+    /// readiness.
+    pub fn run_due(&mut self, now_ns: u64) {
+        if self.grace_deadline.is_some_and(|at| at <= now_ns) {
+            self.kill_tree();
+        }
+        if let Some(subreaper) = self.subreaper.as_ref().map(|subreaper| subreaper.pid) {
+            if self.is_killing {
+                process_tree::kill(subreaper, 1);
+            } else if self.pause.is_pending {
+                self.pause.is_pending = process_tree::stop(subreaper, &mut self.pause.stopped, 1)
+                    == StopProgress::Pending;
+            }
+        } else if !self.awaits_dependencies
+            && matches!(self.state, ServiceState::Waiting { at_ns } if at_ns <= now_ns)
+        {
+            self.start(now_ns);
+        }
+        self.poll_readiness(now_ns);
+    }
+
+    /// Starts the program. A failure to start counts as exit code 127.
+    fn start(&mut self, now_ns: u64) {
+        self.attempt += 1;
+        self.kill_request = KillRequest::None;
+        let process = self.config.name.clone();
+        match self.spawn() {
+            Ok(pid) => {
+                self.state = ServiceState::Running {
+                    pid,
+                    since_ns: now_ns,
+                };
+                self.probe = self.config.ready.clone().and_then(ReadinessPoller::new);
+                report::send(InitReport::ProcessStarted {
+                    process,
+                    pid: pid as u32,
+                    attempt: self.attempt,
+                });
+            }
+            Err(error) => {
+                let program = &self.config.program;
+                let reason = Launcher::of(&self.config).explain(program, &error);
+                eprintln!("init: can't start {process} ({program}): {reason}");
+                report::send(InitReport::ProcessNotStarted { process, reason });
+                self.schedule_restart(ExitReason::Code(127), 0, now_ns);
+            }
+        }
+    }
+
+    fn spawn(&mut self) -> io::Result<libc::pid_t> {
+        // Without the SDK's ports, the lines could not be forwarded.
+        if self.lines.is_none() && Path::new(MARKER).exists() {
+            // Several one-shot commands may have the same name.
+            let number = self.command_id.map(|number| format!(".{number}"));
+            let name = self.name().to_owned() + &number.unwrap_or_default();
+            self.lines =
+                report::attempt("create the pipe for JSON lines", JsonLinesPipe::open(&name));
+        }
+        self.make_directory()?;
+        let launcher = Launcher::of(&self.config);
+        if let Some(warning) = launcher.check(&self.config.program, &self.config.args)? {
+            eprintln!("init: warning: {warning}");
+        }
+        // Discard the notifications of the previous process.
+        self.notify = None;
+        if self.config.ready == Some(Ready::Notify) {
+            self.notify = Some(NotifySocket::open(self.name())?);
+        }
+        let config = &self.config;
+        let mut command = self.command(&config.program);
+        command.envs(
+            self.notify
+                .as_ref()
+                .map(|notify| (notify::VARIABLE, notify.address())),
+        );
+        command.args(&config.args);
+        let mut output = None;
+        if self.shares_console {
+            let (ours, writer) = ConsoleOutput::new(&config.name)?;
+            command.stdout(writer.try_clone()?).stderr(writer);
+            output = Some(ours);
+        }
+        // SAFETY: the function only makes async-signal-safe system calls.
+        unsafe { command.pre_exec(sys::become_session_leader) };
+        let is_covered = config.covered;
+        let (subreaper, pid) = Subreaper::start(move || {
+            if is_covered && let Err(error) = sys::open_ports(COVERAGE_PORT.into(), 1) {
+                eprintln!("init: `covered` needs a kernel with CONFIG_X86_IOPL_IOPERM: {error}");
+            }
+            if kcov::is_available()
+                && let Err(error) = kcov::trace(&mut command)
+            {
+                eprintln!("init: can't trace the kernel: {error}");
+            }
+            Ok(command.spawn()?.id() as libc::pid_t)
+        })?;
+        self.outputs.extend(output);
+        self.subreaper = Some(subreaper);
+        Ok(pid)
+    }
+
+    /// A command with the service's user, environment and working directory.
+    fn command(&self, program: &str) -> Command {
+        let config = &self.config;
+        let mut command = Command::new(program);
+        command.env_clear().envs(ENVIRONMENT);
+        if let Some(lines) = &self.lines {
+            command.envs(lines.variables());
+        }
+        command.envs(&config.env).stdin(Stdio::null());
+        command.current_dir(config.directory.as_deref().unwrap_or("/"));
+        if let Some((user, group)) = config.user {
+            command.uid(user).gid(group);
+        }
+        command
+    }
+
+    /// Creates the working directory if it does not exist.
+    fn make_directory(&self) -> io::Result<()> {
+        let Some(path) = self.config.directory.as_deref().map(Path::new) else {
+            return Ok(());
+        };
+        if path.exists() {
+            return Ok(());
+        }
+        fs::create_dir_all(path)?;
+        match self.config.user {
+            Some((user, group)) => std::os::unix::fs::chown(path, Some(user), Some(group)),
+            None => Ok(()),
+        }
+    }
+
+    /// Handles the next event of the subreaper.
+    pub fn on_subreaper_event(&mut self, now_ns: u64) {
+        match self
+            .subreaper
+            .as_mut()
+            .map_or(SubreaperEvent::None, Subreaper::poll)
+        {
+            SubreaperEvent::None => {}
+            SubreaperEvent::ProgramExited(end) => self.on_exit(end, now_ns),
+            SubreaperEvent::TreeExited => {
+                // The subreaper normally exits last, which makes this call a no-op. If it was
+                // killed, its descendants now belong to init and can no longer be attributed to
+                // this service.
+                self.on_exit(ExitReason::Signal(libc::SIGKILL), now_ns);
+                self.subreaper = None;
+                self.is_killing = false;
+                self.pause = PauseState::default();
+            }
+        }
+    }
+
+    /// Handles the exit of the main process, if it was running.
+    fn on_exit(&mut self, end: ExitReason, now_ns: u64) {
+        let ServiceState::Running { pid, since_ns } = self.state else {
+            return;
+        };
+        let asked = self.kill_request != KillRequest::None;
+        self.schedule_restart(end, now_ns.saturating_sub(since_ns), now_ns);
+        if self.state != ServiceState::Ended {
+            // Kill the descendants before a restart, or the new process would find its ports in
+            // use.
+            self.kill_tree();
+        }
+        let (code, signal) = match end {
+            ExitReason::Code(code) => (Some(code), None),
+            ExitReason::Signal(signal) => (None, Some(signal)),
+        };
+        report::send(InitReport::ProcessExited {
+            process: self.config.name.clone(),
+            pid: pid as u32,
+            code,
+            signal,
+            asked,
+            restarts: self.state != ServiceState::Ended,
+        });
+    }
+
+    fn schedule_restart(&mut self, end: ExitReason, uptime_ns: u64, now_ns: u64) {
+        self.probe = None;
+        self.short_runs = if uptime_ns < SHORT_RUN_NS && self.kill_request == KillRequest::None {
+            self.short_runs.saturating_add(1)
+        } else {
+            0
+        };
+        let delay = restart_delay(self.config.restart, end, self.kill_request, self.short_runs);
+        self.state = delay.map_or(ServiceState::Ended, |delay| ServiceState::Waiting {
+            at_ns: now_ns.saturating_add(delay),
+        });
+    }
+
+    /// Kills the whole process tree.
+    fn kill_tree(&mut self) {
+        self.grace_deadline = None;
+        if let Some(subreaper) = &self.subreaper {
+            process_tree::kill(subreaper.pid, PASSES);
+            self.is_killing = true;
+        }
+    }
+
+    /// Whether any process of the tree is alive and not being killed.
+    fn is_alive(&self) -> bool {
+        let subreaper = self.subreaper.as_ref().filter(|_| !self.is_killing);
+        subreaper.is_some_and(|subreaper| process_tree::any_alive(subreaper.pid))
+    }
+
+    /// Stops the process tree for the command with the ID `by`.
+    ///
+    /// # Errors
+    /// No process of the tree is alive.
+    pub fn pause(&mut self, by: u64) -> Result<(), String> {
+        if !self.is_alive() {
+            return Err(self.not_running());
+        }
+        let Some(subreaper) = &self.subreaper else {
+            return Err(self.not_running());
+        };
+        self.pause.by.insert(by);
+        self.pause.is_pending = process_tree::stop(subreaper.pid, &mut self.pause.stopped, PASSES)
+            == StopProgress::Pending;
+        Ok(())
+    }
+
+    /// Undoes the pause command with the ID `of`, and resumes the tree if no other pause is active.
+    pub fn resume(&mut self, of: u64) {
+        if self.pause.by.remove(&of) && self.pause.by.is_empty() {
+            process_tree::resume(&self.pause.stopped);
+            self.pause = PauseState::default();
+        }
+    }
+
+    /// Kills the process tree. `asked` decides whether the service restarts.
+    ///
+    /// # Errors
+    /// No process of the tree is alive.
+    pub fn kill(&mut self, asked: KillRequest, now_ns: u64) -> Result<(), String> {
+        if !self.is_alive() {
+            return Err(self.not_running());
+        }
+        let asked = match self.command_id {
+            Some(_) => KillRequest::Kill,
+            None => asked,
+        };
+        self.kill_request = asked;
+        if self.state == ServiceState::Ended
+            && let KillRequest::Restart { after_ns, .. } = asked
+        {
+            self.state = ServiceState::Waiting {
+                at_ns: now_ns.saturating_add(after_ns),
+            };
+        }
+        self.kill_tree();
+        Ok(())
+    }
+
+    /// Kills the process tree, if it is alive, and schedules a restart. `grace` is a signal to send
+    /// to the main process first, and the time in nanoseconds that it gets to exit by itself.
+    pub fn restart(&mut self, asked: KillRequest, grace: Option<(i32, u64)>, now_ns: u64) {
+        if self.command_id.is_some() {
+            let _ = self.kill(asked, now_ns);
+            return;
+        }
+        if let ServiceState::Running { pid, .. } = self.state
+            && let Some((signal, grace_ns)) = grace
+            && sys::signal(pid, signal).is_ok()
+        {
+            self.kill_request = asked;
+            self.grace_deadline = Some(now_ns.saturating_add(grace_ns));
+            return;
+        }
+        if self.kill(asked, now_ns).is_err()
+            && let KillRequest::Restart { after_ns, .. } = asked
+        {
+            self.kill_request = asked;
+            self.state = ServiceState::Waiting {
+                at_ns: now_ns.saturating_add(after_ns),
+            };
+        }
+    }
+
+    /// Cancels the remaining delay of the restart that the command with the ID `of` scheduled.
+    pub fn start_now(&mut self, of: u64, now_ns: u64) {
+        let KillRequest::Restart { after_ns, by } = &mut self.kill_request else {
+            return;
+        };
+        if *by == of {
+            *after_ns = 0;
+            if let ServiceState::Waiting { at_ns } = &mut self.state {
+                *at_ns = (*at_ns).min(now_ns);
+            }
+        }
+    }
+
+    fn not_running(&self) -> String {
+        format!("{} is not running", self.config.name)
+    }
+}
+
+/// The delay before an exited service restarts, or `None` if it does not.
+fn restart_delay(
+    policy: Restart,
+    end: ExitReason,
+    asked: KillRequest,
+    short_runs: u32,
+) -> Option<u64> {
+    if let KillRequest::Restart { after_ns, .. } = asked {
+        return Some(after_ns);
+    }
+    let again = match policy {
+        Restart::Never => false,
+        Restart::OnFailure => end != ExitReason::Code(0),
+        Restart::Always => true,
+    };
+    again.then(|| FIRST_DELAY_NS << short_runs.saturating_sub(1).min(MAX_DOUBLINGS))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const KILLED: ExitReason = ExitReason::Signal(9);
+
+    #[test]
+    fn policy_decides_about_restarts() {
+        let restarts = |policy, end| restart_delay(policy, end, KillRequest::None, 0).is_some();
+        assert!(!restarts(Restart::Never, KILLED));
+        assert!(!restarts(Restart::OnFailure, ExitReason::Code(0)));
+        assert!(restarts(Restart::OnFailure, ExitReason::Code(1)));
+        assert!(restarts(Restart::OnFailure, KILLED));
+        assert!(restarts(Restart::Always, ExitReason::Code(0)));
+    }
+
+    #[test]
+    fn commands_overrule_the_policy() {
+        let asked = KillRequest::Restart { after_ns: 7, by: 1 };
+        assert_eq!(restart_delay(Restart::Never, KILLED, asked, 3), Some(7));
+        assert_eq!(
+            restart_delay(Restart::Never, KILLED, KillRequest::Kill, 0),
+            None
+        );
+        assert!(restart_delay(Restart::Always, KILLED, KillRequest::Kill, 0).is_some());
+    }
+
+    #[test]
+    fn short_runs_delay_the_restart() {
+        let delay =
+            |lives| restart_delay(Restart::Always, KILLED, KillRequest::None, lives).unwrap();
+        assert_eq!(delay(0), FIRST_DELAY_NS);
+        assert_eq!(delay(1), FIRST_DELAY_NS);
+        assert_eq!(delay(3), 4 * FIRST_DELAY_NS);
+        assert_eq!(delay(u32::MAX), FIRST_DELAY_NS << MAX_DOUBLINGS);
+    }
+}
