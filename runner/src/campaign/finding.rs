@@ -170,8 +170,8 @@ impl FindingCandidate<'_> {
         Ok(report)
     }
 
-    /// The images for one of the finding's scenarios. An image lists the other nodes, so all images are rebuilt
-    /// if a node has been removed.
+    /// The images for one of the finding's scenarios. An image lists the other nodes, so all images
+    /// are rebuilt if a node has been removed.
     pub fn images(&self, compiled: &CompiledPlan) -> Result<Vec<NodeImage>, CampaignError> {
         if compiled.plan.nodes.len() == self.sweep.images.len() {
             return Ok(self.sweep.images.to_vec());

@@ -60,8 +60,9 @@ enum MinimizeError {
 }
 
 impl Campaign {
-    /// Minimizes the failures in the recording at `path`, like `chaosrun minimize`, and returns one report for
-    /// each finding. They are written to `options.out`, by default to `minimal` next to the recording.
+    /// Minimizes the failures in the recording at `path`, like `chaosrun minimize`, and returns one
+    /// report for each finding. They are written to `options.out`, by default to `minimal` next to
+    /// the recording.
     ///
     /// # Errors
     /// The recording cannot be used, no matching property failed in it, `options` sets a seed, or the output

@@ -113,8 +113,9 @@ enum SearchRefused {
 impl Campaign {
     /// Searches each scenario for runs that violate a property, like `chaosrun explore`.
     ///
-    /// The result has one report for each finding, or the report of the scenario's own run if nothing was
-    /// found. Progress arrives as [`SearchEvent`]s. A cancelled search can be [resumed](Self::resume).
+    /// The result has one report for each finding, or the report of the scenario's own run if
+    /// nothing was found. Progress arrives as [`SearchEvent`](super::SearchEvent)s. A cancelled
+    /// search can be [resumed](Self::resume).
     ///
     /// # Errors
     /// The options are invalid, a scenario cannot be searched, its images cannot be built, the output
@@ -125,6 +126,7 @@ impl Campaign {
         search: &SearchOptions,
         options: &RunOptions,
     ) -> Result<RunResults, CampaignError> {
+        self.require_any(&scenarios)?;
         check_single_seed(options)?;
         if let Some(branches) = search.branches.filter(|n| !(1..=MAX_BRANCHES).contains(n)) {
             return Err(SearchRefused::Branches(branches)).classify(ErrorClass::Usage);
@@ -232,7 +234,7 @@ fn strategies(sweep: &Sweep<'_>, explore: &ExploreSpec) -> Result<Vec<Strategy>,
     if strategies.is_empty() && explore.mode != ExploreMode::Random {
         let help = match explore.mode {
             ExploreMode::Schedule => {
-                "give a node `vcpus 2` or more and `interleave \"races\"`, so that its vCPU schedule is random"
+                "give a node `vcpus 2` or more and `interleave \"races\"` to make its schedule random"
             }
             _ => "add a `faults` block or a network, or use the mode `hybrid` or `random`",
         };

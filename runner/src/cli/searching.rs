@@ -125,7 +125,7 @@ impl SearchProgress {
         ));
     }
 
-    /// For example `192 branches (21.0/s), 34 states (3% chance of a new one), 1 finding; best strategy: faults`.
+    /// The status line, such as `192 branches (21.0/s), 34 states (3% chance of a new one), 1 finding`.
     fn status(&self, search: &Search) -> String {
         let millis = u64::try_from(self.started.elapsed().as_millis())
             .unwrap_or(u64::MAX)

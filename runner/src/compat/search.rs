@@ -1,6 +1,6 @@
 //! Deprecated wrappers for the search interfaces of release 678e370 that the executor replaced.
 
-#![allow(deprecated)]
+#![allow(deprecated, missing_docs)]
 
 use chaosrun_vmm::engine::EdgeHit;
 
@@ -13,7 +13,7 @@ use crate::run::{
 };
 
 /// A [`BranchExecutor`] together with the loop that drives a search on it.
-#[doc(hidden)]
+// Only its alias is hidden: rustdoc omits the auto traits of a hidden type, which fails semver checks.
 #[deprecated(note = "use `executor::BranchExecutor` and `explore::driver::drive_search`")]
 pub struct Ground<'a> {
     executor: BranchExecutor<'a>,
@@ -22,6 +22,11 @@ pub struct Ground<'a> {
     pub sights: ObservedState,
     pub coverage: Vec<EdgeHit>,
 }
+
+const _: () = {
+    const fn has_released_auto_traits<T: Send + Unpin>() {}
+    has_released_auto_traits::<Ground<'static>>();
+};
 
 impl<'a> Ground<'a> {
     pub fn new(

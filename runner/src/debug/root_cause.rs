@@ -12,7 +12,7 @@ use chaosrun_vmm::tape::Tape;
 use crate::executor::{
     BranchRequest, Executor, ExecutorError, PathStep, Segment, SegmentTape, StopCheck, execute_all,
 };
-use crate::outcome::time::{seconds_micros, seconds_millis};
+use crate::outcome::time::{counted, seconds_micros, seconds_millis};
 use crate::report::timeline::describe_frame;
 use crate::run::{DecisionKind, RandomDecision};
 
@@ -66,7 +66,7 @@ pub struct DecisionGroup {
 /// The result for one kind of decision.
 #[derive(Debug)]
 pub struct DecisionKindResult {
-    /// The kind's name, in the plural.
+    /// The kind: `frames`, `turns` (vCPU time slices) or `random numbers`.
     pub name: &'static str,
     /// The number of such decisions in the interval.
     pub count: usize,
@@ -249,16 +249,19 @@ impl RootCause {
             unjudged,
         } in &self.kinds
         {
-            let name = match *name {
-                "turns" => "vCPU time slices",
-                name => name,
+            // `name` keeps its released values, which are not the terms that are printed.
+            let noun = match *name {
+                "frames" => "frame",
+                "turns" => "vCPU time slice",
+                _ => "random number",
             };
+            let count = counted(*count as u64, noun, &format!("{noun}s"));
             let found = match (needed.len(), unjudged) {
                 (0, 0) => "no single one is required",
                 (0, _) => "none is known to be required",
                 _ => "these are required:",
             };
-            let _ = writeln!(out, "\n  of {count} {name}, {found}");
+            let _ = writeln!(out, "\n  of {count}, {found}");
             for group in needed.iter().take(MAX_SHOWN) {
                 let _ = writeln!(out, "    {}", group.line());
             }

@@ -174,7 +174,8 @@ impl Worker<BranchRequest> for BranchWorker<'_, '_> {
                 "a re-derived snapshot has another time"
             );
             check_hash(until_ns, start.state_hash(), step.state_hash);
-            // A resumed search starts with an empty cache, and would otherwise replay each path from the root.
+            // A resumed search starts with an empty cache, and would otherwise replay each path
+            // from the root.
             lock(self.cache).insert(ids[index], index + 1, Arc::clone(&start));
         }
         let (result, end) = self.run_segment(&start, &request.segment, observer)?;

@@ -5,11 +5,13 @@
 //! that include a state hash. A request describes its starting point instead of containing it, so it gives
 //! the same result on any executor for the same cluster. Snapshots are a cache private to each executor.
 //!
-//! | request | starts from | result | local executor | used by |
-//! |---|---|---|---|---|
-//! | [`BranchRequest`] | a path from the ready cluster | [`BranchResult`] | [`BranchExecutor`] | searches, `causes` |
-//! | [`TrialRequest`] | the ready cluster, with another plan | [`BranchResult`] | [`TrialExecutor`] | the minimizer |
-//! | [`RunRequest`] | power-on | [`RunOutcome`](crate::run::RunOutcome) | [`RunExecutor`] | sweeps |
+//! | request | starts from | local executor | used by |
+//! |---|---|---|---|
+//! | [`BranchRequest`] | a path from the ready cluster | [`BranchExecutor`] | searches, `causes` |
+//! | [`TrialRequest`] | the ready cluster, with another plan | [`TrialExecutor`] | the minimizer |
+//! | [`RunRequest`] | power-on | [`RunExecutor`] | sweeps |
+//!
+//! The first two return a [`BranchResult`], and the last a [`RunOutcome`](crate::run::RunOutcome).
 //!
 //! The local executors share one work loop and differ only in what a worker does with a request.
 //! `docs/design/search.md` explains the design.

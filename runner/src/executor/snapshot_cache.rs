@@ -12,7 +12,7 @@ use super::request::SnapshotId;
 /// Snapshots by the ID of their path. The root is always present.
 pub(super) struct SnapshotCache<S> {
     root: S,
-    entries: BTreeMap<SnapshotId, CacheEntry<S>>,
+    entries: BTreeMap<SnapshotId, CachedSnapshot<S>>,
     /// A logical clock that advances with each lookup.
     clock: u64,
     /// The number of snapshots that lookups have found missing.
@@ -23,7 +23,7 @@ pub(super) struct SnapshotCache<S> {
     memory_limit: u64,
 }
 
-struct CacheEntry<S> {
+struct CachedSnapshot<S> {
     snapshot: S,
     /// The length of the snapshot's path.
     depth: usize,
@@ -43,7 +43,7 @@ impl<S: Clone> SnapshotCache<S> {
     }
 
     pub fn insert(&mut self, id: SnapshotId, depth: usize, snapshot: S) {
-        self.entries.entry(id).or_insert(CacheEntry {
+        self.entries.entry(id).or_insert(CachedSnapshot {
             snapshot,
             depth,
             last_used: self.clock,

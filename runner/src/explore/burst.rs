@@ -44,7 +44,7 @@ pub struct CrashBurst {
     triggers: Vec<TriggerCandidate>,
 }
 
-/// An event or console line that can serve as a [`FaultTrigger`].
+/// An event or console line that can serve as a [`ReproducerTrigger`].
 struct TriggerCandidate {
     at_ns: u64,
     node: String,

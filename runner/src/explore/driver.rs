@@ -1,5 +1,6 @@
-//! The loop that connects a [`Search`] to an [`Executor`]: it submits each planned branch as a request, admits
-//! the results in order, and tells the executor which snapshots are no longer worth caching.
+//! The loop that connects a [`Search`] to an [`Executor`]: it submits each planned branch as a
+//! request, admits the results in order, and tells the executor which snapshots are no longer worth
+//! caching.
 
 use std::collections::BTreeSet;
 

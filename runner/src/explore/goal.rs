@@ -117,12 +117,15 @@ mod tests {
             ns: 9,
             total_ns: 10,
         };
-        for (way, order) in [
+        for (direction, order) in [
             (GoalDirection::Highest, [&[3, 5][..], &[6, 0], &[6], &[-9]]),
             (GoalDirection::Lowest, [&[-3, -5], &[0, -6], &[-6], &[9]]),
         ] {
             let value = "lag".to_owned();
-            let mut feedback = GoalFeedback::new(SearchGoal { value, way });
+            let mut feedback = GoalFeedback::new(SearchGoal {
+                value,
+                way: direction,
+            });
             assert_eq!(feedback.observe(&ObservedState::default(), left), None);
             let improved = order.map(|values| {
                 let value = feedback.observe(&observed(values), left);
@@ -138,8 +141,11 @@ mod tests {
 
     #[test]
     fn an_entry_with_less_time_left_needs_a_better_value() {
-        let (value, way) = ("lag".to_owned(), GoalDirection::Highest);
-        let mut feedback = GoalFeedback::new(SearchGoal { value, way });
+        let (value, direction) = ("lag".to_owned(), GoalDirection::Highest);
+        let mut feedback = GoalFeedback::new(SearchGoal {
+            value,
+            way: direction,
+        });
         for (value, left, expected) in [
             (10, 1000, &[10][..]),
             (10, 300, &[10]),

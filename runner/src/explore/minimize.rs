@@ -612,7 +612,7 @@ mod tests {
     }
 
     #[test]
-    fn a_crash_after_the_damage_is_dropped_even_if_it_helped_to_notice_it() {
+    fn a_crash_after_the_damage_is_dropped_even_if_it_helped_detection() {
         let (all, was) = (faults(3), reproducer(Vec::new()).forks);
         let reproduces = |one: &Reproducer| {
             let faults = one.faults.as_deref().unwrap_or_default();

@@ -36,7 +36,7 @@ pub fn summary(search: &Search, explore: &ExploreSpec, ended: &str) -> Explorati
         new: round.new_cells + round.new_outcomes,
         failed: round.failed,
     });
-    let moments = (0..search.tree.count().min(MAX_LISTED_NODES)).map(|id| {
+    let nodes = (0..search.tree.count().min(MAX_LISTED_NODES)).map(|id| {
         let node = search.tree.get(id);
         SnapshotSummary {
             from: node.parent as u64,
@@ -79,7 +79,7 @@ pub fn summary(search: &Search, explore: &ExploreSpec, ended: &str) -> Explorati
         networks: search.traffic.clone(),
         arms: strategies.collect(),
         rounds: rounds.collect(),
-        moments: moments.collect(),
+        moments: nodes.collect(),
         violations: violations.collect(),
         ended: ended.to_owned(),
     }

@@ -77,8 +77,8 @@ struct FailureTiming {
 }
 
 impl FindingMinimizer<'_> {
-    /// Finds the smallest reproducer. Returns `None` if the failure does not reproduce with explicit faults, or
-    /// if there is nothing to remove.
+    /// Finds the smallest reproducer. Returns `None` if the failure does not reproduce with
+    /// explicit faults, or if there is nothing to remove.
     fn minimize_faults(&self) -> Option<Minimized> {
         let plan = &self.finding.sweep.selected.compiled.plan;
         if plan

@@ -63,8 +63,8 @@ impl<'a> FindingReporter<'a> {
 
     /// Reports all findings of a search that has stopped, minimized if `explore` asks for that.
     ///
-    /// As far as `stop-after` allows, other witnesses of a property become findings too if they lack a kind of
-    /// fault that each of its earlier findings needs.
+    /// As far as `stop-after` allows, other witnesses of a property become findings too if they
+    /// lack a kind of fault that each of its earlier findings needs.
     pub fn report_all(
         mut self,
         search: &Search,

@@ -72,8 +72,9 @@ enum ResumeError {
 }
 
 impl Campaign {
-    /// Continues the search whose output directory is `dir`, like `chaosrun resume`. The results are those of a
-    /// search that was never interrupted. `options` must not set a seed or an output directory.
+    /// Continues the search whose output directory is `dir`, like `chaosrun resume`. The results
+    /// are those of a search that was never interrupted. `options` must not set a seed or an output
+    /// directory.
     ///
     /// # Errors
     /// `dir` has no usable checkpoint, the scenario is no longer available, or as [`Campaign::search`].

@@ -128,8 +128,9 @@ impl<'a> SearchSession<'a> {
         Ok((Some(search), reason))
     }
 
-    /// Starts an executor that collects `coverage`. If guests are expected to report coverage but have not
-    /// done so by the time the cluster is ready, it falls back to the coverage that the emulated CPU collects.
+    /// Starts an executor that collects `coverage`. If guests are expected to report coverage but
+    /// have not done so by the time the cluster is ready, it falls back to the coverage that the
+    /// emulated CPU collects.
     fn start_executor<'p>(
         &self,
         spec: ClusterSpec<'p>,
