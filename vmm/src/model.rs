@@ -1,4 +1,5 @@
-//! Numbered machine models: the behavior that affects a run but is not part of its plan.
+//! Machine models: numbered versions of the simulator's behavior, like QEMU's versioned machine
+//! types. A model covers what affects a run but is not specified by its compiled scenario.
 //!
 //! A released model never changes, so its recordings keep replaying. Every difference between
 //! models in this crate and in the CPU is a method of [`MachineModel`]; other code calls those

@@ -1,10 +1,11 @@
 //! Recordings and snapshot files: the on-disk formats from which a run can be replayed on any host.
 //!
-//! A run is a function of machine model, plan, seed and tape. A [`Recording`] stores those inputs,
-//! the nodes' boot images, and the results to compare a replay against: the state hash chain and
-//! the verdicts. A [`SnapshotFile`] adds the state of a run at one virtual time, and a
-//! [`MachineSnapshot`] holds a single machine. [`crate::run::snapshot`] lists all forms of
-//! saved state.
+//! A run is a function of its machine model (the version of the simulator's behavior), its plan
+//! (the compiled scenario), its seed and its tape (the seed's random decisions, with any
+//! overrides). A [`Recording`] stores those inputs, the nodes' boot images, and the results to
+//! compare a replay against: the state hash chain and the verdicts. A [`SnapshotFile`] adds the
+//! state of a run at one virtual time, and a [`MachineSnapshot`] holds a single machine.
+//! [`crate::run::snapshot`] lists all forms of saved state.
 
 mod bundle;
 mod file;

@@ -1,5 +1,5 @@
-//! The object store of an output directory. It holds one shared copy of each bundle payload that is
-//! too large to embed in every recording.
+//! The object store of an output directory. It holds one shared copy of each bundle payload (the
+//! compressed boot images of a run) that is too large to embed in every recording.
 
 use std::collections::BTreeSet;
 use std::fs;

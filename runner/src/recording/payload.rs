@@ -1,4 +1,4 @@
-//! The compressed payload of a bundle.
+//! The compressed payload of a bundle, which holds the boot images that a recording needs.
 //!
 //! It consists of a little-endian `u64` length and two Zstandard frames. The first frame, of that
 //! length, is JSON: for each package tree, the files that make up the dictionary. The second holds

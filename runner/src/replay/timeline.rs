@@ -1,10 +1,10 @@
 //! Time travel through a run, for the debugger. The run is executed once with periodic snapshots;
 //! seeking restores an earlier snapshot and runs forward.
 //!
-//! The controller acts at window boundaries, and its decisions depend on where those fall. A time
-//! inside a window is therefore reached from the window's start, and left by restoring that start,
-//! so inspection never changes the run. Deliberate changes go into a *diversion* (as in rr), which
-//! is discarded on returning to the run.
+//! A run advances in windows of virtual time. Its controller acts at their boundaries, and its
+//! decisions depend on where those fall. A time inside a window is therefore reached from the
+//! window's start, and left by restoring that start, so inspection never changes the run.
+//! Deliberate changes go into a *diversion* (as in rr), which is discarded on returning to the run.
 
 use chaosrun_vmm::machine::{BreakpointHit, BreakpointSet, Machine, StateHash};
 use chaosrun_vmm::time::VirtTime;

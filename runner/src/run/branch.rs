@@ -1,5 +1,5 @@
-//! Branch execution: restores a snapshot of a run into a world and continues it with another tape.
-//! The [executor](crate::executor) does this on each of its workers.
+//! Execution of a *branch*: restores a snapshot of a run and continues it with other random
+//! decisions (another tape). The [executor](crate::executor) does this on each of its workers.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

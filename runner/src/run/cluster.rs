@@ -1,5 +1,5 @@
-//! Construction of a [`World`] from a plan and the nodes' boot images, at power-on or from a
-//! snapshot.
+//! Construction of the simulated cluster ([`World`]) from a compiled scenario and the nodes' boot
+//! images, at power-on or from a snapshot.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

@@ -1,4 +1,6 @@
-//! One simulation: a plan and a tape, run from power-on to a [`RunOutcome`].
+//! One simulation, run from power-on to a [`RunOutcome`]. Its inputs are a *plan* (a compiled
+//! scenario) and a *tape* (the seeded source of random decisions). It drives a *world*, the VMM's
+//! simulated cluster.
 //!
 //! The run loop advances the world by one window of virtual time and delivers the window's events to
 //! the controller. The controller passes them to the checkers, the monitors, the logs and the

@@ -1,5 +1,5 @@
-//! The run loop, which alternates between running the world for one window and letting the
-//! controller react.
+//! The run loop, which alternates between advancing the simulated cluster by one window of virtual
+//! time and letting the controller (checkers, logs and fault injector) react to its events.
 
 use chaosrun_vmm::machine::StateHash;
 use chaosrun_vmm::tape::{StreamTopic, Tape};

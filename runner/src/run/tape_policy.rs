@@ -1,4 +1,6 @@
-//! The search policy that is stored in a tape: storms, ambushes and PCT passes.
+//! The search settings that travel with a tape (a run's source of random decisions): bursts of
+//! faults (*storms*), crashes triggered by guest activity (*ambushes*), and the passes of
+//! probabilistic concurrency testing (PCT).
 //!
 //! The VMM carries these settings as opaque [`TapeHints`](chaosrun_vmm::tape::TapeHints). This module
 //! defines what they mean to the fault injector, the run loop and the search.

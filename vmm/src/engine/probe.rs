@@ -1,4 +1,4 @@
-//! The types of host probes and their results.
+//! The types of host probes (small experiments on the host's KVM) and their results.
 //!
 //! They are separate from [`super::doctor`] so that the probes do not depend on the module that
 //! lists them.

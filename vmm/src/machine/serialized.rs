@@ -1,4 +1,4 @@
-//! The serialized forms of machine snapshots and replayed boots.
+//! The serialized forms of a VM snapshot, and of the stand-in that plays back a cached boot.
 
 use std::io::{self, Read, Write};
 

@@ -1,4 +1,5 @@
-//! The interface between a world and its machines, which lets tests substitute scripted ones.
+//! The traits through which a simulated cluster (a *world*) creates and runs its nodes' VMs. Tests
+//! implement them with scripted machines.
 
 use std::any::Any;
 use std::sync::Arc;

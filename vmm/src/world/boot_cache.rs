@@ -1,4 +1,5 @@
-//! The cache of boot snapshots, which lets each image boot only once.
+//! The cache of boot snapshots, which lets nodes with the same boot image share one execution of
+//! the early boot.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,4 +1,5 @@
-//! A node's clock: the mapping between world time and the node's local time under drift.
+//! A node's clock: the mapping between the cluster's common virtual time (*world time*) and the
+//! node's local time under drift.
 //!
 //! Local time is a piecewise-linear function of world time. Within a piece, it advances by
 //! `floor(d * (10^9 + ppb) / 10^9)` nanoseconds in `d` nanoseconds of world time. All arithmetic is

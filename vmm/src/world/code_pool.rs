@@ -1,5 +1,5 @@
-//! A pool of JIT code stores, so that a world reuses the code compiled by earlier ones, which
-//! usually ran the same guests. It affects speed only.
+//! A pool of JIT code stores, so that a simulated cluster (a *world*) reuses the code compiled by
+//! earlier ones, which usually ran the same guests. It affects speed only.
 
 use std::ops::Deref;
 use std::sync::{Arc, Mutex, PoisonError};

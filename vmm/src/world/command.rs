@@ -1,4 +1,4 @@
-//! The commands by which a caller injects faults and input into a world.
+//! The commands by which a caller injects faults and input into a simulated cluster (a *world*).
 
 use super::fabric::{Chance, LinkFault};
 use crate::disk::DiskFault;

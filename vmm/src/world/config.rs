@@ -1,4 +1,4 @@
-//! The configuration of a world and its nodes.
+//! The configuration of a simulated cluster (a *world*) and its nodes.
 
 use std::sync::Arc;
 

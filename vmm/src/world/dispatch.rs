@@ -1,5 +1,5 @@
-//! The dispatcher that runs a world's nodes through one window, in parallel on a [`ThreadPool`]
-//! when that pays off.
+//! The dispatcher that runs a cluster's nodes through one window (an interval of virtual time), in
+//! parallel on a [`ThreadPool`] when that pays off.
 //!
 //! Within a window, nodes are independent, so it does not matter which thread runs one, or when.
 //! The number of workers to wake is estimated from the previous window, which affects speed only.

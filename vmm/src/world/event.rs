@@ -1,4 +1,4 @@
-//! The events that a world reports to its caller.
+//! The events that a simulated cluster (a *world*) reports to its caller.
 
 use serde::{Deserialize, Serialize};
 

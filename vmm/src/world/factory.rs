@@ -1,5 +1,5 @@
-//! The production [`MachineFactory`]: derives each incarnation's machine from a node's
-//! configuration.
+//! The production [`MachineFactory`]: creates a node's VM from its configuration, once for each
+//! power-on period (*incarnation*).
 
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 

@@ -1,4 +1,5 @@
-//! Debugger access to the nodes of a world: their machines, breakpoints and stream positions.
+//! Debugger access to the nodes of a simulated cluster: their VMs, their breakpoints, and their
+//! positions in the streams of random decisions.
 
 use super::backend::NodeBackend;
 use super::{World, WorldError};

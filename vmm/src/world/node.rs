@@ -1,4 +1,5 @@
-//! A node of a world: its power state, clock and disks, and the machine of its current incarnation.
+//! A node of a simulated cluster: its power state, clock and disks, and the VM of its current
+//! power-on period (*incarnation*).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

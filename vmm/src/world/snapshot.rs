@@ -1,4 +1,7 @@
-//! In-memory snapshots of a world: save, restore, branch and fork.
+//! In-memory snapshots of a [`World`] (a simulated cluster), and three ways to continue from one.
+//!
+//! *Restore* rewinds an existing world. *Branch* rewinds it and switches to another [`Tape`], so
+//! that later random decisions can differ. *Fork* creates a separate world from the snapshot.
 
 mod file;
 

@@ -1,4 +1,4 @@
-//! A thread pool that several worlds can share.
+//! A thread pool that several simulated clusters (*worlds*) can share.
 //!
 //! Idle workers take nodes from any world, so concurrent worlds together keep to one thread budget.
 //! A world's own thread always works on its batch too, so it never depends on the pool: a late

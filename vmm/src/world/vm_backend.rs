@@ -1,5 +1,6 @@
-//! The production [`NodeBackend`]: a machine that replays its image's boot snapshot until it has to
-//! execute.
+//! The production [`NodeBackend`], which runs a node on a VM. If the boot of the node's image is
+//! cached, it plays back that boot's recorded output, and creates the real VM only when guest code
+//! must run.
 
 mod serialized;
 

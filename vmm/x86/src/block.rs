@@ -1,4 +1,5 @@
-//! Basic blocks: straight-line sequences of ops that end at the first control transfer.
+//! Basic blocks: straight-line sequences of ops (pre-decoded instructions) that end at the first
+//! control transfer.
 
 use std::cell::Cell;
 

@@ -1,8 +1,9 @@
 //! Lazy evaluation of the arithmetic flags.
 //!
-//! Most flags that an instruction sets are never read. An instruction therefore stores only its
-//! result and its carry vector, and each flag is computed on demand. One representation serves all
-//! instructions and can express every combination of flags.
+//! Most flags that an instruction sets are never read. An instruction therefore stores three
+//! values, from which each flag is computed on demand: its result, its carry vector or second
+//! operand, and a byte that gives the operand width and says how to read the other two. One
+//! representation serves all instructions and can express every combination of flags.
 
 use crate::word::OperandInt;
 

@@ -1,5 +1,5 @@
-//! The checker set of a run: builds a checker for each property of a plan and dispatches
-//! observations to them.
+//! The checker set of a run: builds a checker for each property of a compiled scenario and
+//! dispatches observations to them.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! The `converge` checker: all selected nodes agree on a published value before a deadline.
+//! The `converge` checker: before a deadline, all selected nodes agree on a value that they publish
+//! through the SDK.
 //!
 //! It is enough that the nodes' latest values are equal at one instant. A node that goes down has
 //! no value until it publishes again.

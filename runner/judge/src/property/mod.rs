@@ -1,7 +1,7 @@
 //! The property checkers, which turn a run's observations into verdicts.
 //!
-//! A run converts the world's events to [`Observation`]s and feeds them to [`Checkers`] in
-//! virtual-time order. At the end it gets a [`CheckResult`] for each property: pass, fail or
+//! A run converts the simulated cluster's events to [`Observation`]s and feeds them to [`Checkers`]
+//! in virtual-time order. At the end it gets a [`CheckResult`] for each property: pass, fail or
 //! inconclusive. A property that could not be decided, or had nothing to check, never passes.
 //!
 //! Each kind of property has its own module, whose header defines when it passes and fails. To add

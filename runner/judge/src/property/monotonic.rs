@@ -1,4 +1,5 @@
-//! The `monotonic` checker: a published value never decreases on any node.
+//! The `monotonic` checker: a value that guests publish through the SDK never decreases on any
+//! node.
 //!
 //! Only numbers are ordered, so a string value makes the result inconclusive.
 

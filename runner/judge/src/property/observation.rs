@@ -1,8 +1,8 @@
 //! Observations: the events of a run as checkers see them.
 //!
-//! The run derives observations from the world's events, in virtual-time order, and checkers see
-//! nothing else. Verdicts are therefore a pure function of the observations, and recorded
-//! observations can be checked again.
+//! The run derives observations from the simulated cluster's events, in virtual-time order, and
+//! checkers see nothing else. Verdicts are therefore a pure function of the observations, and
+//! recorded observations can be checked again.
 
 use serde_json::Value;
 

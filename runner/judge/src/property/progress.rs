@@ -1,4 +1,4 @@
-//! The `progress` checker: a published value increases before a deadline.
+//! The `progress` checker: a value that guests publish through the SDK increases before a deadline.
 //!
 //! The maximum over all selected nodes must increase, since one node catching up is not progress
 //! for the system. To check a single node, select only that node. A first value is not an increase:

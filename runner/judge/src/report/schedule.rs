@@ -27,7 +27,7 @@ pub(super) fn describe(faults: &FaultSchedule) -> (&'static str, String) {
         ),
         (_, false) if was_reduced => (
             "reduced fault schedule",
-            format!("{share}; fewer may be enough"),
+            format!("{share}; not shown to be minimal"),
         ),
         (_, false) => (
             "fault schedule",

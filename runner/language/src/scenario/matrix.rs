@@ -232,7 +232,7 @@ fn check_path(
                 "goes through `{}`, which can appear several times",
                 key.name
             ),
-            "use `variant` to change such settings".into(),
+            "use `variant` to change a block that can repeat".into(),
         )),
         (ValueType::Block(inner), []) if !inner.args.is_empty() => Ok(()),
         (ValueType::Block(inner), _) => {

@@ -1,5 +1,5 @@
-//! Validation of a document tree against the vocabulary. One pass, shared by KDL and TOML, checks
-//! the keys and parses the values into blocks.
+//! Validation of a document tree against the vocabulary, the table of all blocks and keys. One
+//! pass, shared by KDL and TOML, checks the keys and parses the values into blocks.
 
 use std::sync::Arc;
 

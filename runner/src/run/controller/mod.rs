@@ -1,5 +1,5 @@
-//! The controller of a run. It feeds the world's events to the checkers, monitors, logs and fault
-//! injector, and returns their commands for the world.
+//! The controller of a run. It feeds the events of the simulated cluster (the *world*) to the
+//! checkers, monitors, logs and fault injector, and returns their commands for the world.
 //!
 //! The controller never accesses the world directly. It is a deterministic function of the events
 //! that it receives, so a clone that receives the same events reaches the same state. A snapshot of

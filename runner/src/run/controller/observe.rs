@@ -1,4 +1,5 @@
-//! Turns the world's events into observations for the checkers, the fault injector and the event log.
+//! Conversion of the simulated cluster's raw events into observations for the checkers, the fault
+//! injector and the event log.
 
 use chaosrun_protocol::control::{TestCommands, TestListing};
 use chaosrun_protocol::input::InputStatus;

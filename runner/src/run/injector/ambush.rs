@@ -4,7 +4,8 @@
 //! promised or decided something. Random times rarely fall into those intervals. When the tape
 //! enables ambushes, the injector takes a crash that is scheduled for a random later time, and
 //! injects it into the node that shows such activity. It does so only if the plan would have
-//! allowed the crash at this time, so, like a storm, an ambush never exceeds the plan.
+//! allowed the crash at this time, so, like a storm (a burst of faults), an ambush injects nothing
+//! that the scenario forbids.
 //!
 //! Crashes at I/O follow CrashFuzz (Gao et al., 2023); crashes at role changes follow CrashTuner
 //! (Lu et al., 2019).

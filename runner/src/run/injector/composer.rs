@@ -1,4 +1,5 @@
-//! The scheduler of test commands, which follows the rules of Antithesis's Test Composer.
+//! The scheduler of test commands, the workload programs that guests provide. It follows the rules
+//! of Antithesis's Test Composer.
 //!
 //! Each node lists its commands, and the scheduler chooses which one runs when and where. It
 //! schedules for the whole cluster, so a driver that must run alone is alone on all nodes.

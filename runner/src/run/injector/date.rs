@@ -1,6 +1,6 @@
 //! Faults of the guests' real-time clocks: skews and jumps.
 //!
-//! The world stores each node's total clock offset, even while the node is down, booting or paused.
+//! The VMM stores each node's total clock offset, even while the node is down, booting or paused.
 //! Init sets the guest's clock from that offset before it starts the first program. Afterwards it
 //! is notified of each change and reads the total again, so a missed or repeated notification does
 //! no harm.

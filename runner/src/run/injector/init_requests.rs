@@ -220,7 +220,7 @@ impl FaultInjector<'_> {
             .map(|request| request.fault)
             .collect();
         for fault in lost {
-            self.mark_ineffective(fault, node, "the node went down before applying it");
+            self.mark_ineffective(fault, node, "the node went down before applying the fault");
         }
         let in_guest =
             |undo: &UndoStep| matches!(undo, UndoStep::Guest { node: of, .. } if *of == node);

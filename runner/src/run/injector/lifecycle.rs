@@ -101,7 +101,7 @@ impl FaultInjector<'_> {
             },
         );
         for node in missed {
-            let why = "its init was not accepting commands";
+            let why = "the node's init was not accepting commands";
             self.record_ineffective(id, node, why, false);
         }
     }

@@ -1,4 +1,5 @@
-//! Differences in the fault injector's behavior between machine models.
+//! Differences in the fault injector's behavior between machine models, the numbered versions of
+//! the simulator that keep old recordings replayable.
 
 use chaosrun_vmm::model::MachineModel;
 

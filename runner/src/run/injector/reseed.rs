@@ -1,4 +1,5 @@
-//! Switching the fault injector to another tape in the middle of a run, as branches and forks do.
+//! Switching the fault injector to another source of random decisions (tape) in the middle of a
+//! run, as a search's branches and a scenario's `fork` blocks do.
 
 use chaosrun_protocol::control::RESEED_LINE;
 use chaosrun_vmm::tape::{StreamTopic, Tape};

@@ -4,7 +4,7 @@
 //! independently drawn faults rarely come that close together. When the tape enables storms, a
 //! fault is followed by several follow-up faults. Each follow-up takes a fault that is scheduled
 //! for a random later time and injects it now, provided that the plan would have allowed this time.
-//! A storm thus never exceeds the plan; it only makes unlikely schedules common.
+//! A storm thus injects nothing that the scenario forbids; it only makes unlikely schedules common.
 //!
 //! With storms, each seed also disables a random subset of fault kinds, because some kinds mask the
 //! bugs that others would expose (swarm testing; Groce et al., 2012).

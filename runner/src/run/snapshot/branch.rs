@@ -1,4 +1,5 @@
-//! The snapshots from which a [`BranchRunner`](crate::run::BranchRunner) starts.
+//! The snapshots from which a [`BranchRunner`](crate::run::BranchRunner) starts a *branch*, a
+//! continuation of a run with other random decisions.
 
 use chaosrun_vmm::tape::Tape;
 use chaosrun_vmm::world::WorldSnapshot;

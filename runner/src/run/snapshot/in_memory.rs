@@ -1,5 +1,6 @@
-//! In-memory snapshots of a run, which pair a world snapshot with a clone of the controller, and the
-//! methods of [`Simulation`] that take and restore them.
+//! In-memory snapshots of a run, which pair a snapshot of the cluster with a clone of the
+//! controller (checkers, logs and fault injector), and the methods of [`Simulation`] that take and
+//! restore them.
 
 use chaosrun_vmm::tape::Tape;
 use chaosrun_vmm::world::{World, WorldSnapshot};

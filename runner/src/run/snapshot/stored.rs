@@ -1,7 +1,8 @@
 //! The serializable form of a run, from which another process can resume it.
 //!
-//! The world is stored as state. The controller is not: it is a function of the events that it has
-//! received, so those are stored instead and replayed into a new controller.
+//! The simulated cluster is stored as state. The controller (checkers, logs and fault injector) is
+//! not: it is a function of the events that it has received, so those are stored instead and
+//! replayed into a new controller.
 
 use std::io::{self, Write};
 use std::path::Path;

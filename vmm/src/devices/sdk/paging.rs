@@ -1,4 +1,5 @@
-//! A long-mode page table walker for SDK call blocks (Intel SDM vol. 3, 4.5).
+//! A long-mode page table walker (Intel SDM vol. 3, 4.5), which translates the address of a
+//! hypercall's argument block.
 
 use chaosrun_x86::{CpuMemory, CpuState};
 

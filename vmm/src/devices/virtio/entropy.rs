@@ -1,4 +1,5 @@
-//! The virtio entropy device (virtio 1.2, 5.4). Its bytes are drawn from the tape.
+//! The virtio entropy device (virtio 1.2, 5.4). Its bytes are drawn from the tape, the run's seeded
+//! source of random decisions.
 
 use super::mmio::MmioTransport;
 use super::queue::{VirtqueueError, scatter, total_len};

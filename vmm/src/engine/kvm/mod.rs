@@ -3,9 +3,10 @@
 //!
 //! It uses no in-kernel interrupt controller, timer or clock, so every access to a device, an
 //! emulated MSR or an interrupt controller exits. Exits are the only countable events, so they
-//! drive virtual time: each is charged a fixed number of instructions by class, and a budget ends
-//! at the first exit that reaches it. Interrupts are delivered at exits. A guest that never exits
-//! is stopped by a host timer, which is nondeterministic and is reported as such.
+//! drive virtual time: each is charged a fixed number of instructions by class, and a vCPU's
+//! instruction budget ends at the first exit that reaches it. Interrupts are delivered at exits. A
+//! guest that never exits is stopped by a host timer, which is nondeterministic and is reported as
+//! such.
 
 #[cfg(test)]
 mod avx;

@@ -1,9 +1,9 @@
 //! Boot snapshots: each image boots once, and every node with that image starts from the result.
 //!
-//! From power-on until the guest requests its node identity, execution depends only on the image
-//! (see [`MachineConfig::identity`]). A [`BootSnapshot`] records that part once. During it, a
-//! [`ReplayedBoot`] stands in for the machine: it emits the recorded output at the recorded times
-//! and buffers input that the guest cannot see yet.
+//! From power-on until the guest requests its node identity (its node-specific configuration and
+//! seed), execution depends only on the image (see [`MachineConfig::identity`]). A [`BootSnapshot`]
+//! records that part once. During it, a [`ReplayedBoot`] stands in for the machine: it emits the
+//! recorded output at the recorded times and buffers input that the guest cannot see yet.
 
 mod file;
 mod replay;

@@ -1,5 +1,5 @@
-//! A stand-in for a machine during the shared part of its boot: it replays the boot snapshot's
-//! recorded output instead of executing.
+//! A stand-in for a VM during the early boot, which all nodes with the same image share. It plays
+//! back the boot snapshot's recorded output instead of executing guest code.
 
 use std::sync::Arc;
 

@@ -1,5 +1,6 @@
 //! The network fabric: one learning switch per network, with a separate link for each direction
-//! between any two ports. Each link has its own shape, faults and counters.
+//! between any two ports. Each link has its own shape (latency, bandwidth and error rates), faults
+//! and counters.
 //!
 //! The switch first selects a frame's receivers. Each link then applies, in order: link state,
 //! queue limit, transmission time, loss, added delay, reordering, duplication and corruption.

@@ -1,5 +1,5 @@
-//! The tape streams of one direction of a link. Each kind of decision has its own stream, so that
-//! one kind never shifts the decisions of another.
+//! The streams of seeded random decisions (see [`crate::tape`]) for one direction of a link. Each
+//! kind of decision has its own stream, so that one kind never shifts the decisions of another.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! The serialized form of a world snapshot: a header with everything but the pages, followed by the
-//! page store. The caller adds compression and the file envelope.
+//! The serialized form of a cluster snapshot: a header with everything but the RAM and disk pages,
+//! followed by the page store. The caller adds compression and the file envelope.
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The serialized form of a node's machine, for world snapshot files.
+//! The serialized form of a node's VM, for snapshot files of a whole cluster.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Per-machine JIT state: the bindings between guest pages and pages of the shared code store.
+//! Per-machine JIT state: the bindings between guest pages and the pages of the code store, which
+//! holds the JIT code that machines share.
 //!
 //! A guest page is *bound* to a store page while their contents are equal, and may then execute
 //! that page's code. A write unbinds it and makes the CPU leave its code before the next block. A

@@ -1,4 +1,5 @@
-//! Emission of the cold code of a block or trace, and final assembly of its hot and cold code.
+//! Emission of the cold (rarely executed, out-of-line) code of a block or trace, and final assembly
+//! of its hot and cold code.
 
 use dynasmrt::{DynasmApi, DynasmLabelApi};
 

@@ -3,8 +3,8 @@
 //! The code of each op either has exactly the effect of its interpreter handler, or jumps to that
 //! handler. Rare cases and faults always go to the interpreter. Compiling a block replaces its ops'
 //! handler pointers with entry points into the code, so dispatch is the same for both. A block is
-//! charged to the instruction budget on entry, as in the interpreter. When a block is compiled
-//! therefore affects only speed.
+//! charged to the instruction budget on entry, as in the interpreter. The time at which a block is
+//! compiled therefore affects only speed.
 //!
 //! - Some guest registers are [`pinned`] to host registers, and dead flags are not stored
 //!   ([`liveness`]).

@@ -1,4 +1,4 @@
-//! JIT code generation for ops that do not branch.
+//! JIT code generation for ops (pre-decoded instructions) that do not branch.
 
 use dynasmrt::{DynasmApi, DynasmLabelApi};
 

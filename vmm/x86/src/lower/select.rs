@@ -1,4 +1,4 @@
-//! Macros that select the instantiation of a generic handler.
+//! Macros that select the instantiation of a generic interpreter handler for a decoded instruction.
 
 /// Selects by operand width.
 macro_rules! by_width {

@@ -314,7 +314,7 @@ fn find_reordering(items: &[QueueItem], values: &ValueInterner) -> Option<QueueR
             let (a, b) = (values.text(first.value), values.text(item.value));
             let end = match first.dequeue {
                 Some(_) => "first",
-                None => "while the earlier value never was",
+                None => "and the earlier value was never dequeued",
             };
             let why = format!("{a} was enqueued before {b}, but {b} was dequeued {end}");
             let mut ops = vec![first.enqueue.op, item.enqueue.op, taken.op];

@@ -1,5 +1,5 @@
-//! Translation of recorded register, key-value and set operations into the guards and writes of the
-//! register search.
+//! Translation of recorded register, key-value and set operations into the guards (conditions on
+//! the current value) and writes of the register search.
 
 use std::collections::BTreeMap;
 

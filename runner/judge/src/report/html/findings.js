@@ -145,7 +145,7 @@ function scheduleOf(faults) {
   const share = `${count(steps.length)} of ${counted(original_count, 'fault')}`;
   const title = minimal
     ? `Minimal fault schedule: ${share}; removing any one made this run stop failing`
-    : `Fault schedule: ${share}; fewer may be enough`;
+    : `Fault schedule: ${share}; not shown to be minimal`;
   const lines = steps.map((step) => `${moment(step.at_ns).padStart(10)}  ${step.fault}`);
   return h('details', { open: minimal }, h('summary', {}, title), h('pre', { tabIndex: 0 }, lines.join('\n')));
 }

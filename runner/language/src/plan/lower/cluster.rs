@@ -505,7 +505,7 @@ impl Lowerer<'_> {
                     (_, true) => {
                         "the two guests depend on each other; remove one of them from `needs`"
                     }
-                    (true, _) => "add a `ready` probe to the guest that it needs",
+                    (true, _) => "add a `ready` probe to the needed guest",
                     (false, _) => "add the needed guest to this node, or remove it from `needs`",
                 }));
             }

@@ -1,5 +1,5 @@
-//! Conversion of the vocabulary's fixed words into enums, so that lowering can match on them
-//! exhaustively.
+//! Conversion of the keywords that a scenario key accepts into enums, so that the plan compiler can
+//! match on them exhaustively.
 
 use serde::de::DeserializeOwned;
 use serde::de::value::{Error, StrDeserializer};

@@ -243,7 +243,7 @@ impl<'a> SyntaxChecker<'a> {
             ),
             KdlTokenKind::Open => self.error(
                 token,
-                "a block without a node before it",
+                "this block has no node before it",
                 "unexpected",
                 "write the node's key before the `{`, on the same line",
             ),

@@ -155,8 +155,8 @@ impl<'a> StructureChecker<'a> {
                 range,
                 format!("`{text}` has no meaning in KDL"),
                 "unexpected",
-                "write a list as several arguments: `side \"n1\" \"n2\"`; tables in \
-                 brackets are TOML",
+                "write a list as several arguments: `side \"n1\" \"n2\"`; `[section]` \
+                 headers are TOML",
             ),
             _ => {
                 let help = match text.chars().next() {

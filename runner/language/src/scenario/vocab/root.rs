@@ -391,17 +391,17 @@ pub static FORK: SectionDef = SectionDef {
         key(
             "faults",
             ValueType::Int(0, i64::MAX),
-            "The seed for faults and for random network and disk behavior.",
+            "The new seed for faults and for random network and disk behavior.",
         ),
         key(
             "inputs",
             ValueType::Int(0, i64::MAX),
-            "The seed for the guests' random numbers.",
+            "The new seed for the guests' random numbers.",
         ),
         key(
             "schedule",
             ValueType::Int(0, i64::MAX),
-            "The seed for vCPU scheduling.",
+            "The new seed for vCPU scheduling.",
         ),
         key(
             "steps",

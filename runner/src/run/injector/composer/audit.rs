@@ -150,7 +150,7 @@ impl FaultInjector<'_> {
         );
         if audit.setup_overran && !(faults.schedule.is_empty() && faults.random.is_empty()) {
             let reason =
-                "no fault was injected, because the test's set-up took all the time for faults";
+                "no fault was injected, because the test's set-up lasted the whole fault period";
             problems.push(reason.to_owned());
         }
         problems
@@ -187,7 +187,7 @@ impl FaultInjector<'_> {
                     step.name()
                 )
             }
-            (Some(step), ..) => format!("{} was lost with its node", step.name()),
+            (Some(step), ..) => format!("{} was lost when its node went down", step.name()),
             (None, TestStage::Last(step), _) => self.why_waiting(step),
             (None, TestStage::Done, Some(driver)) => {
                 let reason = format!("{all} did not run, because {driver} was killed");

@@ -1,4 +1,5 @@
-//! The frontier of the register search: the currently possible configurations, pruned by dominance.
+//! The frontier of the linearizability search for a register: the configurations (a value, and the
+//! pending operations that have taken effect) that are still possible, pruned by dominance.
 
 use std::collections::BTreeMap;
 

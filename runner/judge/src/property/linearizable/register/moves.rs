@@ -1,5 +1,5 @@
-//! Transitions of the register search: the sequences of pending operations that let a completing
-//! operation take effect.
+//! Transitions of the linearizability search for a register: the sequences of pending operations
+//! that let a completing operation take effect.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,5 @@
-//! The passes of the register search, ordered so that cheap ones decide most histories.
+//! The passes of the linearizability search for a register, ordered so that cheap ones decide most
+//! histories.
 //!
 //! 1. Beam searches keep only a few configurations, and ignore conditional optional operations
 //!    unless their value was observed. Any linearization that they find is valid. They run with two
