@@ -236,9 +236,11 @@ impl FindingCandidate<'_> {
                 finding.faults.minimal = minimized.complete;
                 finding.faults.original_count = minimized.faults_before as u64;
                 if !minimized.complete {
-                    report
-                        .notes
-                        .push(format!("`{}` {}", self.property, minimized.claim()));
+                    report.notes.push(format!(
+                        "the failure of `{}` {}",
+                        self.property,
+                        minimized.claim()
+                    ));
                 }
             } else if self.sweep.campaign.is_cancelled() {
                 let note = "chaosrun was interrupted; the finding was not minimized this time";

@@ -1,4 +1,5 @@
-//! Searches as a campaign: validates a scenario, runs the search, and writes its findings and reports.
+//! The high-level API for searches: validates a scenario, runs the search, and writes its findings
+//! and reports.
 //!
 //! The algorithm itself is in [`crate::explore`]. This module adds everything that touches the host: stop
 //! rules, the checkpoint, the output directory and progress events.

@@ -79,7 +79,7 @@ impl CausesArgs {
         };
         let runs = counted(self.runs, "run", "runs");
         say(&format!(
-            "chaosrun: continuing from earlier snapshots, {runs} each"
+            "chaosrun: measuring the failure rate with {runs} from each of several earlier snapshots"
         ));
         let stop = || campaign.is_cancelled().then(|| "interrupted".to_owned());
         let curve = match failure_curve(opened.source(), opened.jobs(), query, &stop) {
@@ -97,8 +97,8 @@ impl CausesArgs {
             }
         };
         print(&format!(
-            "`{}` fails at {} s. Failure rate up to {} s when the run continues with new seeds from each \
-             time:\n\n",
+            "`{}` fails at {} s. Each bar shows how many runs fail by {} s if they switch to new seeds \
+             at that time, with a 95% confidence interval:\n\n",
             short_line(&property),
             seconds_micros(at_ns),
             seconds_millis(curve.until_ns)
@@ -133,7 +133,9 @@ fn print_required_faults(opened: &OpenRecording, outcome: &RunOutcome, property:
         print("No fault was injected before the failure.\n");
         return;
     }
-    print("Result without each earlier fault (all other decisions held fixed):\n\n");
+    print(
+        "The run was repeated without each earlier fault, with all other decisions held fixed:\n\n",
+    );
     for single in &singles {
         print(&format!(
             "{:>4} {:>14} s  {:<14} {}\n",
@@ -147,13 +149,16 @@ fn print_required_faults(opened: &OpenRecording, outcome: &RunOutcome, property:
     if pairs.is_empty() {
         return;
     }
-    print("\nNo single one of these faults is required. Result without two at a time:\n\n");
+    print("\nThe failure requires none of these faults alone, so they were removed in pairs:\n\n");
     pairs.retain(|(_, fails)| *fails != Some(true));
     for ([first, second], fails) in &pairs {
-        print(&format!("  {first} and {second}: {}\n", describe(*fails)));
+        print(&format!(
+            "  without faults {first} and {second}: {}\n",
+            describe(*fails)
+        ));
     }
     if pairs.is_empty() {
-        print("  still fails without any pair\n");
+        print("  the property still fails whichever pair is removed\n");
     }
 }
 

@@ -236,8 +236,9 @@ impl RootCause {
     pub fn render(&self) -> String {
         let (from, to) = self.span_ns;
         let mut out = format!(
-            "The failure became likely between {} s and {} s. Random decisions in that \
-             interval that it requires (others held fixed, runs stopped at {} s):\n",
+            "The failure became likely between {} s and {} s. The random decisions in that interval were \
+             changed in groups, with all others held fixed, and each run was stopped at {} s. A decision is \
+             required if changing it prevents the failure.\n",
             seconds_millis(from),
             seconds_millis(to),
             seconds_millis(self.until_ns)
@@ -293,7 +294,7 @@ impl DecisionGroup {
         }
         let to = seconds_micros(times.max().unwrap_or(0));
         format!(
-            "{from} s to {to} s  {} together, {stream}:{number} to {}:{}",
+            "{from} s to {to} s  {} decisions changed as a group, {stream}:{number} to {}:{}",
             decisions.len(),
             last.stream,
             last.number

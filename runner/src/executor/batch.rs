@@ -1,4 +1,5 @@
-//! A request queue for a batch whose requests are all known in advance.
+//! A queue that feeds an executor's workers a fixed list of requests, all known in advance. A
+//! request describes one simulation to execute, such as one seed of a sweep.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;

@@ -1,5 +1,6 @@
-//! The local executor for branch requests. Each worker owns a world, restores the nearest cached snapshot
-//! into it, re-derives any missing snapshots of the path, and runs the branch.
+//! The local executor for branches, which continue a run from a snapshot. Each worker owns a
+//! simulated cluster, restores the nearest cached snapshot into it, re-derives any missing
+//! snapshots of the path, and runs the branch.
 
 use std::sync::{Arc, Mutex};
 

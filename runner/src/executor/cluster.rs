@@ -1,4 +1,4 @@
-//! The inputs from which a local executor builds its workers' worlds.
+//! The inputs from which a local executor builds the simulated cluster of each of its workers.
 
 use chaosrun_vmm::engine::EngineOptions;
 use chaosrun_vmm::tape::Tape;

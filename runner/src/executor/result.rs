@@ -1,4 +1,5 @@
-//! The serializable result of a branch, and its construction from what a worker's world produced.
+//! The serializable result of a branch (a continuation of a run from a snapshot), and its
+//! construction from the output of a worker's simulation.
 
 use std::collections::{BTreeMap, BTreeSet};
 

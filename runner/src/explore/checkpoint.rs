@@ -2,8 +2,9 @@
 //! if it had never stopped.
 //!
 //! The file is plain JSON with a BLAKE3 checksum that detects truncation and edits. It holds no
-//! machine state, because every snapshot can be re-derived from its path in the search tree. It
-//! belongs to one plan, and so to that plan's machine model.
+//! machine state, because every snapshot can be re-derived from its path in the search tree. It is
+//! valid for one compiled scenario (plan), which also fixes the version of the simulator's behavior
+//! (the machine model).
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -73,18 +73,25 @@ impl Minimized {
     /// Like [`Self::claim`], for `left` of `all`, which counts either faults or changed decisions.
     pub(crate) fn claim_about(&self, left: usize, all: &str) -> String {
         let caveat = match &self.tried {
-            _ if left == 0 => return format!("needs 0 of {all}: it also fails without any"),
-            tried if self.complete => {
-                let rest = match tried.out_of_budget {
-                    true => "the budget ended the search for other timings",
-                    false => "other timings may need fewer",
-                };
+            _ if left == 0 => {
                 return format!(
-                    "needs {left} of {all} in this run: removing any one made it stop failing; {rest}"
+                    "needs 0 of {all}: the failure also occurs with all of them removed"
                 );
             }
-            tried if tried.inconclusive => "a run with one of them removed was inconclusive",
-            _ => "the budget ran out before removing each of them was tried",
+            tried if self.complete => {
+                let rest = match tried.out_of_budget {
+                    true => "the minimizer ran out of budget while trying other start times",
+                    false => "with other start times, fewer may be enough",
+                };
+                return format!(
+                    "needs {left} of {all} in this run: the failure disappears if any remaining one is \
+                     removed; {rest}"
+                );
+            }
+            tried if tried.inconclusive => {
+                "a run with one of them removed was inconclusive, so fewer may be enough"
+            }
+            _ => "the minimizer ran out of budget before it had tried removing each one",
         };
         format!("needs at most {left} of {all}: {caveat}")
     }
@@ -651,7 +658,7 @@ mod tests {
             ),
             (
                 claim(&|_| (BatchOutcome::Unknown, false)),
-                "needs at most 3 of 5 faults: the budget",
+                "needs at most 3 of 5 faults: the minimizer ran out of budget",
             ),
             (
                 claim(&|_| (BatchOutcome::None, true)),

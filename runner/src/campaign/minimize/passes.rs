@@ -140,8 +140,9 @@ impl FindingMinimizer<'_> {
         let (property, stats) = (short_line(&self.finding.property), &minimized.tried);
         tracing::info!(property, %stats, "minimized a finding");
         let runs = counted(stats.total() as u64, "run", "runs");
-        self.campaign
-            .note(&format!("`{property}` {claim} ({runs} tried)"));
+        self.campaign.note(&format!(
+            "the failure of `{property}` {claim} ({runs} tried)"
+        ));
         Some(minimized)
     }
 
@@ -194,7 +195,9 @@ impl FindingMinimizer<'_> {
         }
         drop(tester);
         if minimized.is_none() && !campaign.is_cancelled() {
-            self.note_skipped("a run with the same faults at fixed times did not fail");
+            self.note_skipped(
+                "the property did not fail when the same faults were injected at fixed times",
+            );
         }
         Ok(minimized)
     }
@@ -242,7 +245,7 @@ impl FindingMinimizer<'_> {
                 && self.fails(&without_faults) == Some(false)
             {
                 self.campaign.note(&format!(
-                    "`{}` does not need {}: it also fails without that node",
+                    "the failure of `{}` does not need {}, so the finding leaves that node out",
                     short_line(&self.finding.property),
                     image.node
                 ));
