@@ -1,4 +1,4 @@
-//! `chaosrun-guest`: what programs tell by the SDK, as a command for scripts.
+//! `chaosrun-guest`: the SDK's calls, such as assertions and events, as a shell command.
 
 use std::process::{Command, ExitStatus};
 

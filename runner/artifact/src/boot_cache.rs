@@ -1,8 +1,8 @@
 //! On-disk cache of boot snapshots: a machine's state when its guest first requests its node
 //! identity.
 //!
-//! Each snapshot is a file named after the boot image and the VMM version. If a file cannot be
-//! used, the machine boots again.
+//! Each snapshot is a file whose name is derived from hashes of the boot image and of the VMM's
+//! source code. If a file cannot be used, the machine boots again.
 
 use chaosrun_vmm::world::BootFileStore;
 
