@@ -1,4 +1,5 @@
-//! The error type of campaigns: a diagnostic with a stable code, plus a class that says whose fault it is.
+//! The error type of the high-level API: a diagnostic with a stable code, plus a class that says
+//! whose fault it is.
 
 use std::fmt;
 

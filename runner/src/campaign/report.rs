@@ -426,7 +426,7 @@ fn add_not_ready(report: &mut RunReport, plan: &Plan, outcome: &RunOutcome) {
     };
     let evidence = nodes.iter().map(|node| {
         let name = &plan.nodes[*node].name;
-        let label = format!("last console lines of {name}");
+        let label = format!("end of the console of {name}");
         Evidence::new(label, console_tail(&outcome.consoles[*node]))
     });
     report.properties.retain(|property| property.kind != kind);
