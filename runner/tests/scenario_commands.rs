@@ -310,7 +310,7 @@ fn a_scenario_without_a_name_gets_a_warning() {
     let check = chaosrun(dir.path(), &["check", "all"], &[]);
     assert_eq!(check.code, 0, "{}", check.stderr);
     assert!(
-        check.stderr.contains("this file has no scenario name"),
+        check.stderr.contains("the file has no name"),
         "{}",
         check.stderr
     );

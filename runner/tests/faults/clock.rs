@@ -48,7 +48,8 @@ faults! { BASE;
     "clock-skew" => the_realtime_clock_is_skewed_temporarily,
     r#"at "400ms" { clock-skew "n1" by="-200ms" for="800ms" }"#,
     |with, without| {
-        assert!(about(realtime_offset(&with, 500, 1200), -200_000), "{:?}", realtime_offset(&with, 500, 1200));
+        let during = realtime_offset(&with, 500, 1200);
+        assert!(about(during, -200_000), "{during:?}");
         assert!(about(realtime_offset(&with, 1300, 2000), 0), "{:?}", realtime_offset(&with, 1300, 2000));
         assert!(about(realtime_offset(&without, 0, 2000), 0), "{:?}", realtime_offset(&without, 0, 2000));
     }

@@ -283,7 +283,7 @@ fn gdb_shows_the_backtrace_of_a_failed_assertion_in_a_crate() {
     assert_eq!(output.status.code(), Some(1), "{output:?}");
     let order = [
         "chaosrun_sdk::site::AssertSite",
-        "Node::give_vote",
+        "Node::grant_vote",
         "election.rs",
         "chaosrun_raft::main () at",
     ];

@@ -60,7 +60,11 @@ struct Step {
 fn steps() -> impl Strategy<Value = Vec<Step>> {
     use Action::*;
     let action = prop::sample::select(&[Pause, Resume, PowerLoss, Start, Cut, SlowDisk]);
-    let target = prop_oneof![12 => Just(RestoreTarget::Same), 7 => Just(RestoreTarget::Other), 1 => Just(RestoreTarget::Fork)];
+    let target = prop_oneof![
+        12 => Just(RestoreTarget::Same),
+        7 => Just(RestoreTarget::Other),
+        1 => Just(RestoreTarget::Fork),
+    ];
     let action = prop::option::of((action, any::<Index>()));
     let restore = prop::option::of((target, any::<Index>()));
     let step = (1..4 * MILLI, action, restore).prop_map(|(ns, action, restore)| Step {

@@ -56,6 +56,12 @@ fn passes(output: &Output) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
+/// Asserts that `chaosrun whatif` succeeds, and returns its stdout.
+#[track_caller]
+fn whatif(recording: &Path, options: &[&str]) -> String {
+    passes(&run_on_recording(recording, "whatif", options))
+}
+
 /// Runs `chaosrun debug` with one `-c` per line.
 fn debug(recording: &Path, options: &[&str], lines: &[&str]) -> Output {
     let lines = lines.iter().flat_map(|line| ["-c", line]);
@@ -396,20 +402,16 @@ fn invalid_debugger_commands_are_reported() {
 #[test]
 fn whatif_shows_the_effect_of_changed_faults() {
     let (project, recording) = failing();
-    let list = passes(&run_on_recording(&recording, "whatif", &[]));
+    let list = whatif(&recording, &[]);
     assert!(
         list.contains("   1 ") && list.contains("   2 ") && !list.contains("   3 "),
         "{list}"
     );
-    let same = passes(&run_on_recording(
-        &recording,
-        "whatif",
-        &["--without-fault", "1"],
-    ));
+    let same = whatif(&recording, &["--without-fault", "1"]);
     assert!(same.contains("all verdicts are the same"), "{same}");
-    let modified = project.path("kept.crr").display().to_string();
+    let modified = project.path("modified.crr").display().to_string();
     let options = ["--without-fault", "2", "--record", &modified];
-    let other = passes(&run_on_recording(&recording, "whatif", &options));
+    let other = whatif(&recording, &options);
     assert!(
         other.contains("the runs diverge at") && other.contains("fail, now pass"),
         "{other}"
@@ -418,16 +420,12 @@ fn whatif_shows_the_effect_of_changed_faults() {
     assert!(again.contains("nothing fails, as recorded"), "{again}");
     // A removed fault is no longer listed, and the remaining ones can be removed too.
     let modified = Path::new(&modified);
-    let list = passes(&run_on_recording(modified, "whatif", &[]));
+    let list = whatif(modified, &[]);
     assert!(list.contains("loss") && !list.contains("nmi"), "{list}");
-    let none = passes(&run_on_recording(
-        modified,
-        "whatif",
-        &["--without-fault", "1"],
-    ));
+    let none = whatif(modified, &["--without-fault", "1"]);
     assert!(none.contains("the runs diverge at"), "{none}");
     let worse = ["--with-fault", "900ms nmi \"a\""];
-    let shown = passes(&run_on_recording(modified, "whatif", &worse));
+    let shown = whatif(modified, &worse);
     assert!(shown.contains("pass, now fail"), "{shown}");
     // Remove the NMI by editing the scenario, and then by overriding its decision on the tape.
     let scenario = fs::read_to_string(project.path("test.kdl")).unwrap();
@@ -438,11 +436,7 @@ fn whatif_shows_the_effect_of_changed_faults() {
     let edited = format!("{}}}\n{}", &scenario[..start], &scenario[end..]);
     fs::write(project.path("edited.kdl"), edited).unwrap();
     let edited = project.path("edited.kdl").display().to_string();
-    let shown = passes(&run_on_recording(
-        &recording,
-        "whatif",
-        &["--scenario", &edited],
-    ));
+    let shown = whatif(&recording, &["--scenario", &edited]);
     assert!(shown.contains("fail, now pass"), "{shown}");
     let events = fs::read_to_string(recording.join("events.jsonl")).unwrap();
     let mut events = events
@@ -455,7 +449,7 @@ fn whatif_shows_the_effect_of_changed_faults() {
         .as_str()
         .expect("the fault has a source");
     let set = format!("fault/happens/{source}:0=0");
-    let shown = passes(&run_on_recording(&recording, "whatif", &["--set", &set]));
+    let shown = whatif(&recording, &["--set", &set]);
     assert!(shown.contains("fail, now pass"), "{set}: {shown}");
     let unknown = run_on_recording(modified, "whatif", &["--with-fault", "900ms nmi \"c\""]);
     assert_eq!(unknown.status.code(), USAGE, "{}", output_text(&unknown));
@@ -468,9 +462,14 @@ fn whatif_shows_the_effect_of_changed_faults() {
     let lucky = (1..=12).any(|seed: u32| {
         let seed = seed.to_string();
         let options = ["--at", "100ms", "--seed", &seed, "--decides", "faults"];
-        passes(&run_on_recording(&recording, "whatif", &options)).contains("fail, now pass")
+        whatif(&recording, &options).contains("fail, now pass")
     });
     assert!(lucky, "twelve other seeds all hit the same node");
+}
+
+#[test]
+fn whatif_refuses_an_unknown_fault_and_a_time_that_is_too_early() {
+    let (_project, recording) = failing();
     for (options, code) in [
         (
             &["--without-fault", "3"][..],
@@ -542,7 +541,7 @@ fn single_decisions_that_a_failure_needs_are_found() {
     // The printed `--set` option works with `whatif`.
     let (_, set) = number.split_once("--set '").expect(&shown);
     let set = set.trim_end_matches('\'');
-    let other = passes(&run_on_recording(&recording, "whatif", &["--set", set]));
+    let other = whatif(&recording, &["--set", set]);
     assert!(other.contains("it is answered: fail, now pass"), "{other}");
 }
 

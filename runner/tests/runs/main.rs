@@ -6,6 +6,7 @@
 //! from chaosrun's cache.
 
 mod checkers;
+mod coverage;
 mod cpu_models;
 mod debugging;
 mod evidence;

@@ -16,7 +16,6 @@ pub const EXCEPTIONS: &[Allowed] = &[
             "language/src/plan/model.rs",
             "tests/released/a544e72",
             "schemas/report.schema.json",
-            "CHANGELOG.md",
         ],
         why: "release a544e72 used this spelling in two JSON fields",
     },
