@@ -121,7 +121,7 @@ fn probe(program: &Path, name: &str) -> Option<ProbeMeasurement> {
         Err(error) => {
             return doctor::failed_measurement(
                 name,
-                &format!("cannot start the probe's process: {error}"),
+                &format!("cannot start the KVM test process: {error}"),
             );
         }
     };
@@ -135,7 +135,7 @@ fn probe(program: &Path, name: &str) -> Option<ProbeMeasurement> {
         .map(|mut out| out.read_to_string(&mut output));
     match (read, serde_json::from_str(&output)) {
         (Some(Ok(_)), Ok(measurement)) => Some(measurement),
-        _ => doctor::failed_measurement(name, "the probe's process printed invalid output"),
+        _ => doctor::failed_measurement(name, "the KVM test process printed invalid output"),
     }
 }
 
@@ -146,23 +146,23 @@ fn wait(child: &mut Child) -> Result<(), String> {
     loop {
         match child.try_wait() {
             Ok(Some(status)) if status.success() => return Ok(()),
-            Ok(Some(status)) => return Err(format!("the probe's process ended with {status}")),
+            Ok(Some(status)) => return Err(format!("the KVM test process ended with {status}")),
             Ok(None) if polls_left > 0 => polls_left -= 1,
             Ok(None) => {
                 let killed = child.kill().is_ok();
                 std::thread::sleep(POLL_INTERVAL * 50);
                 let exited = killed && matches!(child.try_wait(), Ok(Some(_)));
                 let end = if exited {
-                    "the probe's process was killed"
+                    "the KVM test process was killed"
                 } else {
-                    "the probe's process cannot be killed"
+                    "the KVM test process cannot be killed"
                 };
                 return Err(format!(
                     "no answer within {} s; {end}",
                     PROBE_TIMEOUT.as_secs()
                 ));
             }
-            Err(error) => return Err(format!("cannot wait for the probe's process: {error}")),
+            Err(error) => return Err(format!("cannot wait for the KVM test process: {error}")),
         }
         std::thread::sleep(POLL_INTERVAL);
     }

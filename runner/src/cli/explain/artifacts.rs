@@ -6,8 +6,8 @@ codes! {
         "Use comma-separated `suite=`, `package=` and `version=` keys, as in \
          `debian:package=linux-image-rt-amd64,version=6.12*`.";
     "artifact::bad_crate", "a guest crate cannot be read",
-        "The directory has no Cargo.toml of a package, or its sources or path dependencies cannot be \
-         read.",
+        "The directory has no Cargo.toml with a `[package]` section, or the sources or path \
+         dependencies of the package cannot be read.",
         "Point `crate` at the directory of a package, and check that `cargo build` works there.";
     "artifact::bad_package", "a Debian package has unexpected contents",
         "The package does not contain the kernel, modules or sources where chaosrun looks for them.",
@@ -55,11 +55,11 @@ codes! {
     "artifact::no_apt", "apt is not installed",
         "Older versions needed apt on the host. This version reads Debian's archive directly when apt \
          is missing.",
-        "Upgrade chaosrun, or give the path of a kernel file.";
+        "Only older versions report this error. Run the command again with this version.";
     "artifact::no_archive", "apt has no Debian source",
         "Older versions needed a Debian or Ubuntu source in the host's apt. This version reads \
          Debian's archive directly when there is none.",
-        "Upgrade chaosrun, or give the path of a kernel file.";
+        "Only older versions report this error. Run the command again with this version.";
     "artifact::no_cache_home", "no location for the cache",
         "Neither XDG_CACHE_HOME nor HOME is set to an absolute path.",
         "Set XDG_CACHE_HOME to a writable directory.";

@@ -98,7 +98,7 @@ codes! {
         "The pattern has a syntax error, or needs more than 1 MiB when compiled.",
         "Use the syntax of Rust's regex crate, and escape special characters with a backslash.";
     "filter::empty", "empty filterset",
-        "The expression has no predicate.",
+        "The filterset is blank. It needs at least one predicate, such as `tag(slow)`.",
         "Write `all()` to select everything, or omit `-E`.";
     "filter::empty_matcher", "a predicate has an empty argument",
         "A predicate such as `tag()` has nothing to compare with.",
