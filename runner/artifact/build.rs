@@ -1,9 +1,8 @@
-//! Build script that builds and embeds chaosrun-init, PID 1 of every guest, and embeds the SDK's
-//! sources. Users therefore need no Rust toolchain to run scenarios, and init always matches the
-//! host side.
+//! Build script that builds and embeds chaosrun-init and chaosrun-guest, and embeds the SDK's sources.
+//! Users therefore need no Rust toolchain to run scenarios, and both programs always match the host side.
 //!
-//! Set `CHAOSRUN_INIT` to the path of a prebuilt init on hosts that cannot build a static x86-64
-//! program.
+//! On hosts that cannot build a static x86-64 program, set `CHAOSRUN_INIT` to the path of a prebuilt init,
+//! and put a prebuilt `chaosrun-guest` in the same directory.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -15,12 +14,14 @@ mod recipe;
 
 use recipe::CargoRecipe;
 
-/// The inputs of init's build, relative to the workspace root.
+/// The inputs of the embedded programs, relative to the workspace root.
 const PARTS: &[&str] = &[
     "Cargo.toml",
     "Cargo.lock",
     "guests/init/Cargo.toml",
     "guests/init/src",
+    "guests/tools/Cargo.toml",
+    "guests/tools/src",
     "sdk/Cargo.toml",
     "sdk/src",
     "sdk/protocol/Cargo.toml",
@@ -42,12 +43,18 @@ fn main() {
     }
     println!("cargo::rerun-if-env-changed=CHAOSRUN_INIT");
     let out = PathBuf::from(variable("OUT_DIR"));
-    let made = match env::var_os("CHAOSRUN_INIT") {
-        Some(path) => PathBuf::from(path),
-        None => build(root, &out.join("init")),
-    };
-    let program = fs::read(&made).expect("init exists");
-    fs::write(out.join("chaosrun-init"), program).expect("OUT_DIR can be written");
+    let init = env::var_os("CHAOSRUN_INIT").map(PathBuf::from);
+    let tool = (init.as_ref())
+        .map(|init| init.with_file_name("chaosrun-guest"))
+        .filter(|tool| tool.is_file());
+    for (bin, package, prebuilt) in [
+        ("chaosrun-init", "guests/init", init),
+        ("chaosrun-guest", "guests/tools", tool),
+    ] {
+        let path = prebuilt.unwrap_or_else(|| build(root, package, bin, &out.join("init")));
+        let program = fs::read(&path).expect("the program exists");
+        fs::write(out.join(bin), program).expect("OUT_DIR can be written");
+    }
     fs::write(out.join("sdk.rs"), sdk(root)).expect("OUT_DIR can be written");
     let sources = embedded(root, PARTS.iter().copied());
     fs::write(out.join("init.rs"), sources).expect("OUT_DIR can be written");
@@ -86,14 +93,14 @@ fn embedded<'a>(root: &Path, parts: impl Iterator<Item = &'a str>) -> String {
     format!("&[\n{}]", entries.collect::<String>())
 }
 
-/// Builds init and returns the path of the executable.
-fn build(root: &Path, target: &Path) -> PathBuf {
+/// Builds a guest program and returns the path of the executable.
+fn build(root: &Path, package: &str, bin: &str, target: &Path) -> PathBuf {
     let variable = |name: &str| env::var_os(name).expect("cargo sets this variable");
     let recipe = CargoRecipe {
         extra_flags: &[],
-        package_dir: &root.join("guests/init"),
+        package_dir: &root.join(package),
         root,
-        bin: "chaosrun-init",
+        bin,
         target,
         symbols: false,
     };
@@ -102,7 +109,7 @@ fn build(root: &Path, target: &Path) -> PathBuf {
     let status = command.env("RUSTC", variable("RUSTC")).status();
     assert!(
         status.is_ok_and(|status| status.success()),
-        "cannot build chaosrun-init as a static x86-64 Linux program; see cargo's output above"
+        "cannot build {bin} as a static x86-64 Linux program; see cargo's output above"
     );
     recipe.executable()
 }

@@ -32,6 +32,7 @@ let
       pname = "chaosrun-guests";
       cargoBuildFlags = lib.concatMap (guest: [ "--package=chaosrun-${guest}" ]) [
         "demo"
+        "guest"
         "init"
         "net"
         "raft"

@@ -86,6 +86,11 @@ impl MachineModel {
         !matches!(self, Self::V1)
     }
 
+    /// Whether `chaosrun-guest` is a program of its own, rather than a link to init.
+    pub const fn has_separate_guest_tool(self) -> bool {
+        !matches!(self, Self::V1)
+    }
+
     pub(crate) fn is_implied(&self) -> bool {
         *self == Self::V1
     }

@@ -8,7 +8,6 @@
 
 mod clock;
 mod collect;
-mod compose;
 mod control;
 mod debugger;
 mod devices;
@@ -20,7 +19,6 @@ mod identity;
 mod json_lines;
 mod kcov;
 mod launch;
-mod maelstrom;
 mod memory;
 mod modules;
 mod mounts;
@@ -36,18 +34,14 @@ mod subreaper;
 mod superblock;
 mod supervisor;
 mod sys;
-mod systemd;
-mod tell;
 mod tmpfiles;
 
 use std::path::Path;
 
 fn main() {
-    let mut words = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
-    if words.next().is_some_and(|name| name.ends_with(tell::NAME)) {
-        std::process::exit(tell::run(&words.collect::<Vec<_>>()));
-    }
     if sys::pid() != 1 {
+        let words = std::env::args_os().skip(1);
+        let mut words = words.map(|word| word.to_string_lossy().into_owned());
         // chaosrun's debugger runs these helpers through init's executable, which every node has.
         match (words.next().as_deref(), words.next()) {
             (Some("threads"), _) => return debugger::list_threads(),

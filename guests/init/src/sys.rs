@@ -643,20 +643,6 @@ pub fn hold_memory(bytes: usize) -> io::Result<()> {
     Ok(())
 }
 
-/// Unshares the PID, mount and cgroup namespaces. The next child becomes PID 1 of the new
-/// namespace, with private mounts and this process's cgroup as its root.
-pub fn unshare_namespaces() -> io::Result<()> {
-    // SAFETY: unshare takes only an integer.
-    check(unsafe {
-        libc::unshare(libc::CLONE_NEWPID | libc::CLONE_NEWNS | libc::CLONE_NEWCGROUP)
-    })?;
-    let (root, nothing) = (c"/".as_ptr(), std::ptr::null());
-    let flags = libc::MS_REC | libc::MS_PRIVATE;
-    // SAFETY: the path is NUL-terminated, and a propagation change ignores the null pointers.
-    check(unsafe { libc::mount(nothing, root, nothing, flags, nothing.cast()) })?;
-    Ok(())
-}
-
 /// Sleeps until a signal arrives.
 pub fn pause() {
     // SAFETY: pause has no arguments.

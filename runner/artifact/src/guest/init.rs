@@ -1,4 +1,4 @@
-//! The init executable of each machine model.
+//! The init and `chaosrun-guest` executables of each machine model.
 //!
 //! Each model's init speaks that model's protocol, and recordings that do not embed their init need
 //! the same bytes again. So the sources of each released init are archived (`.ci/freeze-init`), and
@@ -19,10 +19,31 @@ use crate::process;
 use crate::source::BuildContext;
 use crate::store::ArtifactStore;
 
-/// The sources of [`INIT`], by their paths in the workspace.
+/// The sources of the embedded programs, by their paths in the workspace.
 const SOURCES: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/init.rs"));
 
-const BIN: &str = "chaosrun-init";
+/// A program that chaosrun itself adds to nodes.
+pub(crate) struct BuiltinProgram {
+    /// The name of the executable, without the prefix `chaosrun-`.
+    name: &'static str,
+    /// The package's directory in the workspace.
+    package: &'static str,
+    /// The executable that was built from [`SOURCES`].
+    pub embedded: &'static [u8],
+}
+
+pub(crate) static INIT_PROGRAM: BuiltinProgram = BuiltinProgram {
+    name: "init",
+    package: "guests/init",
+    embedded: INIT,
+};
+
+/// Exists only in models with [`MachineModel::has_separate_guest_tool`].
+pub(crate) static GUEST_TOOL: BuiltinProgram = BuiltinProgram {
+    name: "guest",
+    package: "guests/tools",
+    embedded: include_bytes!(concat!(env!("OUT_DIR"), "/chaosrun-guest")),
+};
 
 /// The archived sources of a released model's init.
 fn archive(model: u32) -> Option<&'static [u8]> {
@@ -34,26 +55,29 @@ fn archive(model: u32) -> Option<&'static [u8]> {
     }
 }
 
-/// The init executable for a machine model.
+/// A program's executable for a machine model.
 ///
 /// # Errors
-/// An archived init has to be built, and cargo is missing or fails.
+/// An archived program has to be built, and cargo is missing or fails.
 pub(crate) fn for_model(
     store: &ArtifactStore,
+    program: &BuiltinProgram,
     model: u32,
 ) -> Result<Cow<'static, [u8]>, ArtifactError> {
     let Some(archive) = archive(model) else {
-        return Ok(INIT.into());
+        return Ok(program.embedded.into());
     };
     let files = unpack(archive).expect("a test reads the archives");
     if same_sources(&files, SOURCES) {
-        return Ok(INIT.into());
+        return Ok(program.embedded.into());
     }
     let (name, recipe) = (
-        format!("init-model-{model}"),
+        format!("{}-model-{model}", program.name),
         blake3::hash(archive).to_hex(),
     );
-    let path = store.obtain(&name, &recipe, &|context| build(&files, model, context))?;
+    let path = store.obtain(&name, &recipe, &|context| {
+        build(program, &files, model, context)
+    })?;
     Ok(fs::read(&path)
         .map_err(ArtifactError::io("read", &path))?
         .into())
@@ -91,11 +115,13 @@ fn same_sources(archived: &BTreeMap<String, String>, current: &[(&str, &str)]) -
 }
 
 fn build(
+    program: &BuiltinProgram,
     files: &BTreeMap<String, String>,
     model: u32,
     context: &BuildContext<'_>,
 ) -> Result<ProducedArtifact, ArtifactError> {
-    let what = format!("building the init of machine model {model}");
+    let bin = format!("chaosrun-{}", program.name);
+    let what = format!("building {bin} for machine model {model}");
     if !process::is_installed("cargo") {
         return Err(ArtifactError::MissingTools {
             what,
@@ -111,9 +137,9 @@ fn build(
             .map_err(ArtifactError::io("write", &path))?;
     }
     let recipe = CargoRecipe {
-        package_dir: &root.join("guests/init"),
+        package_dir: &root.join(program.package),
         root: &root,
-        bin: BIN,
+        bin: &bin,
         target: &context.scratch.join("target"),
         symbols: false,
         extra_flags: &[],

@@ -29,7 +29,7 @@ pub(super) fn boot_archive(
     first.file("init", 0o755, init)?;
     if let Some(over) = over {
         first.graft(chaosrun_protocol::node::ADDED, &over)?;
-        // The target of the `chaosrun-guest` link must be visible in the new root.
+        // In model 1, `chaosrun-guest` is a link to init, which therefore must be visible in the new root.
         let init = format!("{}/init", chaosrun_protocol::node::ADDED);
         first.link(&init, "init")?;
     }

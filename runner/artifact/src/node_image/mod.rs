@@ -24,7 +24,7 @@ use chaosrun_vmm::model::MachineModel;
 
 use crate::disk_image::DiskFile;
 use crate::error::ArtifactError;
-use crate::guest;
+use crate::guest::{self, init};
 use crate::initrd::{Compression, Initrd, normalize_script};
 use crate::kernel::KernelArtifact;
 use crate::sparse::SparseContent;
@@ -288,7 +288,7 @@ impl<'a> ImageBuilder<'a> {
             RootSource::Tree(_) | RootSource::Packages(..) | RootSource::Image(_)
         );
         if has_shell {
-            base.tree.symlink(GUEST_TOOL_PATH, "/init")?;
+            self.add_guest_tool(&mut base.tree)?;
         }
         let users: BTreeSet<&str> = guests
             .iter()
@@ -316,7 +316,7 @@ impl<'a> ImageBuilder<'a> {
                 base,
                 node,
                 &kernel.kernel,
-                &guest::init::for_model(self.store, plan.model)?,
+                &init::for_model(self.store, &init::INIT_PROGRAM, plan.model)?,
             )?,
             false => base.tree,
         };
@@ -331,6 +331,16 @@ impl<'a> ImageBuilder<'a> {
             requests_identity: asks,
             programs,
         })
+    }
+
+    fn add_guest_tool(&self, root: &mut Initrd) -> Result<(), ArtifactError> {
+        let model = self.plan.model;
+        if MachineModel::try_from(model).is_ok_and(MachineModel::has_separate_guest_tool) {
+            let tool = init::for_model(self.store, &init::GUEST_TOOL, model)?;
+            Ok(root.file(GUEST_TOOL_PATH, 0o755, tool)?)
+        } else {
+            Ok(root.symlink(GUEST_TOOL_PATH, "/init")?)
+        }
     }
 
     /// Adds a guest's program and files. Returns the command for init to start, if there is one.

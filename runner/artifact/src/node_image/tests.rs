@@ -143,6 +143,7 @@ fn a_node_has_its_programs_files_and_configuration() {
     assert!(line.ends_with(words), "{line}");
     let entries = entries(&image.initrd);
     assert!(content(&entries, "init") == crate::guest::INIT);
+    assert!(entries.iter().all(|(name, _)| name != GUEST_TOOL_PATH));
     assert_eq!(content(&entries, ".chaosrun/bin/app"), static_program());
     assert_eq!(content(&entries, "etc/app.toml"), b"key = 1\n");
     let config = identity(&image);
@@ -233,10 +234,21 @@ fn a_tree_is_the_root_and_has_our_init() {
         .unwrap();
     let entries = entries(&image.initrd);
     assert!(content(&entries, "init") == crate::guest::INIT);
+    assert!(content(&entries, GUEST_TOOL_PATH) == init::GUEST_TOOL.embedded);
     assert_eq!(content(&entries, "usr/bin/server"), b"#!/bin/sh\n");
     let config = identity(&image);
     assert_eq!(config.workloads[0].program, "/usr/bin/server");
     assert_eq!(config.workloads[0].args, ["--port", "1", "-x"]);
+}
+
+#[test]
+fn the_guest_tool_of_model_1_is_a_link_to_init() {
+    let (dir, (_root, store)) = (dir(), store());
+    let compiled = plan(dir.path(), &format!("model 1\n{CLUSTER}"));
+    let mut root = Initrd::new();
+    images(&store, &compiled).add_guest_tool(&mut root).unwrap();
+    let entries = entries(&root.build(Compression::None).unwrap());
+    assert_eq!(content(&entries, GUEST_TOOL_PATH), b"/init");
 }
 
 #[test]

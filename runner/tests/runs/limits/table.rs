@@ -266,7 +266,7 @@ const CONSTANTS: &[(&str, &str, &str)] = &[
     ),
     (
         "Maelstrom messages held for an unreachable node",
-        "../guests/init/src/maelstrom/relay.rs",
+        "../guests/tools/src/maelstrom/relay.rs",
         "MAX_HELD_BYTES",
     ),
     (

@@ -5,14 +5,13 @@ use std::convert::identity;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::mpsc::{self, Receiver};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use chaosrun_sdk::random;
 use chaosrun_sdk::serde_json::{Value as Json, json};
 
 use super::GREETING_INTERVAL;
 use super::transport::{self, Endpoint, NODE_PORT, ReceivedMessage, SERVICE_PORT};
-use crate::sys;
 
 /// How long a client waits for a reply.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -103,13 +102,14 @@ impl MaelstromClient {
             Some(slowest) => (slowest * 4).clamp(MIN_TIMEOUT, TIMEOUT),
             None => TIMEOUT,
         };
-        let sent_ns = sys::now_ns();
-        let waited = || Duration::from_nanos(sys::now_ns().saturating_sub(sent_ns));
+        let sent = Instant::now();
         loop {
-            let reply = self.inbox.recv_timeout(timeout.saturating_sub(waited()));
+            let reply = self
+                .inbox
+                .recv_timeout(timeout.saturating_sub(sent.elapsed()));
             let reply = reply.map_err(|_| RequestError::Indefinite)?.message["body"].take();
             if reply["in_reply_to"] == self.last_id {
-                self.slowest_reply = self.slowest_reply.max(Some(waited()));
+                self.slowest_reply = self.slowest_reply.max(Some(sent.elapsed()));
                 return outcome(body["type"].as_str().unwrap_or_default(), reply);
             }
             if reply["in_reply_to"].is_u64() {

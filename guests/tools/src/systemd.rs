@@ -12,8 +12,7 @@ use std::process::{Command, Stdio};
 use chaosrun_protocol::Message;
 use chaosrun_sdk::__private::send_for;
 
-use crate::sys::{self, ExitReason};
-use crate::tell::NAME;
+use crate::{NAME, sys};
 
 mod accounts;
 
@@ -59,14 +58,14 @@ fn start(units: &[&str]) -> io::Result<i32> {
     configure(&units)?;
     let _ = fs::remove_file(FAILURE_FILE);
     fs::create_dir_all(CGROUP_ROOT)?;
-    if let Err(error) = sys::mount("cgroup2", CGROUP_ROOT, "")
+    if let Err(error) = sys::mount(c"cgroup2", CGROUP_ROOT)
         && error.raw_os_error() != Some(libc::EBUSY)
     {
         let why = format!("the kernel has no cgroup2 support; use a Debian kernel ({error})");
         return Err(io::Error::other(why));
     }
     fs::create_dir_all(SYSTEMD_CGROUP)?;
-    let code = wait_for(sys::fork(boot)?);
+    let code = sys::wait_for(sys::fork(boot)?);
     // Print the failures after systemd's shutdown messages, where they are easy to find.
     if let Ok(failure) = fs::read_to_string(FAILURE_FILE) {
         eprintln!("chaosrun-guest: {failure}");
@@ -77,8 +76,8 @@ fn start(units: &[&str]) -> io::Result<i32> {
 /// Starts systemd as PID 1 of new namespaces, and returns its exit code.
 fn boot() -> i32 {
     let first = || {
-        let proc = sys::mount("proc", "/proc", "");
-        let mounted = proc.and_then(|()| sys::mount("cgroup2", "/sys/fs/cgroup", ""));
+        let proc = sys::mount(c"proc", "/proc");
+        let mounted = proc.and_then(|()| sys::mount(c"cgroup2", "/sys/fs/cgroup"));
         let error = mounted.err().unwrap_or_else(|| {
             let mut systemd = Command::new(SYSTEMD);
             systemd.args([&format!("--unit={TARGET}"), "--show-status=0"]);
@@ -96,23 +95,11 @@ fn boot() -> i32 {
             // Leave the cgroup, which systemd expects to have to itself. If this fails, systemd
             // warns and continues.
             let _ = fs::write(format!("{CGROUP_ROOT}/cgroup.procs"), "0");
-            wait_for(systemd)
+            sys::wait_for(systemd)
         }
         Err(error) => {
             eprintln!("chaosrun-guest: can't create namespaces for systemd: {error}");
             1
-        }
-    }
-}
-
-/// Waits for a child to exit, and returns its exit code.
-fn wait_for(child: libc::pid_t) -> i32 {
-    loop {
-        match sys::wait_for_child() {
-            Some((pid, ExitReason::Code(code))) if pid == child => return code,
-            Some((pid, ExitReason::Signal(signal))) if pid == child => return 128 + signal,
-            Some(_) => {}
-            None => return 1,
         }
     }
 }

@@ -1,4 +1,7 @@
-//! `chaosrun-guest`: the SDK's calls, such as assertions and events, as a shell command.
+//! `chaosrun-guest`: the SDK's calls, such as assertions and events, as a shell command. It also runs
+//! systemd and Maelstrom nodes.
+//!
+//! It is separate from init so that a change here affects only the nodes that have a root file system.
 
 use std::process::{Command, ExitStatus};
 
@@ -9,33 +12,43 @@ use chaosrun_sdk::random;
 use chaosrun_sdk::serde_json::value::RawValue;
 use chaosrun_sdk::serde_json::{self, Value as Json, json};
 
-use crate::{compose, maelstrom, sys, systemd};
+mod compose;
+mod maelstrom;
+mod sys;
+mod systemd;
 
-/// What this program is called by scripts.
-pub const NAME: &str = "chaosrun-guest";
+const NAME: &str = "chaosrun-guest";
 
 const HELP: &str = "\
-Tells chaosrun what a script knows.
+Report assertions, events and operations from a script to chaosrun.
 
-  chaosrun-guest ready                                the node is set up
-  chaosrun-guest event NAME [VALUE]                   something happened
-  chaosrun-guest publish NAME VALUE                   a value that properties follow
-  chaosrun-guest always MESSAGE COMMAND...            the command succeeds each time
-  chaosrun-guest sometimes MESSAGE COMMAND...         the command succeeds at least once
-  chaosrun-guest reachable MESSAGE                    the script comes here
-  chaosrun-guest unreachable MESSAGE                  the script never comes here
-  chaosrun-guest random END                           prints a number below END that chaosrun chooses
-  chaosrun-guest history NAME PROCESS OP F KEY [VALUE]
-                                                      an operation: OP is invoke, ok, fail or info
-  chaosrun-guest systemd UNIT...                      is systemd, which starts these units; the node is set
-                                                      up once they are there
-  chaosrun-guest maelstrom NODES COMMAND...           is a node that speaks Maelstrom's protocol
-  chaosrun-guest maelstrom-client WORKLOAD NODES      are clients for such nodes
+Usage: chaosrun-guest COMMAND
 
-A VALUE is JSON; anything else is a text. The exit code is that of the COMMAND, and 2 for wrong words.";
+Commands:
+  ready                            Report that the node is ready
+  event NAME [VALUE]               Record an event
+  publish NAME VALUE               Publish a value that properties can check
+  always MESSAGE PROGRAM...        Assert that the program succeeds every time
+  sometimes MESSAGE PROGRAM...     Assert that the program succeeds at least once
+  reachable MESSAGE                Assert that this line runs at least once
+  unreachable MESSAGE              Assert that this line never runs
+  random END                       Print a number below END, chosen by chaosrun
+  history NAME PROCESS OP F KEY [VALUE]
+                                   Record an operation; OP is invoke, ok, fail or info
+  systemd UNIT...                  Run systemd, and report ready once the units have started
+  maelstrom NODES PROGRAM...       Run a node that speaks Maelstrom's protocol
+  maelstrom-client WORKLOAD NODES  Run a Maelstrom workload against such nodes
+
+A VALUE that is not valid JSON is a string. The exit code is the PROGRAM's, or 2 for invalid arguments.";
+
+fn main() {
+    let words = std::env::args_os().skip(1);
+    let words = words.map(|word| word.to_string_lossy().into_owned());
+    std::process::exit(run(&words.collect::<Vec<_>>()));
+}
 
 /// Runs the subcommand in `words`, and returns the exit code.
-pub fn run(words: &[String]) -> i32 {
+fn run(words: &[String]) -> i32 {
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     match dispatch(&words) {
         Some(code) => code,
@@ -66,7 +79,7 @@ fn dispatch(words: &[&str]) -> Option<i32> {
                 send(message(&["ready"])?);
             }
             loop {
-                sys::pause();
+                std::thread::park();
             }
         }
         ["maelstrom", nodes, command @ ..] => return Some(maelstrom::run(nodes, command)),

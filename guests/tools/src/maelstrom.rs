@@ -5,14 +5,14 @@
 //!
 //! The protocol: <https://github.com/jepsen-io/maelstrom/blob/main/doc/protocol.md>
 
+#![allow(clippy::disallowed_methods, reason = "a guest's clock is virtual")]
+
 use std::fs;
 use std::io::{self, BufRead, BufReader, Write};
 use std::process::{Command, Stdio};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
-use std::time::Duration;
-
-use crate::sys;
+use std::time::{Duration, Instant};
 
 mod clients;
 mod relay;
@@ -70,11 +70,10 @@ fn node(nodes: &str, command: &[&str]) -> io::Result<i32> {
     });
     let nodes = nodes.split(',').map(str::to_owned).collect();
     let mut relay = Relay::new(name.trim(), nodes, transport::hosts()?);
-    let mut greeted_ns = sys::now_ns();
+    let mut greeted = Instant::now();
     loop {
-        let since_greeting = Duration::from_nanos(sys::now_ns().saturating_sub(greeted_ns));
-        if relay.is_waiting() && since_greeting >= GREETING_INTERVAL {
-            greeted_ns = sys::now_ns();
+        if relay.is_waiting() && greeted.elapsed() >= GREETING_INTERVAL {
+            greeted = Instant::now();
             relay.greet();
         }
         for action in relay.take_actions() {

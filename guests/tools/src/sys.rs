@@ -1,0 +1,56 @@
+//! Safe wrappers for the system calls that start systemd in its own namespaces.
+
+use std::ffi::{CStr, CString};
+use std::io;
+use std::os::unix::process::ExitStatusExt;
+use std::process::ExitStatus;
+use std::ptr::null;
+
+fn check(result: libc::c_int) -> io::Result<libc::c_int> {
+    match result {
+        0.. => Ok(result),
+        _ => Err(io::Error::last_os_error()),
+    }
+}
+
+/// Mounts a file system that has no device.
+pub fn mount(kind: &CStr, at: &str) -> io::Result<()> {
+    let at = CString::new(at)?;
+    // SAFETY: the strings are NUL-terminated and outlive the call, and the data may be null.
+    check(unsafe { libc::mount(kind.as_ptr(), at.as_ptr(), kind.as_ptr(), 0, null()) }).map(drop)
+}
+
+/// Unshares the PID, mount and cgroup namespaces. The next child becomes PID 1 of the new
+/// namespace, with private mounts and this process's cgroup as its root.
+pub fn unshare_namespaces() -> io::Result<()> {
+    let namespaces = libc::CLONE_NEWPID | libc::CLONE_NEWNS | libc::CLONE_NEWCGROUP;
+    // SAFETY: unshare takes only an integer.
+    check(unsafe { libc::unshare(namespaces) })?;
+    let flags = libc::MS_REC | libc::MS_PRIVATE;
+    // SAFETY: the path is NUL-terminated, and a propagation change ignores the null pointers.
+    check(unsafe { libc::mount(null(), c"/".as_ptr(), null(), flags, null()) }).map(drop)
+}
+
+/// Forks a process that runs `child` and exits with its result. The caller must be single-threaded.
+pub fn fork(child: impl FnOnce() -> i32) -> io::Result<libc::pid_t> {
+    // SAFETY: the process is single-threaded, so no other thread can hold a lock.
+    match check(unsafe { libc::fork() })? {
+        // SAFETY: _exit takes an integer and does not return.
+        0 => unsafe { libc::_exit(child()) },
+        pid => Ok(pid),
+    }
+}
+
+/// Waits for a child, and returns its exit code, or 128 plus the signal that killed it.
+pub fn wait_for(child: libc::pid_t) -> i32 {
+    let mut status = 0;
+    // SAFETY: the status outlives the call.
+    while let Err(error) = check(unsafe { libc::waitpid(child, &raw mut status, 0) }) {
+        if error.kind() != io::ErrorKind::Interrupted {
+            return 1;
+        }
+    }
+    let status = ExitStatus::from_raw(status);
+    let killed = status.signal().map(|signal| 128 + signal);
+    status.code().or(killed).unwrap_or(1)
+}
