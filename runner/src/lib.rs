@@ -55,6 +55,7 @@ pub mod allocator;
 pub mod boot;
 pub mod campaign;
 pub mod cli;
+mod compat;
 pub mod crash_report;
 pub mod dashboard;
 pub mod debug;
@@ -73,3 +74,6 @@ pub mod starter;
 pub use chaosrun_artifact as artifact;
 pub use chaosrun_judge::{outcome, property, report};
 pub use chaosrun_language::{plan, scenario};
+
+#[doc(hidden)]
+pub use crate::compat::root::*;

@@ -100,6 +100,9 @@ pub mod world;
 
 pub use chaosrun_x86::{ActivityState, CpuModel, CpuState, WatchSet, Watchpoint};
 
+#[doc(hidden)]
+pub use crate::compat::root::*;
+
 /// A hash of the VMM's source code. Cached boots and snapshots are tagged with it, because another
 /// build may behave differently.
 pub const SOURCES: &str = env!("CHAOSRUN_VMM_SOURCES");

@@ -46,6 +46,7 @@ mod archive;
 mod boot_cache;
 mod build_step;
 mod cache;
+mod compat;
 mod container;
 mod debian;
 mod disk_cache;
@@ -83,3 +84,6 @@ pub use kernel::{KernelArtifact, ListedArtifact, kernel_recipe};
 pub use process::kill_all as end_programs;
 pub use progress::ArtifactProgress;
 pub use store::ArtifactStore;
+
+#[doc(hidden)]
+pub use crate::compat::root::*;

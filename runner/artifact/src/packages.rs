@@ -25,6 +25,9 @@ mod alternatives;
 mod postinst;
 mod python;
 
+#[doc(hidden)]
+pub use crate::compat::packages::*;
+
 /// Packages that only install others or start their services. They are included only if they are
 /// named.
 const INSTALLERS: &[&str] = &[

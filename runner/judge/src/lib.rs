@@ -52,6 +52,7 @@
 //! assert!(text.contains("the console of n1 printed `bad checksum`"));
 //! ```
 
+mod compat;
 pub mod outcome;
 pub mod property;
 pub mod report;

@@ -43,6 +43,7 @@
 //! println!("{}", plan.hash());
 //! ```
 
+mod compat;
 pub mod plan;
 pub mod scenario;
 pub mod schema;

@@ -73,7 +73,7 @@ pub(crate) fn find(paths: &[PathBuf], no_build: bool) -> Result<Vec<ScenarioFile
     if all.is_empty() {
         let dirs: Vec<String> = paths.iter().map(|p| format!("`{}`", p.display())).collect();
         let dirs = dirs.join(", ");
-        return Err(ScenarioFilesError::None { dirs: dirs }).classify(ErrorClass::NothingSelected);
+        return Err(ScenarioFilesError::None { dirs }).classify(ErrorClass::NothingSelected);
     }
     Ok(all)
 }

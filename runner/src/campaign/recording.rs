@@ -21,7 +21,7 @@ use super::output::RECORDING_FILE;
 use crate::artifact::node_image::GuestSymbols;
 use crate::executor::run_batch;
 use crate::executor::{RunRange, RunTask, TaskError};
-use crate::explore::ground::ClusterSpec;
+use crate::executor::ClusterSpec;
 use crate::outcome::text::{shell_line, short_line};
 use crate::outcome::time::human_duration;
 use crate::plan::Plan;

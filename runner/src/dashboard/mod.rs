@@ -10,3 +10,6 @@ mod status;
 
 pub use server::{DashboardError, DashboardServer};
 pub use status::WatchedDir;
+
+#[doc(hidden)]
+pub use crate::compat::dashboard::*;

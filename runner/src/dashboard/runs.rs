@@ -9,6 +9,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::outcome::Verdict;
 
+#[doc(hidden)]
+pub use crate::compat::dashboard_runs::*;
+
 /// The name of the file in a scenario's output directory.
 pub const PROGRESS_FILE: &str = "progress.jsonl";
 

@@ -22,6 +22,9 @@ use crate::outcome::time::seconds_millis;
 use crate::plan::Plan;
 use crate::run::{RunEndReason, RunOutcome};
 
+#[doc(hidden)]
+pub use crate::compat::debug_causes::*;
+
 /// The number of evenly spaced snapshots sampled first.
 const INITIAL_POINTS: u64 = 8;
 /// The number of further snapshots sampled where the curve is steepest.

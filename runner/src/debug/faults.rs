@@ -16,6 +16,9 @@ use crate::scenario::diag::Diags;
 use crate::scenario::units::{duration, size};
 use crate::scenario::{LoadedFile, kdl, load_text, source::ScenarioSyntax};
 
+#[doc(hidden)]
+pub use crate::compat::debug_faults::*;
+
 /// The file name that diagnostics use for the text of an added fault.
 pub const SOURCE_NAME: &str = "the fault";
 

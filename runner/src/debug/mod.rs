@@ -9,3 +9,6 @@ pub mod root_cause;
 pub mod session;
 pub mod triage;
 pub mod whatif;
+
+#[doc(hidden)]
+pub use crate::compat::debug::*;

@@ -38,6 +38,9 @@ use files::{GuestFileCache, OwnedLookup};
 pub use output::DebugOutput;
 pub use stack::{StackFrame, format_stack};
 
+#[doc(hidden)]
+pub use crate::compat::debug_session::*;
+
 /// A debugger command failed.
 #[derive(Debug, thiserror::Error)]
 pub enum DebugError {

@@ -20,6 +20,9 @@ use crate::run::BUILT_IN_EVENTS;
 use crate::run::injector::is_crash;
 use crate::scenario::vocab::FaultKind;
 
+#[doc(hidden)]
+pub use crate::compat::explore_burst::*;
+
 /// The maximum number of crashes in a burst.
 const MAX_CRASHES: usize = 3;
 /// The maximum number of candidates to run.

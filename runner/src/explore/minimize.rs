@@ -17,6 +17,9 @@ use super::shrink::shrink;
 use crate::outcome::time::counted;
 use crate::plan::model::ForkSpec;
 
+#[doc(hidden)]
+pub use crate::compat::explore_minimize::*;
+
 /// Samples are drawn from this many of the last faults. Removals are retimed only with at most this
 /// many faults left.
 const SAMPLE_WINDOW: usize = 10;

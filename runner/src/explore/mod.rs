@@ -24,12 +24,5 @@ pub mod strategy;
 pub mod summary;
 pub mod tree;
 
-// MOVED
-#[path = "../compat/search.rs"]
-mod compat;
-/// Old paths.
-#[allow(deprecated)]
-pub mod ground {
-    pub use super::compat::Ground;
-    pub use crate::executor::{ClusterSpec, ExecutorError, StopCheck};
-}
+#[doc(hidden)]
+pub use crate::compat::explore::*;

@@ -35,6 +35,9 @@ use recent::RecentBranches;
 use settings::QUIET_ODDS;
 pub use settings::SearchSettings;
 
+#[doc(hidden)]
+pub use crate::compat::explore_search::*;
+
 /// The maximum number of witnesses stored for one violated property.
 const MAX_WITNESSES: usize = 3;
 /// After each of its branches, a long ambush run continues with probability 1 in this. Its crashes

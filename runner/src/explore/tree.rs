@@ -9,6 +9,9 @@ use serde::{Deserialize, Serialize};
 use crate::plan::model::ForkSpec;
 use crate::run::TapePolicy;
 
+#[doc(hidden)]
+pub use crate::compat::explore_tree::*;
+
 /// The index of a node in a [`SearchTree`].
 pub type TreeNodeId = usize;
 

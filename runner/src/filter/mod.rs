@@ -19,3 +19,6 @@ pub use expression::{FilterPredicate, FilterSubject, Filterset};
 pub use partition::{Partition, PartitionError};
 pub use seeds::{SeedRange, SeedRangeError};
 pub use selection::{ScenarioSelector, SelectionArgs};
+
+#[doc(hidden)]
+pub use crate::compat::filter::*;

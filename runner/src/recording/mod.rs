@@ -36,6 +36,9 @@ use crate::outcome::model::Verdict;
 use crate::plan::{Plan, PlanOrigins};
 use crate::run::RunOutcome;
 
+#[doc(hidden)]
+pub use crate::compat::recording::*;
+
 /// Resolves a path that was recorded relative to `dir`. Prefers the current directory if the file
 /// exists there, as it does after the project has been moved.
 pub(crate) fn resolve_path(dir: &Path, name: impl AsRef<Path>) -> PathBuf {

@@ -26,6 +26,9 @@ use crate::plan::model::{
     self, CpuLevel, EngineSetting, InterleaveSpec, NetworkSpec, NodeSpec, TopologySpec,
 };
 
+#[doc(hidden)]
+pub use crate::compat::run_cluster::*;
+
 const SECOND_NS: i64 = 1_000_000_000;
 
 /// An error while creating a world from a plan.

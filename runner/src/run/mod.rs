@@ -45,6 +45,9 @@ use crate::plan::Plan;
 use chaosrun_vmm::model::{MachineModel, UnknownModel};
 use chaosrun_vmm::tape::{Tape, TapeRedraw};
 
+#[doc(hidden)]
+pub use crate::compat::run::*;
+
 /// The machine model of a plan.
 ///
 /// # Errors

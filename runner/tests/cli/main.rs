@@ -13,6 +13,7 @@ mod kvm;
 mod machine_snapshots;
 mod mirrors;
 mod released;
+mod released_api;
 mod signed_archive;
 
 /// A temporary working directory with its own chaosrun cache.

@@ -92,7 +92,7 @@ impl File {
 
     /// Whether the file holds deprecated aliases, which exist for programs outside the repository.
     pub fn is_compat(&self) -> bool {
-        self.path.ends_with("/src/compat.rs") || self.path.contains("/src/compat/")
+        self.path.ends_with("/src/compat.rs")
     }
 
     /// Whether the path marks the file as a test or benchmark.

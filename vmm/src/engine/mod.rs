@@ -19,6 +19,9 @@ use crate::ram::WarmCaches;
 pub use chaosrun_x86::{CoverageScope, EdgeHit};
 use serde::{Deserialize, Serialize};
 
+#[doc(hidden)]
+pub use crate::compat::engine::*;
+
 /// The available engines.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]

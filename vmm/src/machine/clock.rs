@@ -9,6 +9,9 @@ use serde::{Deserialize, Serialize};
 use crate::invariant::invariant;
 use crate::time::VirtTime;
 
+#[doc(hidden)]
+pub use crate::compat::machine_clock::*;
+
 /// Nanoseconds per microsecond. Rates are in instructions per microsecond.
 const NANOS_PER_MICRO: u128 = 1000;
 

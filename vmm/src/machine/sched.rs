@@ -16,6 +16,9 @@ use crate::tape::{Stream, StreamState, Tape};
 use pass::{PctPass, STEPS_MAX};
 use pct::PctEpoch;
 
+#[doc(hidden)]
+pub use crate::compat::machine_sched::*;
+
 /// The maximum number of vCPUs per machine.
 pub const VCPUS_MAX: u32 = 8;
 

@@ -58,6 +58,9 @@ use fabric::{Fabric, FabricMember, FrameArrival};
 use node::WorldNode;
 use window::{NodeEmission, PendingEmission};
 
+#[doc(hidden)]
+pub use crate::compat::world::*;
+
 /// A failure to create or run a world.
 #[derive(Debug, thiserror::Error)]
 pub enum WorldError {

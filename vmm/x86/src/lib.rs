@@ -93,6 +93,7 @@
 mod block;
 mod bus;
 mod code;
+mod compat;
 mod coverage;
 mod cpu;
 mod cpuid;
@@ -135,3 +136,6 @@ pub use simd::forms as simd_forms;
 pub use snapshot::CpuSnapshot;
 pub use state::{ActivityState, CpuState, F80, Msrs, SegmentRegister, TableRegister, X87};
 pub use watch::{WatchSet, Watchpoint};
+
+#[doc(hidden)]
+pub use crate::compat::root::*;

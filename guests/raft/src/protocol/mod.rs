@@ -24,3 +24,6 @@ pub use types::{
 
 #[cfg(test)]
 mod tests;
+
+#[doc(hidden)]
+pub use crate::compat::protocol::*;

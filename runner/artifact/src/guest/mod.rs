@@ -18,6 +18,9 @@ pub(super) mod sources;
 #[cfg(test)]
 mod tests;
 
+#[doc(hidden)]
+pub use crate::compat::guest::*;
+
 /// The executable of chaosrun-init, PID 1 of every guest, embedded by the build script.
 pub const INIT: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/chaosrun-init"));
 

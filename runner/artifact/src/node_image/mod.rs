@@ -59,6 +59,9 @@ use start::LaunchSpec;
 pub use image::{DiskContent, DiskImage, NodeImage};
 pub use symbols::GuestSymbols;
 
+#[doc(hidden)]
+pub use crate::compat::node_image::*;
+
 /// The path of `chaosrun-guest`, through which scripts use the SDK.
 const GUEST_TOOL_PATH: &str = "usr/bin/chaosrun-guest";
 

@@ -11,6 +11,9 @@ use serde_json::Value;
 
 use super::{text, time};
 
+#[doc(hidden)]
+pub use crate::compat::outcome_event::*;
+
 /// Maximum length of an event summary, in characters.
 const MAX_SUMMARY_CHARS: usize = 240;
 

@@ -26,3 +26,6 @@ pub use model::{
     NodeSummary, PropertyKind, PropertyOrigin, PropertyResult, ReportAttachment, ReportDocument,
     ReportExitStatus, RunInfo, RunReport, SkippedProperty, TimelinePoint, ToolError, Verdict,
 };
+
+#[doc(hidden)]
+pub use crate::compat::outcome::*;

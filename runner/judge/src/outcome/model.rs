@@ -12,6 +12,9 @@ use super::finding::Finding;
 use super::history::HistoryExcerpt;
 pub use super::summary::{ExplorationSummary, NetworkSummary, NodeSummary, ReportAttachment};
 
+#[doc(hidden)]
+pub use crate::compat::outcome_model::*;
+
 /// The schema version of `report.json`. It increases when a field is removed or changes its
 /// meaning, but not when an optional field is added.
 pub const SCHEMA_VERSION: u32 = 1;

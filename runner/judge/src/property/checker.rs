@@ -3,6 +3,9 @@
 use super::check_result::CheckResult;
 use super::observation::Observation;
 
+#[doc(hidden)]
+pub use crate::compat::property_checker::*;
+
 /// When and how a run ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RunEnd {

@@ -16,6 +16,9 @@ use crate::outcome::time::human_duration;
 use crate::outcome::{FindingKind, PropertyKind};
 use chaosrun_language::plan::property::DeadlineStart;
 
+#[doc(hidden)]
+pub use crate::compat::property_eventually::*;
+
 const KIND: PropertyKind = PropertyKind::Eventually;
 
 /// Checks an `eventually` property.

@@ -47,3 +47,6 @@ pub use checker::{RunEnd, RunEndKind, StartupFailure};
 pub use checkers::Checkers;
 pub use observation::{Observation, ObservationKind};
 pub use tally::ReachabilityTally;
+
+#[doc(hidden)]
+pub use crate::compat::property::*;

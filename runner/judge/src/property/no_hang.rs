@@ -14,6 +14,9 @@ use super::observation::{NodeChange, Observation, ObservationKind, StuckKind};
 use crate::outcome::time::{counted, human_duration};
 use crate::outcome::{FindingKind, PropertyKind, TimelinePoint};
 
+#[doc(hidden)]
+pub use crate::compat::property_no_hang::*;
+
 const KIND: PropertyKind = PropertyKind::NoHang;
 
 /// Checks the `no-hang` property.

@@ -25,6 +25,9 @@ use super::observation::{
 use super::subject::console_lines;
 use crate::outcome::{FindingKind, PropertyKind};
 
+#[doc(hidden)]
+pub use crate::compat::property_no_panic::*;
+
 const KIND: PropertyKind = PropertyKind::NoPanic;
 /// The number of console lines after a panic that are kept as evidence.
 const MAX_CONTEXT_LINES: usize = 24;

@@ -8,6 +8,9 @@ use serde_json::Value;
 
 use super::json::ExactJson;
 
+#[doc(hidden)]
+pub use crate::compat::property_observation::*;
+
 /// One event of a run, with its time and source.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Observation<'a> {

@@ -7,6 +7,9 @@ use regex_syntax::hir::Look;
 use super::checker::ConsoleLine;
 use chaosrun_language::plan::model::ConsolePattern;
 
+#[doc(hidden)]
+pub use crate::compat::property_pattern::*;
+
 /// Maximum size of a compiled regular expression, in bytes.
 const REGEX_LIMIT_BYTES: usize = 4 << 20;
 

@@ -13,6 +13,9 @@ use super::check_result::CheckResult;
 use crate::outcome::time::counted;
 use crate::outcome::{FindingKind, Verdict};
 
+#[doc(hidden)]
+pub use crate::compat::property_tally::*;
+
 /// Counts, per property, the runs and branches that satisfied it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReachabilityTally {

@@ -13,6 +13,9 @@ use crate::outcome::{text, time};
 pub use style::TerminalStyle;
 use style::TextRole;
 
+#[doc(hidden)]
+pub use crate::compat::report_terminal::*;
+
 /// Maximum number of properties listed per verdict.
 const MAX_LISTED: usize = 40;
 /// Maximum number of failures described in full.

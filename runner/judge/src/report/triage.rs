@@ -12,6 +12,9 @@ use crate::outcome::finding::Finding;
 use crate::outcome::model::{PropertyResult, RunInfo, RunReport};
 use crate::outcome::{text, time};
 
+#[doc(hidden)]
+pub use crate::compat::report_triage::*;
+
 /// A bug report for one finding.
 #[derive(Debug, Clone, Copy, Serialize)]
 pub struct TriageReport<'a> {

@@ -9,6 +9,9 @@ use thiserror::Error;
 use super::{ctrf, github, html, json, junit, plain};
 use crate::outcome::model::ReportDocument;
 
+#[doc(hidden)]
+pub use crate::compat::report_write::*;
+
 /// A report file could not be written.
 #[derive(Debug, Error)]
 #[error("cannot write `{}`", path.display())]

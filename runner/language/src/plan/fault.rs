@@ -28,6 +28,9 @@ pub use network::{FrameFilter, NetworkAction, PartitionLayout};
 pub use node::NodeAction;
 pub use process::ProcessAction;
 
+#[doc(hidden)]
+pub use crate::compat::plan_fault::*;
+
 /// All faults of a plan.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Faults")]

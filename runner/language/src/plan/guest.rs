@@ -8,6 +8,9 @@ use serde::{Deserialize, Serialize};
 
 use super::model::{AddedFile, Artifact};
 
+#[doc(hidden)]
+pub use crate::compat::plan_guest::*;
+
 /// The source that a guest is built from.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "kebab-case")]

@@ -6,6 +6,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::plan::name_problem;
 
+#[doc(hidden)]
+pub use crate::compat::plan_kernel::*;
+
 /// The name of Debian's default kernel.
 pub const DEBIAN: &str = "debian";
 

@@ -32,6 +32,9 @@ pub use lower::default_explore;
 pub use model::Plan;
 pub use package_name::{entry_problem, name_problem};
 
+#[doc(hidden)]
+pub use crate::compat::plan::*;
+
 /// A position in a scenario file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScenarioLocation {

@@ -20,6 +20,9 @@ pub use super::disk::{DiskSource, DiskSpec, Filesystem};
 pub use super::explore::{CoverageSource, ExploreMode, ExploreSpec, GoalDirection, SearchGoal};
 pub use super::guest::{GuestSource, GuestSpec, ReadinessProbe, RestartPolicy, RootStorage};
 
+#[doc(hidden)]
+pub use crate::compat::plan_model::*;
+
 /// The version of the plan format. Readers reject other versions.
 pub const FORMAT: u32 = 1;
 

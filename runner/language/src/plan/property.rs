@@ -5,6 +5,9 @@ use serde::{Deserialize, Serialize};
 
 use super::model::ConsolePattern;
 
+#[doc(hidden)]
+pub use crate::compat::plan_property::*;
+
 /// A named condition that must hold.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Property")]

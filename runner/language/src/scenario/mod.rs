@@ -32,3 +32,6 @@ pub mod wording;
 
 pub use load::{LoadedFile, Scenario, load, load_confined, load_found, load_text};
 pub use wording::{describe, example_value};
+
+#[doc(hidden)]
+pub use crate::compat::scenario::*;

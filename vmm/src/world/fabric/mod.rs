@@ -44,6 +44,9 @@ use crate::tape::Tape;
 use crate::time::VirtTime;
 use network::{FabricNetwork, SwitchPort};
 
+#[doc(hidden)]
+pub use crate::compat::world_fabric::*;
+
 /// A node's attachment to the fabric.
 #[derive(Debug, Clone)]
 pub struct FabricMember {

@@ -12,6 +12,9 @@ use super::txn::{JsonInterner, ListTransaction, MicroOp};
 use crate::property::history::OperationOutcome;
 use chaosrun_language::plan::property::ConsistencyLevel as Level;
 
+#[doc(hidden)]
+pub use crate::compat::property_append_list_anomalies::*;
+
 /// Maximum number of rw edges from readers of a list's latest version to appends that were never
 /// read. A history that needs more is undecided, unless an anomaly is found anyway.
 const MAX_TAIL_EDGES: usize = 1_000_000;

@@ -1,5 +1,8 @@
 //! The transaction dependency graph and its cycle search.
 
+#[doc(hidden)]
+pub use crate::compat::property_append_list_graph::*;
+
 /// The kind of dependency from one transaction to another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DependencyKind {

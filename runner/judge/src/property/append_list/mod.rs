@@ -39,6 +39,9 @@ use anomalies::Anomaly;
 use chaosrun_language::plan::property::ConsistencyLevel;
 use txn::{JsonInterner, MicroOp};
 
+#[doc(hidden)]
+pub use crate::compat::property_append_list::*;
+
 const KIND: PropertyKind = PropertyKind::AppendList;
 /// Completed transactions before the first check. The history is rechecked whenever that count
 /// doubles.

@@ -5,6 +5,9 @@ use std::collections::BTreeMap;
 use crate::property::history::{ClientOperation, OperationOutcome};
 use crate::property::json::ExactJson;
 
+#[doc(hidden)]
+pub use crate::compat::property_append_list_txn::*;
+
 /// A step of a transaction. Keys and values are ids from a [`JsonInterner`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MicroOp {

@@ -17,6 +17,9 @@ use crate::outcome::event::{AssertType, AssertionRecord, NodeLifecycle, RunEvent
 use crate::outcome::model::{RunReport, Verdict};
 use crate::outcome::text;
 
+#[doc(hidden)]
+pub use crate::compat::report_timeline::*;
+
 /// Maximum length of an event's text, in characters.
 const MAX_CHARS: usize = 400;
 /// Maximum number of nodes that get a lane.

@@ -25,6 +25,9 @@ pub use root::{
     AXIS, DECIDE, EXPLORE, FORK, INCLUDE, LOG, MATRIX, READY, REDRAW, ROOT, RUN, SHARD, VARIANT,
 };
 
+#[doc(hidden)]
+pub use crate::compat::scenario_vocab::*;
+
 /// The machine model of a scenario that pins none.
 pub const NEWEST_MODEL: u32 = 2;
 

@@ -1,0 +1,28 @@
+//! Code as a user of release 678e370 wrote it. `.ci/nightly interfaces` checks that all names still exist;
+//! these tests cover the aliases that do more than forward.
+
+#![allow(deprecated)]
+
+use chaosrun_vmm::tape::Tape;
+use chaosrun_vmm::tape::Topic::{Faults, Schedule};
+
+#[test]
+fn only_a_new_schedule_seed_resets_the_steps() {
+    let mut tape = Tape::new(1);
+    tape.set_steps(7);
+    tape.sow(Faults, 2);
+    assert_eq!(tape.turns(), (1, Some(7)));
+    tape.sow(Schedule, 3);
+    assert_eq!(tape.turns(), (3, None));
+}
+
+#[test]
+fn storms_and_ambushes_are_set_independently() {
+    let mut tape = Tape::new(1);
+    tape.set_storms(true);
+    assert!(tape.has_storms() && !tape.has_ambushes());
+    tape.set_ambushes(true);
+    assert!(tape.has_storms() && tape.has_ambushes());
+    tape.set_storms(false);
+    assert!(!tape.has_storms() && tape.has_ambushes());
+}
