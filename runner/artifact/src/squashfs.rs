@@ -34,7 +34,7 @@ impl CompressionAction for NoCompression {
     ) -> Result<(), BackhandError> {
         let what = format!("{compressor:?}");
         Err(BackhandError::StdIo(io::Error::other(format!(
-            "a block is compressed with {what}"
+            "cannot read a squashfs block that is compressed with {what}"
         ))))
     }
 

@@ -29,7 +29,7 @@ enum CurrentError {
     #[error("the recorded faults need {what}, which `{}` no longer has", file.display())]
     #[diagnostic(
         code(chaosrun::recording::other_cluster),
-        help("run the scenario itself, or start a new search")
+        help("omit `--current` to replay the recording unchanged, or search the new scenario")
     )]
     OtherCluster { what: String, file: PathBuf },
 }

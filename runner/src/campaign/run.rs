@@ -1,5 +1,5 @@
-//! [`Campaign::run`]: runs scenarios one after another, each as a sweep or a search, in their own output
-//! directories.
+//! [`Campaign::run`]: runs scenarios one after another, each in its own output directory, either as a
+//! sweep (one run per seed) or as a guided search.
 
 use std::path::{Path, PathBuf};
 

@@ -7,12 +7,11 @@ use pulldown_cmark::{CodeBlockKind, Event, Options, Parser, Tag, TagEnd};
 
 const RUN_BY_STARTER: &str = "run by: runner/tests/runs/starter.rs";
 
-/// Pages with one marker for all their `sh` blocks. The last two must not contain markers, because they are
-/// copied into users' projects and into the inputs of Nix's kernel build.
-const PAGE_MARKERS: [(&str, &str); 3] = [
+/// Pages with one marker for all their `sh` blocks. The starter's README must not contain markers,
+/// because it is copied into users' projects.
+const PAGE_MARKERS: [(&str, &str); 2] = [
     ("docs/QUICKSTART.md", RUN_BY_STARTER),
     ("runner/src/starter/README.md", RUN_BY_STARTER),
-    ("guests/kernel/README.md", "not run: builds three kernels"),
 ];
 
 /// A link target or code span, with its location as `path:line`.

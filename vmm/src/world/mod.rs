@@ -2,8 +2,9 @@
 //!
 //! The caller drives a [`World`]: [`World::step`] runs one window of virtual time,
 //! [`World::take_events`] returns what happened, and [`World::command`] injects a fault or an
-//! input. The result is a function of the configuration, the tape and the timed commands. It
-//! depends neither on the number of threads nor on where steps end.
+//! input. The result is a function of the configuration, the tape (the seeded source of random
+//! decisions) and the timed commands. It depends neither on the number of threads nor on where
+//! steps end.
 
 mod backend;
 mod boot_cache;

@@ -206,7 +206,7 @@ impl DebugSession<'_> {
         let Some(hit) = found else {
             let when = if forward { "after" } else { "before" };
             return Err(DebugError::unavailable(format!(
-                "{node} has no hit {when} the current time"
+                "{node} hits no breakpoint or watchpoint {when} the current time"
             )));
         };
         self.timeline.go_to(hit.time.as_nanos())?;

@@ -1,15 +1,16 @@
 //! The fault injector (Jepsen's nemesis), which schedules, injects and heals faults.
 //!
 //! [`FaultInjector`] is a state machine in virtual time, and its decisions depend only on the plan,
-//! the tape and the guests' activity. The run's controller asks for its next deadline, advances it
-//! to that time, reports what the guests did, and carries out the [`FaultAction`]s that it returns.
+//! the tape (the seeded source of random decisions) and the guests' activity. The run's controller
+//! asks for its next deadline, advances it to that time, reports what the guests did, and carries
+//! out the [`FaultAction`]s that it returns.
 //! As in the plan, times in this module are nanoseconds since all nodes became ready.
 //!
 //! These rules cover the cases that the plan leaves open:
 //! - A one-time fault (`at`, `between`, `after`) that the budget forbids waits, and is retried
 //!   whenever another fault ends. An occurrence of `every` or `random` is skipped instead, because
 //!   another will follow.
-//! - The same applies to all faults until a test's `first_` command has finished.
+//! - The same applies to all faults until the user's set-up command (named `first_*`) has finished.
 //! - `budget gap=` is measured from the start of one fault to the start of the next.
 //! - For the budget, a partition impairs the nodes outside its largest side.
 

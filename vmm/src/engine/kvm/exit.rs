@@ -151,7 +151,7 @@ pub(super) fn enter(fd: &mut VcpuFd) -> KvmExit {
     let size = io.size;
     if !matches!(size, 1 | 2 | 4) || length != usize::from(size) * io.count as usize {
         return KvmExit::Failed(KvmFailure::Unexpected(format!(
-            "an access of {length} bytes to port {port:#x}"
+            "an access to port {port:#x} with an unsupported size of {length} bytes"
         )));
     }
     match written {

@@ -406,10 +406,10 @@ pub static FORK: SectionDef = SectionDef {
         key(
             "steps",
             ValueType::Int(0, 4096),
-            "Requires `schedule`, and nodes with `interleave \"races\"` or `\"pct\"`. For \
-             the next 4,096 atomic instructions and futex calls, vCPUs run by priority (PCT), \
-             and priorities change at a few of the first `steps` of them. With 0, the vCPUs \
-             switch at each one.",
+            "Schedules vCPUs by random priorities (PCT) for the first 4,096 atomic instructions and \
+             futex calls after the fork. The priorities change at a few random points among the first \
+             `steps` of those. `steps=0` switches vCPUs at every one instead. Requires this fork's \
+             `schedule` key, and nodes with `interleave \"races\"` or `\"pct\"`.",
         ),
         key(
             "storms",
