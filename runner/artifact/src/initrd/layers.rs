@@ -1,5 +1,6 @@
-//! Layer operations on an [`Initrd`], for container layers and for the files added on top of a root
-//! disk.
+//! Merging and deleting subtrees of an [`Initrd`], which also serves as a general in-memory file tree.
+//! Container images use this to apply their layers, and nodes with a root disk to separate the added
+//! files from the disk's.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;

@@ -1,5 +1,6 @@
-//! Starting points for the strategies that cannot fork from an arbitrary snapshot: ambushes, second
-//! passes of PCT, and redrawn decisions. They are collected from the most recent branches.
+//! Fork points collected from the most recent branches, for the three strategies that cannot start at an
+//! arbitrary snapshot: crashing a node when a trigger fires (an *ambush*), repeating a branch with random
+//! vCPU priorities (PCT), and changing individual random decisions of a branch (a *redraw*).
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -227,7 +227,7 @@ impl LapicState {
         // instructions.
         invariant!(
             now.0 == u64::MAX || self.deadline().is_none_or(|due| due > now),
-            "the timer has expired and is still due"
+            "the next deadline of an expired APIC timer must be in the future"
         );
     }
 

@@ -173,7 +173,7 @@ impl PitChannel {
         // instructions.
         invariant!(
             self.next_rise().is_none_or(|rise| rise > tick),
-            "the counter has expired and is still due"
+            "the next deadline of an expired PIT counter must be in the future"
         );
         true
     }
