@@ -171,7 +171,11 @@ pub fn expose(content: Vec<u8>) {
     let (content, mark) = (std::hint::black_box(&content), std::hint::black_box(&mark));
     println!(
         "{}",
-        json!({ "at": content.as_ptr() as u64, "length": content.len(), "mark": [&raw const *mark as u64, *mark] })
+        json!({
+            "at": content.as_ptr() as u64,
+            "length": content.len(),
+            "mark": [&raw const *mark as u64, *mark],
+        })
     );
     loop {
         sys::pause();

@@ -377,7 +377,7 @@ fn a_device_that_is_not_kvm_and_a_host_without_devices_do_not_confuse_the_doctor
         (lying, "reports KVM API version"),
         (
             "mount -t tmpfs none /dev; $CHAOSRUN doctor --json",
-            "cannot start the probe",
+            "cannot start the KVM test process",
         ),
     ] {
         let Some(output) = run_with_private_dev(&dir, script) else {

@@ -127,7 +127,7 @@ fn the_state_at_a_time_does_not_depend_on_the_seek_path() {
     assert_eq!(hashes(&shown), expected, "{shown}");
     // init prints this when it is not run as PID 1.
     assert!(
-        shown.contains("it does nothing elsewhere\n[the program ended with exit code 2]"),
+        shown.contains("PID 1 of a chaosrun guest\n[the program ended with exit code 2]"),
         "{shown}"
     );
 }

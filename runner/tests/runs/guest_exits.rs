@@ -64,7 +64,7 @@ fn never_ready(args: &str, settings: &str, why: &str) {
         "the run continued until {end:?}"
     );
     let evidence = result.report()["properties"].to_string();
-    assert!(evidence.contains("last console lines of bad"), "{evidence}");
+    assert!(evidence.contains("end of the console of bad"), "{evidence}");
 }
 
 #[test]

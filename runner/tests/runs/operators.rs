@@ -141,7 +141,7 @@ fn collected_files_are_in_the_output_and_a_shell_sees_past_states() {
         "{printed}"
     );
     let (code, _, why) = shell(&["c"], "ls\n");
-    assert!(code != PASSED && why.contains("no node `c`"), "{why}");
+    assert!(code != PASSED && why.contains("unknown node `c`"), "{why}");
     // Given a scenario instead of a recording, `shell` runs it first.
     let (_, printed, why) = shell_of("test.kdl", &["a"], "cat /var/log/shop/a.log\n");
     assert_eq!(printed, "first\nsecond\n", "{why}");

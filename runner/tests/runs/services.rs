@@ -578,7 +578,7 @@ fn missing_packages_are_reported_at_their_source_location() {
         .prints("package not found");
     project(r#""hello=0.1""#)
         .exits(Some(69))
-        .prints("there is no version `0.1` of `hello`; there are ")
+        .prints("there is no version `0.1` of `hello`; available versions: ")
         .prints("package not found");
 }
 

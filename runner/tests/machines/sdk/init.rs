@@ -99,7 +99,7 @@ fn killed_process_stays_dead_under_the_policy_never() {
     node.await_end();
     assert_eq!(exits(&node), [(Some(9), true, false)]);
     let again = node.command(kill(Some("net"), None)).unwrap_err();
-    assert!(again.contains("does not run"), "{again}");
+    assert!(again.contains("is not running"), "{again}");
     // The host can still restart it explicitly.
     node.command(Action::ProcessRestart {
         process: None,
@@ -240,7 +240,7 @@ fn assert_faults_reach_the_tree(mut node: Node) {
     node.command(kill(None, None)).unwrap();
     assert_eq!(names(&active_processes(&mut node, 2)), [""; 0]);
     let none = node.command(kill(None, None)).unwrap_err();
-    assert!(none.contains("does not run"), "{none}");
+    assert!(none.contains("is not running"), "{none}");
     assert_eq!(node.refused, [""; 0]);
 }
 
@@ -283,7 +283,10 @@ fn a_program_that_became_a_daemon_is_paused_and_killed() {
 fn bad_commands_are_answered_and_change_nothing() {
     let mut node = waiting_node(Restart::Never);
     let missing = node.command(kill(Some("postgres"), None)).unwrap_err();
-    assert!(missing.contains("no workload \"postgres\""), "{missing}");
+    assert!(
+        missing.contains("no process named \"postgres\""),
+        "{missing}"
+    );
     let garbage = [&[b'x'; 9000][..], b"\n{\"id\":1}\n\xff\xff\n"].concat();
     for bytes in garbage.chunks(1000) {
         node.machine.input(MachineInput::Control(bytes.to_vec()));

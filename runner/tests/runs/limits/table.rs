@@ -294,7 +294,7 @@ const CONSTANTS: &[(&str, &str, &str)] = &[
         "../vmm/src/machine/boot/unpack.rs",
         "UNPACKED_MAX",
     ),
-    ("threads of a sweep", "src/run/batch.rs", "MAX_THREADS"),
+    ("threads of a sweep", "src/executor/pool.rs", "MAX_THREADS"),
     ("faults in a run", "src/run/simulation.rs", "MAX_FAULTS"),
     (
         "SDK messages of a node, in one burst",
@@ -364,7 +364,7 @@ const CONSTANTS: &[(&str, &str, &str)] = &[
     (
         "files collected from a node",
         "../guests/init/src/collect.rs",
-        "MOST",
+        "BYTES_MAX",
     ),
     (
         "guest output up to a snapshot",
