@@ -79,9 +79,11 @@ fn describe(limit: MemoryLimit) -> String {
     )
 }
 
-/// The memory that is kept free for stopping and reporting, in bytes.
+/// The memory that is kept free for stopping and reporting, in bytes. It must also cover what a guest can
+/// touch before its run notices the shortage, which is tens of megabytes on a fast or busy host.
 fn margin(limit: &MemoryLimit) -> u64 {
-    (limit.total / 32).clamp(48 << 20, 512 << 20)
+    let least = (limit.total / 6).clamp(48 << 20, 128 << 20);
+    (limit.total / 32).clamp(least, 512 << 20)
 }
 
 fn is_low(limit: &MemoryLimit) -> bool {
