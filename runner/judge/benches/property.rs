@@ -9,7 +9,7 @@ use std::hint::black_box;
 use chaosrun_judge::property::history::ClientOperation;
 use chaosrun_judge::property::linearizable::wing_gong;
 use chaosrun_judge::property::sample::{simulated, simulated_txns};
-use chaosrun_judge::property::{append_list, linearizable};
+use chaosrun_judge::property::{linearizable, transactions};
 use chaosrun_language::plan::property::{ConsistencyLevel, HistoryModel};
 use criterion::{Criterion, criterion_group, criterion_main};
 
@@ -95,7 +95,7 @@ fn transactions(c: &mut Criterion) {
     ] {
         group.bench_function(name, |b| {
             b.iter(|| {
-                let found = append_list::check_history(&history, level);
+                let found = transactions::check_history(&history, level);
                 assert_eq!(black_box(found), Ok(None));
             });
         });

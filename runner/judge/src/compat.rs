@@ -10,7 +10,6 @@ use std::collections::BTreeSet;
 use crate::outcome::event::{InjectedFault, NodeLifecycle};
 use crate::outcome::model::VerdictTotals;
 use crate::outcome::{FindingKind, HistoryOperation, RunEvent, TimelinePoint, Verdict};
-use crate::property::append_list::graph::DependencyGraph;
 use crate::property::assertions::AssertionsChecker;
 use crate::property::check_result::ObservationRef;
 use crate::property::checker::ConsoleLine;
@@ -22,6 +21,7 @@ use crate::property::linearizable::values::ValueInterner;
 use crate::property::lines::LineSplitter;
 use crate::property::pattern::ConsoleMatcher;
 use crate::property::subject::{AssertionTracker, CheckSubject, EvidenceSample};
+use crate::property::transactions::graph::DependencyGraph;
 use crate::property::window::DeadlineWindow;
 use crate::property::{CheckResult, ReachabilityTally, RunEnd};
 use crate::report::faults::FaultSpans;
@@ -124,6 +124,8 @@ pub(crate) mod outcome_summary {
 pub(crate) mod property {
     #[deprecated(note = "use `property::RunEndKind`")]
     pub use crate::property::RunEndKind as EndKind;
+    #[deprecated(note = "use `property::transactions`")]
+    pub use crate::property::transactions as append_list;
 
     #[deprecated(note = "use `property::RunEnd`")]
     pub type End = crate::property::RunEnd;
@@ -170,50 +172,78 @@ pub(crate) mod property_always {
     pub type Always = crate::property::always::AlwaysChecker;
 }
 
-pub(crate) mod property_append_list {
-    #[deprecated(note = "use `property::append_list::AppendListChecker`")]
-    pub type AppendList = crate::property::append_list::AppendListChecker;
+pub(crate) mod property_transactions {
+    use crate::property::analysis::HistoryChecker;
+    use crate::property::checker::Checker;
+    use crate::property::transactions::IsolationAnalysis;
+    use crate::property::{CheckResult, Observation, RunEnd};
+    use chaosrun_language::plan::property::ConsistencyLevel;
 
-    #[deprecated(note = "use `property::append_list::check_history`")]
+    #[deprecated(note = "use `property::Checkers` or `property::history_file::HistoryFile`")]
+    #[derive(Debug, Clone)]
+    pub struct AppendList(HistoryChecker<IsolationAnalysis>);
+
+    impl AppendList {
+        #[must_use]
+        pub fn new(name: &str, history: &str, level: ConsistencyLevel) -> Self {
+            Self(IsolationAnalysis::list_checker(name, history, level))
+        }
+    }
+
+    impl Checker for AppendList {
+        fn observe(&mut self, observation: &Observation<'_>) {
+            self.0.observe(observation);
+        }
+
+        fn has_failed(&self) -> bool {
+            self.0.has_failed()
+        }
+
+        fn finish(&mut self, end: &RunEnd) -> Vec<CheckResult> {
+            self.0.finish(end)
+        }
+    }
+
+    #[deprecated(note = "use `property::transactions::check_history`")]
     pub fn judge(
         operations: &[crate::property::history::ClientOperation],
         level: chaosrun_language::plan::property::ConsistencyLevel,
-    ) -> Result<Option<crate::property::append_list::anomalies::Anomaly>, String> {
-        crate::property::append_list::check_history(operations, level)
+    ) -> Result<Option<crate::property::transactions::anomalies::Anomaly>, String> {
+        crate::property::transactions::check_history(operations, level)
     }
 }
 
-pub(crate) mod property_append_list_anomalies {
-    #[deprecated(note = "use `property::append_list::anomalies::find_anomaly`")]
+pub(crate) mod property_transactions_anomalies {
+    #[deprecated(note = "use `property::transactions::anomalies::find_anomaly`")]
     pub fn judge(
-        txns: &[crate::property::append_list::txn::ListTransaction],
-        names: &crate::property::append_list::txn::JsonInterner,
+        txns: &[crate::property::transactions::txn::ListTransaction],
+        names: &crate::property::transactions::txn::JsonInterner,
         level: chaosrun_language::plan::property::ConsistencyLevel,
-    ) -> Result<Option<crate::property::append_list::anomalies::Anomaly>, String> {
-        crate::property::append_list::anomalies::find_anomaly(txns, names, level)
+    ) -> Result<Option<crate::property::transactions::anomalies::Anomaly>, String> {
+        crate::property::transactions::anomalies::find_anomaly(txns, names, level)
     }
 }
 
-pub(crate) mod property_append_list_graph {
-    #[deprecated(note = "use `property::append_list::graph::DependencyKind`")]
-    pub use crate::property::append_list::graph::DependencyKind as Kind;
+pub(crate) mod property_transactions_graph {
+    #[deprecated(note = "use `property::transactions::graph::DependencyKind`")]
+    pub use crate::property::transactions::graph::DependencyKind as Kind;
 
-    #[deprecated(note = "use `property::append_list::graph::DependencyCycle`")]
-    pub type Cycle = crate::property::append_list::graph::DependencyCycle;
-    #[deprecated(note = "use `property::append_list::graph::DependencyEdge`")]
-    pub type Edge = crate::property::append_list::graph::DependencyEdge;
-    #[deprecated(note = "use `property::append_list::graph::DependencyGraph`")]
-    pub type Graph = crate::property::append_list::graph::DependencyGraph;
+    #[deprecated(note = "use `property::transactions::graph::DependencyCycle`")]
+    pub type Cycle = crate::property::transactions::graph::DependencyCycle;
+    #[deprecated(note = "use `property::transactions::graph::DependencyEdge`")]
+    pub type Edge = crate::property::transactions::graph::DependencyEdge;
+    #[deprecated(note = "use `property::transactions::graph::DependencyGraph`")]
+    pub type Graph = crate::property::transactions::graph::DependencyGraph;
 }
 
-pub(crate) mod property_append_list_txn {
-    #[deprecated(note = "use `property::append_list::txn::MicroOp`")]
-    pub use crate::property::append_list::txn::MicroOp as Micro;
+pub(crate) mod property_transactions_txn {
+    #[deprecated(note = "use `property::transactions::txn::MicroOp`")]
+    pub use crate::property::transactions::txn::MicroOp as Micro;
 
-    #[deprecated(note = "use `property::append_list::txn::JsonInterner`")]
-    pub type Names = crate::property::append_list::txn::JsonInterner;
-    #[deprecated(note = "use `property::append_list::txn::ListTransaction`")]
-    pub type Txn = crate::property::append_list::txn::ListTransaction;
+    #[deprecated(note = "use `property::transactions::txn::JsonInterner`")]
+    pub type Names = crate::property::transactions::txn::JsonInterner;
+    #[deprecated(note = "use `property::transactions::txn::ListTransaction`")]
+    pub type Txn = crate::property::transactions::txn::ListTransaction;
 }
 
 pub(crate) mod property_assertions {

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use super::context::Campaign;
 use crate::outcome::model::RunReport;
 use crate::plan::Plan;
-use crate::plan::property::PropertyCheck;
 use crate::run::{RunEndReason, RunOutcome};
 
 /// A digest of a run's observable behavior: its faults with their times, its other events in order,
@@ -28,12 +27,10 @@ pub(super) fn behavior_digest(plan: &Plan, outcome: &RunOutcome) -> Option<blake
     for file in &outcome.files {
         hasher.update(blake3::hash(&file.bytes).as_bytes());
     }
-    let has_history = plan.properties.iter().any(|property| {
-        matches!(
-            property.check,
-            PropertyCheck::Linearizable { .. } | PropertyCheck::AppendList { .. }
-        )
-    });
+    let has_history = plan
+        .properties
+        .iter()
+        .any(|property| property.check.history().is_some());
     if has_history || !outcome.events_dropped.is_empty() {
         // Histories and dropped events are not in the digest, so fall back to the state hash.
         hasher.update(&outcome.chain.last()?.chain.to_le_bytes());

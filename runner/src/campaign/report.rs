@@ -192,6 +192,9 @@ pub fn trim_outcome(outcome: &mut RunOutcome) {
     });
     outcome.events.shrink_to_fit();
     outcome.files = Vec::new();
+    for result in &mut outcome.judgements {
+        result.history = None;
+    }
     for console in &mut outcome.consoles {
         console.drain(..console.len().saturating_sub(CONSOLE_TAIL));
         console.shrink_to_fit();

@@ -33,6 +33,7 @@ mod files;
 mod fmt;
 mod guest;
 mod help;
+mod history;
 mod interrupt;
 mod list;
 mod logging;
@@ -114,6 +115,7 @@ enum CliCommand {
     Snapshot(snapshot::SnapshotArgs),
     Artifact(artifact::ArtifactArgs),
     Dlog(dlog::DlogArgs),
+    History(history::HistoryArgs),
     Doctor(doctor::DoctorArgs),
 }
 
@@ -148,6 +150,7 @@ impl CliCommand {
             Self::Snapshot(args) => args.run(),
             Self::Artifact(args) => args.run(),
             Self::Dlog(args) => args.run(),
+            Self::History(args) => args.run(),
             Self::Doctor(args) => args.run(),
         }
     }

@@ -174,7 +174,7 @@ fn failures(results: &[CheckResult], end_ns: u64) -> BTreeMap<String, u64> {
 fn undecided_history(result: &CheckResult) -> Option<String> {
     let is_history = matches!(
         result.kind,
-        PropertyKind::Linearizable | PropertyKind::AppendList
+        PropertyKind::Linearizable | PropertyKind::AppendList | PropertyKind::History
     );
     is_history.then(|| format!("`{}` could not be decided: {}", result.name, result.reason))
 }

@@ -62,6 +62,56 @@ fn histories_get_the_verdict_that_their_evidence_supports() {
 }
 
 #[test]
+fn a_written_history_gets_the_verdicts_of_its_run() {
+    let script = r#"
+chaosrun-guest ready
+for name in strict eventual; do
+    chaosrun-guest history $name 1 invoke add "" 7
+    chaosrun-guest history $name 1 ok add ""
+    for elements in '[]' '[7]'; do
+        chaosrun-guest history $name 1 invoke read ""
+        chaosrun-guest history $name 1 ok read "" "$elements"
+    done
+done
+exec sleep 1000
+"#;
+    let properties = r#"history "strict" model="set"
+        history "eventual" model="set" allow="stale-reads""#;
+    let project = client(script, properties);
+    let result = project.run(&[]);
+    result.exits(PROPERTY_FAILED);
+    let reason = result.has_verdict("history: strict", "fail");
+    assert_eq!(reason, "a stale read missed acknowledged element 7");
+    result.has_verdict("history: eventual", "pass");
+
+    let file = result.out.join("histories/strict.json");
+    let check = |options: &[&str]| {
+        let command = ["history", "check", file.to_str().unwrap()];
+        chaosrun(&project, &[&command, options].concat())
+    };
+    check(&["--model=set"])
+        .exits(PROPERTY_FAILED)
+        .prints(reason);
+    check(&["--model=set", "--allow=stale-reads"]).exits(PASSED);
+    check(&["--model=bank"]).exits(INCONCLUSIVE);
+    check(&["--model=set", "--total=1"])
+        .exits(Some(2))
+        .prints("remove `--total`");
+    check(&["--model=set", "--name=other"])
+        .exits(Some(2))
+        .prints("--name NAME");
+}
+
+#[test]
+fn an_option_that_the_model_would_ignore_is_an_error() {
+    let project = client("\n", r#"history "h" model="set" level="serializable""#);
+    project
+        .run(&[])
+        .exits(Some(3))
+        .prints("`level` applies only to");
+}
+
+#[test]
 fn a_search_does_not_pass_if_a_history_is_undecided_in_some_timelines() {
     let script = r#"
 chaosrun-guest ready

@@ -1,4 +1,4 @@
-//! Excerpts of client histories, which reports show as linearizability counterexamples.
+//! Excerpts of client histories, which reports show as counterexamples.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -20,6 +20,16 @@ pub struct HistoryExcerpt {
     pub whatever_before: bool,
     /// Whether removing any one operation (for a queue, any one value) makes the rest linearizable.
     pub minimal: bool,
+}
+
+/// A transaction in a dependency cycle.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct CycleStep {
+    /// The transaction.
+    pub transaction: HistoryOperation,
+    /// Why it precedes the next transaction. The last one precedes the first.
+    pub dependency: String,
 }
 
 /// A client operation in a counterexample.

@@ -20,7 +20,7 @@ mod tests;
 
 pub use event::{RunEvent, RunEventKind};
 pub use finding::{FaultSchedule, FaultStep, Finding, FindingKind};
-pub use history::{HistoryExcerpt, HistoryOperation};
+pub use history::{CycleStep, HistoryExcerpt, HistoryOperation};
 pub use model::{
     EvaluationCounts, Evidence, ExplorationSummary, FileLocation, HostTiming, NetworkSummary,
     NodeSummary, PropertyKind, PropertyOrigin, PropertyResult, ReportAttachment, ReportDocument,

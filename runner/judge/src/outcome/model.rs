@@ -9,7 +9,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::finding::Finding;
-use super::history::HistoryExcerpt;
+use super::history::{CycleStep, HistoryExcerpt};
 pub use super::summary::{ExplorationSummary, NetworkSummary, NodeSummary, ReportAttachment};
 
 #[doc(hidden)]
@@ -468,6 +468,8 @@ pub enum PropertyKind {
     NoHang,
     /// Built in: a second run with the same inputs produced the same state hashes.
     ReplayIsIdentical,
+    /// A history satisfies a model that has no kind of its own.
+    History,
 }
 
 impl PropertyKind {
@@ -491,6 +493,7 @@ impl PropertyKind {
             Self::Monotonicity => "monotonicity",
             Self::Linearizable => "linearizable",
             Self::AppendList => "append-list",
+            Self::History => "history",
             Self::NoPanic => "no-panic",
             Self::NoHang => "no-hang",
             Self::ReplayIsIdentical => "replay-is-identical",
@@ -595,6 +598,9 @@ pub struct Evidence {
     /// The structured form of `text`, if the evidence is a linearizability counterexample.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub part: Option<HistoryExcerpt>,
+    /// The structured form of `text`, if the evidence is a cycle of transactions.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub cycle: Vec<CycleStep>,
 }
 
 impl Evidence {
@@ -604,6 +610,7 @@ impl Evidence {
             label: label.into(),
             text: text.into(),
             part: None,
+            cycle: Vec::new(),
         }
     }
 }

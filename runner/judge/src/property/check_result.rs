@@ -8,6 +8,7 @@ use crate::outcome::{
     PropertyOrigin, PropertyResult, RunEvent, TimelinePoint, Verdict,
 };
 
+use super::history::RecordedHistory;
 use super::observation::{Observation, SourceLocation};
 
 /// Maximum size of one piece of evidence, in bytes.
@@ -48,6 +49,9 @@ pub struct CheckResult {
     /// Whether the property must be satisfied in at least one run and was not in this one.
     /// [`super::tally::ReachabilityTally`] resolves the final verdict.
     pub unreached: bool,
+    /// The history that was checked, unless it was empty or incomplete.
+    #[serde(skip)]
+    pub history: Option<RecordedHistory>,
 }
 
 impl CheckResult {
@@ -105,6 +109,7 @@ impl CheckResult {
             checked: String::new(),
             failure: None,
             unreached: false,
+            history: None,
         }
     }
 

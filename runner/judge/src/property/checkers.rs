@@ -4,7 +4,6 @@
 use std::collections::BTreeSet;
 
 use super::always::AlwaysChecker;
-use super::append_list::AppendListChecker;
 use super::assertions::AssertionsChecker;
 use super::check_result::CheckResult;
 use super::checker::{Checker, RunEnd};
@@ -13,6 +12,7 @@ use super::eventually::EventuallyChecker;
 use super::exit::{ExitChecker, loses_memory};
 use super::linearizable::LinearizableChecker;
 use super::lines::LineSplitter;
+use super::models;
 use super::monotonic::MonotonicChecker;
 use super::never::NeverChecker;
 use super::no_hang::NoHangChecker;
@@ -24,6 +24,7 @@ use super::reachable::ReachableChecker;
 use super::replication::{self, ReplicationChecker};
 use super::sometimes::SometimesChecker;
 use super::subject::{AssertionTracker, CheckSubject};
+use super::transactions::IsolationAnalysis;
 use super::unique::UniqueChecker;
 use crate::outcome::PropertyKind;
 use chaosrun_language::plan::model::Plan;
@@ -233,7 +234,8 @@ fn implicit_assertions(plan: &Plan) -> Option<Box<dyn Checker>> {
         | PropertyCheck::Unique { .. }
         | PropertyCheck::Monotonic { .. }
         | PropertyCheck::Linearizable { .. }
-        | PropertyCheck::AppendList { .. } => None,
+        | PropertyCheck::AppendList { .. }
+        | PropertyCheck::History { .. } => None,
     };
     let decided: Vec<String> = checks().filter_map(message).collect();
     let names = plan.properties.iter().map(|property| property.name.clone());
@@ -321,8 +323,9 @@ fn build_checker(plan: &Plan, property: &PropertySpec) -> Box<dyn Checker> {
             Box::new(LinearizableChecker::new(name, history, *model))
         }
         PropertyCheck::AppendList { history, level } => {
-            Box::new(AppendListChecker::new(name, history, *level))
+            Box::new(IsolationAnalysis::list_checker(name, history, *level))
         }
+        PropertyCheck::History { history, check } => models::run_checker(name, history, check),
     }
 }
 
@@ -361,6 +364,7 @@ pub const fn kind_of(check: &PropertyCheck) -> PropertyKind {
         PropertyCheck::Monotonic { .. } => PropertyKind::Monotonicity,
         PropertyCheck::Linearizable { .. } => PropertyKind::Linearizable,
         PropertyCheck::AppendList { .. } => PropertyKind::AppendList,
+        PropertyCheck::History { check, .. } => models::kind(check.model),
     }
 }
 

@@ -1,7 +1,9 @@
 //! History recording: pairs clients' invocations with their completions to form operations.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
+use super::check_result::CheckResult;
 use super::exit::loses_memory;
 use super::json::ExactJson;
 use super::observation::{HistoryStep, HistoryStepKind, Observation, ObservationKind};
@@ -43,7 +45,7 @@ pub enum OperationOutcome {
 /// A client operation: an invocation and, if known, its completion.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ClientOperation {
-    /// The node that the client ran on.
+    /// The node that the client ran on; empty if the history is from a file.
     pub node: String,
     /// The client's id on that node.
     pub process: u64,
@@ -79,23 +81,32 @@ impl ClientOperation {
         }
     }
 
-    /// Formats the operation as one line of evidence.
+    /// The client's name in messages, such as `n1/2`.
+    pub(super) fn client(&self) -> String {
+        match self.node.as_str() {
+            "" => format!("p{}", self.process),
+            node => format!("{node}/{}", self.process),
+        }
+    }
+
+    /// Formats the operation as one line of evidence. An operation from a file has the indices of its records
+    /// instead of times.
     #[must_use]
     pub fn line(&self) -> String {
-        let end = match self.returned {
-            Some(end) => seconds_micros(end.time_ns),
-            None => "?".to_owned(),
+        let time = |step: StepTime| match self.node.is_empty() {
+            true => format!("#{}", step.seq),
+            false => seconds_micros(step.time_ns),
         };
+        let end = self.returned.map_or("?".to_owned(), time);
         let result = match self.outcome {
             OperationOutcome::Ok => format!(" -> {}", abbreviate(&self.result)),
             OperationOutcome::Fail => " failed".to_owned(),
             OperationOutcome::Unknown => " (outcome unknown)".to_owned(),
         };
         format!(
-            "{} .. {end}  {}/{}  {} {}{result}",
-            seconds_micros(self.invoked.time_ns),
-            self.node,
-            self.process,
+            "{} .. {end}  {}  {} {}{result}",
+            time(self.invoked),
+            self.client(),
             self.f,
             abbreviate(&self.argument),
         )
@@ -110,16 +121,28 @@ pub fn abbreviate(value: &ExactJson) -> String {
     text
 }
 
+/// A whole history, which runs write to their output directory.
+#[derive(Debug, Clone, PartialEq)]
+#[non_exhaustive]
+pub struct RecordedHistory {
+    /// The name under which clients recorded it.
+    pub name: String,
+    /// The operations in invocation order.
+    pub operations: Arc<Vec<ClientOperation>>,
+}
+
 /// Collects the operations of one history.
 #[derive(Debug, Clone)]
 pub struct HistoryRecorder {
     history: String,
-    operations: Vec<ClientOperation>,
+    /// Shared between snapshots, and copied when one of them records another step.
+    operations: Arc<Vec<ClientOperation>>,
     open: BTreeMap<(String, u64), usize>,
     /// The number of completions without an invocation.
     unmatched_completions: u64,
     /// Memory used by arguments and results.
     bytes: usize,
+    max_bytes: usize,
     too_many: bool,
 }
 
@@ -129,12 +152,17 @@ impl HistoryRecorder {
     pub fn new(history: &str) -> Self {
         Self {
             history: history.to_owned(),
-            operations: Vec::new(),
+            operations: Arc::default(),
             open: BTreeMap::new(),
             unmatched_completions: 0,
             bytes: 0,
+            max_bytes: MAX_BYTES,
             too_many: false,
         }
+    }
+
+    pub(super) fn remove_size_limit(&mut self) {
+        self.max_bytes = usize::MAX;
     }
 
     /// Handles an observation. Returns the index of the operation that it completed, if any.
@@ -165,7 +193,7 @@ impl HistoryRecorder {
         let client = (node.to_owned(), step.process);
         if step.step == HistoryStepKind::Invoke {
             self.bytes += step.value.heap_size() + step.key.as_ref().map_or(0, String::len);
-            if self.operations.len() >= MAX_OPERATIONS || self.bytes > MAX_BYTES {
+            if self.operations.len() >= MAX_OPERATIONS || self.bytes > self.max_bytes {
                 self.too_many = true;
                 // A pending operation could observe the effect of one that was dropped.
                 self.open.clear();
@@ -173,7 +201,7 @@ impl HistoryRecorder {
             }
             // A new invocation from a client with a pending one means that the client restarted.
             self.open.insert(client, self.operations.len());
-            self.operations.push(ClientOperation {
+            Arc::make_mut(&mut self.operations).push(ClientOperation {
                 node: node.to_owned(),
                 process: step.process,
                 f: step.f.clone(),
@@ -191,7 +219,7 @@ impl HistoryRecorder {
             self.unmatched_completions += u64::from(!self.too_many);
             return None;
         };
-        let operation = &mut self.operations[index];
+        let operation = &mut Arc::make_mut(&mut self.operations)[index];
         match step.step {
             HistoryStepKind::Ok => {
                 self.bytes += step.value.heap_size();
@@ -248,6 +276,23 @@ impl HistoryRecorder {
         operations
             .filter(|operation| operation.outcome == outcome)
             .count() as u64
+    }
+
+    /// Adds the history, its size and its counts to the result of its check.
+    pub(super) fn annotate(&self, mut result: CheckResult, noun: &str, keys: usize) -> CheckResult {
+        let is_whole =
+            !self.operations.is_empty() && !self.too_many && self.unmatched_completions == 0;
+        result.history = is_whole.then(|| RecordedHistory {
+            name: self.history.clone(),
+            operations: Arc::clone(&self.operations),
+        });
+        let (all, failed) = (
+            self.operations.len() as u64,
+            u64::from(result.is_violated()),
+        );
+        result
+            .with_counts(all.saturating_sub(failed), failed)
+            .checked(self.describe_amount(noun, keys))
     }
 
     /// Describes how much there is to check, as in `1,204 operations on 8 keys, plus 3 failed`. `noun` is

@@ -10,7 +10,7 @@
 //! This half of the crate does not use `report`.
 
 pub mod always;
-pub mod append_list;
+pub mod analysis;
 pub mod assertions;
 pub mod check_result;
 pub mod checker;
@@ -20,9 +20,12 @@ pub mod decode;
 pub mod eventually;
 pub mod exit;
 pub mod history;
+pub mod history_file;
+mod invariants;
 pub mod json;
 pub mod linearizable;
 pub mod lines;
+mod models;
 pub mod monotonic;
 pub mod never;
 pub mod no_hang;
@@ -36,6 +39,7 @@ pub mod sample;
 pub mod sometimes;
 pub mod subject;
 pub mod tally;
+pub mod transactions;
 pub mod unique;
 pub mod window;
 

@@ -70,6 +70,28 @@ pub(super) fn render_listing(
     text::inert_colored(&out)
 }
 
+/// Renders the result of one property with all its evidence, for a check that has no run or report.
+pub fn property(result: &PropertyResult, style: TerminalStyle) -> String {
+    let mut out = format!(
+        "{}  {}  {}\n  {}\n",
+        badge(result.verdict, 0, style),
+        style.bold(&text::short_line(&result.name)),
+        style.dim(&text::short_line(&result.checked)),
+        text::line(&result.reason, 1_024)
+    );
+    if !result.evidence.is_empty() {
+        out.push('\n');
+    }
+    let unclipped = TerminalStyle {
+        width: None,
+        ..style
+    };
+    for evidence in &result.evidence {
+        failure::evidence(&mut out, evidence, usize::MAX, unclipped);
+    }
+    text::inert_colored(&out)
+}
+
 /// Renders events one per line, with their time and node.
 pub fn events(events: &[&RunEvent], style: TerminalStyle) -> String {
     let column = failure::node_column(events);

@@ -8,6 +8,7 @@ pub mod disk;
 mod explore;
 pub mod fault;
 pub mod guest;
+pub mod history;
 pub mod kernel;
 mod lower;
 pub mod model;

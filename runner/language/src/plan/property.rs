@@ -3,6 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::history::HistoryCheck;
 use super::model::ConsolePattern;
 
 #[doc(hidden)]
@@ -64,6 +65,8 @@ pub enum HistoryModel {
     Queue,
     /// A key-value store with get, put, delete and compare-and-set on each key.
     Kv,
+    /// A lock with acquire and release.
+    Mutex,
 }
 
 /// The isolation level that a history of transactions must satisfy.
@@ -78,6 +81,20 @@ pub enum ConsistencyLevel {
     Serializable,
     /// The transactions are equivalent to a serial order that respects real time.
     StrictSerializable,
+    /// No dirty writes.
+    ReadUncommitted,
+    /// Serializable except for predicate reads.
+    RepeatableRead,
+    /// Read committed, and each client's transactions take effect in order.
+    StrongSessionReadCommitted,
+    /// Snapshot isolation, and each client's transactions take effect in order.
+    StrongSessionSnapshotIsolation,
+    /// Serializable, and each client's transactions take effect in order.
+    StrongSessionSerializable,
+    /// Read committed, and writes respect real time.
+    StrongReadCommitted,
+    /// Snapshot isolation, and snapshots respect real time.
+    StrongSnapshotIsolation,
 }
 
 /// The condition of a property. `on` names a node set, and `_ns` fields are virtual nanoseconds.
@@ -156,4 +173,22 @@ pub enum PropertyCheck {
         history: String,
         level: ConsistencyLevel,
     },
+    /// A history satisfies a model.
+    History {
+        history: String,
+        check: HistoryCheck,
+    },
+}
+
+impl PropertyCheck {
+    /// The name of the history that this checks, if it checks one.
+    #[must_use]
+    pub fn history(&self) -> Option<&str> {
+        match self {
+            Self::Linearizable { history, .. }
+            | Self::AppendList { history, .. }
+            | Self::History { history, .. } => Some(history),
+            _ => None,
+        }
+    }
 }

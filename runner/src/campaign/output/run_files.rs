@@ -11,6 +11,7 @@ use super::{OutputDir, OutputError};
 use crate::outcome::model::{PropertyOrigin, PropertyResult, RunReport};
 use crate::outcome::summary::ReportAttachment;
 use crate::plan::Plan;
+use crate::property::history_file;
 use crate::recording::{self, Recording};
 use crate::report::events::EventWriter;
 use crate::report::timeline::RunTimeline;
@@ -53,12 +54,16 @@ impl OutputDir {
         }
     }
 
-    /// Writes a run's consoles, collected files, events and trace. A failed write does not prevent
-    /// the others.
+    /// Writes a run's consoles, collected files, histories, events and trace. A failed write does not
+    /// prevent the others.
     pub fn write_run(&self, plan: &Plan, outcome: &RunOutcome) -> WrittenFiles {
         let mut written = WrittenFiles::default();
         // Files from an earlier run would be mistaken for this run's.
-        let stale = |name: &str| name.starts_with("consoles/") || name.starts_with("files/");
+        let stale = |name: &str| {
+            ["consoles/", "files/", "histories/"]
+                .iter()
+                .any(|dir| name.starts_with(dir))
+        };
         written.failures.extend(self.remove_where(stale).err());
         for (node, bytes) in plan.nodes.iter().zip(&outcome.consoles) {
             let file = format!("consoles/{}.log", node.name);
@@ -77,6 +82,7 @@ impl OutputDir {
                 fs::write(path, &file.bytes)
             });
         }
+        self.write_histories(outcome, &mut written);
         for file in capture_names(plan) {
             let network = file.strip_suffix(".pcapng").unwrap_or(&file);
             let label = (format!("traffic of {network}"), "application/x-pcapng");
@@ -102,6 +108,18 @@ impl OutputDir {
             timeline.write_trace(BufWriter::new(File::create(path)?))
         });
         written
+    }
+
+    /// Writes each history that a property checked.
+    fn write_histories(&self, outcome: &RunOutcome, written: &mut WrittenFiles) {
+        let mut names = BTreeSet::new();
+        let histories = outcome.judgements.iter().flat_map(|result| &result.history);
+        for history in histories.filter(|history| names.insert(&history.name)) {
+            let label = (format!("history {}", history.name), "application/json");
+            self.attach(written, &history_name(&history.name), label, |path| {
+                history_file::write_json(&history.operations, BufWriter::new(File::create(path)?))
+            });
+        }
     }
 
     /// Writes a run's recording. If there is none, removes the recording of an earlier run.
@@ -146,6 +164,19 @@ impl OutputDir {
     }
 }
 
+/// The output path for a history. A name that is unsafe as a file name gets a hash to keep it unique.
+fn history_name(name: &str) -> String {
+    let is_safe = |c: &char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
+    let safe: String = name.chars().filter(is_safe).take(100).collect();
+    match safe == name {
+        true => format!("histories/{name}.json"),
+        false => format!(
+            "histories/{safe}~{:.12}.json",
+            blake3::hash(name.as_bytes()).to_hex().as_str()
+        ),
+    }
+}
+
 /// The output path for a file collected from a guest. The guest controls `path`, so the result must
 /// stay inside the node's directory and differ from every name in `taken`.
 fn collected_name(node: &str, path: &str, taken: &mut BTreeSet<String>) -> String {
@@ -164,6 +195,13 @@ fn collected_name(node: &str, path: &str, taken: &mut BTreeSet<String>) -> Strin
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn histories_stay_in_their_directory_and_do_not_collide() {
+        assert_eq!(history_name("kv-1"), "histories/kv-1.json");
+        assert!(history_name("../kv").starts_with("histories/kv~"));
+        assert_ne!(history_name("../kv"), history_name("k v"));
+    }
 
     #[test]
     fn collected_files_stay_in_their_directory_and_do_not_collide() {

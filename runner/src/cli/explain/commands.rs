@@ -127,6 +127,12 @@ codes! {
     "filter::unknown_predicate", "unknown predicate in a filterset",
         "The word is not a predicate.",
         "Use `scenario()`, `tag()`, `property()`, `fault()`, `node()`, `all()` or `none()`.";
+    "history::unreadable", "cannot read a history file",
+        "The file is missing, too large or malformed, or does not contain exactly one history.",
+        "Fix the line that the error names, or choose a history with `--name`.";
+    "history::unused_option", "an option does not apply to the model",
+        "`--level`, `--total` and each value of `--allow` apply only to some models.",
+        "Remove the option, or choose a model that the error lists.";
     "partition::range", "the partition's share does not exist",
         "Shares are numbered from 1 to the total.",
         "For four jobs, use `hash:1/4` to `hash:4/4`. Add 1 if your CI system numbers jobs from 0.";

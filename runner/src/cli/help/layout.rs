@@ -20,6 +20,7 @@ pub(super) const GROUPS: &[(&str, &[&str])] = &[
             "whatif",
             "debug",
             "shell",
+            "history",
         ],
     ),
     ("Recordings and snapshots", &["info", "pack", "snapshot"]),
@@ -232,6 +233,11 @@ const LAYOUTS: &[(&str, &[Section], &str)] = &[
     (
         "dlog diff",
         &[(MAIN, "ignore-payloads ignore-times")],
+        "no-build",
+    ),
+    (
+        "history check",
+        &[(MAIN, "model level total allow allow-vacuous name json")],
         "no-build",
     ),
     ("doctor", &[(MAIN, "json")], "no-build"),

@@ -71,11 +71,10 @@ impl LostEvidence {
 
     /// Records that a guest logged a step of the history `name`.
     pub fn history_step(&mut self, plan: &Plan, name: &str) {
-        let is_checked = plan.properties.iter().any(|property| {
-            matches!(&property.check,
-                PropertyCheck::Linearizable { history, .. }
-                | PropertyCheck::AppendList { history, .. } if history == name)
-        });
+        let is_checked = plan
+            .properties
+            .iter()
+            .any(|property| property.check.history() == Some(name));
         if !is_checked && self.unchecked.len() < MAX_UNCHECKED && !self.unchecked.contains(name) {
             self.unchecked.insert(name.to_owned());
         }
@@ -86,8 +85,7 @@ impl LostEvidence {
     pub fn unchecked_histories(&self) -> impl Iterator<Item = String> {
         self.unchecked.iter().map(|name| {
             format!(
-                "the history `{}` was recorded but not checked; name it in a `linearizable` or \
-                 `append-list` property",
+                "the history `{}` was recorded but not checked; name it in a `history` property",
                 short_line(name)
             )
         })

@@ -327,8 +327,13 @@ const CONSTANTS: &[(&str, &str, &str)] = &[
         "MAX_STEPS",
     ),
     (
-        "dependencies on appends that were never read",
-        "judge/src/property/append_list/anomalies.rs",
+        "size of a history file",
+        "judge/src/property/history_file/mod.rs",
+        "MAX_FILE_BYTES",
+    ),
+    (
+        "dependencies on writes of unknown order, beyond 8 per step",
+        "judge/src/property/transactions/anomalies.rs",
         "MAX_TAIL_EDGES",
     ),
     (

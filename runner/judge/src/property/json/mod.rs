@@ -17,7 +17,7 @@ pub use number::ExactNumber;
 pub use crate::compat::property_json::*;
 
 /// Maximum nesting depth of arrays and objects.
-const MAX_DEPTH: usize = 100;
+pub(super) const MAX_DEPTH: usize = 100;
 /// Overhead of a map entry in addition to its key and value, in bytes.
 const MAP_ENTRY_BYTES: usize = 48;
 
@@ -51,7 +51,7 @@ impl ExactJson {
         Self::from_raw(raw, MAX_DEPTH)
     }
 
-    fn from_raw(raw: &RawValue, depth: usize) -> Result<Self, String> {
+    pub(super) fn from_raw(raw: &RawValue, depth: usize) -> Result<Self, String> {
         let text = raw.get();
         let inside = || {
             let depth = depth.checked_sub(1);
@@ -95,6 +95,14 @@ impl ExactJson {
     pub const fn as_bool(&self) -> Option<bool> {
         match self {
             Self::Bool(value) => Some(*value),
+            _ => None,
+        }
+    }
+
+    /// The value, if it is an integer whose magnitude fits into 64 bits.
+    pub(super) fn as_integer(&self) -> Option<i128> {
+        match self {
+            Self::Number(number) => number.as_integer(),
             _ => None,
         }
     }

@@ -61,6 +61,15 @@ impl ExactNumber {
         }
     }
 
+    pub(super) fn as_integer(&self) -> Option<i128> {
+        if self.digits.is_empty() {
+            return Some(0);
+        }
+        let scale = 10_u64.checked_pow(self.exponent.try_into().ok()?)?;
+        let magnitude = i128::from(self.digits.parse::<u64>().ok()?.checked_mul(scale)?);
+        Some(if self.negative { -magnitude } else { magnitude })
+    }
+
     /// The memory used by the digits, in bytes.
     #[must_use]
     pub const fn heap_size(&self) -> usize {

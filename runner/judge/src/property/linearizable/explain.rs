@@ -29,6 +29,8 @@ pub fn value_text(model: HistoryModel, values: &ValueInterner, value: u32) -> &s
     match (model, value) {
         (HistoryModel::Set, register::ABSENT) => "absent",
         (HistoryModel::Set, _) => "present",
+        (HistoryModel::Mutex, register::ABSENT) => "unlocked",
+        (HistoryModel::Mutex, _) => "locked",
         _ => values.text(value),
     }
 }
@@ -79,7 +81,8 @@ pub fn with_counterexample(
     }
     LinearizabilityViolation {
         object: object.to_owned(),
-        why: reason(&history.operations[index], part, named),
+        why: missed_write(history, part, named)
+            .unwrap_or_else(|| reason(&history.operations[index], part, named)),
         operation: index,
         shown,
         part: Some(CounterexampleInfo {
@@ -110,6 +113,56 @@ fn writers(history: &SearchHistory<'_>, part: &counterexample::Counterexample) -
     all
 }
 
+/// Explains the most common violation in the user's terms: a read returned a value that an acknowledged
+/// write had definitely replaced.
+fn missed_write(
+    history: &SearchHistory<'_>,
+    part: &counterexample::Counterexample,
+    named: &dyn Fn(u32) -> String,
+) -> Option<String> {
+    let operation = |at: usize| &history.operations[history.kept[at]];
+    let start = |at: usize| operation(at).invoked.time_ns;
+    let end = |at: usize| operation(at).returned.map_or(u64::MAX, |end| end.time_ns);
+    let (read, all) = (part.unexplained, 0..history.ops.len());
+    let ("read" | "get", RegisterGuard::Is(seen)) =
+        (operation(read).f.as_str(), history.ops[read].action.guard)
+    else {
+        return None;
+    };
+    let sources = all
+        .clone()
+        .filter(|at| history.ops[*at].action.put == Some(seen) && start(*at) <= end(read));
+    let last_source_ns = sources.map(end).max();
+    if last_source_ns.is_none() && seen != register::ABSENT {
+        return Some(format!(
+            "client {} read {}, which no write can have stored",
+            operation(read).client(),
+            named(seen)
+        ));
+    }
+    let between = |at: &&usize| last_source_ns < Some(start(**at)) && end(**at) < start(read);
+    let mut written = part
+        .ops
+        .iter()
+        .filter(between)
+        .filter_map(|at| history.ops[*at].action.put);
+    let value = written.find(|value| *value != register::ABSENT)?;
+    let returns_later = all.into_iter().any(|at| {
+        let later = &history.ops[at];
+        !later.optional && later.action.guard == RegisterGuard::Is(value) && end(at) >= start(read)
+    });
+    let (value, seen, client) = (named(value), named(seen), operation(read).client());
+    Some(match returns_later {
+        true => format!(
+            "stale read: client {client} read {seen} after the write of {value} was acknowledged"
+        ),
+        false => format!(
+            "acknowledged write of {value} was lost: client {client} later read {seen}, and {value} was not \
+             read again"
+        ),
+    })
+}
+
 fn reason(
     operation: &ClientOperation,
     part: &counterexample::Counterexample,
@@ -138,12 +191,11 @@ fn reason(
     };
     let count = counted(part.ops.len() as u64, "operation", "operations");
     format!(
-        "`{} {}` -> {} by client {}/{} is not linearizable{before}. Counterexample: {count} \
+        "`{} {}` -> {} by client {} is not linearizable{before}. Counterexample: {count} \
          with no valid order {start}; {minimal}",
         operation.f,
         abbreviate(&operation.argument),
         abbreviate(&operation.result),
-        operation.node,
-        operation.process,
+        operation.client(),
     )
 }

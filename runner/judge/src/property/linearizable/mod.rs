@@ -12,6 +12,7 @@
 //! | kv | `get` -> value or null; `put` value; `delete` -> whether it existed; `cas` as above |
 //! | set | `add` x -> whether x was new; `remove` x, `contains` x -> whether x existed; `read` -> list |
 //! | queue | `enqueue` x; `dequeue` -> x, or null if the queue was empty |
+//! | mutex | `acquire` -> false if the lock was held; `release` -> false if it was free |
 //!
 //! Synonyms are `read` and `get`; `write`, `put` and `set`; `enqueue` and `push`; `dequeue` and
 //! `pop`. Where a boolean result is expected, any other result only says that the operation took
@@ -288,15 +289,12 @@ impl Checker for LinearizableChecker {
 
     fn finish(&mut self, end: &RunEnd) -> Vec<CheckResult> {
         let result = self.decide(end);
-        let all = self.recorder.operations().len() as u64;
-        let failed = u64::from(self.violation.is_some());
         let keys: BTreeSet<_> = self
             .recorder
             .completed()
             .map(|operation| &operation.key)
             .collect();
-        let checked = self.recorder.describe_amount("operation", keys.len());
-        vec![result.with_counts(all - failed, failed).checked(checked)]
+        vec![self.recorder.annotate(result, "operation", keys.len())]
     }
 }
 
@@ -312,6 +310,7 @@ fn observes(model: HistoryModel, operation: &ClientOperation) -> bool {
         HistoryModel::Register
         | HistoryModel::CasRegister
         | HistoryModel::Kv
+        | HistoryModel::Mutex
         | HistoryModel::Set => {
             let effect = values::interpret(model, operation, values);
             let any = register::RegisterGuard::Any;

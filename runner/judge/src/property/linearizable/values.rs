@@ -65,6 +65,7 @@ pub fn interpret(
 ) -> Result<OperationEffect, String> {
     let action = match model {
         HistoryModel::Set => set(operation)?,
+        HistoryModel::Mutex => Some(mutex(operation)?),
         _ => register(model, operation, values)?,
     };
     Ok(match (operation.outcome, action) {
@@ -127,7 +128,7 @@ fn register(
     }
 }
 
-/// The register value that represents an element's presence in a set.
+/// The register value that represents an element's presence in a set, or a held lock.
 pub const PRESENT: u32 = 1;
 
 /// The action of an operation on one set element, which is modeled as a register of its own.
@@ -153,6 +154,25 @@ fn set(operation: &ClientOperation) -> Result<Option<RegisterAction>, String> {
         }
     };
     Ok(Some(RegisterAction { guard, put }))
+}
+
+/// The action of an operation on a lock. As in Knossos, any client may release it.
+fn mutex(operation: &ClientOperation) -> Result<RegisterAction, String> {
+    let (from, to) = match operation.f.as_str() {
+        "acquire" => (ABSENT, PRESENT),
+        "release" => (PRESENT, ABSENT),
+        _ => {
+            return Err(malformed(
+                operation,
+                "the `mutex` model supports only `acquire` and `release`",
+            ));
+        }
+    };
+    let (guard, put) = match operation.result {
+        ExactJson::Bool(false) => (RegisterGuard::Is(to), None),
+        _ => (RegisterGuard::Is(from), Some(to)),
+    };
+    Ok(RegisterAction { guard, put })
 }
 
 /// Formats the error for a malformed operation.

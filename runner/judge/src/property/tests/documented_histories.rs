@@ -72,7 +72,7 @@ fn every_example_gets_its_documented_verdict_and_reason() {
             assert_eq!(result.reason, reason.trim_end().replace('\n', " "));
         }
         let model = property.split_once("model=").map(|(_, model)| model);
-        models.insert(model.map_or("append-list", |model| model.trim_matches('"')));
+        models.insert(model.map_or("append-list", |model| model.split('"').nth(1).unwrap()));
     }
     assert_eq!(
         histories,
@@ -86,6 +86,9 @@ fn every_example_gets_its_documented_verdict_and_reason() {
         "queue",
         "register",
         "set",
+        "mutex",
+        "bank",
+        "stream",
     ];
     assert_eq!(models, BTreeSet::from(expected));
 }

@@ -119,6 +119,7 @@ function evidenceOf(evidence) {
   return evidence.map((one) => h('div', {},
     h('h3', {}, one.label || 'evidence'),
     one.part ? historyDrawing(one.part) : null,
+    one.cycle ? cycleDrawing(one.cycle) : null,
     h('pre', { tabIndex: 0 }, one.text)));
 }
 

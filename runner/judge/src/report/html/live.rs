@@ -14,6 +14,7 @@ const SCRIPT: &str = concat!(
     include_str!("dom.js"),
     include_str!("tables.js"),
     include_str!("history.js"),
+    include_str!("cycle.js"),
     include_str!("findings.js"),
     include_str!("explored.js"),
     include_str!("live.js"),

@@ -44,6 +44,7 @@ const SCRIPT: &str = concat!(
     include_str!("dom.js"),
     include_str!("tables.js"),
     include_str!("history.js"),
+    include_str!("cycle.js"),
     include_str!("findings.js"),
     include_str!("lanes.js"),
     include_str!("canvas.js"),

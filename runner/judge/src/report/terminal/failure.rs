@@ -4,7 +4,7 @@
 use super::style::{TerminalStyle, TextRole};
 use crate::outcome::event::{RunEvent, RunEventKind};
 use crate::outcome::finding::{FaultSchedule, Finding};
-use crate::outcome::model::{FileLocation, RunReport};
+use crate::outcome::model::{Evidence, FileLocation, RunReport};
 use crate::outcome::{text, time};
 use crate::report::schedule::describe;
 
@@ -44,9 +44,8 @@ pub(super) fn finding(
         style.dim(&context_line(finding, report))
     ));
     source_locations(out, report, finding, style);
-    for evidence in &finding.evidence {
-        heading(out, &text::line(&evidence.label, 80), "", style);
-        evidence_lines(out, &evidence.text, style);
+    for one in &finding.evidence {
+        evidence(out, one, MAX_EVIDENCE_LINES, style);
     }
     events(out, finding, style);
     schedule(out, &finding.faults, style);
@@ -118,13 +117,19 @@ fn heading(out: &mut String, title: &str, note: &str, style: TerminalStyle) {
     ));
 }
 
-fn evidence_lines(out: &mut String, evidence: &str, style: TerminalStyle) {
-    let block = text::block(evidence);
+pub(super) fn evidence(
+    out: &mut String,
+    evidence: &Evidence,
+    max_lines: usize,
+    style: TerminalStyle,
+) {
+    heading(out, &text::line(&evidence.label, 80), "", style);
+    let block = text::block(&evidence.text);
     let bar = style.dim("│");
-    for line in block.lines().take(MAX_EVIDENCE_LINES) {
+    for line in block.lines().take(max_lines) {
         out.push_str(&format!("    {bar} {}\n", style.fit(line, 6)));
     }
-    let more = block.lines().count().saturating_sub(MAX_EVIDENCE_LINES);
+    let more = block.lines().count().saturating_sub(max_lines);
     if more > 0 {
         let more = time::counted(more as u64, "more line", "more lines");
         out.push_str(&format!(

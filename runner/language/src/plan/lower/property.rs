@@ -7,6 +7,7 @@ use serde::Deserialize;
 use super::enums::{choice, variant};
 use super::{Lowerer, clip};
 use crate::plan::fault::FaultPlan;
+use crate::plan::history::HistoryCheck;
 use crate::plan::model::RestartPolicy;
 use crate::plan::property::{DeadlineStart, PropertyCheck, PropertySpec, PropertySubject};
 use crate::scenario::block::{FieldValue, ScenarioBlock};
@@ -43,6 +44,7 @@ enum PropertyKey {
     Monotonic,
     Linearizable,
     AppendList,
+    History,
 }
 
 impl Lowerer<'_> {
@@ -213,6 +215,7 @@ impl Lowerer<'_> {
                 history: self.reported_name(kind, block)?,
                 level: choice(block, "level")?,
             },
+            PropertyKey::History => self.history(block)?,
         };
         let label = match (block.text("name"), block.text("console")) {
             (Some(name), _) => name.to_owned(),
@@ -238,6 +241,27 @@ impl Lowerer<'_> {
     fn reported_name(&mut self, kind: &str, block: &ScenarioBlock) -> Option<String> {
         self.needs_guest(kind, block.span)?;
         Some(block.text("name").unwrap_or_default().to_owned())
+    }
+
+    fn history(&mut self, block: &ScenarioBlock) -> Option<PropertyCheck> {
+        let history = self.reported_name("history", block)?;
+        let check = HistoryCheck {
+            model: choice(block, "model")?,
+            level: choice(block, "level"),
+            total: block.int("total"),
+            allow: block
+                .texts("allow")
+                .iter()
+                .map(|word| variant(&word.value))
+                .collect(),
+        };
+        if let Some((key, message)) = check.unused_option() {
+            let diag =
+                Diag::error(codes::CONFLICTING_KEYS, message).label(block.span_of(key), "unused");
+            self.push(diag.help(format!("remove `{key}`, or choose another model")));
+            return None;
+        }
+        Some(PropertyCheck::History { history, check })
     }
 
     fn progress(&mut self, block: &ScenarioBlock, time: &RunTiming) -> Option<PropertyCheck> {

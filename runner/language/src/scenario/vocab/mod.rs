@@ -20,7 +20,7 @@ pub use kinds::{
     NodeKind, ProcessKind,
 };
 pub use network::{LINK, NETWORK};
-pub use property::PROPERTIES;
+pub use property::{HISTORY_MODELS, ISOLATION_LEVELS, PROPERTIES, TOLERATED_ANOMALIES};
 pub use root::{
     AXIS, DECIDE, EXPLORE, FORK, INCLUDE, LOG, MATRIX, READY, REDRAW, ROOT, RUN, SHARD, VARIANT,
 };

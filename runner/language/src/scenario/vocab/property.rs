@@ -2,6 +2,42 @@
 
 use super::{KeyDef, NameKind, SectionDef, ValueType, key};
 
+/// The values of `history model=`.
+pub const HISTORY_MODELS: &[&str] = &[
+    "list-append",
+    "rw-register",
+    "register",
+    "cas-register",
+    "kv",
+    "mutex",
+    "set",
+    "counter",
+    "bank",
+    "queue",
+    "stream",
+    "long-fork",
+    "unique-ids",
+    "fencing-tokens",
+];
+
+/// The values of `history level=`.
+pub const ISOLATION_LEVELS: &[&str] = &[
+    "read-uncommitted",
+    "read-committed",
+    "snapshot-isolation",
+    "repeatable-read",
+    "serializable",
+    "strong-session-read-committed",
+    "strong-session-snapshot-isolation",
+    "strong-session-serializable",
+    "strong-read-committed",
+    "strong-snapshot-isolation",
+    "strict-serializable",
+];
+
+/// The values of `history allow=`.
+pub const TOLERATED_ANOMALIES: &[&str] = &["stale-reads", "duplicates", "negative-balances"];
+
 const NAMED: &[KeyDef] = &[key(
     "name",
     ValueType::Text,
@@ -284,7 +320,7 @@ section!(
         .required(),
         key(
             "model",
-            ValueType::Choice(&["register", "cas-register", "set", "queue", "kv"]),
+            ValueType::Choice(&["register", "cas-register", "set", "queue", "kv", "mutex"]),
             "The data type that the operations act on."
         )
         .required(),
@@ -309,15 +345,48 @@ section!(
         .required(),
         key(
             "level",
-            ValueType::Choice(&[
-                "read-committed",
-                "snapshot-isolation",
-                "serializable",
-                "strict-serializable"
-            ]),
+            ValueType::Choice(ISOLATION_LEVELS),
             "The isolation level to check."
         )
         .default("strict-serializable"),
+    ]]
+);
+section!(
+    HISTORY,
+    "history",
+    &["name"],
+    false,
+    "The named history of client operations must satisfy a model. A history that does not test the \
+     model, such as one without reads, is inconclusive. See the [history formats](HISTORIES.md).",
+    [&[
+        key(
+            "name",
+            ValueType::Text,
+            "The name under which clients record their operations."
+        )
+        .required(),
+        key(
+            "model",
+            ValueType::Choice(HISTORY_MODELS),
+            "The data type or guarantee to check."
+        )
+        .required(),
+        key(
+            "level",
+            ValueType::Choice(ISOLATION_LEVELS),
+            "The isolation level of `list-append` and `rw-register`. The default is \
+             `strict-serializable`."
+        ),
+        key(
+            "total",
+            ValueType::Int(0, 1 << 53),
+            "The sum of a `bank`'s accounts. The default is that of the first read."
+        ),
+        key(
+            "allow",
+            ValueType::Choices(TOLERATED_ANOMALIES),
+            "Behaviors that do not count as violations."
+        ),
     ]]
 );
 
@@ -411,6 +480,12 @@ pub static PROPERTIES: SectionDef = SectionDef {
             "append-list",
             ValueType::Block(&APPEND_LIST),
             "A history of transactions satisfies an isolation level.",
+        )
+        .many(),
+        key(
+            "history",
+            ValueType::Block(&HISTORY),
+            "A history satisfies a model, such as a set, a bank or a stream.",
         )
         .many(),
     ]],

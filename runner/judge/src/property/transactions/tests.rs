@@ -1,5 +1,7 @@
 //! Tests of known anomalies, and comparisons with a brute-force checker on small histories.
 
+mod oracles;
+
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
@@ -186,7 +188,7 @@ fn a_read_without_a_result_is_not_an_empty_list() {
 #[test]
 fn a_graph_with_edges_left_out_does_not_pass() {
     let pair = |value| [json!([["append", "x", value]]), json!([["r", "x", []]])];
-    let history = concurrent(&(0..1_001).flat_map(pair).collect::<Vec<_>>());
+    let history = concurrent(&(0..1_100).flat_map(pair).collect::<Vec<_>>());
     assert_eq!(check_history(&history, Level::ReadCommitted), Ok(None));
     assert!(check_history(&history, Level::Serializable).is_err());
 }
@@ -255,8 +257,8 @@ fn the_proof_names_each_step_of_the_cycle() {
     assert_eq!(
         anomaly.proof,
         [
-            "T1 before T2: T1 read x and missed T2's append of 1 (rw)",
-            "T2 before T1: T2 read y and missed T1's append of 1 (rw)",
+            "T1 before T2: T1 read key x and missed T2's append of 1 (rw)",
+            "T2 before T1: T2 read key y and missed T1's append of 1 (rw)",
         ]
     );
 }

@@ -1,7 +1,9 @@
 //! The transaction dependency graph and its cycle search.
 
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
 #[doc(hidden)]
-pub use crate::compat::property_append_list_graph::*;
+pub use crate::compat::property_transactions_graph::*;
 
 /// The kind of dependency from one transaction to another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -41,6 +43,22 @@ pub type DependencyCycle = Vec<(u32, DependencyEdge)>;
 /// Maximum number of start nodes per strongly connected component when searching for a shortest
 /// cycle.
 const MAX_STARTS: usize = 64;
+/// The number of edge visits after which a search stops looking for further examples. Whether a cycle
+/// exists does not depend on it.
+const MAX_EXAMPLE_WORK: usize = 1_000_000;
+
+/// A limit on the edges that [`DependencyGraph::link_readers`] adds.
+pub(super) struct EdgeBudget(Option<usize>);
+
+impl EdgeBudget {
+    pub fn new(edges: usize) -> Self {
+        Self(Some(edges))
+    }
+
+    pub fn is_exceeded(&self) -> bool {
+        self.0.is_none()
+    }
+}
 
 impl DependencyGraph {
     /// Creates a graph with `nodes` nodes and no edges.
@@ -64,6 +82,48 @@ impl DependencyGraph {
         }
     }
 
+    /// Adds an edge that is caused by a (key, value).
+    pub(super) fn link(
+        &mut self,
+        from: usize,
+        to: usize,
+        kind: DependencyKind,
+        (key, value): (u32, u32),
+    ) {
+        let to = to as u32;
+        self.add(
+            from as u32,
+            DependencyEdge {
+                to,
+                kind,
+                key,
+                value,
+            },
+        );
+    }
+
+    /// Adds an rw edge from each reader to the transaction whose `write` they missed, within the budget.
+    pub(super) fn link_readers(
+        &mut self,
+        readers: &[usize],
+        writer: usize,
+        write: (u32, u32),
+        budget: &mut EdgeBudget,
+    ) {
+        budget.0 = budget.0.and_then(|left| left.checked_sub(readers.len()));
+        if !budget.is_exceeded() {
+            for reader in readers {
+                self.link(*reader, writer, DependencyKind::ReadWrite, write);
+            }
+        }
+    }
+
+    pub(super) fn has_edge(&self, from: u32, edge: &DependencyEdge) -> bool {
+        self.edges
+            .get(from as usize)
+            .is_some_and(|edges| edges.contains(edge))
+    }
+
     /// Relabels as `kind` every rw edge for which `chosen(from, to)` is true.
     pub(super) fn relabel_anti_dependencies(
         &mut self,
@@ -83,18 +143,57 @@ impl DependencyGraph {
     /// large graph. With `lone_rw`, cycles with two consecutive rw edges are excluded.
     #[must_use]
     pub fn cycle(&self, kinds: &[DependencyKind], lone_rw: bool) -> Option<DependencyCycle> {
+        self.cycles(kinds, lone_rw).into_iter().next()
+    }
+
+    /// Like [`Self::cycle`], with several examples: smaller components first, and within a component the
+    /// shorter cycles. The result is empty only if there is no such cycle.
+    pub(super) fn cycles(&self, kinds: &[DependencyKind], lone_rw: bool) -> Vec<DependencyCycle> {
         let traversal = GraphTraversal {
             graph: self,
             kinds,
             lone_rw,
         };
-        traversal
-            .components()
-            .into_iter()
-            .filter(|component| component.len() > 1)
-            .min_by_key(|component| (component.len(), component.first().copied()))
-            .and_then(|component| traversal.shortest(&component))
+        let mut components = traversal.components();
+        components.sort_by_key(|component| (component.len(), component[0]));
+        let (mut all, mut work) = (Vec::new(), 0);
+        for component in &components {
+            let first = all.len();
+            for start in component.iter().take(MAX_STARTS) {
+                if work < MAX_EXAMPLE_WORK {
+                    all.extend(
+                        traversal
+                            .cycle_through(*start, component, &mut work)
+                            .map(simplify),
+                    );
+                }
+            }
+            all[first..].sort_by_key(Vec::len);
+        }
+        all
     }
+}
+
+/// Removes repeated nodes from a cycle without adjacent rw edges, which can enter a node once by an rw edge
+/// and once by another. At least one of the two loops at such a node has no adjacent rw edges either.
+fn simplify(walk: DependencyCycle) -> DependencyCycle {
+    let is_rw = |(_, edge): &(u32, DependencyEdge)| edge.kind == DependencyKind::ReadWrite;
+    let (mut path, mut visited): (DependencyCycle, _) = (Vec::new(), BTreeSet::new());
+    for step in walk {
+        if visited.contains(&step.0) {
+            let from = path.iter().rposition(|(node, _)| *node == step.0);
+            let inner = path.split_off(from.unwrap_or(0));
+            if !(inner.first().is_some_and(is_rw) && inner.last().is_some_and(is_rw)) {
+                return inner;
+            }
+            for (node, _) in inner {
+                visited.remove(&node);
+            }
+        }
+        visited.insert(step.0);
+        path.push(step);
+    }
+    path
 }
 
 /// A view of the graph restricted to some edge kinds. A traversal state is `2 * node`, plus 1 if
@@ -119,7 +218,7 @@ impl GraphTraversal<'_> {
         None
     }
 
-    /// The strongly connected components (Tarjan's algorithm, without recursion).
+    /// The strongly connected components that have a cycle (Tarjan's algorithm, without recursion).
     fn components(&self) -> Vec<Vec<u32>> {
         let states = self.graph.edges.len() * 2;
         let mut index = vec![u32::MAX; states];
@@ -158,38 +257,34 @@ impl GraphTraversal<'_> {
                 }
                 if low[here] == index[here] {
                     let from = stack.iter().rposition(|p| *p == state).unwrap_or(0);
-                    let mut component = stack.split_off(from);
-                    for state in &component {
+                    let component = &mut stack[from..];
+                    for state in &*component {
                         on_stack[*state as usize] = false;
                     }
-                    component.sort_unstable();
-                    out.push(component);
+                    if component.len() > 1 {
+                        component.sort_unstable();
+                        out.push(component.to_vec());
+                    }
+                    stack.truncate(from);
                 }
             }
         }
         out
     }
 
-    /// The shortest cycle through any of the first [`MAX_STARTS`] states of a component.
-    fn shortest(&self, component: &[u32]) -> Option<DependencyCycle> {
-        let mut best: Option<DependencyCycle> = None;
-        for start in component.iter().take(MAX_STARTS) {
-            if let Some(cycle) = self.cycle_through(*start, component)
-                && best.as_ref().is_none_or(|best| cycle.len() < best.len())
-            {
-                best = Some(cycle);
-            }
-        }
-        best
-    }
-
-    fn cycle_through(&self, start: u32, component: &[u32]) -> Option<DependencyCycle> {
-        let mut parents: std::collections::BTreeMap<u32, (u32, DependencyEdge)> =
-            Default::default();
-        let mut queue = std::collections::VecDeque::from([start]);
+    /// The shortest cycle through `start`. Adds the visited edges to `work`.
+    fn cycle_through(
+        &self,
+        start: u32,
+        component: &[u32],
+        work: &mut usize,
+    ) -> Option<DependencyCycle> {
+        let mut parents: BTreeMap<u32, (u32, DependencyEdge)> = BTreeMap::new();
+        let mut queue = VecDeque::from([start]);
         while let Some(state) = queue.pop_front() {
             let mut at = 0;
             while let Some((resume, to, edge)) = self.next(state, at) {
+                *work += resume - at;
                 at = resume;
                 if component.binary_search(&to).is_err() || parents.contains_key(&to) {
                     continue;

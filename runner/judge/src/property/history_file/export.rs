@@ -1,0 +1,100 @@
+//! Writes a recorded history as a JSON array with Jepsen's conventions, which elle-cli reads.
+
+use std::collections::BTreeMap;
+use std::io::{self, Write};
+
+use super::RESULT_FIELD;
+use crate::property::history::{ClientOperation, OperationOutcome};
+use crate::property::json::ExactJson;
+
+/// Writes `operations` with one record per line.
+///
+/// # Errors
+/// Fails if `out` does.
+pub fn write_json(operations: &[ClientOperation], mut out: impl Write) -> io::Result<()> {
+    let mut records = Vec::new();
+    for (at, operation) in operations.iter().enumerate() {
+        // The position of an `info` has no meaning. On a tie invocations come first, as in the checkers.
+        let end = operation.returned.unwrap_or(operation.invoked);
+        records.extend([
+            (operation.invoked.time_ns, false, at),
+            (end.time_ns, true, at),
+        ]);
+    }
+    records.sort_unstable();
+    let processes = number_processes(operations);
+    let string = |text: &str| ExactJson::String(text.to_owned());
+    write!(out, "[")?;
+    for (index, (time_ns, is_end, at)) in records.into_iter().enumerate() {
+        let operation = &operations[at];
+        let f = match operation.f.as_str() {
+            "get" => "read",
+            "put" | "set" => "write",
+            other => other,
+        };
+        let (kind, value) = match is_end {
+            true => completion(f, operation),
+            false => ("invoke", &operation.argument),
+        };
+        writeln!(out, "{}", if index == 0 { "" } else { "," })?;
+        write!(
+            out,
+            r#"{{"index":{index},"time":{time_ns},"type":"{kind}","process":{}"#,
+            processes[at]
+        )?;
+        write!(
+            out,
+            r#","node":{},"f":{},"value":{value}"#,
+            string(&operation.node),
+            string(f)
+        )?;
+        if let Some(key) = &operation.key {
+            write!(out, r#","key":{}"#, string(key))?;
+        }
+        if is_end && operation.outcome == OperationOutcome::Ok && *value != operation.result {
+            write!(out, r#","{RESULT_FIELD}":{}"#, operation.result)?;
+        }
+        write!(out, "}}")?;
+    }
+    writeln!(out, "\n]")?;
+    out.flush()
+}
+
+/// The type and value of a completion. In Jepsen, a write repeats its argument and a rejected `cas` fails.
+fn completion<'a>(f: &str, operation: &'a ClientOperation) -> (&'static str, &'a ExactJson) {
+    let ClientOperation {
+        argument, result, ..
+    } = operation;
+    match (operation.outcome, f, result) {
+        (OperationOutcome::Unknown, ..) => ("info", argument),
+        (OperationOutcome::Fail, ..)
+        | (_, "cas" | "acquire" | "release", ExactJson::Bool(false)) => ("fail", argument),
+        (_, "write" | "cas" | "add" | "enqueue" | "transfer", _) | (_, "txn", ExactJson::Null) => {
+            ("ok", argument)
+        }
+        _ => ("ok", result),
+    }
+}
+
+/// The Jepsen process of each operation. Its number is unique across nodes, and is not reused while an
+/// operation may still be pending.
+fn number_processes(operations: &[ClientOperation]) -> Vec<usize> {
+    let (mut idle, mut count) = (BTreeMap::new(), 0);
+    let numbers = operations.iter().map(|operation| {
+        let client = (&operation.node, operation.process);
+        let number = match idle.remove(&client) {
+            Some((number, since_ns)) if since_ns < operation.invoked.time_ns => number,
+            _ => {
+                count += 1;
+                count - 1
+            }
+        };
+        idle.extend(
+            operation
+                .returned
+                .map(|end| (client, (number, end.time_ns))),
+        );
+        number
+    });
+    numbers.collect()
+}

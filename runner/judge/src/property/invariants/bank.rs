@@ -1,0 +1,71 @@
+//! The `bank` model: transfers move money between accounts, so every read has the same accounts and the
+//! same total. Transfers themselves are not examined, so one that is lost entirely does not show.
+
+use std::collections::BTreeMap;
+
+use chaosrun_language::plan::history::ToleratedAnomaly;
+
+use super::{FINAL_READ, IndexedOperation, Invariant, ObjectCheck};
+use crate::property::json::ExactJson;
+
+pub(crate) static BANK: Invariant = Invariant {
+    operations: &["transfer", "read", FINAL_READ],
+    check,
+    holds: "every read had the same accounts and total",
+    untested: "no read returned a balance",
+};
+
+fn balances(read: IndexedOperation<'_>) -> Result<BTreeMap<String, &ExactJson>, String> {
+    match &read.operation.result {
+        ExactJson::Object(map) => Ok(map.keys().cloned().zip(map.values()).collect()),
+        ExactJson::Array(list) => Ok((0..).map(|at: u64| at.to_string()).zip(list).collect()),
+        _ => Err(read.malformed("a read must return a map or list of balances")),
+    }
+}
+
+fn check(object: &mut ObjectCheck<'_>) -> Result<(), String> {
+    let reads = object.completed(&["read", FINAL_READ]);
+    let Some(&first) = reads.first() else {
+        return Ok(());
+    };
+    let accounts = balances(first)?;
+    object.is_tested |= !accounts.is_empty();
+    let mut expected = object.options.total.map(i128::from);
+    for read in reads {
+        let balances = balances(read)?;
+        let missing = accounts.keys().find(|name| !balances.contains_key(*name));
+        let added = balances.keys().find(|name| !accounts.contains_key(*name));
+        if let Some(account) = missing.or(added) {
+            let why = format!("account {account} exists in only one of two reads");
+            object.report("missing account", why, &[first, read]);
+        }
+        let mut total = 0;
+        for (account, balance) in balances {
+            if balance.is_null() {
+                object.report(
+                    "null balance",
+                    format!("account {account} has no balance"),
+                    &[read],
+                );
+                continue;
+            }
+            let balance = read.integer(balance, "a balance")?;
+            if balance < 0 && !object.allows(ToleratedAnomaly::NegativeBalances) {
+                let why = format!("account {account} has a negative balance of {balance}");
+                object.report("negative balance", why, &[read]);
+            }
+            total += balance;
+        }
+        let expected = *expected.get_or_insert(total);
+        if total != expected {
+            let why = format!("the balances add up to {total} instead of {expected}");
+            let reference = if object.options.total.is_some() {
+                read
+            } else {
+                first
+            };
+            object.report("wrong total", why, &[reference, read]);
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,67 @@
+//! The `counter` model: each read lies between the lowest and the highest sum that the additions allow.
+//! Additions that were acknowledged before the read began count, and concurrent or unknown ones may.
+
+use chaosrun_language::plan::history::ToleratedAnomaly;
+
+use super::{FINAL_READ, Invariant, ObjectCheck};
+
+pub(crate) static COUNTER: Invariant = Invariant {
+    operations: &["add", "read", FINAL_READ],
+    check,
+    holds: "every read was within the bounds of the additions",
+    untested: "no read had to include an addition, so a lost addition would not show",
+};
+
+/// The sums of the negative and of the positive additions up to each time.
+struct RunningSums(Vec<(u64, [i128; 2])>);
+
+impl RunningSums {
+    fn new(mut additions: Vec<(u64, i128)>) -> Self {
+        additions.sort_unstable();
+        let mut sums = [0; 2];
+        let add = |(time_ns, delta): (u64, i128)| {
+            sums[usize::from(delta > 0)] += delta;
+            (time_ns, sums)
+        };
+        Self(additions.into_iter().map(add).collect())
+    }
+
+    fn count_before(&self, time_ns: u64) -> usize {
+        self.0.partition_point(|(at_ns, _)| *at_ns < time_ns)
+    }
+
+    fn before(&self, time_ns: u64) -> [i128; 2] {
+        let earlier = &self.0[..self.count_before(time_ns)];
+        earlier.last().map_or([0; 2], |(_, sums)| *sums)
+    }
+}
+
+fn check(object: &mut ObjectCheck<'_>) -> Result<(), String> {
+    let (mut attempted, mut acknowledged) = (Vec::new(), Vec::new());
+    for add in object.attempted(&["add"]) {
+        let delta = add.integer(&add.argument, "the argument of `add`")?;
+        attempted.push((add.start(), delta));
+        acknowledged.extend(add.is_ok().then_some((add.end(), delta)));
+    }
+    let (attempted, acknowledged) = (RunningSums::new(attempted), RunningSums::new(acknowledged));
+    let mut covered = 0;
+    for (read, is_final) in object.reads() {
+        let value = read.integer(&read.result, "the result of a read")?;
+        let may_be_stale = object.allows(ToleratedAnomaly::StaleReads) && !is_final;
+        let as_of_ns = if may_be_stale { 0 } else { read.start() };
+        covered = covered.max(acknowledged.count_before(as_of_ns));
+        let [sure_down, sure_up] = acknowledged.before(as_of_ns);
+        let [all_down, all_up] = attempted.before(read.end().saturating_add(1));
+        let (lowest, highest) = (sure_up + all_down, all_up + sure_down);
+        if value < lowest {
+            let why = format!("a read returned {value}, but the counter was at least {lowest}");
+            object.report("too low", why, &[read]);
+        } else if value > highest {
+            let why = format!("a read returned {value}, but the counter was at most {highest}");
+            object.report("too high", why, &[read]);
+        }
+    }
+    object.is_tested |= covered > 0;
+    object.unverified += acknowledged.0.len() - covered;
+    Ok(())
+}
