@@ -274,7 +274,7 @@ fn mark_unexplored(report: &mut RunReport, reason: &str) {
     report.errors.push(ToolError {
         cause: ErrorCause::Interrupted,
         code: "chaosrun::explore::no_branch".to_owned(),
-        message: format!("the search ended before its first branch: {reason}"),
+        message: format!("the search ended before it explored anything: {reason}"),
         help: Some(
             "`wall-limit` includes the time to boot the nodes and for them to become ready"
                 .to_owned(),

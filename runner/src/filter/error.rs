@@ -1,4 +1,4 @@
-//! The parse error of filtersets, a miette diagnostic that points into the expression.
+//! The parse error of scenario filters (`-E`), a miette diagnostic that points into the expression.
 
 use std::ops::Range;
 

@@ -1,4 +1,4 @@
-//! The lexer of filtersets, which yields tokens with their byte ranges.
+//! The lexer of scenario filters (`-E`), which yields tokens with their byte ranges.
 
 use std::ops::Range;
 

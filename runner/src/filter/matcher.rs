@@ -1,4 +1,4 @@
-//! Name matchers in filtersets: exact, substring, glob and regular expression.
+//! Name matchers in scenario filters (`-E`): exact, substring, glob and regular expression.
 
 use std::ops::Range;
 

@@ -1,4 +1,4 @@
-//! The recursive descent parser of filtersets.
+//! The recursive descent parser of filtersets, the `-E` expressions that select scenarios.
 
 use std::ops::Range;
 

@@ -319,7 +319,7 @@ A pattern is plain text unless it begins and ends with a slash: `\"FATAL|PANIC\"
 
 To match such text literally, write a regular expression with escapes: `#\"/a\\|b/\"#`.";
 
-SINGLE_SEED = "plan::single_seed", "`seeds` is a single number, not a range",
+SINGLE_SEED = "plan::single_seed", "`seeds` names only one seed; a sweep needs a range",
 "`seeds=20` is one run with the seed 20, not twenty runs. Write `seeds=\"1..20\"` for \
  twenty runs, or `seed=20` for that one.";
 

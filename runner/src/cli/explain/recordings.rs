@@ -15,7 +15,7 @@ codes! {
          renamed.",
         "Run the command in the project's directory, or use `--current=FILE`.";
     "recording::other_artifacts", "the nodes would boot other files than recorded",
-        "The recording does not embed a program, kernel or file, and the one on this host differs.",
+        "The recording refers to a program, kernel or file by its hash, and this host's copy differs.",
         "Restore the original, use a packed recording, or run the faults against today's build with \
          `chaosrun reproduce --current`.";
     "recording::other_build", "the recording needs another development build",
@@ -45,7 +45,7 @@ codes! {
          `.toml`.",
         "Omit them, or give a scenario.";
     "snapshot::other_artifacts", "the nodes would boot other files than in the snapshot",
-        "The snapshot does not embed a program, kernel or file, and the one on this host differs.",
+        "The snapshot refers to a program, kernel or file by its hash, and this host's copy differs.",
         "Restore the original, or take the snapshot again.";
     "snapshot::other_build", "the snapshot needs another build",
         "Another build took the snapshot, and replaying the run with this one ends before the \

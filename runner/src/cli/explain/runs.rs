@@ -81,7 +81,7 @@ codes! {
     "explore::kvm", "a search cannot use KVM",
         "A search needs exact snapshots, which only the exact engine provides.",
         "Use `engine \"exact\"`, or run plain seeds with `--seeds 1..20`.";
-    "explore::no_branch", "the search ended before its first branch",
+    "explore::no_branch", "the search ended before it explored anything",
         "The search was stopped while the cluster was still booting or becoming ready.",
         "Raise `wall-limit`, which includes that time.";
     "explore::not_shown_again", "a finding did not reproduce",

@@ -1,10 +1,11 @@
-//! Dependencies between transactions on read/write registers.
+//! Builds the dependency graph of database transactions on read/write registers, for isolation checks. An
+//! edge from T1 to T2 means that T2 overwrote T1's write (ww), read it (wr), or overwrote what T1 read (rw).
 //!
 //! A write hides the value before it, so the order of versions is only partly known. The initial null
-//! precedes every write, and a write follows each version that its own transaction, or one ordered before
-//! it, has seen. The ww edges that this implies are already paths of wr and order edges, so only rw edges
-//! are added. An rw edge that skips versions stands for an rw edge followed by ww edges, and every level
-//! that forbids a cycle with the former forbids the one with the latter.
+//! precedes every write, and a write follows each version that its own or an earlier transaction has seen.
+//! The graph already has a path for each ww edge that this implies, so only rw edges are added. Such an
+//! edge may skip versions. That is sound: it stands for an rw edge followed by ww edges, and ww edges
+//! never make a cycle acceptable.
 
 use std::collections::{BTreeMap, BTreeSet};
 

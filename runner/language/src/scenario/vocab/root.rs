@@ -293,8 +293,9 @@ pub static RUN: SectionDef = SectionDef {
 /// The `redraw` block of a run.
 pub static REDRAW: SectionDef = SectionDef {
     name: "redraw",
-    doc: "Takes consecutive choices of one random stream from another seed, and leaves all other \
-     choices unchanged. See [storms, ambushes and redraws](#storms-ambushes-and-redraws).",
+    doc: "Draws a range of random choices again from another seed, and leaves all others unchanged. The \
+     choices belong to one stream, such as the delays of a network link. \
+     See [storms, ambushes and redraws](#storms-ambushes-and-redraws).",
     args: &["stream"],
     variadic: false,
     groups: &[&[
