@@ -154,13 +154,13 @@ fn a_stale_read_in_a_long_history_is_found() {
         .collect();
     let read = reads[reads.len() / 2];
     assert_eq!(verdict(HistoryModel::Kv, &ops), ObjectVerdict::Holds);
-    // A value that was overwritten long ago.
     ops[read].result = json!(3).into();
     let ObjectVerdict::Broken(violation) = verdict(HistoryModel::Kv, &ops) else {
         panic!("not found");
     };
     assert_eq!(violation.operation, read);
-    assert!(violation.why.contains("-> 3"), "{}", violation.why);
+    let expected = "read 3, which no write can have stored";
+    assert!(violation.why.ends_with(expected), "{}", violation.why);
     let (label, part) = &violation.shown[1];
     assert_eq!(*label, super::COUNTEREXAMPLE_LABEL);
     // No operation wrote this value, so the read alone is the counterexample.

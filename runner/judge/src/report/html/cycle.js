@@ -9,7 +9,9 @@ const CYCLE_LEFT = 36;
 const CYCLE_MAX_CHARS = 130;
 
 /**
- * @param {{transaction: {argument: string, result: ?string}, dependency: string}[]} steps
+ * @param {Object[]} steps
+ * @param {Object} steps[].transaction A `HistoryOperation` of the report.
+ * @param {string} steps[].dependency
  * @returns {HTMLElement}
  */
 function cycleDrawing(steps) {
