@@ -14,7 +14,7 @@ pub(super) mod stream;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 
 use chaosrun_language::plan::history::{HistoryCheck, ToleratedAnomaly};
@@ -172,6 +172,7 @@ impl HistoryAnalysis for InvariantAnalysis {
             }
         }
         findings.keys = objects.len();
+        findings.undecided = unanswered_final_read(operations);
         let mut object = ObjectCheck {
             operations: &[],
             options: &self.options,
@@ -209,6 +210,19 @@ impl HistoryAnalysis for InvariantAnalysis {
         }
         findings
     }
+}
+
+/// Describes a key whose final reads all failed or timed out, which leaves its last writes unchecked.
+fn unanswered_final_read(operations: &[ClientOperation]) -> Option<String> {
+    let reads = operations.iter().filter(|one| one.f == FINAL_READ);
+    let (answered, others): (Vec<_>, Vec<_>) =
+        reads.partition(|read| read.outcome == OperationOutcome::Ok);
+    let keys: BTreeSet<_> = answered.iter().map(|read| &read.key).collect();
+    let read = others.iter().find(|read| !keys.contains(&read.key))?;
+    Some(format!(
+        "no final read of this key succeeded: {}",
+        read.line()
+    ))
 }
 
 /// Finds two completed operations whose numbers do not increase, although the first ended before the second

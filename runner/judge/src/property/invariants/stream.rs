@@ -133,6 +133,9 @@ fn check_consumers(
         }
         if !poll.argument.is_null() {
             *position = Some(poll.integer(&poll.argument, "an offset")?);
+        } else if position.is_none() && object.findings.undecided.is_none() {
+            let why = "the consumer's position is unknown, so this poll must name its first offset";
+            object.findings.undecided = Some(poll.malformed(why));
         }
         let mut skipped = None;
         for StreamRecord { offset, .. } in records(poll)? {

@@ -67,6 +67,8 @@ fn set_anomalies() {
         add 1; add 2 !; read - [1,2] => unexpected
         add 1; read - [1,1] => duplicate
         read - []; add 1 => ?
+        add 1; read - [1]; add 2; final-read - ! => ?
+        add 1; final-read - ?; final-read - [1] =>
         add 1; read - 1 => ?
         add 1; remove 1; read - [] => ?";
     expect(&set::SET, &[], cases);
@@ -139,7 +141,9 @@ fn stream_anomalies() {
         send 7 1; send 8 2; poll 0 [[1,7]] =>
         send 7 1; send 8 2; drain 0 [[1,7]] => lost
         send 7 1; send 8 2; poll 0 [[1,7]]; poll 0 []; poll - [[2,8]] => gap
-        send 7 1; send 8 2; poll 0 []; poll - ?; poll - [[2,8]] =>
+        send 7 1; send 8 2; poll 0 []; poll - ?; poll - [[2,8]] => ?
+        send 7 1; send 8 2; poll 0 ?; poll 2 [[2,8]] =>
+        send 7 1; send 8 2; drain - [[2,8]] => ?
         send 7 1; poll 0 [[1,7]]; poll - [[1,7]] => nonmonotonic poll
         send 7 2; send 8 1 => nonmonotonic send
         send 7 1; send 8 ?; poll 0 [[1,8]] => inconsistent offset
