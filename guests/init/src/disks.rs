@@ -10,7 +10,7 @@ use std::process::Command;
 use chaosrun_protocol::node::{Mount, Workload};
 
 use crate::service::ENVIRONMENT;
-use crate::{mounts, report, superblock, sys};
+use crate::{journal, mounts, report, superblock, sys};
 
 const DIRECTORY: &str = "/dev/disk/by-id";
 
@@ -50,7 +50,7 @@ pub fn mount_all(mounts: &[Mount], owner: Option<(u32, u32)>) -> bool {
     good
 }
 
-/// Mounts a disk, formatting it first if requested and blank, and repairing a torn ext4 superblock.
+/// Mounts a disk, formatting it first if requested and blank, and repairing torn ext4 metadata.
 pub fn mount(mount: &Mount, owner: Option<(u32, u32)>) -> io::Result<()> {
     let device = device(&mount.disk).ok_or(io::ErrorKind::InvalidInput)?;
     fs::create_dir_all(&mount.path)?;
@@ -58,14 +58,16 @@ pub fn mount(mount: &Mount, owner: Option<(u32, u32)>) -> io::Result<()> {
         mkfs(&device, &mount.filesystem)?;
     }
     let attach = || sys::mount_disk(&device, &mount.path, &mount.filesystem, mount.read_only);
-    if let Err(error) = attach() {
-        if mount.read_only || !superblock::repair(&device).unwrap_or(false) {
-            return Err(error);
-        }
-        let disk = &mount.disk;
+    let (disk, mut attached) = (&mount.disk, attach());
+    if attached.is_err() && !mount.read_only && superblock::repair(&device).unwrap_or(false) {
         eprintln!("init: warning: corrected the ext4 superblock checksum of the disk {disk}");
-        attach()?;
+        attached = attach();
     }
+    if attached.is_err() && !mount.read_only && journal::repair(&device).unwrap_or(false) {
+        eprintln!("init: warning: completed a torn ext4 journal commit on the disk {disk}");
+        attached = attach();
+    }
+    attached?;
     match owner {
         Some((user, group)) if !mount.read_only && is_new(Path::new(&mount.path))? => {
             std::os::unix::fs::chown(&mount.path, Some(user), Some(group))

@@ -16,6 +16,7 @@ mod disks;
 mod dns;
 mod files;
 mod identity;
+mod journal;
 mod json_lines;
 mod kcov;
 mod launch;

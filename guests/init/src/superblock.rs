@@ -33,7 +33,8 @@ pub fn repair(device: &str) -> io::Result<bool> {
     Ok(true)
 }
 
-fn read(device: &str) -> io::Result<[u8; LENGTH]> {
+/// Reads the superblock.
+pub fn read(device: &str) -> io::Result<[u8; LENGTH]> {
     let mut block = [0; LENGTH];
     File::open(device)?.read_exact_at(&mut block, OFFSET)?;
     Ok(block)
