@@ -25,7 +25,7 @@ use super::json::ExactJson;
 use crate::outcome::time::counted;
 
 /// The name of a read that a client makes after the system has had time to recover.
-const FINAL_READ: &str = "final-read";
+pub(super) const FINAL_READ: &str = "final-read";
 
 /// The definition of a model.
 #[derive(Debug)]

@@ -149,3 +149,41 @@ fn consistent_transactions() {
     run.step(6, 2, HistoryStepKind::Ok, "txn", json!([["r", "x", [2]]]));
     assert_eq!(run.verdict(name), Fail);
 }
+
+#[test]
+fn only_a_final_read_shows_a_lost_commit_at_serializable() {
+    for (model, write, first, [nothing, old, current]) in [
+        (
+            "list-append",
+            "append",
+            json!([1]),
+            [json!([]), json!([1]), json!([1, 2])],
+        ),
+        (
+            "rw-register",
+            "w",
+            json!(1),
+            [Value::Null, json!(1), json!(2)],
+        ),
+    ] {
+        let verdict = |f, read: &Value, outcome| {
+            let mut run =
+                CheckerHarness::of(&format!("history h model={model} level=serializable"));
+            for (ms, f, steps, outcome) in [
+                (1, "txn", json!([[write, 0, 1]]), HistoryStepKind::Ok),
+                (3, "txn", json!([["r", 0, first], [write, 0, 2]]), outcome),
+                (5, f, json!([["r", 0, read]]), HistoryStepKind::Ok),
+            ] {
+                run.step(ms, ms, HistoryStepKind::Invoke, f, steps.clone())
+                    .step(ms + 1, ms, outcome, f, steps);
+            }
+            run.verdict("history: h")
+        };
+        for stale in [&nothing, &old] {
+            assert_eq!(verdict("txn", stale, HistoryStepKind::Ok), Pass);
+            assert_eq!(verdict("final-read", stale, HistoryStepKind::Ok), Fail);
+        }
+        assert_eq!(verdict("final-read", &current, HistoryStepKind::Ok), Pass);
+        assert_eq!(verdict("final-read", &old, HistoryStepKind::Info), Pass);
+    }
+}

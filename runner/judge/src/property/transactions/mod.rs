@@ -8,6 +8,7 @@
 pub mod anomalies;
 mod conflicts;
 mod cycles;
+mod durability;
 pub mod graph;
 mod levels;
 mod lists;
@@ -54,7 +55,7 @@ impl IsolationAnalysis {
         let (mut txns, mut sessions) = (Vec::new(), Vec::new());
         for (index, operation) in operations.iter().enumerate() {
             txns.push(txn::parse_as(self.model, index, operation, &mut names)?);
-            let client = (&operation.node, operation.process);
+            let client = (operation.process, &operation.node);
             sessions.push(*clients.entry(client).or_insert(index));
             // As in Jepsen, a client that lost track of a transaction starts a new session.
             if operation.outcome == OperationOutcome::Unknown {
@@ -68,6 +69,10 @@ impl IsolationAnalysis {
             sessions: &sessions,
         };
         let mut findings = anomalies::find_all(history, self.level)?;
+        // A lost commit comes first, because it also causes other anomalies.
+        if let Some(lost) = durability::find_lost(history, operations) {
+            findings.anomalies.insert(0, lost);
+        }
         let steps = || history.committed().flat_map(|(_, txn)| &txn.micros);
         let keys = steps().map(|(MicroOp::Append { key, .. } | MicroOp::Read { key, .. })| key);
         findings.keys = keys.collect::<BTreeSet<_>>().len();
