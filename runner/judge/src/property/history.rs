@@ -137,7 +137,8 @@ pub struct HistoryRecorder {
     history: String,
     /// Shared between snapshots, and copied when one of them records another step.
     operations: Arc<Vec<ClientOperation>>,
-    open: BTreeMap<(String, u64), usize>,
+    /// The pending operations by process and node. The number comes first, because it compares faster.
+    open: BTreeMap<(u64, String), usize>,
     /// The number of completions without an invocation.
     unmatched_completions: u64,
     /// Memory used by arguments and results.
@@ -173,7 +174,7 @@ impl HistoryRecorder {
             }
             (ObservationKind::Node(change), Some(node)) if loses_memory(change) => {
                 // The node's pending operations keep their unknown outcome.
-                self.open.retain(|(of, _), _| of != node);
+                self.open.retain(|(_, of), _| of != node);
                 None
             }
             _ => None,
@@ -190,7 +191,7 @@ impl HistoryRecorder {
             time_ns: observation.time_ns,
             seq: observation.seq,
         };
-        let client = (node.to_owned(), step.process);
+        let client = (step.process, node.to_owned());
         if step.step == HistoryStepKind::Invoke {
             self.bytes += step.value.heap_size() + step.key.as_ref().map_or(0, String::len);
             if self.operations.len() >= MAX_OPERATIONS || self.bytes > self.max_bytes {

@@ -13,10 +13,17 @@ pub use crate::compat::property_json_number::*;
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ExactNumber {
     negative: bool,
-    /// The significant digits; empty for zero.
-    digits: String,
+    digits: SignificantDigits,
     /// The power of ten; 0 for zero.
     exponent: i64,
+}
+
+/// Nearly all numbers in histories are small, and need no allocation.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum SignificantDigits {
+    Small(u64),
+    /// Only digits that do not fit `Small`.
+    Large(Box<str>),
 }
 
 /// Maximum number of digits to print before switching to exponent notation.
@@ -28,6 +35,17 @@ impl ExactNumber {
     /// # Errors
     /// Fails if the exponent overflows 64 bits, since such numbers could not be compared exactly.
     pub fn parse(text: &str) -> Result<Self, String> {
+        if let Ok(mut digits @ 1..) = text.parse::<u64>() {
+            let mut exponent = 0;
+            while digits % 10 == 0 {
+                (digits, exponent) = (digits / 10, exponent + 1);
+            }
+            return Ok(Self {
+                negative: false,
+                digits: SignificantDigits::Small(digits),
+                exponent,
+            });
+        }
         let (negative, text) = match text.strip_prefix('-') {
             Some(rest) => (true, rest),
             None => (false, text),
@@ -48,7 +66,10 @@ impl ExactNumber {
             .ok_or("the exponent of a number is too large")?;
         Ok(Self {
             negative,
-            digits: digits.to_owned(),
+            digits: digits.parse().map_or_else(
+                |_| SignificantDigits::Large(digits.into()),
+                SignificantDigits::Small,
+            ),
             exponent,
         })
     }
@@ -56,49 +77,53 @@ impl ExactNumber {
     const fn zero() -> Self {
         Self {
             negative: false,
-            digits: String::new(),
+            digits: SignificantDigits::Small(0),
             exponent: 0,
         }
     }
 
     pub(super) fn as_integer(&self) -> Option<i128> {
-        if self.digits.is_empty() {
-            return Some(0);
-        }
+        let SignificantDigits::Small(digits) = self.digits else {
+            return None;
+        };
         let scale = 10_u64.checked_pow(self.exponent.try_into().ok()?)?;
-        let magnitude = i128::from(self.digits.parse::<u64>().ok()?.checked_mul(scale)?);
+        let magnitude = i128::from(digits.checked_mul(scale)?);
         Some(if self.negative { -magnitude } else { magnitude })
     }
 
     /// The memory used by the digits, in bytes.
     #[must_use]
     pub const fn heap_size(&self) -> usize {
-        self.digits.len()
+        match &self.digits {
+            SignificantDigits::Small(_) => 0,
+            SignificantDigits::Large(digits) => digits.len(),
+        }
     }
 }
 
 impl std::fmt::Display for ExactNumber {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        if self.digits.is_empty() {
-            return f.write_str("0");
-        }
+        let digits = match &self.digits {
+            SignificantDigits::Small(digits) => digits.to_string(),
+            SignificantDigits::Large(digits) => digits.to_string(),
+        };
         if self.negative {
             f.write_str("-")?;
         }
-        let count = self.digits.len() as i64;
+        let count = digits.len() as i64;
         // The position of the decimal point, counted from the first digit.
         let point = self.exponent.saturating_add(count);
         if self.exponent >= 0 && point <= MAX_PLAIN_DIGITS.max(count) {
             let zeros = "0".repeat(self.exponent as usize);
-            write!(f, "{}{zeros}", self.digits)
+            write!(f, "{digits}{zeros}")
         } else if self.exponent < 0 && point > 0 {
-            let (whole, fraction) = self.digits.split_at(point as usize);
+            let (whole, fraction) = digits.split_at(point as usize);
             write!(f, "{whole}.{fraction}")
         } else if self.exponent < 0 && point > -MAX_PLAIN_DIGITS {
             let zeros = "0".repeat(point.unsigned_abs() as usize);
-            write!(f, "0.{zeros}{}", self.digits)
+            write!(f, "0.{zeros}{digits}")
         } else {
-            let (first, rest) = self.digits.split_at(1);
+            let (first, rest) = digits.split_at(1);
             let dot = if rest.is_empty() { "" } else { "." };
             write!(f, "{first}{dot}{rest}e{}", point.saturating_sub(1))
         }
