@@ -1,0 +1,166 @@
+//! etcd. Its API defines no error as definite, so all are unknown outcomes.
+//!
+//! A log is the sequence of a key's values, with revisions as offsets, and polls read it from a watch.
+
+use std::collections::BTreeMap;
+
+use etcd_client::{
+    Client, Compare, CompareOp, ConnectOptions, GetOptions, KeyValue, PutOptions, ResponseHeader,
+    Txn, TxnOp, WatchOptions, WatchStream,
+};
+use serde_json::{Value, json};
+
+use super::{ClientError, ClientResult, ConnectTarget, DatabaseClient, LEASE_SECONDS, unsupported};
+use crate::operation::{Call, WorkloadOp};
+
+const MAX_WATCHES: usize = 16;
+
+pub struct EtcdClient {
+    target: ConnectTarget,
+    client: Client,
+    prefix: String,
+    /// The open watches, by key and by the offset at which they continue.
+    watches: BTreeMap<(u64, i64), WatchStream>,
+}
+
+fn revision(header: Option<&ResponseHeader>) -> Value {
+    json!(header.map(ResponseHeader::revision))
+}
+
+impl EtcdClient {
+    async fn range(&mut self, key: &str, mut options: GetOptions) -> ClientResult<Vec<KeyValue>> {
+        if self.target.reads_locally() {
+            options = options.with_serializable();
+        }
+        Ok(self.client.get(key, Some(options)).await?.take_kvs())
+    }
+
+    /// Applies `then` if `when` holds, and returns the new revision in that case.
+    async fn conditional(&mut self, when: Compare, then: TxnOp) -> ClientResult<Option<Value>> {
+        let reply = self
+            .client
+            .txn(Txn::new().when([when]).and_then([then]))
+            .await?;
+        Ok(reply.succeeded().then(|| revision(reply.header())))
+    }
+
+    /// Reads events up to the key's current revision.
+    async fn poll(&mut self, op: &WorkloadOp, key: &str, mut next: i64) -> ClientResult<Value> {
+        let current = self
+            .range(key, GetOptions::new().with_keys_only())
+            .await?
+            .pop();
+        let Some(current) = current.filter(|current| current.mod_revision() >= next) else {
+            return Ok(json!([]));
+        };
+        let mut watch = match self.watches.remove(&(op.key, next)) {
+            Some(watch) => watch,
+            None => {
+                let options =
+                    WatchOptions::new().with_start_revision(next.max(current.create_revision()));
+                self.client.watch(key, Some(options)).await?
+            }
+        };
+        let mut records = Vec::new();
+        while next <= current.mod_revision() {
+            let reply = watch.message().await?.filter(|reply| !reply.canceled());
+            let reply =
+                reply.ok_or_else(|| ClientError::aborted("the watch was canceled or compacted"))?;
+            for pair in reply.events().iter().filter_map(|event| event.kv()) {
+                records.push(json!([pair.mod_revision(), op.codec.decode(pair.value())]));
+                next = pair.mod_revision() + 1;
+            }
+        }
+        if self.watches.len() >= MAX_WATCHES {
+            self.watches.pop_first();
+        }
+        self.watches.insert((op.key, next), watch);
+        Ok(records.into())
+    }
+}
+
+impl DatabaseClient for EtcdClient {
+    async fn connect(target: ConnectTarget) -> ClientResult<Self> {
+        let (user, password) = (
+            target.config.option("user"),
+            target.config.option("password"),
+        );
+        let options = (!user.is_empty()).then(|| ConnectOptions::new().with_user(user, password));
+        let mut client = Client::connect([target.server().authority()], options).await?;
+        let prefix = target.config.namespace();
+        // The library connects lazily, which would make writes to a dead server indefinite.
+        client
+            .get(&*prefix, Some(GetOptions::new().with_serializable()))
+            .await?;
+        Ok(Self {
+            target,
+            client,
+            prefix,
+            watches: BTreeMap::new(),
+        })
+    }
+
+    async fn set_up(&mut self) -> ClientResult<()> {
+        Ok(self.client.put(&*self.prefix, "", None).await.map(drop)?)
+    }
+
+    async fn invoke(&mut self, op: &WorkloadOp) -> ClientResult<Value> {
+        let (key, codec) = (&*format!("{}/{}/", self.prefix, op.key), op.codec);
+        let text = op
+            .written()
+            .map_or(String::new(), |value| codec.encode(value));
+        Ok(match op.call {
+            Call::Read => codec.decode_option(
+                self.range(key, GetOptions::new())
+                    .await?
+                    .first()
+                    .map(KeyValue::value),
+            ),
+            Call::Write(_) | Call::Send(_) | Call::Generate => {
+                revision(self.client.put(key, text, None).await?.header())
+            }
+            Call::Cas { old, .. } => {
+                let unchanged = Compare::value(key, CompareOp::Equal, codec.encode(old));
+                json!(
+                    self.conditional(unchanged, TxnOp::put(key, text, None))
+                        .await?
+                        .is_some()
+                )
+            }
+            Call::Insert(value) => revision(
+                self.client
+                    .put(format!("{key}{value}"), text, None)
+                    .await?
+                    .header(),
+            ),
+            Call::ReadSet => codec.decode_list(
+                self.range(key, GetOptions::new().with_prefix())
+                    .await?
+                    .iter()
+                    .map(KeyValue::value),
+            ),
+            Call::Poll { from } => self.poll(op, key, from.cast_signed()).await?,
+            Call::Acquire => {
+                let lease = self
+                    .client
+                    .lease_grant(LEASE_SECONDS.into(), None)
+                    .await?
+                    .id();
+                let take = TxnOp::put(key, "", Some(PutOptions::new().with_lease(lease)));
+                let token = self
+                    .conditional(Compare::version(key, CompareOp::Equal, 0), take)
+                    .await?;
+                token.ok_or_else(|| ClientError::rejected("the lock is held"))?
+            }
+            Call::Release { token } => {
+                let is_ours = Compare::mod_revision(key, CompareOp::Equal, token);
+                json!(
+                    self.conditional(is_ours, TxnOp::delete(key, None))
+                        .await?
+                        .is_some()
+                )
+            }
+            _ => unsupported(op),
+        })
+    }
+}

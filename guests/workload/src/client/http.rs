@@ -1,0 +1,232 @@
+//! HTTP requests from the scenario's templates.
+
+use reqwest::redirect::Policy;
+use reqwest::{Client, RequestBuilder, StatusCode};
+use serde_json::{Deserializer, Value, json};
+
+use super::{ClientError, ClientResult, ConnectTarget, DatabaseClient, describe};
+use crate::config::RequestTemplate;
+use crate::operation::{Call, WorkloadOp};
+
+pub struct HttpReply {
+    pub status: StatusCode,
+    pub body: String,
+}
+
+impl HttpReply {
+    /// The body of a successful response.
+    pub fn success(self) -> ClientResult<String> {
+        match self.status.is_success() {
+            true => Ok(self.body),
+            false => Err(ClientError::unknown(format!(
+                "{}: {}",
+                self.status, self.body
+            ))),
+        }
+    }
+}
+
+pub fn new_client() -> ClientResult<Client> {
+    // Other redirects turn a write into a GET, whose success would look like that of the write.
+    let redirects = Policy::custom(|attempt| match attempt.status().as_u16() {
+        307 | 308 if attempt.previous().len() < 5 => attempt.follow(),
+        _ => attempt.stop(),
+    });
+    Ok(Client::builder()
+        .redirect(redirects)
+        .retry(reqwest::retry::never())
+        .build()?)
+}
+
+pub async fn send(request: RequestBuilder) -> ClientResult<HttpReply> {
+    let response = request
+        .send()
+        .await
+        .map_err(|error| match error.is_connect() {
+            true => ClientError::aborted(describe(&error.without_url())),
+            false => error.without_url().into(),
+        })?;
+    Ok(HttpReply {
+        status: response.status(),
+        body: response.text().await?,
+    })
+}
+
+fn expand(template: &str, key: u64, value: &Value, padding: usize) -> String {
+    let mut text = template.replace("{key}", &key.to_string());
+    for (name, part) in [
+        ("{old}", &value[0]),
+        ("{new}", &value[1]),
+        ("{from}", &value["from"]),
+        ("{to}", &value["to"]),
+        ("{amount}", &value["amount"]),
+        ("{value}", value),
+    ] {
+        if text.contains(name) {
+            text = text.replace(name, &part.to_string());
+        }
+    }
+    text.replace("{padding}", &"x".repeat(padding))
+}
+
+/// Turns strings of digits into numbers, for servers that store only text.
+fn unquote(value: Value) -> Value {
+    match value {
+        Value::String(text) => text.parse::<i64>().map_or(json!(text), Value::from),
+        Value::Array(items) => items.into_iter().map(unquote).collect(),
+        other => other,
+    }
+}
+
+/// Extracts an operation's result from a response body.
+fn result(call: &Call, body: &str, pointer: &str) -> ClientResult<Value> {
+    let documents = Deserializer::from_str(body.trim_start_matches('\u{feff}')).into_iter();
+    let unreadable = || ClientError::unknown(format!("the response has no usable result: {body}"));
+    let mut documents: Vec<Value> = match (call, documents.collect()) {
+        _ if !call.has_result() => return Ok(Value::Null),
+        (Call::Cas { .. }, Err(_)) if pointer.is_empty() => Vec::new(),
+        (_, parsed) => parsed.map_err(|_| unreadable())?,
+    };
+    let whole = match documents.len() {
+        0 | 1 => documents.pop().unwrap_or_default(),
+        _ => documents.into(),
+    };
+    // APIs often omit an empty field.
+    Ok(
+        match (
+            call,
+            unquote(whole.pointer(pointer).cloned().unwrap_or_default()),
+        ) {
+            (Call::ReadSet | Call::Poll { .. }, Value::Null) => json!([]),
+            (Call::ReadSet, element @ Value::Number(_)) => json!([element]),
+            (Call::ReadCounter, Value::Null) => json!(0),
+            (Call::Cas { .. }, Value::Null) => json!(pointer.is_empty()),
+            (Call::Cas { .. }, flag) => json!(flag != false && flag != 0),
+            (Call::Send(_) | Call::Generate | Call::Acquire, Value::Null) => {
+                return Err(unreadable());
+            }
+            (_, value) => value,
+        },
+    )
+}
+
+pub struct TemplateClient {
+    target: ConnectTarget,
+    client: Client,
+}
+
+impl TemplateClient {
+    async fn request(
+        &self,
+        template: &RequestTemplate,
+        fill: impl Fn(&str) -> String,
+    ) -> ClientResult<HttpReply> {
+        let url = format!(
+            "http://{}{}",
+            self.target.server().authority(),
+            fill(&template.path)
+        );
+        let mut request = self.client.request(template.method.parse()?, url);
+        for (name, value) in &template.headers {
+            request = request.header(name, fill(value));
+        }
+        let reply = send(request.body(fill(&template.body))).await?;
+        match template.fail.contains(&reply.status.as_u16()) {
+            true => Err(ClientError::rejected(format!(
+                "{}: {}",
+                reply.status, reply.body
+            ))),
+            false => Ok(reply),
+        }
+    }
+}
+
+impl DatabaseClient for TemplateClient {
+    async fn connect(target: ConnectTarget) -> ClientResult<Self> {
+        Ok(Self {
+            target,
+            client: new_client()?,
+        })
+    }
+
+    async fn set_up(&mut self) -> ClientResult<()> {
+        let config = self.target.config;
+        match config.requests.get("setup") {
+            Some(template) => {
+                let fill = |text: &str| expand(text, 0, &json!(config.balances()), 0);
+                self.request(template, fill).await?.success().map(drop)
+            }
+            None => Ok(
+                tokio::net::TcpStream::connect(self.target.server().authority())
+                    .await
+                    .map(drop)?,
+            ),
+        }
+    }
+
+    async fn invoke(&mut self, op: &WorkloadOp) -> ClientResult<Value> {
+        let template = &self.target.config.requests[op.name()];
+        let reply = self
+            .request(template, |text| {
+                expand(text, op.key, &op.argument(), op.padding())
+            })
+            .await?;
+        let may_be_absent = matches!(op.name(), "read" | "poll" | "dequeue");
+        match reply.status {
+            StatusCode::NOT_FOUND if may_be_absent => result(&op.call, "", ""),
+            _ => result(&op.call, &reply.success()?, &template.result),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn placeholders_are_expanded_and_other_braces_stay() {
+        let text = expand(
+            r#"{"k":{key},"if":{old},"v":"{new}{padding}","all":{value}}"#,
+            7,
+            &json!([1, 2]),
+            3,
+        );
+        assert_eq!(text, r#"{"k":7,"if":1,"v":"2xxx","all":[1,2]}"#);
+    }
+
+    #[test]
+    fn ordinary_variations_of_a_response_give_the_same_result() {
+        let cas = Call::Cas { old: 1, new: 2 };
+        for (call, bodies, pointer, expected) in [
+            (
+                Call::ReadSet,
+                &["[1,2]", "1\r\n2\r\n", "\u{feff}[\"1\", \"2\"]\n"][..],
+                "",
+                json!([1, 2]),
+            ),
+            (Call::ReadSet, &["[1]", "1\n"], "", json!([1])),
+            (Call::ReadSet, &["", "{}", r#"{"v":null}"#], "/v", json!([])),
+            (
+                Call::Read,
+                &[r#"{"v":[3]}"#, r#"{"v":["3"]}"#],
+                "/v/0",
+                json!(3),
+            ),
+            (cas.clone(), &["", "OK", "true", "1"], "", json!(true)),
+            (
+                cas,
+                &["{}", r#"{"v":false}"#, r#"{"v":0}"#],
+                "/v",
+                json!(false),
+            ),
+        ] {
+            for body in bodies {
+                assert_eq!(result(&call, body, pointer).unwrap(), expected, "{body}");
+            }
+        }
+        assert!(matches!(
+            result(&Call::Read, "<html>", ""),
+            Err(ClientError::Unknown(_))
+        ));
+    }
+}

@@ -1,0 +1,199 @@
+//! Redis and Valkey, without cluster mode.
+
+use redis::aio::MultiplexedConnection;
+use redis::{
+    AsyncConnectionConfig, Cmd, FromRedisValue, RedisError, ToRedisArgs, cmd, from_redis_value,
+};
+use serde_json::{Value, json};
+
+use super::{ClientError, ClientResult, ConnectTarget, DatabaseClient, LEASE_SECONDS, unsupported};
+use crate::operation::{Call, MicroOp, WorkloadOp};
+
+const CAS: &str =
+    "return redis.call('GET', KEYS[1]) == ARGV[1] and redis.call('SET', KEYS[1], ARGV[2]) and 1";
+const ACQUIRE: &str = "if redis.call('EXISTS', KEYS[1]) == 1 then return false end \
+    local token = redis.call('INCR', KEYS[2]) redis.call('SET', KEYS[1], token, 'EX', ARGV[1]) return token";
+const RELEASE: &str = "return redis.call('GET', KEYS[1]) == ARGV[1] and redis.call('DEL', KEYS[1])";
+
+type StoredBytes = Vec<u8>;
+
+pub struct RedisClient {
+    target: ConnectTarget,
+    connection: MultiplexedConnection,
+    prefix: String,
+}
+
+fn classify(error: RedisError) -> ClientError {
+    match error.code() {
+        // The server sends these instead of executing the command.
+        Some("READONLY" | "LOADING" | "MASTERDOWN" | "NOREPLICAS" | "EXECABORT") => {
+            ClientError::aborted(error)
+        }
+        _ => error.into(),
+    }
+}
+
+impl RedisClient {
+    fn key(&self, key: u64) -> String {
+        format!("{}:{key}", self.prefix)
+    }
+
+    async fn call<T: FromRedisValue>(&mut self, words: impl ToRedisArgs) -> ClientResult<T> {
+        Cmd::new()
+            .arg(words)
+            .query_async(&mut self.connection)
+            .await
+            .map_err(classify)
+    }
+
+    async fn write(&mut self, words: impl ToRedisArgs) -> ClientResult<Value> {
+        self.call(words).await.map(|()| Value::Null)
+    }
+
+    /// Waits until the replicas have all that the last operation wrote or read. `WAIT` covers only the
+    /// connection's own writes, so one more is made first.
+    async fn await_replicas(&mut self) -> ClientResult<()> {
+        let wanted: u64 = self.target.config.option("wait").parse()?;
+        if wanted == 0 || self.target.is_final() {
+            return Ok(());
+        }
+        let mut pipeline = redis::pipe();
+        pipeline
+            .cmd("INCR")
+            .arg(&self.prefix)
+            .cmd("WAIT")
+            .arg((wanted, 0));
+        let (_, count): (u64, u64) = pipeline.query_async(&mut self.connection).await?;
+        match count >= wanted {
+            true => Ok(()),
+            false => Err(ClientError::unknown(format!(
+                "only {count} replicas acknowledged"
+            ))),
+        }
+    }
+
+    async fn transaction(&mut self, op: &WorkloadOp, steps: &[MicroOp]) -> ClientResult<Value> {
+        let mut pipeline = redis::pipe();
+        for step in steps {
+            match *step {
+                MicroOp::Read(key) => pipeline.get(self.key(key)),
+                MicroOp::ReadList(key) => pipeline.lrange(self.key(key), 0, -1),
+                MicroOp::Write(key, value) => pipeline.set(self.key(key), op.codec.encode(value)),
+                MicroOp::Append(key, value) => {
+                    pipeline.rpush(self.key(key), op.codec.encode(value))
+                }
+            };
+        }
+        let replies: Vec<redis::Value> = pipeline
+            .atomic()
+            .query_async(&mut self.connection)
+            .await
+            .map_err(classify)?;
+        let result = |(step, reply): (&MicroOp, _)| {
+            Ok(step.to_json(match step {
+                MicroOp::Read(_) => op
+                    .codec
+                    .decode_option(from_redis_value::<Option<StoredBytes>>(reply)?),
+                MicroOp::ReadList(_) => op
+                    .codec
+                    .decode_list(from_redis_value::<Vec<StoredBytes>>(reply)?),
+                MicroOp::Write(..) | MicroOp::Append(..) => Value::Null,
+            }))
+        };
+        steps.iter().zip(replies).map(result).collect()
+    }
+
+    async fn command(&mut self, op: &WorkloadOp) -> ClientResult<Value> {
+        let (key, codec) = (self.key(op.key), op.codec);
+        Ok(match op.call {
+            Call::Read => {
+                codec.decode_option(self.call::<Option<StoredBytes>>(("GET", key)).await?)
+            }
+            Call::Write(value) => self.write(("SET", key, codec.encode(value))).await?,
+            Call::Cas { old, new } => {
+                let words = ("EVAL", CAS, 1, key, codec.encode(old), codec.encode(new));
+                json!(self.call::<Option<u8>>(words).await?.is_some())
+            }
+            Call::Insert(value) => self.write(("SADD", key, codec.encode(value))).await?,
+            Call::ReadSet => {
+                codec.decode_list(self.call::<Vec<StoredBytes>>(("SMEMBERS", key)).await?)
+            }
+            Call::Increment(by) => self.write(("INCRBY", key, by)).await?,
+            Call::ReadCounter => json!(self.call::<Option<i64>>(("GET", key)).await?.unwrap_or(0)),
+            Call::Txn(ref steps) => self.transaction(op, steps).await?,
+            Call::Enqueue(value) | Call::Send(value) => {
+                json!(
+                    self.call::<i64>(("RPUSH", key, codec.encode(value)))
+                        .await?
+                        - 1
+                )
+            }
+            Call::Dequeue => {
+                codec.decode_option(self.call::<Option<StoredBytes>>(("LPOP", key)).await?)
+            }
+            Call::Poll { from } => {
+                let values: Vec<StoredBytes> = self.call(("LRANGE", key, from, -1)).await?;
+                (from..)
+                    .zip(values)
+                    .map(|(offset, value)| json!([offset, codec.decode(value)]))
+                    .collect()
+            }
+            Call::Generate => json!(self.call::<i64>(("INCR", key)).await?),
+            Call::Acquire => {
+                let words = (
+                    "EVAL",
+                    ACQUIRE,
+                    2,
+                    &key,
+                    format!("{key}:token"),
+                    LEASE_SECONDS,
+                );
+                let token: Option<i64> = self.call(words).await?;
+                json!(token.ok_or_else(|| ClientError::rejected("the lock is held"))?)
+            }
+            Call::Release { token } => self.write(("EVAL", RELEASE, 1, key, token)).await?,
+            Call::Transfer { .. } | Call::ReadBalances => unsupported(op),
+        })
+    }
+}
+
+impl DatabaseClient for RedisClient {
+    async fn connect(target: ConnectTarget) -> ClientResult<Self> {
+        let client = redis::Client::open(format!("redis://{}", target.server().authority()))?;
+        let config = AsyncConnectionConfig::new()
+            .set_response_timeout(None)
+            .set_connection_timeout(None);
+        let mut connection = client
+            .get_multiplexed_async_connection_with_config(&config)
+            .await?;
+        let (user, password) = (
+            target.config.option("user"),
+            target.config.option("password"),
+        );
+        if !password.is_empty() {
+            cmd("AUTH")
+                .arg((user, password))
+                .exec_async(&mut connection)
+                .await?;
+        }
+        let info: String = cmd("INFO")
+            .arg("replication")
+            .query_async(&mut connection)
+            .await?;
+        target.check_role(!info.contains("role:slave"))?;
+        Ok(Self {
+            target,
+            connection,
+            prefix: target.config.namespace(),
+        })
+    }
+
+    async fn set_up(&mut self) -> ClientResult<()> {
+        self.await_replicas().await
+    }
+
+    async fn invoke(&mut self, op: &WorkloadOp) -> ClientResult<Value> {
+        let result = self.command(op).await?;
+        self.await_replicas().await.map(|()| result)
+    }
+}

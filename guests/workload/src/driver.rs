@@ -1,0 +1,185 @@
+//! The phases of a workload: set-up, load until writes have resumed in the quiet period, and final reads.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::time::Duration;
+
+use chaosrun_sdk::lifecycle::{send_event, setup_complete};
+use futures_util::future::join_all;
+use serde_json::{Value, json};
+use tokio::net::UnixDatagram;
+use tokio::time::{sleep, timeout};
+
+use crate::client::{ClientError, ConnectPurpose, ConnectTarget, DatabaseClient};
+use crate::config::WorkloadConfig;
+use crate::final_reads;
+use crate::generator::{OpGenerator, WorkerMemory};
+use crate::session::ClientSession;
+
+pub const RETRY_DELAY: Duration = Duration::from_millis(200);
+const SETUP_TIMEOUT: Duration = Duration::from_secs(15);
+/// The time for the last writes to become visible before the final reads.
+const SETTLE_TIME: Duration = Duration::from_millis(500);
+const MAX_LOGGED_ERRORS: usize = 100;
+
+/// The progress of the workload, which the host's checkers follow.
+pub struct WorkloadProgress {
+    config: &'static WorkloadConfig,
+    is_quiet: Cell<bool>,
+    writes_resumed: Cell<bool>,
+    keys_read: Cell<Option<u64>>,
+    /// What currently blocks each worker.
+    problems: RefCell<BTreeMap<usize, String>>,
+    reported: RefCell<Value>,
+    logged: RefCell<BTreeSet<String>>,
+}
+
+impl WorkloadProgress {
+    fn new(config: &'static WorkloadConfig) -> Self {
+        Self {
+            config,
+            is_quiet: Cell::new(false),
+            writes_resumed: Cell::new(false),
+            keys_read: Cell::new(None),
+            problems: RefCell::default(),
+            reported: RefCell::default(),
+            logged: RefCell::default(),
+        }
+    }
+
+    /// Describes an error, and prints it unless one that differs only in numbers came before.
+    pub fn log(&self, target: &ConnectTarget, error: &ClientError) -> String {
+        let (node, message) = (&target.server().node, error.message());
+        let (line, mut logged) = (format!("{node}: {message}"), self.logged.borrow_mut());
+        if logged.len() < MAX_LOGGED_ERRORS
+            && logged.insert(message.replace(char::is_numeric, "") + node)
+        {
+            eprintln!("{line}");
+        }
+        line
+    }
+
+    pub fn set_problem(&self, worker: usize, problem: Option<String>) {
+        match problem {
+            Some(problem) => self.problems.borrow_mut().insert(worker, problem),
+            None => self.problems.borrow_mut().remove(&worker),
+        };
+        self.report();
+    }
+
+    fn report(&self) {
+        let status = json!({
+            "workload": self.config.name,
+            "writes_resumed": self.writes_resumed.get(),
+            "keys_read": self.keys_read.get(),
+            "problem": self.problems.borrow().values().next(),
+        });
+        if self.reported.replace(status.clone()) != status {
+            send_event("chaosrun.workload", &status);
+        }
+    }
+}
+
+pub async fn run<C: DatabaseClient>(
+    config: &'static WorkloadConfig,
+    phases: &UnixDatagram,
+) -> io::Result<()> {
+    let progress = WorkloadProgress::new(config);
+    set_up::<C>(&progress).await;
+    setup_complete(&());
+    // Nothing is drawn before the start, so that seeds which share a boot seed still differ.
+    phases.recv(&mut [0; 8]).await?;
+    let (generator, mix) = OpGenerator::new(config);
+    println!("mix of {}: {mix}", config.name);
+    let generator = RefCell::new(generator);
+    let workers = (0..config.concurrency).map(|worker| work::<C>(worker, &generator, &progress));
+    let quiet = async {
+        phases
+            .recv(&mut [0; 8])
+            .await
+            .map(|_| progress.is_quiet.set(true))
+    };
+    tokio::join!(quiet, join_all(workers)).0?;
+    sleep(SETTLE_TIME).await;
+    let generator = generator.into_inner();
+    final_reads::run::<C>(config, &generator.final_reads(), &progress).await;
+    progress.keys_read.set(Some(generator.keys));
+    progress.report();
+    Ok(())
+}
+
+/// Tries the servers in turn until one has created the workload's tables.
+async fn set_up<C: DatabaseClient>(progress: &WorkloadProgress) {
+    for attempt in 0.. {
+        let target = ConnectTarget::new(progress.config, 0, attempt, ConnectPurpose::Setup);
+        let result = timeout(SETUP_TIMEOUT, async {
+            C::connect(target).await?.set_up().await
+        })
+        .await;
+        match result.unwrap_or_else(|_| Err(ClientError::unknown("the set-up timed out"))) {
+            Ok(()) => return,
+            Err(error) => _ = progress.log(&target, &error),
+        }
+        sleep(RETRY_DELAY).await;
+    }
+}
+
+async fn work<C: DatabaseClient>(
+    worker: usize,
+    generator: &RefCell<OpGenerator>,
+    progress: &WorkloadProgress,
+) {
+    let config = progress.config;
+    let mut session = ClientSession::<C>::new(ConnectTarget::new(
+        config,
+        worker,
+        worker,
+        ConnectPurpose::Load,
+    ));
+    // One worker stays with each server, to see it when it is stale, restarted or promoted. The others move
+    // on after an error, to keep up the load.
+    let stays = worker < config.servers.len() && config.servers.len() <= config.concurrency;
+    let mut memory = WorkerMemory::default();
+    while !progress.writes_resumed.get() {
+        let is_quiet = progress.is_quiet.get();
+        let pause = generator.borrow_mut().pause();
+        let pause = sleep(if is_quiet {
+            pause.min(RETRY_DELAY)
+        } else {
+            pause
+        });
+        let attempt = async {
+            let is_new = session.connect().await?;
+            let read_back = generator.borrow().read_back(&memory);
+            // In the quiet period, a server that fails all reads must still be offered writes.
+            let read_back =
+                read_back.filter(|_| is_new && !std::mem::take(&mut memory.skips_read_back));
+            memory.skips_read_back = is_quiet && read_back.is_some();
+            let op =
+                read_back.unwrap_or_else(|| generator.borrow_mut().next(&mut memory, is_quiet));
+            let result = session.perform(&op).await?;
+            memory.on_success(&op, &result);
+            Ok(op.proves_write(&result))
+        };
+        match attempt.await {
+            Ok(true) if is_quiet => {
+                progress.writes_resumed.set(true);
+                progress.problems.take();
+                progress.report();
+            }
+            Ok(_) => {}
+            Err(error) => {
+                let problem = progress.log(&session.target, &error);
+                if is_quiet && !progress.writes_resumed.get() {
+                    progress.set_problem(worker, Some(problem));
+                }
+                if !session.is_connected() {
+                    session.target.server_index += usize::from(!stays);
+                    sleep(RETRY_DELAY / if stays { 1 } else { 2 }).await;
+                }
+            }
+        }
+        pause.await;
+    }
+}

@@ -1,0 +1,86 @@
+//! A connection with timeouts, and the recording of its operations.
+
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use chaosrun_sdk::history::{self, Open};
+use serde_json::Value;
+use tokio::time::timeout;
+
+use crate::client::{ClientError, ClientResult, ConnectTarget, DatabaseClient};
+use crate::operation::WorkloadOp;
+
+pub struct ClientSession<C> {
+    pub target: ConnectTarget,
+    client: Option<C>,
+    /// The history's process. Each connection is a new one, because it starts without session guarantees.
+    process: u64,
+}
+
+impl<C: DatabaseClient> ClientSession<C> {
+    pub fn new(target: ConnectTarget) -> Self {
+        Self {
+            target,
+            client: None,
+            process: 0,
+        }
+    }
+
+    /// Connects if there is no connection. Returns whether the connection is new.
+    pub async fn connect(&mut self) -> ClientResult<bool> {
+        static PROCESSES: AtomicU64 = AtomicU64::new(0);
+        if self.client.is_some() {
+            return Ok(false);
+        }
+        let connected = timeout(self.target.config.timeout(), C::connect(self.target)).await;
+        self.client =
+            Some(connected.map_err(|_| ClientError::aborted("timed out while connecting"))??);
+        self.process = PROCESSES.fetch_add(1, Relaxed);
+        Ok(true)
+    }
+
+    pub fn is_connected(&self) -> bool {
+        self.client.is_some()
+    }
+
+    /// Performs an operation without recording it.
+    pub async fn invoke(&mut self, op: &WorkloadOp) -> ClientResult<Value> {
+        let client = self
+            .client
+            .as_mut()
+            .ok_or_else(|| ClientError::aborted("not connected"))?;
+        let result = timeout(self.target.config.timeout(), client.invoke(op)).await;
+        let result = result.unwrap_or_else(|_| Err(ClientError::unknown("timed out")));
+        if matches!(
+            result,
+            Err(ClientError::Aborted(_) | ClientError::Unknown(_))
+        ) {
+            self.client = None;
+        }
+        result
+    }
+
+    /// Records the invocation of `op` under the name `f`.
+    pub fn begin(&self, f: &str, op: &WorkloadOp) -> Open {
+        let key = op.history_key().map(|key| key.to_string());
+        history::begin(
+            &self.target.config.name,
+            self.process,
+            f,
+            key.as_deref(),
+            &op.argument(),
+        )
+    }
+
+    /// Performs and records an operation.
+    pub async fn perform(&mut self, op: &WorkloadOp) -> ClientResult<Value> {
+        let record = self.begin(op.name(), op);
+        let result = self.invoke(op).await;
+        match &result {
+            Ok(value) if op.call.has_result() => record.ok(value),
+            Ok(_) => record.ok(&()),
+            Err(ClientError::Unknown(why)) if !op.is_read_only() => record.info(why),
+            Err(error) => record.fail(&error.message()),
+        }
+        result
+    }
+}
