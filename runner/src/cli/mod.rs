@@ -50,6 +50,7 @@ mod reproduce;
 mod resume;
 mod run;
 mod schema;
+mod sdk;
 mod searching;
 mod seeds;
 mod shell;
@@ -99,6 +100,7 @@ enum CliCommand {
     Explain(explain::ExplainArgs),
     List(list::ListArgs),
     Schema(schema::SchemaArgs),
+    Sdk(sdk::SdkArgs),
     Completions(completions::CompletionsArgs),
     Man(man::ManArgs),
     Boot(boot::BootArgs),
@@ -134,6 +136,7 @@ impl CliCommand {
             Self::Explain(args) => args.run(),
             Self::List(args) => args.run(),
             Self::Schema(args) => args.run(),
+            Self::Sdk(args) => args.run(),
             Self::Completions(args) => args.run(),
             Self::Man(args) => args.run(),
             Self::Boot(args) => args.run(),

@@ -28,7 +28,10 @@ pub(super) const GROUPS: &[(&str, &[&str])] = &[
         "Machines and the host",
         &["boot", "dlog", "artifact", "doctor"],
     ),
-    ("Reference", &["explain", "schema", "completions", "man"]),
+    (
+        "Reference",
+        &["explain", "schema", "sdk", "completions", "man"],
+    ),
 ];
 
 /// The heading of a command's most important options, which clap prints first.
