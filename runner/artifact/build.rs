@@ -1,5 +1,5 @@
 //! Build script that builds and embeds chaosrun-init and chaosrun-guest, and embeds the SDK's sources.
-//! Users therefore need no Rust toolchain to run scenarios, and both programs always match the host side.
+//! Users therefore need no Rust toolchain for them, and both programs always match the host side.
 //!
 //! On hosts that cannot build a static x86-64 program, set `CHAOSRUN_INIT` to the path of a prebuilt init,
 //! and put a prebuilt `chaosrun-guest` in the same directory.
@@ -28,6 +28,15 @@ const PARTS: &[&str] = &[
     "sdk/protocol/src",
 ];
 
+/// Sources that are only embedded: the workload program is built on first use.
+const DEFERRED_PARTS: &[&str] = &[
+    "guests/workload/Cargo.toml",
+    "guests/workload/Cargo.lock",
+    "guests/workload/src",
+    "sdk/helpers/chaosrun.py",
+    "sdk/helpers/chaosrun_lite.h",
+];
+
 fn main() {
     let variable = |name: &str| env::var_os(name).expect("cargo sets this variable");
     let package = PathBuf::from(variable("CARGO_MANIFEST_DIR"));
@@ -38,7 +47,7 @@ fn main() {
     // Several checkouts may share one target directory.
     println!("cargo::rerun-if-env-changed=CARGO_MANIFEST_DIR");
     println!("cargo::rerun-if-changed=src/guest/recipe.rs");
-    for part in PARTS {
+    for part in PARTS.iter().chain(DEFERRED_PARTS) {
         println!("cargo::rerun-if-changed={}", root.join(part).display());
     }
     println!("cargo::rerun-if-env-changed=CHAOSRUN_INIT");
@@ -56,7 +65,7 @@ fn main() {
         fs::write(out.join(bin), program).expect("OUT_DIR can be written");
     }
     fs::write(out.join("sdk.rs"), sdk(root)).expect("OUT_DIR can be written");
-    let sources = embedded(root, PARTS.iter().copied());
+    let sources = embedded(root, PARTS.iter().chain(DEFERRED_PARTS).copied());
     fs::write(out.join("init.rs"), sources).expect("OUT_DIR can be written");
 }
 

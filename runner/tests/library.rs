@@ -9,6 +9,9 @@ use chaosrun::campaign::{
     RunOptions, SeedChoice, SnapshotOutcome, Verification, VerifyOptions,
 };
 use chaosrun::filter::SelectionArgs;
+use chaosrun::outcome::{PropertyKind, Verdict};
+use chaosrun::property::checker::Checker;
+use chaosrun::property::{CheckResult, Observation, ObservationKind, RunEnd, register_checker};
 use miette::Diagnostic;
 use tempfile::TempDir;
 
@@ -197,4 +200,62 @@ fn errors_have_a_class_a_code_and_their_details() {
         "chaosrun::run::unwritable"
     );
     assert!(error.downcast_ref::<OutputError>().is_some());
+}
+
+/// Fails if a guest sends more than `limit` events.
+#[derive(Clone)]
+struct EventLimit {
+    name: String,
+    events: u64,
+    limit: u64,
+}
+
+impl Checker for EventLimit {
+    fn observe(&mut self, observation: &Observation<'_>) {
+        self.events += u64::from(matches!(observation.kind, ObservationKind::Event { .. }));
+    }
+
+    fn has_failed(&self) -> bool {
+        self.events > self.limit
+    }
+
+    fn finish(&mut self, _: &RunEnd) -> Vec<CheckResult> {
+        let verdict = if self.has_failed() {
+            Verdict::Fail
+        } else {
+            Verdict::Pass
+        };
+        vec![CheckResult::new(
+            &self.name,
+            PropertyKind::Always,
+            verdict,
+            "counted",
+        )]
+    }
+}
+
+#[test]
+fn a_custom_property_uses_the_registered_checker() {
+    for (checker, limit) in [("strict", 1), ("lax", 1000)] {
+        register_checker(checker, move |name| EventLimit {
+            name: name.to_owned(),
+            events: 0,
+            limit,
+        });
+    }
+    for (checker, verdict) in [
+        ("strict", Verdict::Fail),
+        ("lax", Verdict::Pass),
+        ("absent", Verdict::Inconclusive),
+    ] {
+        let project = Project::new(&format!("custom {checker}"));
+        let scenarios = campaign().load(&[project.path("s.kdl")]).unwrap();
+        let results = campaign()
+            .run(&scenarios, &project.options("1..1"))
+            .unwrap();
+        let mut properties = results.document.reports[0].properties.iter();
+        let custom = properties.find(|property| property.name == format!("custom: {checker}"));
+        assert_eq!(custom.unwrap().verdict, verdict);
+        assert_eq!(results.passed(), verdict == Verdict::Pass);
+    }
 }

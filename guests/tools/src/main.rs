@@ -1,5 +1,5 @@
 //! `chaosrun-guest`: the SDK's calls, such as assertions and events, as a shell command. It also runs
-//! systemd and Maelstrom nodes.
+//! systemd, Maelstrom nodes and the adapters of workloads.
 //!
 //! It is separate from init so that a change here affects only the nodes that have a root file system.
 
@@ -12,6 +12,7 @@ use chaosrun_sdk::random;
 use chaosrun_sdk::serde_json::value::RawValue;
 use chaosrun_sdk::serde_json::{self, Value as Json, json};
 
+mod adapter;
 mod compose;
 mod maelstrom;
 mod sys;
@@ -82,6 +83,7 @@ fn dispatch(words: &[&str]) -> Option<i32> {
                 std::thread::park();
             }
         }
+        ["adapter", port, program, args @ ..] => adapter::serve(port.parse().ok()?, program, args),
         ["maelstrom", nodes, command @ ..] => return Some(maelstrom::run(nodes, command)),
         ["maelstrom-client", workload, nodes] => {
             return Some(maelstrom::run_clients(workload, nodes));
@@ -115,6 +117,11 @@ fn message(words: &[&str]) -> Option<Message> {
         ["event", name, details] => Message::Event {
             name: (*name).into(),
             details: value(details),
+        },
+        ["core-dump", signal, program @ ..] => Message::Event {
+            name: "chaosrun.core-dump".into(),
+            details: json!({ "program": program.join(" "), "signal": signal.parse::<i32>().ok()? })
+                .to_string(),
         },
         ["publish", key, text] => Message::Publish {
             key: (*key).into(),

@@ -154,6 +154,8 @@ fn artifacts(plan: &Plan) -> BTreeMap<String, String> {
             | GuestSource::Initrd { file }
             | GuestSource::Image { file } => file.hash(),
             GuestSource::Directory { tree } | GuestSource::Packages { tree, .. } => tree.hash(),
+            // Like init, it is part of chaosrun.
+            GuestSource::Workload { .. } => continue,
         };
         all.insert(format!("guest {name}"), hash.to_owned());
     }

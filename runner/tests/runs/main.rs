@@ -26,7 +26,9 @@ mod operators;
 mod output_dir;
 mod persistent_root;
 mod recordings;
+mod sdk_helpers;
 mod selection;
+mod service_checks;
 mod services;
 mod signals;
 mod snapshot_cache;
@@ -36,5 +38,6 @@ mod test_commands;
 mod test_composer;
 mod text;
 mod trust;
+mod workloads;
 
 use chaosrun_testkit::{cxx, elf};

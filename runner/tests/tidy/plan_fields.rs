@@ -66,7 +66,15 @@ pub fn findings(sources: &Sources) -> Vec<Finding> {
         });
     }
     reads.push(accessors);
-    let is_read = |field: &Field| reads.iter().any(|reads| reads.has(field, &fields));
+    // The workload program reads its part of the plan into types of its own.
+    let mut guest = Reads::default();
+    for file in sources.rust_in("guests/workload/src") {
+        guest.add(&without_tests(&file.code), false);
+    }
+    let is_read = |field: &Field| {
+        field.path.ends_with("/workload.rs") && guest.accessed.contains(field.name)
+            || reads.iter().any(|reads| reads.has(field, &fields))
+    };
     let finding = |field: &Field| Finding {
         rule: "plan_fields",
         path: field.path.to_owned(),

@@ -8,6 +8,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::{self, Read};
+use std::path::Path;
 
 use chaosrun_vmm::model::MachineModel;
 
@@ -83,6 +84,44 @@ pub(crate) fn for_model(
         .into())
 }
 
+/// The sources of a machine model's guest programs and SDKs.
+pub(crate) fn sources_of(model: u32) -> BTreeMap<String, String> {
+    match archive(model) {
+        Some(archive) => unpack(archive).expect("a test reads the archives"),
+        None => SOURCES
+            .iter()
+            .map(|&(path, text)| (path.to_owned(), text.to_owned()))
+            .collect(),
+    }
+}
+
+pub(super) fn require_cargo(what: &str) -> Result<(), ArtifactError> {
+    match process::is_installed("cargo") {
+        true => Ok(()),
+        false => Err(ArtifactError::MissingTools {
+            what: what.to_owned(),
+            missing: vec!["`cargo`".to_owned()],
+            packages: vec!["rustup".to_owned()],
+        }),
+    }
+}
+
+/// Writes `files` below `root`. Unchanged files keep their times, so that cargo does not rebuild them.
+pub(super) fn write_sources(
+    root: &Path,
+    files: &BTreeMap<String, String>,
+) -> Result<(), ArtifactError> {
+    for (name, text) in files {
+        let path = root.join(name);
+        if !fs::read(&path).is_ok_and(|old| old == text.as_bytes()) {
+            fs::create_dir_all(path.parent().unwrap_or(root))
+                .and_then(|()| fs::write(&path, text))
+                .map_err(ArtifactError::io("write", &path))?;
+        }
+    }
+    Ok(())
+}
+
 fn unpack(archive: &[u8]) -> io::Result<BTreeMap<String, String>> {
     let mut files = BTreeMap::new();
     for entry in tar::Archive::new(zstd::Decoder::new(archive)?).entries()? {
@@ -109,6 +148,7 @@ fn same_sources(archived: &BTreeMap<String, String>, current: &[(&str, &str)]) -
             // The workspace manifest changes with every host-side dependency.
             "Cargo.toml" => true,
             "Cargo.lock" => locked(text).is_subset(&locked(now)),
+            _ if path.starts_with("guests/workload/") || path.starts_with("sdk/helpers/") => true,
             _ => text == now,
         })
     })
@@ -122,20 +162,9 @@ fn build(
 ) -> Result<ProducedArtifact, ArtifactError> {
     let bin = format!("chaosrun-{}", program.name);
     let what = format!("building {bin} for machine model {model}");
-    if !process::is_installed("cargo") {
-        return Err(ArtifactError::MissingTools {
-            what,
-            missing: vec!["`cargo`".to_owned()],
-            packages: vec!["rustup".to_owned()],
-        });
-    }
+    require_cargo(&what)?;
     let root = context.scratch.join("sources");
-    for (name, text) in files {
-        let path = root.join(name);
-        fs::create_dir_all(path.parent().unwrap_or(&root))
-            .and_then(|()| fs::write(&path, text))
-            .map_err(ArtifactError::io("write", &path))?;
-    }
+    write_sources(&root, files)?;
     let recipe = CargoRecipe {
         package_dir: &root.join(program.package),
         root: &root,

@@ -14,6 +14,7 @@ mod cargo;
 pub(super) mod init;
 mod recipe;
 pub(super) mod sources;
+pub(super) mod workload;
 
 #[cfg(test)]
 mod tests;

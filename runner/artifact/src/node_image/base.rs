@@ -55,7 +55,9 @@ pub(super) fn root_source<'a>(guests: &[(&str, &'a GuestSpec)]) -> RootSource<'a
         GuestSource::Directory { tree } => Some(RootSource::Tree(tree)),
         GuestSource::Packages { packages, tree } => Some(RootSource::Packages(packages, tree)),
         GuestSource::Image { file } => Some(RootSource::Image(file)),
-        GuestSource::Crate { .. } | GuestSource::Binary { .. } => None,
+        GuestSource::Crate { .. } | GuestSource::Binary { .. } | GuestSource::Workload { .. } => {
+            None
+        }
     };
     guests
         .iter()

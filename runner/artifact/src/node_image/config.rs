@@ -4,11 +4,13 @@ use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
 use chaosrun_protocol::node as guest;
+use chaosrun_vmm::model::MachineModel;
 
 use super::start::LaunchSpec;
 use chaosrun_language::plan::kernel::KernelName;
 use chaosrun_language::plan::model::{
-    DiskSpec, FileContent, GuestSpec, NodeSpec, Plan, ProcessSpec, ReadinessProbe, RestartPolicy,
+    DiskSpec, FileContent, GuestSource, GuestSpec, NodeSpec, Plan, ProcessSpec, ReadinessProbe,
+    RestartPolicy,
 };
 use chaosrun_language::plan::placeholder::{self, PlaceholderExpander};
 
@@ -22,10 +24,14 @@ const NO_TX_INTERRUPTS: &str = "virtio_net.napi_tx=0";
 /// accounting on every context switch. `tiny` is built without them.
 const DEBIAN_PARAMETERS: [&str; 3] = ["mitigations=off", "init_on_alloc=0", "psi=0"];
 
+/// Reports each core dump to the `no-crash` property. A pipe handler runs whatever the core size limit.
+const REPORT_CORE_DUMPS: &str =
+    "sysctl.kernel.core_pattern=\"|/usr/bin/chaosrun-guest core-dump %s %e\"";
+
 /// The kernel command line: the serial console, a reset on panic (which stops the machine), no
 /// transmit interrupts, and the log level. The scenario's parameters come last, so they take
 /// precedence.
-pub(super) fn cmdline(node: &NodeSpec) -> String {
+pub(super) fn cmdline(plan: &Plan, node: &NodeSpec) -> String {
     let mut words = vec![
         "console=ttyS0".to_owned(),
         "panic=-1".to_owned(),
@@ -34,6 +40,10 @@ pub(super) fn cmdline(node: &NodeSpec) -> String {
     ];
     if node.kernel.name == KernelName::Debian {
         words.extend(DEBIAN_PARAMETERS.map(str::to_owned));
+        let model = MachineModel::try_from(plan.model);
+        if plan.has_service_checks() && model.is_ok_and(MachineModel::has_separate_guest_tool) {
+            words.push(REPORT_CORE_DUMPS.to_owned());
+        }
     }
     words.extend(node.cmdline.iter().cloned());
     words.join(" ")
@@ -185,7 +195,24 @@ fn files(plan: &Plan, node: &NodeSpec, words: &Placeholders<'_>) -> Vec<guest::F
             }),
             _ => None,
         });
-    own.collect()
+    own.chain(
+        node.workloads
+            .iter()
+            .filter_map(|process| workload_file(plan, process)),
+    )
+    .collect()
+}
+
+/// A workload's configuration. It is not in the initrd, so that changing it does not need a new boot.
+fn workload_file(plan: &Plan, process: &ProcessSpec) -> Option<guest::File> {
+    let GuestSource::Workload { spec } = &plan.guests.get(&process.guest)?.program else {
+        return None;
+    };
+    Some(guest::File {
+        path: format!("{}.json", super::program_path(&process.guest)),
+        mode: 0o644,
+        content: serde_json::to_string(spec).ok()?,
+    })
 }
 
 fn mounts(node: &NodeSpec) -> Vec<guest::Mount> {

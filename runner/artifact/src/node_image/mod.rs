@@ -6,6 +6,7 @@
 //! /.chaosrun/modules/order    their paths, in load order
 //! /.chaosrun/bin/<guest>      the programs of crate and binary guests
 //! /usr/bin/chaosrun-guest     the SDK's command for scripts
+//! /usr/share/chaosrun/        the single-file SDKs for Python and C
 //! ```
 //! A directory guest's tree is the root file system, and added files are at the paths in the plan.
 //! A guest that is a complete initrd keeps its own `/init`. It only gets programs, added files, and
@@ -179,7 +180,7 @@ impl<'a> ImageBuilder<'a> {
             initrd_hash: hash.to_hex().to_string(),
             initrd: archive,
             identity,
-            cmdline: config::cmdline(node),
+            cmdline: config::cmdline(self.plan, node),
             disks,
         })
     }
@@ -292,6 +293,7 @@ impl<'a> ImageBuilder<'a> {
         );
         if has_shell {
             self.add_guest_tool(&mut base.tree)?;
+            self.add_sdk_helpers(&mut base.tree)?;
         }
         let users: BTreeSet<&str> = guests
             .iter()
@@ -346,6 +348,23 @@ impl<'a> ImageBuilder<'a> {
         }
     }
 
+    fn add_sdk_helpers(&self, root: &mut Initrd) -> Result<(), ArtifactError> {
+        for (path, text) in init::sources_of(self.plan.model) {
+            let Some(name) = path.strip_prefix("sdk/helpers/") else {
+                continue;
+            };
+            let is_importable = name.ends_with(".py") && root.contains("/usr/bin/python3");
+            let python = is_importable.then_some("/usr/lib/python3/dist-packages");
+            for directory in python.into_iter().chain(["/usr/share/chaosrun"]) {
+                let path = root.resolve(&format!("{directory}/{name}"));
+                if !root.contains(&path) {
+                    root.file(&path, 0o644, text.as_bytes())?;
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Adds a guest's program and files. Returns the command for init to start, if there is one.
     fn add_guest(
         &mut self,
@@ -359,7 +378,9 @@ impl<'a> ImageBuilder<'a> {
         }
         let root = &mut base.tree;
         let start = match &guest.program {
-            GuestSource::Crate { .. } | GuestSource::Binary { .. } => {
+            GuestSource::Crate { .. }
+            | GuestSource::Binary { .. }
+            | GuestSource::Workload { .. } => {
                 let program = self.program(guest)?;
                 let script = self.normalized("", &program);
                 guest::check_program(name, script.as_deref().unwrap_or(&program), |path| {
@@ -468,6 +489,9 @@ impl<'a> ImageBuilder<'a> {
             } => {
                 let wanted = self.wanted(source, bin, features, *sancov)?;
                 guest::build(self.store, &wanted)?.into()
+            }
+            GuestSource::Workload { spec } => {
+                guest::workload::program(self.store, spec.client, self.plan.model)?.into()
             }
             GuestSource::Binary { file }
             | GuestSource::Initrd { file }

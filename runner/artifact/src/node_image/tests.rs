@@ -138,7 +138,7 @@ fn a_node_has_its_programs_files_and_configuration() {
     assert!(!image.cmdline.contains("psi="), "{}", image.cmdline);
     let mut debian = compiled.plan.nodes[1].clone();
     debian.kernel.name = KernelName::Debian;
-    let line = config::cmdline(&debian);
+    let line = config::cmdline(&compiled.plan, &debian);
     let words = " mitigations=off init_on_alloc=0 psi=0 nokaslr quiet";
     assert!(line.ends_with(words), "{line}");
     let entries = entries(&image.initrd);

@@ -8,6 +8,7 @@ use super::assertions::AssertionsChecker;
 use super::check_result::CheckResult;
 use super::checker::{Checker, RunEnd};
 use super::converge::ConvergeChecker;
+use super::custom;
 use super::eventually::EventuallyChecker;
 use super::exit::{ExitChecker, loses_memory};
 use super::linearizable::LinearizableChecker;
@@ -15,13 +16,16 @@ use super::lines::LineSplitter;
 use super::models;
 use super::monotonic::MonotonicChecker;
 use super::never::NeverChecker;
+use super::no_crash::NoCrashChecker;
 use super::no_hang::NoHangChecker;
 use super::no_panic::NoPanicChecker;
 use super::observation::{Observation, ObservationKind};
 use super::pattern::ConsoleMatcher;
 use super::progress::ProgressChecker;
 use super::reachable::ReachableChecker;
+use super::recovery::{self, RecoveryChecker};
 use super::replication::{self, ReplicationChecker};
+use super::services::ServicesChecker;
 use super::sometimes::SometimesChecker;
 use super::subject::{AssertionTracker, CheckSubject};
 use super::transactions::IsolationAnalysis;
@@ -235,6 +239,10 @@ fn implicit_assertions(plan: &Plan) -> Option<Box<dyn Checker>> {
         | PropertyCheck::Monotonic { .. }
         | PropertyCheck::Linearizable { .. }
         | PropertyCheck::AppendList { .. }
+        | PropertyCheck::Recovery { .. }
+        | PropertyCheck::ServicesRecover
+        | PropertyCheck::NoCrash
+        | PropertyCheck::Custom { .. }
         | PropertyCheck::History { .. } => None,
     };
     let decided: Vec<String> = checks().filter_map(message).collect();
@@ -269,6 +277,53 @@ fn build_checker(plan: &Plan, property: &PropertySpec) -> Box<dyn Checker> {
             let build = |it| EventuallyChecker::new(name, it, *within_ns, *after);
             with_subject(plan, property, subject, build)
         }
+        PropertyCheck::Progress { .. }
+        | PropertyCheck::Converge { .. }
+        | PropertyCheck::Unique { .. }
+        | PropertyCheck::Monotonic { .. } => value_checker(plan, property),
+        PropertyCheck::Assertions { only, except } => {
+            let names = plan.properties.iter().map(|other| other.name.clone());
+            Box::new(AssertionsChecker::new(name, only, except, names.collect()))
+        }
+        PropertyCheck::Reachable { message } => Box::new(ReachableChecker::new(name, message)),
+        PropertyCheck::Exit {
+            on,
+            process,
+            codes,
+            required,
+        } => {
+            let programs = programs(plan, on, process.as_deref());
+            Box::new(ExitChecker::new(name, programs, codes, *required))
+        }
+        PropertyCheck::NoPanic { on } => Box::new(NoPanicChecker::new(name, on_nodes(on))),
+        PropertyCheck::NoHang { on, within_ns } => {
+            let ready_ns = plan.ready.within_ns;
+            Box::new(NoHangChecker::new(name, on_nodes(on), *within_ns, ready_ns))
+        }
+        PropertyCheck::Linearizable { history, model } => {
+            Box::new(LinearizableChecker::new(name, history, *model))
+        }
+        PropertyCheck::AppendList { history, level } => {
+            Box::new(IsolationAnalysis::list_checker(name, history, *level))
+        }
+        PropertyCheck::History { history, check } => models::run_checker(name, history, check),
+        PropertyCheck::Recovery { workload, goal } => {
+            Box::new(RecoveryChecker::new(name, workload, *goal))
+        }
+        PropertyCheck::ServicesRecover => Box::new(ServicesChecker::new(name, plan)),
+        PropertyCheck::Custom { checker } => custom::create(checker, name).unwrap_or_else(|| {
+            let reason = format!("this program has not registered the checker `{checker}`");
+            Box::new(InconclusiveChecker::new(name, PropertyKind::Always, reason))
+        }),
+        PropertyCheck::NoCrash => Box::new(NoCrashChecker::new(name)),
+    }
+}
+
+/// Builds the checker of a property about a published value.
+fn value_checker(plan: &Plan, property: &PropertySpec) -> Box<dyn Checker> {
+    let name = property.name.as_str();
+    let on_nodes = |set| nodes(plan, set);
+    match &property.check {
         PropertyCheck::Progress {
             value,
             on,
@@ -300,32 +355,7 @@ fn build_checker(plan: &Plan, property: &PropertySpec) -> Box<dyn Checker> {
             let (on, across) = (on_nodes(on), *across_restarts);
             Box::new(MonotonicChecker::new(name, value, on, *strict, across))
         }
-        PropertyCheck::Assertions { only, except } => {
-            let names = plan.properties.iter().map(|other| other.name.clone());
-            Box::new(AssertionsChecker::new(name, only, except, names.collect()))
-        }
-        PropertyCheck::Reachable { message } => Box::new(ReachableChecker::new(name, message)),
-        PropertyCheck::Exit {
-            on,
-            process,
-            codes,
-            required,
-        } => {
-            let programs = programs(plan, on, process.as_deref());
-            Box::new(ExitChecker::new(name, programs, codes, *required))
-        }
-        PropertyCheck::NoPanic { on } => Box::new(NoPanicChecker::new(name, on_nodes(on))),
-        PropertyCheck::NoHang { on, within_ns } => {
-            let ready_ns = plan.ready.within_ns;
-            Box::new(NoHangChecker::new(name, on_nodes(on), *within_ns, ready_ns))
-        }
-        PropertyCheck::Linearizable { history, model } => {
-            Box::new(LinearizableChecker::new(name, history, *model))
-        }
-        PropertyCheck::AppendList { history, level } => {
-            Box::new(IsolationAnalysis::list_checker(name, history, *level))
-        }
-        PropertyCheck::History { history, check } => models::run_checker(name, history, check),
+        other => unreachable!("{other:?} is not about a published value"),
     }
 }
 
@@ -350,15 +380,18 @@ fn with_subject<C: Checker + 'static>(
 #[must_use]
 pub const fn kind_of(check: &PropertyCheck) -> PropertyKind {
     match check {
-        PropertyCheck::Assertions { .. } | PropertyCheck::Always { .. } => PropertyKind::Always,
+        PropertyCheck::Assertions { .. }
+        | PropertyCheck::Always { .. }
+        | PropertyCheck::Custom { .. } => PropertyKind::Always,
         PropertyCheck::Never { .. } => PropertyKind::Never,
         PropertyCheck::Sometimes { .. } => PropertyKind::Sometimes,
         PropertyCheck::Eventually { .. } => PropertyKind::Eventually,
         PropertyCheck::Reachable { .. } => PropertyKind::Reachable,
         PropertyCheck::Exit { .. } => PropertyKind::ExitCode,
-        PropertyCheck::NoPanic { .. } => PropertyKind::NoPanic,
+        PropertyCheck::NoPanic { .. } | PropertyCheck::NoCrash => PropertyKind::NoPanic,
         PropertyCheck::NoHang { .. } => PropertyKind::NoHang,
-        PropertyCheck::Progress { .. } => PropertyKind::Liveness,
+        PropertyCheck::Progress { .. } | PropertyCheck::ServicesRecover => PropertyKind::Liveness,
+        PropertyCheck::Recovery { goal, .. } => recovery::kind(*goal),
         PropertyCheck::Converge { .. } => PropertyKind::Convergence,
         PropertyCheck::Unique { .. } => PropertyKind::Uniqueness,
         PropertyCheck::Monotonic { .. } => PropertyKind::Monotonicity,

@@ -22,6 +22,7 @@ use serde_json::Value;
 use super::check_result::{CheckResult, ObservationRef};
 use super::checker::{Checker, RunEnd};
 use super::observation::{Observation, ObservationKind};
+use super::recovery::RECOVERY_NS;
 use super::subject::details;
 use crate::outcome::time::{counted, human_duration};
 use crate::outcome::{FindingKind, PropertyKind, PropertyOrigin, Verdict};
@@ -29,8 +30,6 @@ use crate::outcome::{FindingKind, PropertyKind, PropertyOrigin, Verdict};
 /// The property's name.
 pub(super) const NAME: &str = "acknowledged updates reach every node";
 const KIND: PropertyKind = PropertyKind::Convergence;
-/// How long Maelstrom lets nodes recover before its final reads.
-const RECOVERY_NS: u64 = 10_000_000_000;
 /// An update may be in flight at the end for this long, or for twice the longest delay seen before.
 const IN_FLIGHT_NS: u64 = 1_000_000_000;
 /// A read this close to the end of the run counts as the node's final read.

@@ -7,6 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::model::{AddedFile, Artifact};
+use super::workload::WorkloadSpec;
 
 #[doc(hidden)]
 pub use crate::compat::plan_guest::*;
@@ -56,6 +57,11 @@ pub enum GuestSource {
         /// The image archive.
         file: Artifact,
     },
+    /// chaosrun's own program that runs a workload.
+    Workload {
+        /// The program's configuration.
+        spec: Box<WorkloadSpec>,
+    },
 }
 
 impl GuestSource {
@@ -63,7 +69,10 @@ impl GuestSource {
     /// one.
     #[must_use]
     pub fn is_root_filesystem(&self) -> bool {
-        !matches!(self, Self::Crate { .. } | Self::Binary { .. })
+        !matches!(
+            self,
+            Self::Crate { .. } | Self::Binary { .. } | Self::Workload { .. }
+        )
     }
 }
 

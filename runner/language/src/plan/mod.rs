@@ -17,6 +17,7 @@ pub mod placeholder;
 pub mod property;
 pub mod summary;
 pub mod user;
+pub mod workload;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

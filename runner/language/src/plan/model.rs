@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::compat;
 use super::fault::FaultPlan;
 use super::kernel::{DebianKernel, KernelName};
-use super::property::PropertySpec;
+use super::property::{PropertyCheck, PropertySpec};
 
 pub use super::disk::{DiskSource, DiskSpec, Filesystem};
 pub use super::explore::{CoverageSource, ExploreMode, ExploreSpec, GoalDirection, SearchGoal};
@@ -70,6 +70,16 @@ pub struct Plan {
     pub explore: Option<ExploreSpec>,
     /// How the runs are divided among CI jobs.
     pub shard: ShardSpec,
+}
+
+impl Plan {
+    /// Whether the scenario's `service-checks` are enabled.
+    #[must_use]
+    pub fn has_service_checks(&self) -> bool {
+        self.properties
+            .iter()
+            .any(|property| property.check == PropertyCheck::NoCrash)
+    }
 }
 
 /// A file or directory tree, identified by hash. Its path on the host is not part of the plan.

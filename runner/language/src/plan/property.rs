@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::history::HistoryCheck;
 use super::model::ConsolePattern;
+use super::workload::RecoveryGoal;
 
 #[doc(hidden)]
 pub use crate::compat::plan_property::*;
@@ -178,6 +179,17 @@ pub enum PropertyCheck {
         history: String,
         check: HistoryCheck,
     },
+    /// A workload reaches a goal in the quiet period.
+    Recovery {
+        workload: String,
+        goal: RecoveryGoal,
+    },
+    /// Every guest with a readiness probe is ready at the end of the run.
+    ServicesRecover,
+    /// No process dumps core, is killed for lack of memory, or prints a sanitizer report.
+    NoCrash,
+    /// A checker that the program using the library has registered.
+    Custom { checker: String },
 }
 
 impl PropertyCheck {

@@ -109,7 +109,10 @@ impl AccessFinder<'_> {
         if key.name == "build" {
             self.add(HostAccess::Command(text.to_owned()), span);
         }
-        if matches!(key.kind, ValueType::Path) && self.visited.insert((span, key.name)) {
+        // A workload's `client` is a host file only if it is a relative path.
+        let is_adapter = key.name == "client" && text.contains('/') && !text.starts_with('/');
+        let is_path = is_adapter || matches!(key.kind, ValueType::Path);
+        if is_path && self.visited.insert((span, key.name)) {
             let path = self.sources.resolve(text, span);
             if key.name == "crate" {
                 self.add(HostAccess::Crate(real_path(&path)), span);

@@ -12,6 +12,7 @@ mod random;
 mod reference;
 mod scale;
 mod suites;
+mod workloads;
 
 use std::path::PathBuf;
 

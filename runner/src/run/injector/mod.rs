@@ -35,6 +35,7 @@ mod storm;
 mod targets;
 #[cfg(test)]
 mod tests;
+mod workloads;
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -350,6 +351,7 @@ impl<'p> FaultInjector<'p> {
         let quiet = self.plan.faults.quiet_from_ns;
         match item {
             ScheduledEvent::BeginTest => self.begin_test(at),
+            ScheduledEvent::StartWorkloads => self.signal_workloads("start"),
             ScheduledEvent::TestTick => self.test_tick(at),
             ScheduledEvent::Quiet => self.begin_quiet_period(at),
             _ if at >= quiet => {}
@@ -383,6 +385,9 @@ impl<'p> FaultInjector<'p> {
     fn schedule_all(&mut self) {
         if self.plan.guests.values().any(|guest| guest.tests.is_some()) {
             self.queue.add(0, ScheduledEvent::BeginTest);
+        }
+        if self.has_workloads() {
+            self.queue.add(0, ScheduledEvent::StartWorkloads);
         }
         self.queue
             .add(self.plan.faults.quiet_from_ns, ScheduledEvent::Quiet);
@@ -512,6 +517,7 @@ impl<'p> FaultInjector<'p> {
         self.ambush = AmbushState::default();
         self.assert_healed();
         self.actions.push(FaultAction::Quiet);
+        self.signal_workloads("quiet");
         self.end_test();
     }
 

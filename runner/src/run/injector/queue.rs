@@ -7,6 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) enum ScheduledEvent {
     /// Tries to start the test commands. First due when all nodes are ready.
     BeginTest,
+    /// Starts the workloads, when all nodes are ready.
+    StartWorkloads,
     /// An opportunity to start the next test command.
     TestTick,
     /// The quiet period begins.

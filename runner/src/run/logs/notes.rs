@@ -30,6 +30,9 @@ pub(crate) fn notes(plan: &Plan, outcome: &RunOutcome) -> Vec<String> {
     let mut notes = exit_notes(plan, outcome);
     notes.extend(super::hints::console_hints(plan, outcome));
     notes.extend(ineffective_fault_notes(&outcome.events));
+    if plan.has_service_checks() {
+        notes.extend(super::new_errors::new_error_notes(&outcome.events));
+    }
     let nodes = plan.nodes.iter().zip(&outcome.counters.nodes);
     notes.extend(nodes.filter_map(|(node, counters)| {
         let speed = node.instructions_per_us;

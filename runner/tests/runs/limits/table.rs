@@ -81,6 +81,31 @@ const fn beyond(
 
 const REFUSALS: &[Refusal] = &[
     exact(
+        "workloads of a scenario",
+        1,
+        "more than 16 workloads",
+        |project, count| {
+            let workloads = repeated(count, |number| {
+                format!("workload w{number} generator=set client=etcd")
+            });
+            check(project, &scenario("", &workloads))
+        },
+    ),
+    exact(
+        "`value-size` of a workload",
+        1,
+        "at most 64 KiB",
+        |project, bytes| {
+            check(
+                project,
+                &scenario(
+                    "",
+                    &format!("workload set client=etcd value-size=\"{bytes}B\""),
+                ),
+            )
+        },
+    ),
+    exact(
         "size of a scenario file",
         1,
         "is larger than",

@@ -220,7 +220,7 @@ impl Lowerer<'_> {
         })
     }
 
-    fn register_node(&mut self, node: &NodeSpec, span: Span) {
+    pub(super) fn register_node(&mut self, node: &NodeSpec, span: Span) {
         let index = self.nodes.len();
         self.node_index.insert(node.name.clone(), index);
         for tag in &node.tags {
@@ -240,7 +240,7 @@ impl Lowerer<'_> {
         });
     }
 
-    fn node(
+    pub(super) fn node(
         &mut self,
         block: &ScenarioBlock,
         body: &ScenarioBlock,
@@ -263,7 +263,7 @@ impl Lowerer<'_> {
                 block.span,
             ))
         });
-        let workloads = self.workloads(block);
+        let workloads = self.processes(block);
         self.check_mounts(block, &disks, &workloads, kernel.name);
         let engine = choice(block, "engine")
             .or_else(|| choice(body, "engine"))
@@ -417,7 +417,7 @@ impl Lowerer<'_> {
         }
     }
 
-    fn workloads(&mut self, block: &ScenarioBlock) -> Vec<ProcessSpec> {
+    fn processes(&mut self, block: &ScenarioBlock) -> Vec<ProcessSpec> {
         let node_env = block.map("env");
         self.defer_texts(block, &[], &["env"]);
         let uses: Vec<_> = block.blocks("guest").cloned().collect();

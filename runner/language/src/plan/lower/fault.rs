@@ -20,7 +20,7 @@ use crate::scenario::vocab::{FaultKind, KINDS};
 /// The part of a run in which faults may begin, with the spans of the keys that limit it.
 pub(super) struct FaultWindow {
     pub quiet_from_ns: u64,
-    /// The span of the `quiet` key, if present.
+    /// The span of the `quiet` key, or of the workload that implies it.
     pub quiet: Option<Span>,
     /// The span of the run's `duration` key, if present.
     pub duration: Option<Span>,
@@ -145,11 +145,22 @@ impl Lowerer<'_> {
         faults: &ScenarioBlock,
         duration_ns: u64,
     ) -> FaultWindow {
-        let quiet_ns = faults.amount("quiet").unwrap_or(0);
+        let (quiet_ns, quiet) = match (faults.has("quiet"), body.block("workload")) {
+            (true, _) => (
+                faults.amount("quiet").unwrap_or(0),
+                Some(faults.span_of("quiet")),
+            ),
+            // A workload needs a quiet period for its final reads.
+            (false, Some(workload)) => {
+                let milliseconds = (duration_ns / 3_000_000).min(10_000);
+                (milliseconds * 1_000_000, Some(workload.span))
+            }
+            (false, None) => (0, None),
+        };
         let run = body.block("run").filter(|run| run.has("duration"));
         let window = FaultWindow {
             quiet_from_ns: duration_ns.saturating_sub(quiet_ns),
-            quiet: faults.has("quiet").then(|| faults.span_of("quiet")),
+            quiet,
             duration: run.map(|run| run.span_of("duration")),
         };
         if quiet_ns > 0 && quiet_ns >= duration_ns {

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use super::{Lowerer, clip};
 use crate::plan::fault::{DiskOpFilter, FrameFilter, PartitionLayout};
+use crate::plan::workload::{SYSTEM_NODES, WORKLOAD_NODE};
 use crate::scenario::block::ScenarioBlock;
 use crate::scenario::codes;
 use crate::scenario::diag::Diag;
@@ -115,7 +116,16 @@ impl Lowerer<'_> {
             .into_iter()
             .filter(|k| block.has(k))
             .collect();
-        let among = self.fixed_set(&block.texts("among"), block.span_of("among"))?;
+        // A workload reaches both sides by default, so that it can observe a stale server.
+        let isolates_workload = block
+            .texts("isolate")
+            .iter()
+            .any(|word| word.value == WORKLOAD_NODE);
+        let among =
+            match block.has("among") || isolates_workload || self.members(SYSTEM_NODES).len() < 2 {
+                true => self.fixed_set(&block.texts("among"), block.span_of("among"))?,
+                false => SYSTEM_NODES.to_owned(),
+            };
         match written.as_slice() {
             ["side"] if block.has("among") => {
                 self.push(

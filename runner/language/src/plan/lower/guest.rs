@@ -273,7 +273,11 @@ impl Lowerer<'_> {
     }
 }
 
-fn guest(block: &ScenarioBlock, program: GuestSource, files: Vec<AddedFile>) -> GuestSpec {
+pub(super) fn guest(
+    block: &ScenarioBlock,
+    program: GuestSource,
+    files: Vec<AddedFile>,
+) -> GuestSpec {
     let texts = |key: &str| block.texts(key).into_iter().map(|t| t.value).collect();
     let written = |key: &str| Some(block.spanned_text(key)?.value.to_owned());
     GuestSpec {

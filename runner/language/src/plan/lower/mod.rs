@@ -20,6 +20,7 @@ mod placeholder;
 mod property;
 mod run;
 mod selector;
+mod workload;
 
 pub use run::default_explore;
 
@@ -85,10 +86,11 @@ pub(super) fn lower(
     default_model: u32,
 ) -> CompiledPlan {
     let model = (scenario.body.unsigned("model")).map_or(default_model, |model| model as u32);
-    let body = match compat::normalizes_line_ends(model) {
+    let mut body = match compat::normalizes_line_ends(model) {
         true => line_endings::normalized(&scenario.body, sources),
         false => Cow::Borrowed(&scenario.body),
     };
+    workload::add_default_network(&mut body);
     let body = &*body;
     let text = |source: &SourceFile| (source.name.clone(), source.text.to_string());
     let mut ctx = Lowerer {
@@ -118,12 +120,15 @@ pub(super) fn lower(
     ctx.guests(body);
     ctx.network_names(body);
     let mut nodes = ctx.nodes(body);
+    let workloads = ctx.place_workloads(body, &mut nodes);
     ctx.merge_packages(&nodes);
     let networks = ctx.networks(body, &mut nodes);
+    let finish = |workload| ctx.finish_workload(workload, &mut nodes);
+    let implied = workloads.into_iter().flat_map(finish).collect();
     let ready = ctx.ready(body);
     let run = ctx.run(body, &nodes);
     let faults = ctx.faults(body, run.duration_ns);
-    let properties = ctx.properties(body, run.duration_ns, &faults);
+    let properties = ctx.properties(body, run.duration_ns, &faults, implied);
     let explore = ctx.explore(body);
     ctx.check_placeholders(&nodes);
     ctx.warn_unused(body);
@@ -135,8 +140,7 @@ pub(super) fn lower(
         description: body.text("description").unwrap_or_default().to_owned(),
         tags: sorted(body.texts("tag")),
         node_sets: ctx.named_sets(),
-        guests: std::mem::take(&mut ctx.guests)
-            .into_iter()
+        guests: (ctx.guests.into_iter())
             .map(|(name, (guest, _))| (name, guest))
             .collect(),
         networks,

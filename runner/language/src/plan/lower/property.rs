@@ -38,6 +38,7 @@ enum PropertyKey {
     Exit,
     NoPanic,
     NoHang,
+    ServiceChecks,
     Progress,
     Converge,
     Unique,
@@ -45,15 +46,17 @@ enum PropertyKey {
     Linearizable,
     AppendList,
     History,
+    Custom,
 }
 
 impl Lowerer<'_> {
-    /// Lowers the `properties` block and adds the default properties.
+    /// Lowers the `properties` block and adds the default properties and those `implied` by workloads.
     pub(super) fn properties(
         &mut self,
         body: &ScenarioBlock,
         duration_ns: u64,
         faults: &FaultPlan,
+        implied: Vec<(PropertySpec, Span)>,
     ) -> Vec<PropertySpec> {
         let empty = ScenarioBlock::empty(&vocab::PROPERTIES, body.span);
         let block = body.block("properties").cloned();
@@ -63,6 +66,13 @@ impl Lowerer<'_> {
             quiet_from_ns: faults.quiet_from_ns,
         };
         let mut out: BTreeMap<String, (PropertySpec, Option<Span>)> = BTreeMap::new();
+        for (property, span) in implied {
+            let location = self.location(span);
+            self.origins
+                .properties
+                .insert(property.name.clone(), location);
+            out.insert(property.name.clone(), (property, Some(span)));
+        }
         for field in &block.fields {
             let FieldValue::Block(inner) = &field.value.value else {
                 continue;
@@ -99,14 +109,31 @@ impl Lowerer<'_> {
         }
         self.add_built_in_checks(block, &mut out);
         if !block.has("exit") {
+            self.add_exit_checks(&mut out);
+        }
+        let service_checks = block.block("service-checks");
+        if service_checks.map_or(body.has("workload"), |checks| checks.bool("enabled")) {
             self.add_service_checks(&mut out);
         }
         out.into_values().map(|(p, _)| p).collect()
     }
 
+    fn add_service_checks(&self, out: &mut BTreeMap<String, (PropertySpec, Option<Span>)>) {
+        let mut used = self.nodes.iter().flat_map(|node| &node.guests);
+        let has_service = used.any(|guest| self.guests[guest].0.ready.is_some());
+        let recover = has_service.then_some(("services-recover", PropertyCheck::ServicesRecover));
+        for (name, check) in recover
+            .into_iter()
+            .chain([("no-crash", PropertyCheck::NoCrash)])
+        {
+            let name = name.to_owned();
+            out.insert(name.clone(), (PropertySpec { name, check }, None));
+        }
+    }
+
     /// Adds an `exit` property for each guest that has a readiness probe and is never restarted.
     /// Otherwise a run whose server has died would serve no requests and still pass.
-    fn add_service_checks(&mut self, out: &mut BTreeMap<String, (PropertySpec, Option<Span>)>) {
+    fn add_exit_checks(&mut self, out: &mut BTreeMap<String, (PropertySpec, Option<Span>)>) {
         let used = |name: &str| {
             self.nodes
                 .iter()
@@ -198,6 +225,8 @@ impl Lowerer<'_> {
                 on: self.nodes_of(block, "on")?,
                 within_ns: block.amount("within")?,
             },
+            // It stands for several properties, which are added with the defaults.
+            PropertyKey::ServiceChecks => return None,
             PropertyKey::Progress => self.progress(block, time)?,
             PropertyKey::Converge => self.converge(block, time)?,
             PropertyKey::Unique => self.unique(block)?,
@@ -214,6 +243,9 @@ impl Lowerer<'_> {
             PropertyKey::AppendList => PropertyCheck::AppendList {
                 history: self.reported_name(kind, block)?,
                 level: choice(block, "level")?,
+            },
+            PropertyKey::Custom => PropertyCheck::Custom {
+                checker: block.text("name")?.to_owned(),
             },
             PropertyKey::History => self.history(block)?,
         };
@@ -245,10 +277,20 @@ impl Lowerer<'_> {
 
     fn history(&mut self, block: &ScenarioBlock) -> Option<PropertyCheck> {
         let history = self.reported_name("history", block)?;
+        self.history_check(block, history, HistoryCheck::new(choice(block, "model")?))
+    }
+
+    /// Applies a block's `level`, `total` and `allow` keys to a model's `defaults`.
+    pub(super) fn history_check(
+        &mut self,
+        block: &ScenarioBlock,
+        history: String,
+        defaults: HistoryCheck,
+    ) -> Option<PropertyCheck> {
         let check = HistoryCheck {
-            model: choice(block, "model")?,
-            level: choice(block, "level"),
-            total: block.int("total"),
+            model: defaults.model,
+            level: choice(block, "level").or(defaults.level),
+            total: block.int("total").or(defaults.total),
             allow: block
                 .texts("allow")
                 .iter()

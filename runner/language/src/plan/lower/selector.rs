@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Lowerer, clip};
 use crate::plan::fault::{FaultTarget, NodePick};
+use crate::plan::workload::SYSTEM_NODES;
 use crate::scenario::block::{FieldValue, ScenarioBlock};
 use crate::scenario::codes;
 use crate::scenario::diag::Diag;
@@ -70,7 +71,10 @@ impl Lowerer<'_> {
     pub(super) fn target_of(&mut self, block: &ScenarioBlock, key: &str) -> Option<FaultTarget> {
         let words = block.texts(key);
         let span = block.span_of(key);
-        let (from, pick) = self.resolve_selectors(&words, span)?;
+        let (mut from, pick) = self.resolve_selectors(&words, span)?;
+        if key == "target" || pick.is_some() && from == "all" {
+            from = self.without_workload_node(from, span)?;
+        }
         let pick = pick.unwrap_or(NodePick::All);
         self.check_pick_size(&from, pick, span)?;
         Some(FaultTarget { from, pick })
@@ -128,6 +132,7 @@ impl Lowerer<'_> {
             self.report_empty_selector(span, &from);
             return None;
         }
+        let from = self.without_workload_node(from, span)?;
         let pick = pick.unwrap_or(NodePick::All);
         let span = ["any", "minority", "majority"]
             .into_iter()
@@ -135,6 +140,27 @@ impl Lowerer<'_> {
             .map_or(span, |k| block.span_of(k));
         self.check_pick_size(&from, pick, span)?;
         Some(FaultTarget { from, pick })
+    }
+
+    /// Narrows `all` to the system under test, and rejects a set that names the workload's node.
+    fn without_workload_node(&mut self, set: String, span: Span) -> Option<String> {
+        let Some(system) = self.sets.get(SYSTEM_NODES) else {
+            return Some(set);
+        };
+        if set == "all" {
+            return Some(SYSTEM_NODES.to_owned());
+        }
+        // The workload's node comes last.
+        if self.members(&set).contains(&system.len()) {
+            let diag = Diag::error(
+                codes::CONFLICTING_KEYS,
+                "this fault can't target the workload's node",
+            )
+            .label(span, "includes `workload`");
+            self.push(diag.help("target the servers, or cut the workload off with a `partition`"));
+            return None;
+        }
+        Some(set)
     }
 
     fn intersect(&mut self, a: &str, b: &str) -> String {
@@ -317,7 +343,13 @@ impl Lowerer<'_> {
     pub(super) fn count(&self, block: &ScenarioBlock, key: &str) -> Option<u64> {
         match block.field(key).map(|f| &f.value.value) {
             Some(FieldValue::Count(Some(n))) => Some(*n),
-            Some(FieldValue::Count(None)) => Some((self.nodes.len() as u64).saturating_sub(1) / 2),
+            Some(FieldValue::Count(None)) => {
+                let nodes = self
+                    .sets
+                    .get(SYSTEM_NODES)
+                    .map_or(self.nodes.len(), Vec::len);
+                Some((nodes as u64).saturating_sub(1) / 2)
+            }
             _ => None,
         }
     }

@@ -262,7 +262,8 @@ pub static FAULTS: SectionDef = SectionDef {
             "quiet",
             ValueType::Duration,
             "The length of the fault-free period at the end of the run. When it begins, all \
-             faults are healed, stopped nodes restart, and liveness checks start.",
+             faults are healed, stopped nodes restart, and liveness checks start. With a \
+             `workload`, the default is a third of the run, up to 10 seconds.",
         )
         .default("0"),
     ]],

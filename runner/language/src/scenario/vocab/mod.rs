@@ -10,6 +10,7 @@ mod kinds;
 mod network;
 mod property;
 mod root;
+mod workload;
 
 pub use cluster::{
     CLOCK, CONSOLE, DISK, FILE, GUEST, GUEST_USE, INTERLEAVE, KERNEL, NIC, NODE, TEMPLATE,
@@ -24,6 +25,7 @@ pub use property::{HISTORY_MODELS, ISOLATION_LEVELS, PROPERTIES, TOLERATED_ANOMA
 pub use root::{
     AXIS, DECIDE, EXPLORE, FORK, INCLUDE, LOG, MATRIX, READY, REDRAW, ROOT, RUN, SHARD, VARIANT,
 };
+pub(crate) use workload::GENERATORS;
 
 #[doc(hidden)]
 pub use crate::compat::scenario_vocab::*;

@@ -195,6 +195,21 @@ section!(
     ]]
 );
 section!(
+    SERVICE_CHECKS,
+    "service-checks",
+    &["enabled"],
+    false,
+    "Adds the properties `services-recover` and `no-crash`, and notes about new error messages. \
+     Enabled by default in a scenario with a `workload`. See \
+     [service checks](WORKLOADS.md#service-checks).",
+    [&[key(
+        "enabled",
+        ValueType::Bool,
+        "Set to `#false` to disable the checks."
+    )
+    .default("true")]]
+);
+section!(
     NO_PANIC,
     "no-panic",
     &["enabled"],
@@ -389,6 +404,15 @@ section!(
         ),
     ]]
 );
+section!(
+    CUSTOM,
+    "custom",
+    &["name"],
+    false,
+    "A checker that a Rust program has [registered](LIBRARY.md#custom-checkers) must pass. Under any \
+     other program, such as the `chaosrun` command, the property is inconclusive.",
+    [&[key("name", ValueType::Text, "The checker's registered name.").required()]]
+);
 
 /// The `properties` block.
 pub static PROPERTIES: SectionDef = SectionDef {
@@ -447,6 +471,11 @@ pub static PROPERTIES: SectionDef = SectionDef {
         ),
         key("no-hang", ValueType::Block(&NO_HANG), "No node hangs."),
         key(
+            "service-checks",
+            ValueType::Block(&SERVICE_CHECKS),
+            "Services recover from faults and do not crash.",
+        ),
+        key(
             "progress",
             ValueType::Block(&PROGRESS),
             "A published value increases after the faults.",
@@ -486,6 +515,12 @@ pub static PROPERTIES: SectionDef = SectionDef {
             "history",
             ValueType::Block(&HISTORY),
             "A history satisfies a model, such as a set, a bank or a stream.",
+        )
+        .many(),
+        key(
+            "custom",
+            ValueType::Block(&CUSTOM),
+            "A checker of your own passes.",
         )
         .many(),
     ]],

@@ -75,6 +75,12 @@ const BODY: &[KeyDef] = &[
     )
     .many(),
     key(
+        "workload",
+        ValueType::Named(&super::workload::WORKLOAD),
+        "Operations to send to the servers and check.",
+    )
+    .many(),
+    key(
         "leave-out",
         ValueType::Texts,
         "Nodes to remove from the cluster, even though an included file or `replicas` defines them.",

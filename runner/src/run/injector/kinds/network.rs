@@ -6,6 +6,7 @@ use chaosrun_vmm::world::{LinkFault, LinkFaultKind, WorldCommand};
 use super::{DrawContext, MS};
 use crate::plan::fault::{FrameFilter, NetworkAction, PartitionLayout};
 use crate::plan::model::DurationRange;
+use crate::plan::workload::SYSTEM_NODES;
 use crate::run::injector::FaultInjector;
 use crate::run::injector::details::{FaultDetail, range, ratio};
 use crate::run::injector::effect::{ResolvedEffect, UndoStep};
@@ -29,10 +30,15 @@ pub(in crate::run::injector) struct NetworkUndo {
 
 /// Draws the parameters of a network fault.
 pub(super) fn draw(kind: NetworkKind, draw: &mut DrawContext<'_>) -> Option<NetworkAction> {
+    let mut to = draw.all.clone();
+    if to.from == SYSTEM_NODES {
+        // A workload is never a target, but its links are.
+        "all".clone_into(&mut to.from);
+    }
     let frames = FrameFilter {
         networks: draw.networks.clone(),
         from: draw.target.clone(),
-        to: draw.all.clone(),
+        to,
     };
     Some(match kind {
         NetworkKind::Partition => {

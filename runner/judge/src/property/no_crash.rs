@@ -1,0 +1,120 @@
+//! The `no-crash` checker: no core dump, OOM kill or sanitizer report. Unlike `no-panic`, it also covers
+//! processes that a service starts and replaces by itself.
+
+use std::collections::BTreeSet;
+use std::sync::LazyLock;
+
+use regex::Regex;
+use serde::Deserialize;
+
+use super::check_result::{CheckResult, ObservationRef};
+use super::checker::{Checker, ConsoleLine, RunEnd};
+use super::observation::{Observation, ObservationKind};
+use crate::outcome::time::counted;
+use crate::outcome::{FindingKind, PropertyKind};
+
+const KIND: PropertyKind = PropertyKind::NoPanic;
+/// It dumps core, but servers such as PostgreSQL use it to stop their children.
+const SIGQUIT: i32 = 3;
+const SIGABRT: i32 = 6;
+const SIGBUS: i32 = 7;
+
+static SANITIZER: LazyLock<Regex> = LazyLock::new(|| {
+    Regex::new(r"(?:ERROR|WARNING): [A-Za-z]+Sanitizer: |:[0-9]+:[0-9]+: runtime error: |WARNING: DATA RACE")
+        .expect("the pattern is valid")
+});
+
+/// The details of the event `chaosrun.core-dump`, which the kernel's core dump handler sends.
+#[derive(Deserialize)]
+struct CoreDump {
+    program: String,
+    signal: i32,
+}
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct NoCrashChecker {
+    name: String,
+    /// The nodes that have had a memory fault, and those that have had a disk fault. An abort is a
+    /// legitimate response to either, and can come after the fault has ended.
+    memory_faults: BTreeSet<String>,
+    disk_faults: BTreeSet<String>,
+    lines: u64,
+    first: Option<(ObservationRef, String)>,
+}
+
+impl NoCrashChecker {
+    pub fn new(name: &str) -> Self {
+        Self {
+            name: name.to_owned(),
+            ..Self::default()
+        }
+    }
+}
+
+impl Checker for NoCrashChecker {
+    fn observe(&mut self, observation: &Observation<'_>) {
+        match (&observation.kind, observation.node) {
+            (ObservationKind::FaultBegan { class, nodes, .. }, _) => match class.as_str() {
+                "memory" => self.memory_faults.extend(nodes.iter().cloned()),
+                "disk" => self.disk_faults.extend(nodes.iter().cloned()),
+                _ => {}
+            },
+            (ObservationKind::Event { name, details }, Some(node))
+                if name == "chaosrun.core-dump" =>
+            {
+                let had_fault =
+                    self.memory_faults.contains(node) || self.disk_faults.contains(node);
+                if let Ok(CoreDump { program, signal }) = CoreDump::deserialize(details)
+                    && signal != SIGQUIT
+                    && !(had_fault && matches!(signal, SIGABRT | SIGBUS))
+                {
+                    let reason = format!("{program} on {node} dumped core with signal {signal}");
+                    self.first
+                        .get_or_insert((ObservationRef::of(observation), reason));
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn line(&mut self, line: &ConsoleLine<'_>) {
+        if !line.ended {
+            return;
+        }
+        self.lines += 1;
+        let what = if SANITIZER.is_match(line.text) {
+            "a sanitizer reported an error"
+        } else if line.text.contains(" of memory: Killed process ")
+            && !self.memory_faults.contains(line.node)
+        {
+            "the kernel killed a process for lack of memory"
+        } else {
+            return;
+        };
+        let at = ObservationRef {
+            seq: line.seq,
+            time_ns: line.time_ns,
+            node: Some(line.node.to_owned()),
+        };
+        self.first
+            .get_or_insert((at, format!("{what} on {}: {}", line.node, line.text.trim())));
+    }
+
+    fn has_failed(&self) -> bool {
+        self.first.is_some()
+    }
+
+    fn finish(&mut self, _end: &RunEnd) -> Vec<CheckResult> {
+        let result = match &self.first {
+            Some((at, reason)) => {
+                CheckResult::fail(&self.name, KIND, FindingKind::Panic, reason).observed_at(at)
+            }
+            None => CheckResult::pass(
+                &self.name,
+                KIND,
+                "no core dump, OOM kill or sanitizer report",
+            ),
+        };
+        vec![result.checked(counted(self.lines, "console line", "console lines"))]
+    }
+}

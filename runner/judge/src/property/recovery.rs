@@ -1,0 +1,148 @@
+//! The liveness checkers of a workload: in the quiet period, a write succeeds and all data is read back.
+//!
+//! The workload retries until the run ends, and reports each change with the event `chaosrun.workload`.
+
+use chaosrun_language::plan::workload::{RecoveryGoal, WORKLOAD_NODE};
+use serde::Deserialize;
+
+use super::check_result::{CheckResult, ObservationRef};
+use super::checker::{Checker, RunEnd};
+use super::observation::{Observation, ObservationKind, RunPhase};
+use crate::outcome::time::{counted, human_duration};
+use crate::outcome::{FindingKind, PropertyKind};
+
+/// The time without faults after which a system that has not recovered counts as broken instead of slow.
+/// Maelstrom waits equally long before its final reads.
+pub(super) const RECOVERY_NS: u64 = 10_000_000_000;
+
+#[derive(Debug, Clone, Default, Deserialize)]
+struct WorkloadStatus {
+    workload: String,
+    writes_resumed: bool,
+    /// The number of keys, once all have been read back.
+    keys_read: Option<u64>,
+    /// What prevents the next step.
+    problem: Option<String>,
+}
+
+pub(super) const fn kind(goal: RecoveryGoal) -> PropertyKind {
+    match goal {
+        RecoveryGoal::WritesResume | RecoveryGoal::FinalRead => PropertyKind::Liveness,
+        RecoveryGoal::ReplicasAgree => PropertyKind::Convergence,
+    }
+}
+
+/// The result for a `problem` that remains at the end of a run, after `healed_ns` without faults.
+pub(super) fn unrecovered(
+    name: &str,
+    kind: PropertyKind,
+    problem: &str,
+    healed_ns: u64,
+) -> CheckResult {
+    let healed = human_duration(healed_ns);
+    if healed_ns >= RECOVERY_NS {
+        let reason = format!("after {healed} without faults, {problem}");
+        return CheckResult::fail(name, kind, FindingKind::Liveness, reason);
+    }
+    let needed = human_duration(RECOVERY_NS);
+    let reason = format!(
+        "after only {healed} without faults, {problem}; a `quiet` period of {needed} or more gives a verdict"
+    );
+    CheckResult::inconclusive(name, kind, reason)
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct RecoveryChecker {
+    name: String,
+    goal: RecoveryGoal,
+    status: WorkloadStatus,
+    quiet_ns: Option<u64>,
+    reached: Option<ObservationRef>,
+}
+
+impl RecoveryChecker {
+    pub fn new(name: &str, workload: &str, goal: RecoveryGoal) -> Self {
+        Self {
+            name: name.to_owned(),
+            goal,
+            status: WorkloadStatus {
+                workload: workload.to_owned(),
+                ..WorkloadStatus::default()
+            },
+            quiet_ns: None,
+            reached: None,
+        }
+    }
+
+    fn passed(&self, reached: &ObservationRef) -> CheckResult {
+        let keys = counted(self.status.keys_read.unwrap_or(0), "key", "keys");
+        let what = match self.goal {
+            RecoveryGoal::WritesResume => "a write succeeded".to_owned(),
+            RecoveryGoal::FinalRead => format!("read back {keys}"),
+            RecoveryGoal::ReplicasAgree => format!("all servers agreed on {keys}"),
+        };
+        let delay = human_duration(reached.time_ns.saturating_sub(self.quiet_ns.unwrap_or(0)));
+        let reason = format!("{what}, {delay} into the quiet period");
+        CheckResult::pass(&self.name, kind(self.goal), reason)
+            .observed_at(reached)
+            .with_counts(1, 0)
+    }
+
+    fn not_reached(&self, end: &RunEnd) -> CheckResult {
+        let inconclusive = |why: &str| CheckResult::inconclusive(&self.name, kind(self.goal), why);
+        if let Some(why) = end.cut_short() {
+            return inconclusive(&why);
+        }
+        let healed_ns = self
+            .quiet_ns
+            .map_or(0, |from| end.time_ns.saturating_sub(from));
+        let problem = match (self.goal, &self.status.problem) {
+            (_, None) => {
+                return inconclusive(
+                    "the run ended before the workload; lengthen the `quiet` period",
+                );
+            }
+            (RecoveryGoal::WritesResume, Some(error)) => format!("no write has succeeded: {error}"),
+            _ if !self.status.writes_resumed => {
+                return inconclusive(
+                    "the final reads did not start, because writes did not resume",
+                );
+            }
+            (_, Some(problem)) => problem.clone(),
+        };
+        unrecovered(&self.name, kind(self.goal), &problem, healed_ns).at(end.time_ns)
+    }
+}
+
+impl Checker for RecoveryChecker {
+    fn observe(&mut self, observation: &Observation<'_>) {
+        match &observation.kind {
+            ObservationKind::Phase(RunPhase::Quiet) => self.quiet_ns = Some(observation.time_ns),
+            ObservationKind::Event { name, details } if name == "chaosrun.workload" => {
+                if let Ok(status) = WorkloadStatus::deserialize(details)
+                    && status.workload == self.status.workload
+                    && observation.node == Some(WORKLOAD_NODE)
+                {
+                    let is_write_goal = self.goal == RecoveryGoal::WritesResume;
+                    if status.writes_resumed && (is_write_goal || status.keys_read.is_some()) {
+                        self.reached
+                            .get_or_insert_with(|| ObservationRef::of(observation));
+                    }
+                    self.status = status;
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn has_failed(&self) -> bool {
+        false
+    }
+
+    fn finish(&mut self, end: &RunEnd) -> Vec<CheckResult> {
+        vec![match &self.reached {
+            Some(reached) => self.passed(reached),
+            None => self.not_reached(end),
+        }]
+    }
+}

@@ -1,0 +1,243 @@
+//! What each client supports, and the lowering of its options and request templates.
+
+use std::collections::BTreeMap;
+
+use crate::plan::lower::{Lowerer, clip};
+use crate::plan::workload::{HttpTemplate, WorkloadClient, WorkloadGenerator};
+use crate::scenario::block::ScenarioBlock;
+use crate::scenario::codes;
+use crate::scenario::diag::Diag;
+use crate::scenario::suggest::one_of;
+use crate::scenario::vocab::GENERATORS;
+
+/// The names of the built-in clients, with their aliases.
+pub(super) const CLIENTS: &[&str] = &[
+    "postgres",
+    "mysql",
+    "redis",
+    "etcd",
+    "zookeeper",
+    "nats",
+    "mongodb",
+    "s3",
+    "http",
+    "postgresql",
+    "mariadb",
+    "valkey",
+];
+
+/// An option's name, its default, and its allowed values unless any text is allowed.
+type ClientOption = (&'static str, &'static str, &'static [&'static str]);
+
+pub(super) struct ClientSupport {
+    pub port: u16,
+    pub generators: &'static [&'static str],
+    options: &'static [ClientOption],
+}
+
+const SQL_GENERATORS: &[&str] = &[
+    "register",
+    "cas-register",
+    "set",
+    "counter",
+    "bank",
+    "list-append",
+    "rw-register",
+    "queue",
+    "unique-ids",
+];
+const REDIS_GENERATORS: &[&str] = &[
+    "register",
+    "cas-register",
+    "set",
+    "counter",
+    "list-append",
+    "rw-register",
+    "queue",
+    "log",
+    "unique-ids",
+    "lock",
+];
+const MONGODB_GENERATORS: &[&str] = &[
+    "register",
+    "cas-register",
+    "set",
+    "counter",
+    "list-append",
+    "rw-register",
+];
+
+const USER: ClientOption = ("user", "", &[]);
+const PASSWORD: ClientOption = ("password", "", &[]);
+const SESSION: ClientOption = ("session", "", &[]);
+const DATABASE: ClientOption = ("database", "chaosrun", &[]);
+const READS: ClientOption = ("reads", "linearizable", &["linearizable", "local"]);
+const WAIT: ClientOption = ("wait", "0", &["0", "1", "2", "3", "4", "5", "6"]);
+const REPLICAS: ClientOption = ("replicas", "", &["1", "2", "3", "4", "5"]);
+const STORAGE: ClientOption = ("storage", "file", &["file", "memory"]);
+
+pub(super) fn support(client: WorkloadClient) -> ClientSupport {
+    let (port, generators, options): (_, &[&str], &[ClientOption]) = match client {
+        WorkloadClient::Adapter => (7100, GENERATORS, &[]),
+        WorkloadClient::Http => (80, GENERATORS, &[]),
+        WorkloadClient::Postgres => (
+            5432,
+            SQL_GENERATORS,
+            &[
+                ("user", "postgres", &[]),
+                PASSWORD,
+                ("database", "postgres", &[]),
+                SESSION,
+            ],
+        ),
+        WorkloadClient::Mysql => (
+            3306,
+            SQL_GENERATORS,
+            &[("user", "root", &[]), PASSWORD, DATABASE, SESSION],
+        ),
+        WorkloadClient::Redis => (
+            6379,
+            REDIS_GENERATORS,
+            &[("user", "default", &[]), PASSWORD, WAIT],
+        ),
+        WorkloadClient::Etcd => (
+            2379,
+            &[
+                "register",
+                "cas-register",
+                "set",
+                "log",
+                "unique-ids",
+                "lock",
+            ],
+            &[USER, PASSWORD, READS],
+        ),
+        WorkloadClient::Zookeeper => (
+            2181,
+            &["register", "cas-register", "set", "unique-ids", "lock"],
+            &[READS],
+        ),
+        WorkloadClient::Nats => (4222, &["log"], &[USER, PASSWORD, REPLICAS, STORAGE]),
+        WorkloadClient::Mongodb => (
+            27017,
+            MONGODB_GENERATORS,
+            &[
+                USER,
+                PASSWORD,
+                DATABASE,
+                READS,
+                ("w", "majority", &["majority", "1"]),
+            ],
+        ),
+        WorkloadClient::S3 => (
+            9000,
+            &["register", "set"],
+            &[
+                USER,
+                PASSWORD,
+                ("bucket", "chaosrun", &[]),
+                ("region", "us-east-1", &[]),
+            ],
+        ),
+    };
+    ClientSupport {
+        port,
+        generators,
+        options,
+    }
+}
+
+impl Lowerer<'_> {
+    /// Returns all options of a client: the block's, and the defaults for the rest.
+    pub(super) fn client_options(
+        &mut self,
+        block: &ScenarioBlock,
+        client: WorkloadClient,
+    ) -> BTreeMap<String, String> {
+        let known = support(client).options;
+        let defaults = known
+            .iter()
+            .map(|&(name, default, _)| (name.to_owned(), default.to_owned()));
+        let mut options: BTreeMap<_, _> = defaults.collect();
+        for (name, value) in block.map("options") {
+            match known.iter().find(|(known, ..)| *known == name.value) {
+                None => {
+                    let names: Vec<&str> = known.iter().map(|(name, ..)| *name).collect();
+                    let what = format!("{} option", client.name());
+                    self.report_undefined(&what, &name.value, name.span, &names, None);
+                }
+                Some((_, _, allowed)) if !allowed.is_empty() && !allowed.contains(&&*value) => {
+                    let title = format!("the option `{}` can't be `{}`", name.value, clip(&value));
+                    let diag =
+                        Diag::error(codes::NOT_ONE_OF, title).label(name.span, "invalid value");
+                    self.push(diag.help(format!("expected {}", one_of(allowed.iter().copied()))));
+                }
+                Some(_) => _ = options.insert(name.value, value),
+            }
+        }
+        options
+    }
+
+    /// Lowers the `request` blocks, which must cover the generator's operations.
+    pub(super) fn http_templates(
+        &mut self,
+        block: &ScenarioBlock,
+        generator: WorkloadGenerator,
+    ) -> BTreeMap<String, HttpTemplate> {
+        let needed = generator.operations();
+        let mut templates = BTreeMap::new();
+        for request in block.blocks("request") {
+            let Some(name) = &request.name else { continue };
+            if name.value != "setup" && !needed.contains(&&*name.value) {
+                self.report_undefined("operation", &name.value, name.span, needed, None);
+            }
+            templates.insert(name.value.clone(), self.http_template(request));
+        }
+        if let Some(missing) = needed.iter().find(|name| !templates.contains_key(**name)) {
+            let title = format!("the `http` client has no template for the operation `{missing}`");
+            let diag =
+                Diag::error(codes::MISSING_KEY, title).label(block.span, "missing a `request`");
+            self.push(diag.help(format!(
+                "add `request \"{missing}\" method=\"POST\" path=\"/{{key}}\"`"
+            )));
+        }
+        templates
+    }
+
+    fn http_template(&mut self, request: &ScenarioBlock) -> HttpTemplate {
+        let text = |key| request.text(key).unwrap_or_default().to_owned();
+        let headers = request.map("headers").into_iter();
+        let template = HttpTemplate {
+            method: text("method").to_ascii_uppercase(),
+            path: text("path"),
+            headers: headers.map(|(name, value)| (name.value, value)).collect(),
+            body: text("body"),
+            result: text("result"),
+            fail: request.ints("fail"),
+        };
+        let HttpTemplate {
+            method,
+            path,
+            result,
+            ..
+        } = &template;
+        let is_word = !method.is_empty() && method.bytes().all(|byte| byte.is_ascii_uppercase());
+        for (key, is_valid, rule, example) in [
+            ("method", is_word, "be one word", "POST"),
+            ("path", path.starts_with('/'), "start with `/`", "/kv/{key}"),
+            (
+                "result",
+                result.is_empty() || result.starts_with('/'),
+                "start with `/`",
+                "/value",
+            ),
+        ] {
+            if !is_valid {
+                let diag = Diag::error(codes::BAD_VALUE, format!("`{key}` must {rule}"))
+                    .label(request.span_of(key), "invalid value");
+                self.push(diag.help(format!("e.g. `{key}=\"{example}\"`")));
+            }
+        }
+        template
+    }
+}

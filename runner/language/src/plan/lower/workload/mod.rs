@@ -1,0 +1,362 @@
+//! Lowering of `workload` blocks into guests and properties.
+
+mod clients;
+mod placement;
+
+use std::collections::BTreeMap;
+
+use super::enums::{choice, variant};
+use super::{Lowerer, clip, guest};
+use crate::plan::compat;
+use crate::plan::history::HistoryCheck;
+use crate::plan::model::{EventRate, GuestSource, NodeSpec};
+use crate::plan::property::{ConsistencyLevel, PropertyCheck, PropertySpec};
+use crate::plan::workload::{
+    OPENING_BALANCE, RecoveryGoal, WorkloadClient, WorkloadGenerator, WorkloadServer, WorkloadSpec,
+};
+use crate::scenario::block::ScenarioBlock;
+use crate::scenario::codes;
+use crate::scenario::diag::Diag;
+use crate::scenario::source::Span;
+use crate::scenario::suggest::{did_you_mean, one_of};
+use crate::scenario::vocab::{self, GENERATORS};
+use clients::{CLIENTS, support};
+
+pub(super) use placement::add_default_network;
+
+/// A list holds dozens of values, and the workload's node must hold several lists.
+const MAX_VALUE_BYTES: u64 = 64 << 10;
+const DEFAULT_ACCOUNTS: u64 = 8;
+/// Each workload's program takes memory on their common node.
+const MAX_WORKLOADS: usize = 16;
+
+/// A workload whose servers have no addresses yet.
+pub(super) struct PendingWorkload<'a> {
+    block: &'a ScenarioBlock,
+    spec: WorkloadSpec,
+    servers: Vec<usize>,
+    network: String,
+    port: u16,
+}
+
+impl Lowerer<'_> {
+    /// Validates the workloads, and adds their node and their adapters to `nodes`.
+    pub(super) fn place_workloads<'a>(
+        &mut self,
+        body: &'a ScenarioBlock,
+        nodes: &mut Vec<NodeSpec>,
+    ) -> Vec<PendingWorkload<'a>> {
+        if let Some(extra) = body.blocks("workload").nth(MAX_WORKLOADS) {
+            let title = format!("the scenario has more than {MAX_WORKLOADS} workloads");
+            let diag =
+                Diag::error(codes::OUT_OF_RANGE, title).label(extra.span, "exceeds the limit");
+            self.push(diag.help("move some into variants"));
+            return Vec::new();
+        }
+        let mut pending: Vec<_> = body
+            .blocks("workload")
+            .filter_map(|block| self.workload(body, block))
+            .collect();
+        if pending.is_empty() {
+            return pending;
+        }
+        let networks = pending.iter().map(|workload| &*workload.network).collect();
+        let Some(own) = self.add_workload_node(body, &networks, nodes) else {
+            return Vec::new();
+        };
+        let adapters = pending
+            .iter_mut()
+            .filter(|one| one.spec.client == WorkloadClient::Adapter);
+        for (number, workload) in (0..).zip(adapters) {
+            workload.port = workload.port.saturating_add(number);
+            let name = format!("adapter-{}", workload.spec.name);
+            if self
+                .add_adapter_guest(workload.block, &name, workload.port)
+                .is_none()
+            {
+                continue;
+            }
+            let hosts = match workload.block.bool("embedded") {
+                true => &workload.servers[..],
+                false => &[own],
+            };
+            for host in hosts {
+                self.add_process(nodes, *host, &name, workload.block.span_of("client"));
+            }
+        }
+        pending
+    }
+
+    /// Defines a workload's guest once the nodes have addresses, and returns its properties.
+    pub(super) fn finish_workload(
+        &mut self,
+        workload: PendingWorkload<'_>,
+        nodes: &mut [NodeSpec],
+    ) -> Vec<(PropertySpec, Span)> {
+        let PendingWorkload {
+            block,
+            mut spec,
+            servers,
+            network,
+            port,
+        } = workload;
+        let own = nodes.len() - 1;
+        let is_local = spec.client == WorkloadClient::Adapter && !block.bool("embedded");
+        spec.servers
+            .extend(servers.into_iter().filter_map(|server| {
+                let mut nics = nodes[if is_local { own } else { server }].nics.iter();
+                Some(WorkloadServer {
+                    node: nodes[server].name.clone(),
+                    host: nics.find(|nic| nic.network == network)?.address.clone(),
+                    port,
+                })
+            }));
+        let properties = self.workload_properties(block, &spec);
+        let name = format!("workload-{}", spec.name);
+        let program = GuestSource::Workload {
+            spec: Box::new(spec),
+        };
+        let guest = guest::guest(
+            &ScenarioBlock::empty(&vocab::GUEST, block.span),
+            program,
+            Vec::new(),
+        );
+        if let Some((_, first)) = self.guests.insert(name.clone(), (guest, block.span)) {
+            self.duplicate_name("guest", &name, block.span, first);
+        }
+        self.add_process(nodes, own, &name, block.span);
+        properties
+            .into_iter()
+            .map(|property| (property, block.span))
+            .collect()
+    }
+
+    fn workload<'a>(
+        &mut self,
+        body: &ScenarioBlock,
+        block: &'a ScenarioBlock,
+    ) -> Option<PendingWorkload<'a>> {
+        if compat::is_first_model(&self.model) {
+            let diag = Diag::error(codes::CONFLICTING_KEYS, "machine model 1 has no workloads")
+                .label(block.span, "needs model 2 or later");
+            self.push(diag.help("remove `model 1`"));
+            return None;
+        }
+        let client = self.workload_client(block)?;
+        let generator = self.workload_generator(block, client)?;
+        let is_sql = matches!(client, WorkloadClient::Postgres | WorkloadClient::Mysql);
+        let is_bank = generator == WorkloadGenerator::Bank;
+        let rate = block.rate("rate");
+        let mut spec = WorkloadSpec {
+            name: block.name.as_ref()?.value.clone(),
+            generator,
+            client,
+            servers: Vec::new(),
+            options: BTreeMap::new(),
+            requests: BTreeMap::new(),
+            isolation: choice(block, "isolation").filter(|_| is_sql),
+            concurrency: block.unsigned("concurrency")?,
+            timeout_ns: block.amount("timeout")?,
+            keys: block
+                .unsigned("keys")
+                .or(is_bank.then_some(DEFAULT_ACCOUNTS)),
+            balance: OPENING_BALANCE,
+            value_bytes: block.amount("value-size"),
+            transaction_size: block.unsigned("transaction-size"),
+            rate: rate.map(|rate| EventRate {
+                count: rate.count,
+                per_ns: rate.per_ns,
+            }),
+            reads: block.ratio("reads"),
+        };
+        self.reject_unused_workload_keys(block, &spec);
+        self.check_workload_ranges(block, &spec);
+        match client {
+            WorkloadClient::Adapter => {}
+            WorkloadClient::Http => spec.requests = self.http_templates(block, generator),
+            _ => spec.options = self.client_options(block, client),
+        }
+        let on = self.nodes_of(block, "on")?;
+        let servers = self.members(&on).to_vec();
+        let port = block.unsigned("port").and_then(|port| port.try_into().ok());
+        Some(PendingWorkload {
+            block,
+            spec,
+            network: self.shared_network(body, &servers, block.span_of("on"))?,
+            servers,
+            port: port.unwrap_or(support(client).port),
+        })
+    }
+
+    fn workload_client(&mut self, block: &ScenarioBlock) -> Option<WorkloadClient> {
+        let name = block.text("client").unwrap_or_default();
+        if name.contains('/') {
+            return Some(WorkloadClient::Adapter);
+        }
+        if CLIENTS.contains(&name) {
+            return Some(variant(name));
+        }
+        let diag = match name {
+            "" => Diag::error(codes::MISSING_KEY, "the workload has no `client`"),
+            _ => Diag::error(
+                codes::NOT_ONE_OF,
+                format!("unknown client `{}`", clip(name)),
+            ),
+        };
+        let known = || CLIENTS.iter().copied();
+        let help = did_you_mean(name, known()).unwrap_or_else(|| {
+            format!(
+                "write an adapter's path, such as `./adapter.py`, or {}",
+                one_of(known())
+            )
+        });
+        self.push(
+            diag.label(block.span_of("client"), "needs a client")
+                .help(help),
+        );
+        None
+    }
+
+    fn workload_generator(
+        &mut self,
+        block: &ScenarioBlock,
+        client: WorkloadClient,
+    ) -> Option<WorkloadGenerator> {
+        let name = block.name.as_ref()?;
+        let written = block.spanned_text("generator");
+        let (word, span) =
+            written.map_or((&*name.value, name.span), |word| (word.value, word.span));
+        let supported = support(client).generators;
+        if supported.contains(&word) {
+            return Some(variant(word));
+        }
+        if !GENERATORS.contains(&word) {
+            self.report_undefined("generator", word, span, supported, None);
+            return None;
+        }
+        let title = format!(
+            "the `{}` client does not support the generator `{word}`",
+            client.name()
+        );
+        let diag = Diag::error(codes::CONFLICTING_KEYS, title).label(span, "not supported");
+        self.push(diag.help(format!(
+            "use an adapter, or {}",
+            one_of(supported.iter().copied())
+        )));
+        None
+    }
+
+    fn reject_unused_workload_keys(&mut self, block: &ScenarioBlock, spec: &WorkloadSpec) {
+        use WorkloadGenerator::{Bank, Counter, ListAppend, Lock, RwRegister, UniqueIds};
+        let is_adapter = spec.client == WorkloadClient::Adapter;
+        let is_http = spec.client == WorkloadClient::Http;
+        let is = |generators: &[_]| generators.contains(&spec.generator);
+        for (key, applies, owner) in [
+            ("embedded", is_adapter, "client"),
+            ("packages", is_adapter, "client"),
+            ("file", is_adapter, "client"),
+            ("env", is_adapter, "client"),
+            ("port", !is_adapter, "client"),
+            ("options", !is_adapter && !is_http, "client"),
+            ("request", is_http, "client"),
+            ("isolation", spec.isolation.is_some(), "client"),
+            (
+                "transaction-size",
+                is(&[ListAppend, RwRegister]),
+                "generator",
+            ),
+            (
+                "value-size",
+                !is(&[Bank, Counter, Lock, UniqueIds]),
+                "generator",
+            ),
+            ("reads", !is(&[Lock, UniqueIds]), "generator"),
+            ("keys", !is(&[UniqueIds]), "generator"),
+        ] {
+            if block.has(key) && !applies {
+                let title = format!("`{key}` does not apply to this {owner}");
+                let diag =
+                    Diag::error(codes::CONFLICTING_KEYS, title).label(block.span_of(key), "unused");
+                self.push(diag.help(format!("remove `{key}`")));
+            }
+        }
+    }
+
+    fn check_workload_ranges(&mut self, block: &ScenarioBlock, spec: &WorkloadSpec) {
+        let has_one_account = spec.generator == WorkloadGenerator::Bank && spec.keys == Some(1);
+        for (key, is_invalid, rule) in [
+            ("timeout", spec.timeout_ns < 1_000_000, "at least 1 ms"),
+            (
+                "value-size",
+                spec.value_bytes > Some(MAX_VALUE_BYTES),
+                "at most 64 KiB",
+            ),
+            (
+                "rate",
+                spec.rate.is_some_and(|rate| rate.count == 0),
+                "above zero",
+            ),
+            (
+                "reads",
+                spec.reads.is_some_and(|share| share.is_certain()),
+                "below 100%",
+            ),
+            ("keys", has_one_account, "at least 2 for a bank"),
+        ] {
+            if is_invalid {
+                let diag = Diag::error(codes::OUT_OF_RANGE, format!("`{key}` must be {rule}"))
+                    .label(block.span_of(key), "out of range");
+                self.push(diag.help(format!("remove `{key}` to use the default")));
+            }
+        }
+    }
+
+    fn workload_properties(
+        &mut self,
+        block: &ScenarioBlock,
+        spec: &WorkloadSpec,
+    ) -> Vec<PropertySpec> {
+        use WorkloadGenerator::{Bank, ListAppend, Lock, Queue, RwRegister, UniqueIds};
+        let mut defaults = HistoryCheck::new(spec.generator.model());
+        defaults.level =
+            matches!(spec.generator, ListAppend | RwRegister).then(|| default_level(spec));
+        let accounts = spec.keys.filter(|_| spec.generator == Bank);
+        defaults.total = accounts.map(|accounts| (accounts * spec.balance).cast_signed());
+        let history = self.history_check(block, spec.name.clone(), defaults);
+        let recovery = |goal| {
+            Some(PropertyCheck::Recovery {
+                workload: spec.name.clone(),
+                goal,
+            })
+        };
+        let reads = match (spec.generator, spec.servers.len()) {
+            (Lock | UniqueIds, _) => ("", None),
+            (Queue, _) | (_, 1) => ("final-read", recovery(RecoveryGoal::FinalRead)),
+            _ => ("replicas-agree", recovery(RecoveryGoal::ReplicasAgree)),
+        };
+        let checks = [
+            ("history", history),
+            ("writes-resume", recovery(RecoveryGoal::WritesResume)),
+            reads,
+        ];
+        let property = |(kind, check): (&str, Option<_>)| {
+            Some(PropertySpec {
+                name: format!("{kind}: {}", spec.name),
+                check: check?,
+            })
+        };
+        checks.into_iter().filter_map(property).collect()
+    }
+}
+
+/// The isolation level that a client's transactions are expected to have.
+fn default_level(spec: &WorkloadSpec) -> ConsistencyLevel {
+    match (spec.isolation, spec.client) {
+        // Both SQL servers allow write skew at this level, which Adya's repeatable read forbids.
+        (Some(ConsistencyLevel::RepeatableRead), _) | (_, WorkloadClient::Mongodb) => {
+            ConsistencyLevel::SnapshotIsolation
+        }
+        (Some(level), _) => level,
+        (None, _) => ConsistencyLevel::StrictSerializable,
+    }
+}

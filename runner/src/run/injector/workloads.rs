@@ -1,0 +1,32 @@
+//! Tells workloads when the scenario starts and when its faults end. Their images hold no times, so a
+//! shortened run is a prefix of the full one.
+
+use chaosrun_protocol::control::Action;
+use chaosrun_protocol::node::BIN;
+
+use super::FaultInjector;
+use crate::plan::model::GuestSource;
+use crate::plan::workload::SYSTEM_NODES;
+
+impl FaultInjector<'_> {
+    pub(super) fn has_workloads(&self) -> bool {
+        self.sets.contains_key(SYSTEM_NODES)
+    }
+
+    /// Sends `start` or `quiet` to each workload.
+    pub(super) fn signal_workloads(&mut self, phase: &str) {
+        let plan = self.plan;
+        for (name, guest) in &plan.guests {
+            if matches!(guest.program, GuestSource::Workload { .. }) {
+                let action = Action::Run {
+                    process: format!("{name}-{phase}"),
+                    program: format!("{BIN}/{name}"),
+                    args: vec![phase.to_owned()],
+                    like: None,
+                };
+                // The workloads' node comes last.
+                self.send_to_init(plan.nodes.len() - 1, action);
+            }
+        }
+    }
+}

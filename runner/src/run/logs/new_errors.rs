@@ -1,0 +1,60 @@
+//! Notes about error messages that appear only once faults have begun. They often point to a bug that no
+//! property covers.
+
+use std::collections::BTreeSet;
+use std::sync::LazyLock;
+
+use regex::Regex;
+
+use crate::outcome::event::{RunEvent, RunEventKind};
+use crate::outcome::text::cut;
+use crate::outcome::time::{counted, human_duration};
+use crate::plan::workload::WORKLOAD_NODE;
+
+const MAX_NOTES: usize = 5;
+const MAX_SHOWN_BYTES: usize = 200;
+
+/// The error level in plain, bracketed, capnslog, logfmt and JSON logs. The word alone also occurs in
+/// warnings.
+static ERROR_LEVEL: LazyLock<Regex> = LazyLock::new(|| {
+    Regex::new(concat!(
+        r"(?-u:\b)(?:ERROR|FATAL|PANIC|CRITICAL|SEVERE)(?-u:\b)|\[(?:ERR|FTL|error|crit|alert|emerg)\]",
+        r#"| [EC] \| |level"?[=:] ?"?(?:error|fatal|panic)|"s":"[EF]"|^(?:[Ee]rror|fatal|panic):"#,
+    ))
+    .expect("the pattern is valid")
+});
+
+/// A line without its words that have digits, such as times, IDs and addresses.
+fn template(line: &str) -> Vec<&str> {
+    let words = line.split(|c: char| !c.is_alphanumeric());
+    words
+        .filter(|word| !word.is_empty() && !word.contains(char::is_numeric))
+        .collect()
+}
+
+pub(super) fn new_error_notes(events: &[RunEvent]) -> Vec<String> {
+    let (mut seen, mut notes, mut had_fault) = (BTreeSet::new(), Vec::new(), false);
+    for event in events {
+        had_fault |= matches!(event.kind, RunEventKind::Fault(_));
+        if let (RunEventKind::Console { line }, Some(node)) = (&event.kind, &event.node)
+            && node != WORKLOAD_NODE
+            && ERROR_LEVEL.is_match(line)
+            && seen.insert(template(line))
+            && had_fault
+        {
+            let (mut line, at) = (line.trim().to_owned(), human_duration(event.vtime_ns));
+            cut(&mut line, MAX_SHOWN_BYTES);
+            notes.push(format!("new error on {node} at {at}: {line}"));
+        }
+    }
+    if notes.len() > MAX_NOTES {
+        let more = counted(
+            (notes.len() - MAX_NOTES) as u64,
+            "more new error",
+            "more new errors",
+        );
+        notes.truncate(MAX_NOTES);
+        notes.push(format!("the consoles have {more}"));
+    }
+    notes
+}

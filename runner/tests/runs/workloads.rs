@@ -1,0 +1,100 @@
+//! Every generator, and the properties of workloads, against an adapter with planted bugs. The clients for
+//! real servers are tested in `tests/servers.rs`.
+
+use crate::harness::{INCONCLUSIVE, PASSED, PROPERTY_FAILED, Project};
+
+const GENERATORS: &str =
+    "register cas-register set counter bank list-append rw-register queue log unique-ids lock";
+
+/// A project with one workload for each of `generators`, which runs for `load` and then `quiet` seconds.
+fn project(generators: &str, bug: &str, keys: &str, [load, quiet]: [u32; 2]) -> Project {
+    let workload = |name| {
+        format!(
+            "workload {name} client=\"./store.py\" concurrency=2 {keys} \
+             {{ env GENERATOR={name} BUG={bug} }}\n"
+        )
+    };
+    let workloads: String = generators.split(' ').map(workload).collect();
+    let project = Project::new(&format!(
+        r#"scenario test schema=1 {{
+    node n replicas=2
+    {workloads}
+    ready seed=1
+    faults {{ quiet "{quiet}s" }}
+    run duration="{}s" stop-on-failure=#false
+}}"#,
+        load + quiet
+    ));
+    std::fs::write(project.path("store.py"), include_str!("workloads/store.py")).unwrap();
+    project
+}
+
+#[test]
+fn every_generator_passes_a_correct_store_and_catches_forgotten_writes() {
+    for (bug, code, verdict) in [
+        ("none", PASSED, "pass"),
+        ("forgets", PROPERTY_FAILED, "fail"),
+    ] {
+        let result = project(GENERATORS, bug, "rate=\"30/s\" timeout=\"10s\"", [6, 10]).run(&[]);
+        for generator in GENERATORS.split(' ') {
+            result
+                .exits(code)
+                .has_verdict(&format!("history: {generator}"), verdict);
+        }
+    }
+}
+
+#[test]
+fn replicas_that_differ_fail_only_after_enough_time() {
+    for (quiet, code, verdict) in [
+        (10, PROPERTY_FAILED, "fail"),
+        (2, INCONCLUSIVE, "inconclusive"),
+    ] {
+        let result = project("set", "unreplicated", "allow=stale-reads", [1, quiet]).run(&[]);
+        let reason = result.exits(code).has_verdict("replicas-agree", verdict);
+        assert!(reason.contains("n1 and n2 disagree on key"), "{reason}");
+    }
+}
+
+#[test]
+fn a_store_that_refuses_writes_fails_with_its_error() {
+    let result = project("set", "read-only", "rate=\"20/s\"", [1, 10]).run(&[]);
+    let reason = result.has_verdict("writes-resume", "fail");
+    assert!(reason.ends_with("the disk is read-only"), "{reason}");
+}
+
+#[test]
+fn a_run_without_final_reads_does_not_pass() {
+    let result = project("set", "none", "", [1, 0]).run(&[]);
+    result
+        .exits(INCONCLUSIVE)
+        .prints("lengthen the `quiet` period");
+}
+
+#[test]
+fn a_broken_adapter_is_reported() {
+    for (bug, message) in [
+        ("logs", "the adapter printed connected"),
+        ("raises", "RuntimeError: planted"),
+    ] {
+        let result = project("set", bug, "", [1, 1]).run(&[]);
+        result
+            .prints(message)
+            .has_verdict("exit: adapter-set", "fail");
+    }
+}
+
+#[test]
+fn the_seed_decides_the_mix_and_the_history() {
+    let project = project("set", "none", "", [1, 2]);
+    let run = |seed, jobs| {
+        let result = project.run(&["--seed", seed, "--jobs", jobs]);
+        let console =
+            String::from_utf8(result.exits(PASSED).file("consoles/workload.log")).unwrap();
+        let mix = console.lines().find(|line| line.contains("mix of set"));
+        (mix.unwrap().to_owned(), result.file("histories/set.json"))
+    };
+    let first = run("1", "1");
+    assert!(first == run("1", "2"));
+    assert_ne!(first.0, run("2", "1").0);
+}
