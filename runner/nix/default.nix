@@ -8,10 +8,11 @@ let
     lints
     sdk
     tests
+    workload
     ;
   mkChaosKernel = import ./kernel.nix { inherit pkgs; };
   mkChaosInitrd = import ./initrd.nix { inherit pkgs; };
-  mkChaosTest = import ./test.nix { inherit pkgs chaosrun mkChaosKernel; };
+  mkChaosTest = import ./test.nix { inherit pkgs chaosrun mkChaosKernel workload; };
 
   # An example scenario that needs no Debian packages, with its guest programs built by Nix.
   example =
@@ -45,6 +46,7 @@ in
       guests
       initrd-demo
       sdk
+      workload
       ;
     tiny = mkChaosKernel { };
     tiny-kcov = mkChaosKernel { kcov = true; };

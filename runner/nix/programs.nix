@@ -25,6 +25,8 @@ let
     doCheck = false;
   };
 
+  staticFlags = "-C target-feature=+crt-static -L native=${pkgs.glibc.static}/lib";
+
   # Static, because a guest has no libraries, and stripped, because each boot would copy the symbols.
   guests = rustPlatform.buildRustPackage (
     common
@@ -38,8 +40,23 @@ let
         "raft"
         "redis"
       ];
-      env.RUSTFLAGS = "-C target-feature=+crt-static -L native=${pkgs.glibc.static}/lib";
+      env.RUSTFLAGS = staticFlags;
       # nixpkgs turns cargo's own stripping off, and by default removes only debug information.
+      stripAllList = [ "bin" ];
+    }
+  );
+
+  # The workload program with every client, because a check cannot build one on demand.
+  workload = rustPlatform.buildRustPackage (
+    common
+    // {
+      pname = "chaosrun-workload";
+      cargoRoot = "guests/workload";
+      buildAndTestSubdir = "guests/workload";
+      cargoLock.lockFile = ../../guests/workload/Cargo.lock;
+      buildFeatures = [ "all" ];
+      nativeBuildInputs = [ pkgs.protobuf ];
+      env.RUSTFLAGS = staticFlags;
       stripAllList = [ "bin" ];
     }
   );
@@ -104,7 +121,7 @@ let
     );
 in
 {
-  inherit chaosrun guests sdk;
+  inherit chaosrun guests sdk workload;
   lints = cargoCheck "lints" [ pkgs.clippy ] ''
     cargo clippy --offline --release --workspace --all-targets -- -D warnings
   '';

@@ -3,6 +3,7 @@
   pkgs,
   chaosrun,
   mkChaosKernel,
+  workload,
 }:
 {
   name,
@@ -15,6 +16,8 @@
   kernel ? mkChaosKernel { },
   # Static programs that replace the scenario's guests, by guest name.
   guests ? { },
+  # Whether the scenario has a `workload`, whose program must then be built.
+  workloads ? false,
   # One seed, or a range such as "1..20".
   seed ? null,
   seeds ? null,
@@ -65,6 +68,7 @@ let
   # This derivation succeeds for any verdict, so that reports of failures stay in the store.
   report = pkgs.runCommand "${name}-report" { } ''
     export XDG_CACHE_HOME=$PWD/cache
+    ${if workloads then "export CHAOSRUN_WORKLOAD=${workload}/bin/chaosrun-workload" else ""}
     mkdir $out
     code=0
     ${chaosrun}/bin/chaosrun run ${file} --out $out --jobs $NIX_BUILD_CORES ${lib.escapeShellArgs flags} \

@@ -49,6 +49,7 @@
         "makeWrapper"
         "nixfmt-tree"
         "perl"
+        "protobuf"
         "rust-analyzer"
         "rustfmt"
         "zstd"
