@@ -2,6 +2,7 @@
 
 import json
 import os
+import shutil
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -19,11 +20,16 @@ SUITES = {"kdl_agrees": "CHAOSRUN_KDL_SUITE", "toml_agrees": "CHAOSRUN_TOML_SUIT
 # Tests that need programs, by a part of their name; each program with its Debian package.
 PROGRAMS = {"test/nix/": {"nix": "nix-bin", "cpio": "cpio"}, "bugs_and_puzzles": {"go": "golang-go"}}
 
+# Tests whose servers come from conda-forge.
+CONDA = ["/conda::", "services_are_the_same"]
+
 
 def test(part: str, selection: list[str], name: str) -> None:
     for key, variable in SUITES.items():
         if key in part and variable not in os.environ:
             skip(f"{variable} is not set")
+    if any(key in part for key in CONDA) and not shutil.which("micromamba"):
+        skip("micromamba is not installed")
     for key, programs in PROGRAMS.items():
         for program, package in programs.items() if key in part else []:
             install(program, package)

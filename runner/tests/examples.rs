@@ -123,98 +123,6 @@ fn a_planted_bug_is_found_by_the_property_that_it_breaks() {
     );
 }
 
-/// Asserts that the variant `right` of a service passes, and that the misconfigured `variant` fails
-/// with the same seed and prints `by`.
-fn assert_variant_fails(file: &str, variant: &str, by: &str) {
-    passes(file, &["-E", "scenario(right)"]);
-    let (code, text) = run(file, &["-E", &format!("scenario({variant})")]);
-    assert_eq!(code, Some(1), "{text}");
-    assert!(text.contains(by), "{text}");
-}
-
-#[test]
-fn etcd() {
-    assert_variant_fails("services/etcd.kdl", "without-fsync", "✗ linearizable: kv");
-}
-
-#[test]
-fn postgresql() {
-    assert_variant_fails(
-        "services/postgresql.kdl",
-        "without-fsync",
-        "✗ exit: postgres",
-    );
-}
-
-#[test]
-fn mariadb() {
-    assert_variant_fails(
-        "services/mariadb.kdl",
-        "lazy-log",
-        "✗ what was committed stays",
-    );
-}
-
-#[test]
-fn nats() {
-    assert_variant_fails("services/nats.kdl", "one-copy", "✗ monotonic: place");
-}
-
-#[test]
-fn redis_with_sentinels() {
-    assert_variant_fails(
-        "services/redis-sentinel.kdl",
-        "without-wait",
-        "✗ what was acknowledged stays",
-    );
-}
-
-#[test]
-#[ignore = "takes more than a minute; run with --ignored"]
-fn a_web_service_with_sqlite() {
-    assert_variant_fails("services/web.kdl", "off", "✗ what was kept is listed");
-}
-
-#[test]
-#[ignore = "three JVMs take more than a minute; run with --ignored"]
-fn zookeeper() {
-    assert_variant_fails(
-        "services/zookeeper.kdl",
-        "without-fsync",
-        "✗ linearizable: kv",
-    );
-}
-
-#[test]
-#[ignore = "takes half a minute; run with --ignored"]
-fn maelstrom_nodes() {
-    assert_variant_fails(
-        "services/maelstrom.kdl",
-        "remembers",
-        "✗ linearizable: lin-kv",
-    );
-}
-
-#[test]
-#[ignore = "takes more than two minutes; run with --ignored"]
-fn postgresql_with_a_replica() {
-    assert_variant_fails(
-        "services/postgresql-replica.kdl",
-        "asynchronous",
-        "✗ what was committed stays",
-    );
-}
-
-#[test]
-#[ignore = "takes more than two minutes; run with --ignored"]
-fn rabbitmq() {
-    assert_variant_fails(
-        "services/rabbitmq.kdl",
-        "classic-queue",
-        "✗ what was confirmed is there",
-    );
-}
-
 #[test]
 fn every_example_is_run_here() {
     let text = include_str!("examples.rs");
@@ -245,7 +153,7 @@ fn bugs_and_puzzles_are_the_same_when_all_boots_are_executed() {
 }
 
 #[test]
-#[ignore = "runs each server at least twenty times; run with --ignored"]
+#[ignore = "runs each server at least twenty times, and needs micromamba; run with --ignored"]
 fn services_are_the_same_when_all_boots_are_executed() {
     assert_same_with_fresh_boots("scenarios/services");
 }

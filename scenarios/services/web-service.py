@@ -4,7 +4,7 @@ import http.server, os, sqlite3
 
 database = sqlite3.connect("numbers.db")
 database.execute(f"pragma synchronous={os.environ['SYNCHRONOUS']}")
-database.execute("create table if not exists numbers (number integer primary key)")
+database.execute("create table if not exists numbers (number integer primary key, key text)")
 
 class Service(http.server.BaseHTTPRequestHandler):
     def answer(self, text):
@@ -15,10 +15,11 @@ class Service(http.server.BaseHTTPRequestHandler):
 
     def do_POST(self):
         with database:
-            database.execute("insert into numbers values (?)", [self.path.strip("/")])
+            database.execute("insert into numbers (key, number) values (?, ?)", self.path.split("/")[1:])
         self.answer("kept\n")
 
     def do_GET(self):
-        self.answer("".join(f"{number}\n" for number, in database.execute("select number from numbers")))
+        rows = database.execute("select number from numbers where key = ?", [self.path.strip("/")])
+        self.answer("".join(f"{number}\n" for number, in rows))
 
 http.server.HTTPServer(("", 8000), Service).serve_forever()

@@ -1,0 +1,192 @@
+//! The scenarios in `scenarios/services` and `scenarios/published`, which run real servers. Each sound
+//! configuration must pass all seeds, and each unsound one must fail for the expected reason.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+const SQL_GENERATORS: &str =
+    "register cas-register set counter bank list-append rw-register queue unique-ids";
+
+fn scenario(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../scenarios/{name}.kdl"))
+}
+
+/// Runs seeds until one fails, asserts the exit code, and returns the output.
+fn sweep(file: &Path, variant: &str, seeds: &str, code: i32) -> String {
+    let out = tempfile::tempdir().unwrap();
+    let mut command = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
+    command.arg("run").arg(file).arg("--out").arg(out.path());
+    command.args([
+        "--seeds",
+        seeds,
+        "--fail-fast",
+        "--jobs",
+        "1",
+        "--replay",
+        "none",
+    ]);
+    let output = command
+        .args(["-E", &format!("scenario({variant})")])
+        .output()
+        .unwrap();
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    assert_eq!(output.status.code(), Some(code), "{text}");
+    text
+}
+
+fn assert_told_apart(name: &str, [sound, unsound]: [&str; 2], expected: &str) {
+    sweep(&scenario(name), sound, "1..20", 0);
+    let text = sweep(&scenario(name), unsound, "1..20", 1);
+    assert!(text.contains(expected), "{text}");
+}
+
+fn assert_service(name: &str, unsound: &str, expected: &str) {
+    assert_told_apart(&format!("services/{name}"), ["right", unsound], expected);
+}
+
+fn assert_published(name: &str, expected: &str) {
+    assert_told_apart(
+        &format!("published/{name}"),
+        ["fixed", "affected"],
+        expected,
+    );
+}
+
+/// Runs all of a client's generators at once against a sound service. `client` has the workloads' keys.
+fn assert_generators_pass(name: &str, client: &str, generators: &str) {
+    let workload =
+        |generator| format!("workload {generator} concurrency=4 rate=\"25/s\" client={client}\n");
+    let workloads: String = generators.split(' ').map(workload).collect();
+    let base = scenario(&format!("services/{name}"));
+    let file = tempfile::NamedTempFile::with_suffix(".kdl").unwrap();
+    let text = format!("scenario every schema=1 {{\ninclude {base:?} variant=right\n{workloads}}}");
+    std::fs::write(&file, text).unwrap();
+    sweep(file.path(), "every", "1..1", 0);
+}
+
+#[test]
+fn etcd() {
+    assert_service("etcd", "without-fsync", "✗ history");
+    assert_generators_pass(
+        "etcd",
+        "etcd",
+        "register cas-register set log unique-ids lock",
+    );
+}
+
+#[test]
+fn postgresql() {
+    assert_service("postgresql", "asynchronous-commit", "✗ history");
+    assert_generators_pass("postgresql", "postgres", SQL_GENERATORS);
+}
+
+#[test]
+fn mariadb() {
+    assert_service("mariadb", "lazy-log", "acknowledged element");
+    assert_generators_pass("mariadb", "mysql", SQL_GENERATORS);
+}
+
+#[test]
+fn sqlite() {
+    assert_service("sqlite", "normal", "acknowledged element");
+    let adapter = include_str!("../../scenarios/services/sqlite_adapter.py");
+    assert!(include_str!("../../docs/WORKLOADS.md").contains(adapter));
+}
+
+#[test]
+#[ignore = "builds another client; run with --ignored"]
+fn nats() {
+    assert_service("nats", "one-copy", "✗ history");
+}
+
+#[test]
+#[ignore = "builds another client; run with --ignored"]
+fn redis_with_sentinels() {
+    assert_service("redis-sentinel", "without-wait", "✗ history");
+    let generators =
+        "register cas-register set counter list-append rw-register queue log unique-ids lock";
+    assert_generators_pass("redis-sentinel", "redis { options wait=\"2\" }", generators);
+}
+
+#[test]
+#[ignore = "builds another client; run with --ignored"]
+fn a_web_service() {
+    assert_service("web", "off", "✗ history");
+}
+
+#[test]
+#[ignore = "takes minutes; run with --ignored"]
+fn zookeeper() {
+    assert_service("zookeeper", "local-reads", "✗ history");
+    assert_generators_pass(
+        "zookeeper",
+        "zookeeper",
+        "register cas-register set unique-ids lock",
+    );
+}
+
+#[test]
+#[ignore = "takes minutes; run with --ignored"]
+fn rabbitmq() {
+    assert_service("rabbitmq", "classic-queue", "✗ history");
+}
+
+#[test]
+#[ignore = "takes minutes; run with --ignored"]
+fn maelstrom_nodes() {
+    assert_service("maelstrom", "remembers", "✗ linearizable: lin-kv");
+}
+
+#[test]
+#[ignore = "takes minutes; run with --ignored"]
+fn postgresql_with_a_replica() {
+    let file = scenario("services/postgresql-replica");
+    // Its client starts a process for each request, which is too slow for more seeds.
+    sweep(&file, "right", "1..1", 0);
+    assert!(sweep(&file, "asynchronous", "1..5", 1).contains("✗ what was committed stays"));
+}
+
+#[test]
+#[ignore = "takes minutes; run with --ignored"]
+fn mariadb_loses_updates_at_repeatable_read() {
+    assert_published("mariadb-lost-update", "lost update");
+}
+
+/// Servers that the scenarios install with micromamba.
+mod conda {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs micromamba; run with --ignored"]
+    fn mongodb() {
+        assert_service("mongodb", "w1", "✗ history");
+        assert_generators_pass(
+            "mongodb",
+            "mongodb",
+            "register cas-register set counter list-append rw-register",
+        );
+    }
+
+    #[test]
+    #[ignore = "needs micromamba; run with --ignored"]
+    fn garage() {
+        assert_service("garage", "without-fsync", "NoSuchBucket");
+        let client = format!(
+            "s3 port=3900 {{ options user=GK{0:024} password=\"{0:064}\" }}",
+            0
+        );
+        assert_generators_pass("garage", &client, "register set");
+    }
+
+    #[test]
+    #[ignore = "needs micromamba; run with --ignored"]
+    fn postgresql_12_3_is_not_serializable() {
+        assert_published("postgresql-g2-item", "serializable: G2-item");
+    }
+
+    #[test]
+    #[ignore = "needs micromamba; run with --ignored"]
+    fn etcd_3_4_16_loses_acknowledged_writes() {
+        assert_published("etcd-14370", "acknowledged element");
+    }
+}
