@@ -39,6 +39,7 @@ pub(super) struct NoCrashChecker {
     memory_faults: BTreeSet<String>,
     disk_faults: BTreeSet<String>,
     lines: u64,
+    has_activity: bool,
     first: Option<(ObservationRef, String)>,
 }
 
@@ -53,6 +54,7 @@ impl NoCrashChecker {
 
 impl Checker for NoCrashChecker {
     fn observe(&mut self, observation: &Observation<'_>) {
+        self.has_activity |= observation.node.is_some();
         match (&observation.kind, observation.node) {
             (ObservationKind::FaultBegan { class, nodes, .. }, _) => match class.as_str() {
                 "memory" => self.memory_faults.extend(nodes.iter().cloned()),
@@ -108,6 +110,9 @@ impl Checker for NoCrashChecker {
         let result = match &self.first {
             Some((at, reason)) => {
                 CheckResult::fail(&self.name, KIND, FindingKind::Panic, reason).observed_at(at)
+            }
+            None if !self.has_activity => {
+                CheckResult::inconclusive(&self.name, KIND, "no activity was observed")
             }
             None => CheckResult::pass(
                 &self.name,
