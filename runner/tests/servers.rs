@@ -66,7 +66,9 @@ fn assert_generators_pass(name: &str, client: &str, generators: &str) {
 
 #[test]
 fn etcd() {
-    assert_service("etcd", "without-fsync", "✗ history");
+    assert_service("etcd", "local-reads", "✗ history");
+    // Depending on what the power loss drops, a write is lost or a member cannot restart.
+    sweep(&scenario("services/etcd"), "without-fsync", "1..20", 1);
     assert_generators_pass(
         "etcd",
         "etcd",

@@ -81,31 +81,6 @@ const fn beyond(
 
 const REFUSALS: &[Refusal] = &[
     exact(
-        "workloads of a scenario",
-        1,
-        "more than 16 workloads",
-        |project, count| {
-            let workloads = repeated(count, |number| {
-                format!("workload w{number} generator=set client=etcd")
-            });
-            check(project, &scenario("", &workloads))
-        },
-    ),
-    exact(
-        "`value-size` of a workload",
-        1,
-        "at most 64 KiB",
-        |project, bytes| {
-            check(
-                project,
-                &scenario(
-                    "",
-                    &format!("workload set client=etcd value-size=\"{bytes}B\""),
-                ),
-            )
-        },
-    ),
-    exact(
         "size of a scenario file",
         1,
         "is larger than",
@@ -211,6 +186,31 @@ const REFUSALS: &[Refusal] = &[
                 format!("{network}\nnode \"m{number}\" {{ guest \"g\"; {network}; }}")
             });
             check(project, &scenario("", &networks))
+        },
+    ),
+    exact(
+        "workloads of a scenario",
+        1,
+        "more than 16 workloads",
+        |project, count| {
+            let workloads = repeated(count, |number| {
+                format!("workload w{number} generator=set client=etcd")
+            });
+            check(project, &scenario("", &workloads))
+        },
+    ),
+    exact(
+        "`value-size` of a workload",
+        1,
+        "at most 64 KiB",
+        |project, bytes| {
+            check(
+                project,
+                &scenario(
+                    "",
+                    &format!("workload set client=etcd value-size=\"{bytes}B\""),
+                ),
+            )
         },
     ),
     exact("`mtu`", 1, "`mtu`", |project, mtu| {
