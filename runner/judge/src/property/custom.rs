@@ -6,7 +6,10 @@
 use std::collections::BTreeMap;
 use std::sync::{PoisonError, RwLock};
 
-use super::checker::Checker;
+use super::check_result::CheckResult;
+use super::checker::{Checker, ConsoleLine, RunEnd};
+use super::observation::Observation;
+use crate::outcome::PropertyKind;
 
 type CheckerFactory = Box<dyn Fn(&str) -> Box<dyn Checker> + Send + Sync>;
 
@@ -27,5 +30,63 @@ pub fn register_checker<C: Checker + 'static>(
 
 pub(super) fn create(name: &str, property: &str) -> Option<Box<dyn Checker>> {
     let factories = FACTORIES.read().unwrap_or_else(PoisonError::into_inner);
-    factories.get(name).map(|create| create(property))
+    Some(Box::new(CustomChecker {
+        property: property.to_owned(),
+        inner: factories.get(name)?(property),
+    }))
+}
+
+/// Ensures that a user's checker has a result, so that its property cannot vanish from a passing report.
+#[derive(Clone)]
+struct CustomChecker {
+    property: String,
+    inner: Box<dyn Checker>,
+}
+
+impl Checker for CustomChecker {
+    fn observe(&mut self, observation: &Observation<'_>) {
+        self.inner.observe(observation);
+    }
+
+    fn line(&mut self, line: &ConsoleLine<'_>) {
+        self.inner.line(line);
+    }
+
+    fn advance(&mut self, now_ns: u64) {
+        self.inner.advance(now_ns);
+    }
+
+    fn has_failed(&self) -> bool {
+        self.inner.has_failed()
+    }
+
+    fn finish(&mut self, end: &RunEnd) -> Vec<CheckResult> {
+        let mut results = self.inner.finish(end);
+        if results.is_empty() {
+            let reason = "the checker returned no result";
+            results.push(CheckResult::inconclusive(
+                &self.property,
+                PropertyKind::Always,
+                reason,
+            ));
+        }
+        results
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::outcome::Verdict;
+    use crate::property::replication::ReplicationChecker;
+
+    #[test]
+    fn a_checker_without_a_result_is_inconclusive() {
+        // This checker has no result until a client names its replicas.
+        register_checker("silent", |_| ReplicationChecker::default());
+        let results = create("silent", "custom: silent")
+            .unwrap()
+            .finish(&RunEnd::completed(1));
+        assert_eq!(results[0].verdict, Verdict::Inconclusive);
+    }
 }

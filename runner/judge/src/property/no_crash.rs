@@ -117,7 +117,7 @@ impl Checker for NoCrashChecker {
             None => CheckResult::pass(
                 &self.name,
                 KIND,
-                "no core dump, OOM kill or sanitizer report",
+                "no node reported a core dump, OOM kill or sanitizer error",
             ),
         };
         vec![result.checked(counted(self.lines, "console line", "console lines"))]
