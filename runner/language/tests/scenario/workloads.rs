@@ -71,6 +71,23 @@ fn faults_spare_the_workload() {
 }
 
 #[test]
+fn a_partition_includes_the_workload_if_it_would_otherwise_cut_nothing() {
+    for (isolate, among) in [
+        ("n1", "all but workload"),
+        ("n", "all"),
+        ("workload", "all"),
+    ] {
+        let fault = format!("at \"1s\" {{ partition isolate={isolate} }}");
+        let plan = plan(&format!("workload set client=etcd; faults {{ {fault} }}"));
+        let faults = serde_json::to_string(&plan.faults).unwrap();
+        assert!(
+            faults.contains(&format!("\"among\":\"{among}\"")),
+            "{faults}"
+        );
+    }
+}
+
+#[test]
 fn an_adapter_outside_the_directory_is_a_host_access() {
     let access = |client| host_access(&load(&format!("workload set client=\"{client}\"")));
     assert!(matches!(access("../adapter")[0].value, HostAccess::Read(_)));

@@ -5,8 +5,8 @@ use chaosrun_chance::Chance;
 use std::collections::BTreeMap;
 
 use super::{Lowerer, clip};
-use crate::plan::fault::{DiskOpFilter, FrameFilter, PartitionLayout};
-use crate::plan::workload::{SYSTEM_NODES, WORKLOAD_NODE};
+use crate::plan::fault::{DiskOpFilter, FrameFilter, NodePick, PartitionLayout};
+use crate::plan::workload::SYSTEM_NODES;
 use crate::scenario::block::ScenarioBlock;
 use crate::scenario::codes;
 use crate::scenario::diag::Diag;
@@ -117,15 +117,10 @@ impl Lowerer<'_> {
             .filter(|k| block.has(k))
             .collect();
         // A workload reaches both sides by default, so that it can observe a stale server.
-        let isolates_workload = block
-            .texts("isolate")
-            .iter()
-            .any(|word| word.value == WORKLOAD_NODE);
-        let among =
-            match block.has("among") || isolates_workload || self.members(SYSTEM_NODES).len() < 2 {
-                true => self.fixed_set(&block.texts("among"), block.span_of("among"))?,
-                false => SYSTEM_NODES.to_owned(),
-            };
+        let among = match block.has("among") || self.members(SYSTEM_NODES).len() < 2 {
+            true => self.fixed_set(&block.texts("among"), block.span_of("among"))?,
+            false => SYSTEM_NODES.to_owned(),
+        };
         match written.as_slice() {
             ["side"] if block.has("among") => {
                 self.push(
@@ -156,10 +151,7 @@ impl Lowerer<'_> {
                 }
                 Some(PartitionLayout::Groups { count, among })
             }
-            ["isolate"] => Some(PartitionLayout::Isolate {
-                target: self.target_of(block, "isolate")?,
-                among,
-            }),
+            ["isolate"] => self.isolation(block, among),
             [one, other, ..] => {
                 self.push(
                     Diag::error(
@@ -187,6 +179,19 @@ impl Lowerer<'_> {
                 None
             }
         }
+    }
+
+    fn isolation(&mut self, block: &ScenarioBlock, mut among: String) -> Option<PartitionLayout> {
+        let target = self.target_of(block, "isolate")?;
+        if among == SYSTEM_NODES {
+            // The workload takes part if it is isolated itself, or is all that remains for the other side.
+            let (isolated, system) = (self.members(&target.from), self.members(SYSTEM_NODES));
+            if isolated.last() > system.last() || target.pick == NodePick::All && isolated == system
+            {
+                "all".clone_into(&mut among);
+            }
+        }
+        Some(PartitionLayout::Isolate { target, among })
     }
 
     fn sides(&mut self, block: &ScenarioBlock) -> Option<PartitionLayout> {
