@@ -190,6 +190,11 @@ impl SimCluster {
         if self.answered_in_calm == 0 {
             self.violations.insert("progress".into());
         }
+        // Another client may have read a write that is still unanswered.
+        for number in 0..self.clients.len() {
+            self.clients[number].maybe = true;
+            self.end(number, None);
+        }
         let linearizable = self
             .histories
             .values()
@@ -482,7 +487,8 @@ impl SimCluster {
         self.next_value += 1;
         let full = self.histories.entry(key).or_default().len() + 6 > MAX_HISTORY;
         let client = &mut self.clients[number];
-        let name = format!("k{key}");
+        // A recorded read must not see an unrecorded write.
+        let name = format!("k{}", if full { key + 2 } else { key });
         // Some values are longer than a sector.
         let bytes = |value: u64| {
             let mut bytes = value.to_le_bytes().to_vec();
@@ -548,6 +554,7 @@ impl SimCluster {
 
     fn arrive(&mut self, to: NodeId, client: usize, asked: u64, request: Request) {
         if let Some(SimMachine::Up(running)) = self.machines.get_mut(&to) {
+            self.sequence += 1;
             let token = self.sequence;
             running.tokens.insert(token, (client, asked));
             self.step(to, NodeInput::Request { token, request });

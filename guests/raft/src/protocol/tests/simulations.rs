@@ -98,3 +98,14 @@ fn equal_seeds_are_equal_runs() {
     assert_eq!(run(5), run(5));
     assert_ne!(run(5).0, run(6).0);
 }
+
+/// `.ci/benchmark` keeps the mutants that fail this test.
+#[test]
+fn safety_holds_under_faults() {
+    for seed in 0..400 {
+        let cluster = SimCluster::new(seed, random_profile(seed), Bugs::NONE).run(5000);
+        let mut violations = cluster.violations;
+        violations.retain(|name| name != "progress" && name != "storage damaged");
+        assert!(violations.is_empty(), "seed {seed}: {violations:?}");
+    }
+}
