@@ -1,6 +1,25 @@
 //! The CPU's interface to the rest of the machine: MMIO, port I/O, the TSC, and the MSRs that
 //! belong to the local APIC.
 
+use crate::CpuMemory;
+
+/// A user thread that enters or leaves the kernel.
+#[non_exhaustive]
+pub struct UserContext<'a> {
+    /// The general registers, in the order of their encoding.
+    pub regs: &'a mut [u64; 16],
+    /// The address at which the thread continues in user mode.
+    pub rip: u64,
+    /// The thread's page table.
+    pub cr3: u64,
+    /// IA32_KERNEL_GS_BASE.
+    pub kernel_gs_base: u64,
+    /// IA32_LSTAR, the kernel's entry point.
+    pub lstar: u64,
+    /// The machine's RAM.
+    pub memory: &'a CpuMemory,
+}
+
 /// The context of one bus access: which vCPU makes it, and when.
 ///
 /// Time is measured in retired instructions, the only clock that a CPU has.
@@ -45,4 +64,8 @@ pub trait Bus {
     fn write_cr8(&mut self, at: &mut BusAccess, value: u64);
     /// A 64-bit random number for RDRAND and RDSEED.
     fn random(&mut self, at: &mut BusAccess) -> u64;
+    /// Reports a SYSCALL, before the kernel's first instruction.
+    fn system_call(&mut self, _: &mut BusAccess, _: &UserContext<'_>) {}
+    /// Reports a SYSRET or IRET to 64-bit user mode. The bus may change the registers and `rip`.
+    fn user_return(&mut self, _: &mut BusAccess, _: &mut UserContext<'_>) {}
 }

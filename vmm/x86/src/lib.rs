@@ -70,11 +70,11 @@
 //! A module may import only from its own layer and earlier ones. `tests/layering.rs` checks this
 //! list.
 //!
-//! 1. `word`, `flags`, `state`, `model`, `cpuid`, `bus`, `exit`: basic types and CPU
+//! 1. `word`, `flags`, `state`, `model`, `cpuid`, `exit`: basic types and CPU
 //!    identification. `fpu`, `simd` and `native` implement x87, MMX/SSE and x86-64-v3 arithmetic on
 //!    plain values.
 //! 2. `memory`: guest RAM, with tracking of dirty pages and decoded code. `tlb`: the software TLB.
-//!    `coverage`: edge counters.
+//!    `coverage`: edge counters. `bus`: the interface to the rest of the machine.
 //! 3. `cpu`, `mode`, `reset`, `snapshot`: the registers and the state derived from them.
 //! 4. `mmu`: address translation. `interrupt`, `msr`, `debug`, `watch`: event delivery, MSRs and
 //!    breakpoints.
@@ -121,7 +121,7 @@ mod tlb;
 mod watch;
 mod word;
 
-pub use bus::{Bus, BusAccess};
+pub use bus::{Bus, BusAccess, UserContext};
 pub use coverage::{CoverageScope, EdgeHit};
 pub use cpu::Cpu;
 pub use cpuid::PHYSICAL_BITS;

@@ -495,7 +495,11 @@ pub(crate) fn iret(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome> 
         None => cpu.set_stack_pointer(cpu.stack_pointer().wrapping_add(3 * size)),
     }
     cpu.load_return_flags(new_flags, size, level);
-    Ok(InsnOutcome::Jump(target))
+    Ok(InsnOutcome::Jump(if outward {
+        cpu.report_transition(target)
+    } else {
+        target
+    }))
 }
 
 impl Cpu {

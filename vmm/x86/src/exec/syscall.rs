@@ -3,6 +3,7 @@
 use iced_x86::Mnemonic;
 
 use super::{DecodedInsn, InsnOutcome};
+use crate::UserContext;
 use crate::cpu::{Cpu, gpr, seg};
 use crate::flags;
 use crate::mmu::{ExecResult, vector};
@@ -36,6 +37,43 @@ impl Cpu {
         self.no_step_trap = true;
         self.trap_due = self.rflags & flags::TF != 0;
     }
+
+    /// Reports to the bus that a thread has entered or left the kernel. `rip` is where it continues in user
+    /// mode, and the result is the bus's replacement for that.
+    pub(super) fn report_transition(&mut self, rip: u64) -> u64 {
+        let mut regs = *self
+            .regs
+            .first_chunk()
+            .expect("there are 16 general registers");
+        let mut user = UserContext {
+            regs: &mut regs,
+            rip,
+            cr3: self.system.cr3,
+            kernel_gs_base: self.system.msrs.kernel_gs_base,
+            lstar: self.system.msrs.lstar,
+            // SAFETY: as in `Cpu::memory`. `with_bus` does not use the memory.
+            memory: unsafe { self.memory.expect("no memory is attached").as_ref() },
+        };
+        match (self.mode.bits, self.cpl) {
+            (64, 0) => self.with_bus(|bus, at| bus.system_call(at, &user)),
+            (64, 3) => self.with_bus(|bus, at| bus.user_return(at, &mut user)),
+            _ => {}
+        }
+        let rip = user.rip;
+        self.regs[..16].copy_from_slice(&regs);
+        rip
+    }
+
+    /// Changes the general registers and RIP between two runs. Unlike [`Cpu::set_state`], this keeps the TLB.
+    pub fn edit_registers(&mut self, edit: impl FnOnce(&mut [u64; 16], &mut u64)) {
+        self.link = None;
+        edit(
+            self.regs
+                .first_chunk_mut()
+                .expect("there are 16 general registers"),
+            &mut self.rip,
+        );
+    }
 }
 
 /// SYSCALL.
@@ -53,6 +91,7 @@ pub(crate) fn syscall(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcom
     cpu.system.segments[seg::SS] = flat(selector.wrapping_add(8), rights(false, false, 0));
     cpu.update_mode();
     cpu.step_by_new_flags();
+    cpu.report_transition(next_rip);
     Ok(InsnOutcome::Jump(cpu.system.msrs.lstar))
 }
 
@@ -77,7 +116,7 @@ pub(crate) fn sysret(cpu: &mut Cpu, ins: &DecodedInsn) -> ExecResult<InsnOutcome
     cpu.update_mode();
     cpu.step_by_new_flags();
     Ok(InsnOutcome::Jump(if long {
-        target
+        cpu.report_transition(target)
     } else {
         target & 0xffff_ffff
     }))
