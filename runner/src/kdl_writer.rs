@@ -203,7 +203,7 @@ fn scalar(value: Value) -> KdlValue {
 /// Converts a recorded fault to its scenario declaration, with every random choice made explicit.
 pub(crate) fn fault(fault: &InjectedFault) -> NodeBuilder {
     /// Details that become child nodes, or that only describe the fault's effect.
-    const NOT_PROPERTIES: [&str; 5] = ["sides", "command", "source", "lasted_ns", "why"];
+    const NOT_PROPERTIES: [&str; 6] = ["call", "sides", "command", "source", "lasted_ns", "why"];
     let section = FaultKind::from_name(&fault.name).map(FaultKind::section);
     let (details, targets) = (&fault.details.named, &fault.affected_nodes);
     let sides = details.get("sides").and_then(Value::as_array);

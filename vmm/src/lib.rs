@@ -96,6 +96,7 @@ mod radix_tree;
 pub mod ram;
 pub mod tape;
 pub mod time;
+pub mod trace;
 pub mod world;
 
 pub use chaosrun_x86::{ActivityState, CpuModel, CpuState, WatchSet, Watchpoint};

@@ -75,6 +75,16 @@ impl MachineModel {
         !matches!(self, Self::V1)
     }
 
+    /// Whether overlapping `disk-slow` faults all apply, rather than only the oldest.
+    pub(crate) const fn adds_up_disk_delays(self) -> bool {
+        !matches!(self, Self::V1)
+    }
+
+    /// Whether `interleave "races"` stalls a vCPU that runs alone.
+    pub(crate) const fn stalls_vcpus(self) -> bool {
+        !matches!(self, Self::V1)
+    }
+
     /// Whether guest kernels reseed their random number generator when a run's seed replaces the boot seed.
     pub const fn reseeds_guest_kernels(self) -> bool {
         !matches!(self, Self::V1)

@@ -88,6 +88,12 @@ pub struct TapeHints {
     pub ambushes: bool,
     /// The number that is serialized as `steps`.
     pub steps: Option<u32>,
+    /// The flag that is serialized as `vary`.
+    pub vary: bool,
+    /// The flag that is serialized as `sequences`.
+    pub sequences: bool,
+    /// The numbers that are serialized as `probe`.
+    pub probe: Option<[u32; 4]>,
 }
 
 /// A seed with overrides, which together determine every random decision of a run.
@@ -101,13 +107,19 @@ pub struct Tape {
     /// The boot seed, which replaces all other seeds until it is removed.
     #[serde(rename = "first", default, skip_serializing_if = "Option::is_none")]
     boot_seed: Option<u64>,
-    // The next three fields are the `TapeHints`. They are inline to keep the serialized form flat.
+    // The next six fields are the `TapeHints`. They are inline to keep the serialized form flat.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     storms: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     ambushes: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     steps: Option<u32>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    vary: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    sequences: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    probe: Option<[u32; 4]>,
     /// Ranges of decisions that use another seed. Later entries take precedence.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     redraws: Vec<TapeRedraw>,
@@ -193,12 +205,16 @@ impl Tape {
             storms: self.storms,
             ambushes: self.ambushes,
             steps: self.steps,
+            vary: self.vary,
+            sequences: self.sequences,
+            probe: self.probe,
         }
     }
 
     /// Replaces the caller's settings. No stream is affected.
     pub fn set_hints(&mut self, hints: TapeHints) {
         (self.storms, self.ambushes, self.steps) = (hints.storms, hints.ambushes, hints.steps);
+        (self.vary, self.sequences, self.probe) = (hints.vary, hints.sequences, hints.probe);
     }
 
     /// Draws a range of decisions from another seed. Overrides take precedence.
@@ -429,6 +445,9 @@ mod tests {
     fn hints_affect_no_stream_and_survive_reseeding() {
         let mut tape = Tape::new(1);
         let hints = TapeHints {
+            vary: true,
+            sequences: true,
+            probe: Some([1, 2, 3, 4]),
             storms: true,
             ambushes: false,
             steps: Some(7),

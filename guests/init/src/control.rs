@@ -9,7 +9,7 @@ use std::path::Path;
 use chaosrun_protocol::InitReport;
 use chaosrun_protocol::control::{Command, MAX_LINE, RESEED_LINE};
 
-use crate::{identity, report, sys};
+use crate::{file_damage, identity, report, sys};
 
 const DEVICE: &str = "/dev/hvc0";
 /// How long to wait for the driver to create the device.
@@ -57,7 +57,12 @@ impl ControlChannel {
                 break;
             }
             commands.extend(self.read());
-            if !commands.is_empty() && self.lines.line.is_empty() {
+            // File damage comes first, and may be followed by more.
+            if commands
+                .last()
+                .is_some_and(|last| !file_damage::is_requested(last))
+                && self.lines.line.is_empty()
+            {
                 break;
             }
         }

@@ -14,6 +14,7 @@ mod devices;
 mod disk_full;
 mod disks;
 mod dns;
+mod file_damage;
 mod files;
 mod identity;
 mod journal;

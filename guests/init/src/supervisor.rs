@@ -17,7 +17,7 @@ use crate::dns::DnsServer;
 use crate::memory::MemoryHolder;
 use crate::output::ConsoleOutput;
 use crate::service::{KillRequest, Service};
-use crate::{report, sys};
+use crate::{file_damage, report, sys};
 
 /// The node's services, and the state of the faults that init injects.
 #[derive(Debug)]
@@ -81,9 +81,11 @@ impl Supervisor {
 
     /// Runs the loop forever.
     pub fn run(mut self) -> ! {
-        // A disk that was full before this boot must be full before the services start. All other
+        // Disks must be full and files damaged before the services start. All other
         // commands refer to services, so they come afterwards.
-        let is_first = |command: &Command| matches!(command.action, Action::DisksFull { .. });
+        let is_first = |command: &Command| {
+            matches!(command.action, Action::DisksFull { .. }) || file_damage::is_requested(command)
+        };
         let commands = match self.disks.can_be_full() {
             true => self.control.read_initial(),
             false => Vec::new(),
@@ -297,6 +299,9 @@ impl Supervisor {
                     .extract_if(.., |holder| holder.command_id == *of);
                 released.for_each(MemoryHolder::release);
                 Ok(true)
+            }
+            Action::Run { args, .. } if file_damage::is_requested(command) => {
+                file_damage::apply(args).map(|()| true)
             }
             Action::Run {
                 process,

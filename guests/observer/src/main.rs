@@ -13,6 +13,9 @@
 //! observer space PATH        allocates file system space with several system calls
 //! observer watch NAME        samples clocks, timers, CPU speed, memory and interrupts
 //! observer family NAME       runs `watch` in three processes, two of them detached
+//! observer pages PATH        rewrites and syncs a file, and reports what survives a crash
+//! observer serve             echoes bytes over TCP
+//! observer request HOST      times requests on two TCP connections
 //! observer date              reports the real time precisely enough to compare with the VM's
 //! observer random            reports a random number from the kernel
 //! ```
@@ -21,6 +24,7 @@ mod clock;
 mod date;
 mod disk;
 mod network;
+mod operations;
 mod process_tree;
 mod random;
 mod space;
@@ -46,12 +50,15 @@ fn main() -> ExitCode {
         ["space", path] => space::exercise(path),
         ["watch", name] => watch::watch(name),
         ["family", name] => process_tree::family(name),
+        ["pages", directory] => operations::pages(directory),
+        ["serve"] => operations::serve(),
+        ["request", host] => operations::request(host),
         ["date"] => date::report(),
         ["random"] => random::report(),
         _ => {
             eprintln!(
                 "usage: observer echo | listen | probe|shout HOST | disk|crash|flush|space PATH | \
-                 prompt TEXT | watch|family NAME | date | random"
+                 prompt TEXT | watch|family NAME | date | random | pages PATH | serve | request HOST"
             );
             return ExitCode::from(2);
         }

@@ -1,7 +1,8 @@
 //! Benchmarks for the search: small programs that fail on only one of very many execution paths.
 //!
 //! ```text
-//! puzzle maze | climb [guided|logged] | safe | lost-update | half-made | lock-order | reuse | closed
+//! puzzle maze | climb [guided|logged] | safe
+//! puzzle lost-update | half-made | lock-order | reuse | closed | overtaken
 //! puzzle store right|unsynced|early|directory
 //! ```
 
@@ -28,6 +29,7 @@ fn main() -> ExitCode {
         "lock-order" => races::lock_order,
         "reuse" => races::reuse,
         "closed" => races::closed,
+        "overtaken" => races::overtaken,
         "store" => store::play,
         other => {
             eprintln!("puzzle: unknown puzzle {other:?}");

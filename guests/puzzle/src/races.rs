@@ -216,3 +216,30 @@ pub fn closed() {
         sleep(POLL_INTERVAL);
     }
 }
+
+/// Check, then act: the threads take turns half a millisecond apart, so they never run at the same time
+/// unless one of them stalls.
+pub fn overtaken() {
+    let (count, start) = (AtomicU64::new(0), now());
+    let work = |first: u32| {
+        for turn in (first..).step_by(2) {
+            sleep((start + Duration::from_micros(500) * turn).saturating_duration_since(now()));
+            let checked = count.load(Ordering::SeqCst);
+            let found = count.swap(checked + 1, Ordering::SeqCst);
+            assert_always_or_unreachable!(
+                found == checked,
+                "the count is unchanged after its check",
+                &json!({ "turn": turn })
+            );
+        }
+    };
+    scope(|scope| {
+        scope.spawn(|| work(100));
+        work(101);
+    });
+}
+
+#[allow(clippy::disallowed_methods, reason = "a guest's clock is virtual")]
+fn now() -> std::time::Instant {
+    std::time::Instant::now()
+}

@@ -36,6 +36,9 @@ pub struct RunOptions {
     pub replay: ReplayMode,
     /// Write a recording of passing runs too.
     pub record: bool,
+    /// The host time for searching and minimizing each scenario. When it is up, the smallest reproducers
+    /// so far are reported.
+    pub time_budget: Option<std::time::Duration>,
 }
 
 /// The reports of a sweep, a search or a minimization.
@@ -217,6 +220,9 @@ impl Campaign {
             replays: options.replay,
             quiet: false,
             interruptible: true,
+            deadline: options
+                .time_budget
+                .and_then(|budget| super::clock::now().checked_add(budget)),
         })
     }
 

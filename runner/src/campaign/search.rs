@@ -29,7 +29,9 @@ use crate::explore::summary::summary;
 use crate::host_memory::is_shortage;
 use crate::outcome::model::{ErrorCause, RunReport, ToolError};
 use crate::plan::default_explore;
-use crate::plan::model::{CoverageSource, EngineSetting, ExploreMode, ExploreSpec};
+use crate::plan::model::{
+    CoverageSource, EngineSetting, ExploreMode, ExploreSpec, SearchTechnique,
+};
 
 /// Overrides for a scenario's `explore` block. `None` keeps the scenario's value, or the default if the
 /// scenario has no such block.
@@ -42,6 +44,8 @@ pub struct SearchOptions {
     pub branches: Option<u64>,
     /// Which random decisions the search mutates.
     pub mode: Option<ExploreMode>,
+    /// The techniques to use.
+    pub techniques: Option<Vec<SearchTechnique>>,
     /// Which code coverage guides the search.
     pub coverage: Option<CoverageSource>,
     /// The seed of the search's own random choices.
@@ -59,6 +63,9 @@ impl SearchOptions {
         explore.rounds = self.rounds.unwrap_or(explore.rounds);
         explore.branches = self.branches.unwrap_or(explore.branches);
         explore.mode = self.mode.unwrap_or(explore.mode);
+        if let Some(techniques) = &self.techniques {
+            explore.techniques.clone_from(techniques);
+        }
         explore.coverage = self.coverage.unwrap_or(explore.coverage);
         explore.seed = self.seed.unwrap_or(explore.seed);
         explore.stop_after = self.stop_after.unwrap_or(explore.stop_after);

@@ -82,6 +82,8 @@ pub(super) struct Sweep<'a> {
     pub quiet: bool,
     /// Whether the cancellation flag stops these runs.
     pub interruptible: bool,
+    /// When searching and minimizing must stop.
+    pub deadline: Option<std::time::Instant>,
 }
 
 /// The result of running one scenario.
@@ -111,6 +113,11 @@ struct FinishedRun {
 }
 
 impl Sweep<'_> {
+    pub fn is_out_of_time(&self) -> bool {
+        self.deadline
+            .is_some_and(|deadline| super::clock::now() >= deadline)
+    }
+
     /// Runs all seeds and writes the reports.
     ///
     /// # Errors

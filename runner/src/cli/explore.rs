@@ -2,11 +2,17 @@
 //! [`Campaign::search`](crate::campaign::Campaign::search).
 
 use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::builder::PossibleValuesParser;
 
 use super::run::CommonRunArgs;
 use super::{Exit, Failure, units};
 use crate::campaign::SearchOptions;
-use crate::plan::model::{CoverageSource, ExploreMode};
+use crate::plan::model::{CoverageSource, ExploreMode, SearchTechnique};
+
+/// The limit on rounds when time is the only one.
+pub(super) const UNLIMITED_ROUNDS: u64 = 1_000_000_000;
 
 /// Search scenarios for runs that violate a property.
 ///
@@ -29,6 +35,13 @@ pub(super) struct ExploreArgs {
     /// Which random decisions the search changes.
     #[arg(long, value_enum, value_name = "MODE")]
     mode: Option<ExploreModeArg>,
+    /// Use only these techniques, separated by commas.
+    #[arg(long, value_name = "LIST", value_delimiter = ',')]
+    #[arg(value_parser = PossibleValuesParser::new(SearchTechnique::ALL.map(SearchTechnique::name)))]
+    techniques: Option<Vec<String>>,
+    /// Search and minimize for this much host time, such as `10m`, instead of a number of rounds.
+    #[arg(long = "for", id = "for", value_name = "TIME", value_parser = units::duration)]
+    time_budget: Option<u64>,
     /// Which code coverage guides the search.
     #[arg(long, value_enum, value_name = "SOURCE")]
     coverage: Option<CoverageArg>,
@@ -103,18 +116,25 @@ impl From<CoverageArg> for CoverageSource {
 impl ExploreArgs {
     pub(super) fn run(self) -> Result<Exit, Failure> {
         let search = SearchOptions {
-            rounds: self.rounds,
+            rounds: self.rounds.or(self.time_budget.map(|_| UNLIMITED_ROUNDS)),
+            techniques: self.techniques.map(|names| {
+                let all = SearchTechnique::ALL.into_iter();
+                all.filter(|technique| names.iter().any(|name| name == technique.name()))
+                    .collect()
+            }),
             branches: self.branches,
             mode: self.mode.map(Into::into),
             coverage: self.coverage.map(Into::into),
             seed: self.search_seed,
             stop_after: self.stop_after,
             plateau: self.plateau,
-            wall_limit_ns: self.wall_limit,
+            wall_limit_ns: self.wall_limit.or(self.time_budget),
         };
         let campaign = self.options.campaign();
         let scenarios = self.options.load(&campaign, &self.files)?;
-        let results = campaign.search(scenarios, &search, &self.options.run_options())?;
+        let mut options = self.options.run_options();
+        options.time_budget = self.time_budget.map(Duration::from_nanos);
+        let results = campaign.search(scenarios, &search, &options)?;
         self.options.publish_results(results)
     }
 }

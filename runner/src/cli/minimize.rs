@@ -2,9 +2,10 @@
 //! [`Campaign::minimize`](crate::campaign::Campaign::minimize).
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use super::run::CommonRunArgs;
-use super::{Exit, Failure};
+use super::{Exit, Failure, units};
 use crate::campaign::MinimizeOptions;
 
 /// Reduce a recorded failure to the faults that it needs.
@@ -22,6 +23,9 @@ pub(super) struct MinimizeArgs {
     /// If several properties failed, it is the scenario of the first.
     #[arg(long, value_name = "FILE")]
     keep: Option<PathBuf>,
+    /// Minimize for at most this much host time, such as `10m`, and keep the smallest result so far.
+    #[arg(long = "for", id = "for", value_name = "TIME", value_parser = units::duration)]
+    time_budget: Option<u64>,
     #[command(flatten)]
     options: CommonRunArgs,
 }
@@ -33,7 +37,9 @@ impl MinimizeArgs {
             keep: self.keep,
         };
         let campaign = self.options.campaign();
-        let results = campaign.minimize(&self.recording, &minimize, &self.options.run_options())?;
+        let mut options = self.options.run_options();
+        options.time_budget = self.time_budget.map(Duration::from_nanos);
+        let results = campaign.minimize(&self.recording, &minimize, &options)?;
         self.options.publish_results(results)
     }
 }

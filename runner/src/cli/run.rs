@@ -109,6 +109,7 @@ impl CommonRunArgs {
 
     pub(super) fn run_options(&self) -> RunOptions {
         RunOptions {
+            time_budget: None,
             seeds: self.seed_choice(),
             out: self.out.clone(),
             discard_findings: self.discard_findings,

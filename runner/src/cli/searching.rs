@@ -83,7 +83,10 @@ impl SearchProgress {
             "" => short_line(&plan.name),
             variant => short_line(&format!("{}[{variant}]", plan.name)),
         };
-        let template = "{prefix} [{wide_bar}] round {pos} of {len}\n  {wide_msg}";
+        let template = match max_rounds {
+            super::explore::UNLIMITED_ROUNDS => "{prefix} for {elapsed}, round {pos}\n  {wide_msg}",
+            _ => "{prefix} [{wide_bar}] round {pos} of {len}\n  {wide_msg}",
+        };
         let bar = show_bar(format!("exploring {name}"), template, || {
             ProgressBar::new(max_rounds)
         });
@@ -132,14 +135,23 @@ impl SearchProgress {
             .max(1);
         let tenths_per_second =
             (search.branches - self.resumed_branches).saturating_mul(10_000) / millis;
-        let best = search.arms.0.iter().max_by_key(|(_, stats)| {
-            (stats.new + 10 * stats.failed) * 1_000_000 / stats.branches.max(1)
-        });
+        let best = search
+            .strategy_stats()
+            .max_by_key(|(_, stats)| (stats.failed, stats.new * 1_000_000 / stats.branches.max(1)));
         let best = best.map_or(String::new(), |(strategy, _)| {
-            format!("; best strategy: {}", strategy.name())
+            format!("; best strategy: {strategy}")
         });
+        let sites = search.call_sites();
+        let tried = sites.iter().filter(|site| site.tried > 0).count();
+        let sites = match sites.len() {
+            0 => String::new(),
+            seen => format!(
+                "{tried} of {} tried, ",
+                counted(seen as u64, "call site", "call sites")
+            ),
+        };
         format!(
-            "{} ({}.{}/s), {} ({}% chance of a new one), {}{best}",
+            "{} ({}.{}/s), {} ({}% chance of a new one), {sites}{}{best}",
             counted(search.branches, "branch", "branches"),
             tenths_per_second / 10,
             tenths_per_second % 10,

@@ -155,6 +155,7 @@ impl Worker<BranchRequest> for BranchWorker<'_, '_> {
     ) -> Response<BranchRequest> {
         check_hash(self.root.ready_ns, self.root.state_hash, request.root_hash);
         self.apply_hints();
+        self.runner.observe_sites(false);
         let mut id = SnapshotId::ROOT;
         let ids = request.path.iter().map(|step| {
             id = id.child(&step.segment);
@@ -179,6 +180,7 @@ impl Worker<BranchRequest> for BranchWorker<'_, '_> {
             // from the root.
             lock(self.cache).insert(ids[index], index + 1, Arc::clone(&start));
         }
+        self.runner.observe_sites(request.list_sites);
         let (result, end) = self.run_segment(&start, &request.segment, observer)?;
         if request.cache_end && !result.summary.over {
             let end_id = id.child(&request.segment);
@@ -229,6 +231,8 @@ impl<'a> BranchWorker<'_, 'a> {
         Ok((
             BranchResult {
                 decisions,
+                sites: runner.take_sites(),
+                peaks: runner.take_peaks(),
                 ..result
             },
             end,

@@ -19,6 +19,9 @@ pub struct BranchRequest {
     pub segment: Segment,
     /// Whether later requests may start from the end of this branch, so that its snapshot is worth caching.
     pub cache_end: bool,
+    /// Whether the result lists the call sites of the branch.
+    #[serde(default)]
+    pub list_sites: bool,
 }
 
 impl BranchRequest {
@@ -30,6 +33,7 @@ impl BranchRequest {
             path,
             segment,
             cache_end: false,
+            list_sites: false,
         }
     }
 }

@@ -14,7 +14,9 @@ use crate::outcome::summary::NetworkSummary;
 use crate::outcome::{PropertyKind, Verdict};
 use crate::property::{CheckResult, ReachabilityTally};
 use crate::run::observed::ObservedState;
-use crate::run::{BranchOutcome, BranchSnapshot, DrawRanges, RandomDecision, RunEndReason};
+use crate::run::{
+    BranchOutcome, BranchSnapshot, DrawRanges, PeakState, RandomDecision, RunEndReason, SiteVisit,
+};
 
 impl Request for BranchRequest {
     type Output = BranchResult;
@@ -39,6 +41,12 @@ pub struct BranchResult {
     pub inconclusive: BTreeSet<String>,
     /// The individual random decisions, if the request asked for them.
     pub decisions: Vec<RandomDecision>,
+    /// The call sites, if the request asked for them.
+    #[serde(default)]
+    pub sites: Vec<SiteVisit>,
+    /// The states in which published numbers turned around.
+    #[serde(default)]
+    pub peaks: Vec<PeakState>,
 }
 
 /// The feedback that a search receives from one branch.
@@ -133,6 +141,8 @@ impl BranchResult {
             fully_checked: unjudged.is_none(),
             inconclusive: inconclusive.map(|one| one.name.clone()).collect(),
             decisions: Vec::new(),
+            sites: Vec::new(),
+            peaks: Vec::new(),
             summary: BranchSummary {
                 at_ns,
                 over: end.is_some(),

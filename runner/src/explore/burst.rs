@@ -17,7 +17,7 @@ use crate::kdl_writer::entry_text;
 use crate::outcome::event::{RunEvent, RunEventKind};
 use crate::plan::model::ForkSpec;
 use crate::run::BUILT_IN_EVENTS;
-use crate::run::injector::is_crash;
+use crate::run::injector::{FaultCall, is_crash};
 use crate::scenario::vocab::FaultKind;
 
 #[doc(hidden)]
@@ -206,7 +206,7 @@ impl CrashBurst {
                 }
             }
             for scheduled in &mut faults {
-                scheduled.at_ns = scheduled.at_ns - self.crashes[0].at_ns + first_ns;
+                scheduled.at_ns = scheduled.at_ns.saturating_sub(self.crashes[0].at_ns) + first_ns;
                 let trigger_node = scheduled.cue.as_mut().map(|cue| &mut cue.node);
                 for node in scheduled
                     .fault
@@ -220,6 +220,10 @@ impl CrashBurst {
                             .binary_search(node)
                             .expect("the node is among those that crashed")],
                     );
+                }
+                if let Some(call) = FaultCall::of(&scheduled.fault) {
+                    let node = scheduled.fault.affected_nodes[0].clone();
+                    FaultCall { node, ..call }.store_in(&mut scheduled.fault);
                 }
             }
             // The fault seed also decides which writes a power loss tears.

@@ -11,7 +11,8 @@ use crate::executor::{
     Segment, SegmentTape, SnapshotId, StopCheck, TaskError, with_ordered_queue,
 };
 
-/// A callback before the first round of a search and after each one. It returns the reason to stop, if any.
+/// A callback before the first round of a search, after each one, and after each newly violated property. It
+/// returns the reason to stop, if any.
 pub type RoundCallback<'a> = &'a mut dyn FnMut(&Search) -> Option<String>;
 
 /// Advances `search` until `on_round` or `stop` gives a reason to stop, and returns that reason. However it
@@ -27,11 +28,13 @@ pub fn drive_search(
 ) -> Result<String, TaskError> {
     with_ordered_queue(executor, stop, |queue| {
         let mut snapshots = SnapshotTracker::new(queue, &search.tree);
+        let mut found = None;
         loop {
             for branch in search.planned().range(queue.outstanding()..) {
-                queue.submit(request(&search.tree, branch));
+                queue.submit(request(search, branch));
             }
-            if search.is_between_rounds() {
+            let has_news = found.replace(search.found.len()) != Some(search.found.len());
+            if has_news || search.is_between_rounds() {
                 snapshots.trim(search);
                 if let Some(reason) = on_round(search) {
                     return Ok(reason);
@@ -53,17 +56,19 @@ fn admit(search: &mut Search, result: &BranchResult, snapshots: &mut SnapshotTra
     // The root has no hash before its first branch, nor has a node that another build added.
     search.tree.set_state_hash(from, result.start_hash);
     snapshots.cached.extend(search.tree.path(from));
-    match search.admit(&result.summary) {
+    let node = search.admit_with(&result.summary, &result.sites, &result.peaks);
+    snapshots.add_new_nodes(&search.tree);
+    match node {
         Some(node) => {
             search.tree.set_state_hash(node, result.state_hash);
-            snapshots.add_new_nodes(&search.tree);
             snapshots.cached.insert(node);
         }
         None => snapshots.queue.hint(CacheHint::Release(vec![end])),
     }
 }
 
-fn request(tree: &SearchTree, branch: &PlannedBranch) -> BranchRequest {
+fn request(search: &Search, branch: &PlannedBranch) -> BranchRequest {
+    let tree = &search.tree;
     let step = |node| PathStep {
         segment: segment_to(tree, node),
         state_hash: tree.state_hash(node),
@@ -73,6 +78,7 @@ fn request(tree: &SearchTree, branch: &PlannedBranch) -> BranchRequest {
         path: tree.path(branch.from).into_iter().map(step).collect(),
         segment: segment_of(branch),
         cache_end: true,
+        list_sites: search.observes_calls(),
     }
 }
 

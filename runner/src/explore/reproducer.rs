@@ -3,6 +3,7 @@
 
 use std::path::{Component, Path, PathBuf};
 
+use chaosrun_vmm::trace::TRAP_STOP_NS;
 use kdl::KdlEntry;
 
 use crate::kdl_writer::{self, NodeBuilder};
@@ -10,6 +11,7 @@ use crate::outcome::event::{InjectedFault, RunEventKind};
 use crate::plan::Plan;
 use crate::plan::model::{DecisionSpec, ForkSpec, RedrawSpec, RunSpec};
 use crate::run::RunOutcome;
+use crate::run::injector::{ARM_AHEAD_NS, FaultCall, SEQUENCE};
 use crate::scenario::scalar::duration_range;
 use crate::scenario::units::duration;
 
@@ -20,7 +22,8 @@ const WALL_LIMIT_NS: u64 = 600_000_000_000;
 /// An explicit fault with a fixed start time or trigger.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ScheduledFault {
-    /// The start time, in nanoseconds after the cluster is ready.
+    /// The start time, in nanoseconds after the cluster is ready. A fault at a system call waits for its
+    /// call from this time on.
     pub at_ns: u64,
     /// The fault, with all random parameters resolved.
     pub fault: InjectedFault,
@@ -52,9 +55,12 @@ impl ScheduledFault {
 
     /// The fault inside its trigger, as an entry of a `faults` block.
     pub(super) fn to_kdl(&self) -> NodeBuilder {
-        let trigger = match &self.cue {
-            None => NodeBuilder::new("at").arg(duration(self.at_ns)),
-            Some(cue) => {
+        let trigger = match (&self.cue, FaultCall::of(&self.fault)) {
+            (None, Some(call)) => call
+                .to_kdl()
+                .prop("start", (self.at_ns > 0).then(|| duration(self.at_ns))),
+            (None, None) => NodeBuilder::new("at").arg(duration(self.at_ns)),
+            (Some(cue), _) => {
                 let signal = KdlEntry::parse(&cue.what);
                 NodeBuilder::new("after")
                     .entry(signal.unwrap_or_else(|_| KdlEntry::new(cue.what.as_str())))
@@ -69,14 +75,30 @@ impl ScheduledFault {
     #[must_use]
     pub fn from_outcome(outcome: &RunOutcome) -> Vec<Self> {
         let ready_ns = outcome.ready_ns.unwrap_or(0);
-        let begun = outcome.events.iter().filter_map(|event| match &event.kind {
-            RunEventKind::Fault(record) if record.fault.is_start() => Some(Self::at(
-                event.vtime_ns.saturating_sub(ready_ns),
-                record.fault.clone(),
-            )),
-            _ => None,
-        });
-        begun.collect()
+        let mut faults: Vec<Self> = Vec::new();
+        for event in &outcome.events {
+            let RunEventKind::Fault(record) = &event.kind else {
+                continue;
+            };
+            let (fault, at_ns) = (&record.fault, event.vtime_ns.saturating_sub(ready_ns));
+            let is_step =
+                |fault: &InjectedFault| fault.name == "partition" && has_source(fault, SEQUENCE);
+            if fault.is_start() {
+                let ahead_ns = FaultCall::of(fault).map_or(0, |_| TRAP_STOP_NS + ARM_AHEAD_NS);
+                faults.push(Self::at(at_ns.saturating_sub(ahead_ns), fault.clone()));
+            } else if is_step(fault)
+                && let Some(ns) = fault
+                    .details
+                    .named
+                    .get("lasted_ns")
+                    .and_then(|ns| ns.as_u64())
+                && let Some(step) = faults.iter_mut().rfind(|begun| is_step(&begun.fault))
+            {
+                // The next step of the sequence may have ended it early.
+                step.fault = step.fault.clone().lasting(ns);
+            }
+        }
+        faults
     }
 
     /// Rounds the start time and all durations down to multiples of `to_ns`. A duration that would
@@ -107,6 +129,14 @@ impl ScheduledFault {
             cue: self.cue.clone(),
         }
     }
+}
+
+pub(super) fn has_source(fault: &InjectedFault, source: &str) -> bool {
+    fault
+        .details
+        .named
+        .get("source")
+        .is_some_and(|own| own == source)
 }
 
 /// The changes to a scenario that select one specific run of it.
@@ -208,6 +238,13 @@ fn run_node(run: &RunSpec, reproducer: &Reproducer) -> NodeBuilder {
             .prop("steps", fork.steps)
             .prop("storms", fork.storms)
             .prop("ambushes", fork.ambushes)
+            .prop("vary", fork.vary)
+            .prop("sequences", fork.sequences)
+            .children(
+                fork.probe
+                    .map(|probe| NodeBuilder::new("probe").args(probe)),
+            )
+            .inline()
     };
     let decide = |decision: &DecisionSpec| {
         NodeBuilder::new("decide")

@@ -10,8 +10,10 @@
 mod branch;
 mod corpus;
 mod inconclusive;
+mod portfolio;
 mod recent;
 mod settings;
+mod sites;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -24,13 +26,15 @@ use super::strategy::{Strategy, StrategyBandit};
 use super::tree::{ROOT, SearchTree, TreeNodeId};
 use crate::executor::{AssertionCounts, BranchSummary};
 use crate::outcome::summary::NetworkSummary;
+use crate::plan::model::SearchTechnique;
 use crate::property::ReachabilityTally;
-use crate::run::TapePolicy;
 use crate::run::observed::ObservedState;
+use crate::run::{PeakState, SiteVisit, TapePolicy};
 pub use branch::{PlannedBranch, Witness};
 pub use corpus::Corpus;
 use corpus::Novelty;
 pub use inconclusive::InconclusiveBranches;
+pub(crate) use portfolio::Portfolio;
 use recent::RecentBranches;
 use settings::QUIET_ODDS;
 pub use settings::SearchSettings;
@@ -43,6 +47,8 @@ const MAX_WITNESSES: usize = 3;
 /// After each of its branches, a long ambush run continues with probability 1 in this. Its crashes
 /// are spent by then.
 const AMBUSH_CONTINUE_ODDS: u64 = 4;
+/// Short branches are shortened to about this many instructions.
+const SHORT_BRANCH_INSTRUCTIONS: u128 = 100_000_000;
 
 /// The violations of one property.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -123,14 +129,27 @@ pub struct Search {
     long_runs: BTreeMap<u64, LongRun>,
     #[serde(rename = "shares")]
     budget: BudgetSplit,
+    #[serde(default)]
+    portfolio: Portfolio,
     draws: StreamState,
 }
 
 impl Search {
-    /// Starts a search whose root is the ready cluster at `ready_ns`, with the state `observed`.
+    /// Starts a search whose root is the ready cluster at `ready_ns`, with the state `observed`. Its only
+    /// technique is the corpus.
     #[must_use]
     pub fn new(
         settings: SearchSettings,
+        tape: Tape,
+        ready_ns: u64,
+        observed: &ObservedState,
+    ) -> Self {
+        Self::with_portfolio(settings, Portfolio::default(), tape, ready_ns, observed)
+    }
+
+    pub(crate) fn with_portfolio(
+        settings: SearchSettings,
+        portfolio: Portfolio,
         tape: Tape,
         ready_ns: u64,
         observed: &ObservedState,
@@ -153,9 +172,10 @@ impl Search {
             round: RoundStats::default(),
             long_runs: BTreeMap::new(),
             budget: BudgetSplit::default(),
+            portfolio,
             draws,
         };
-        (0..search.settings.branches).for_each(|slot| search.plan(slot));
+        (0..search.settings.branches).for_each(|_| search.plan());
         search
     }
 
@@ -181,10 +201,23 @@ impl Search {
             .count() as u64
     }
 
-    /// Plans the branch for position `slot` of a round.
-    fn plan(&mut self, slot: u64) {
+    /// The statistics of all rounds, including one that is incomplete.
+    pub(super) fn all_rounds(&self) -> impl Iterator<Item = &RoundStats> {
+        self.rounds
+            .iter()
+            .chain((!self.is_between_rounds()).then_some(&self.round))
+    }
+
+    fn plan(&mut self) {
         let mut draws = Tape::new(self.settings.seed).resume(&self.draws);
+        let branch = self.choose_branch(&mut draws);
+        self.planned.push_back(branch);
+        self.draws = draws.state().clone();
+    }
+
+    fn corpus_branch(&mut self, draws: &mut Stream) -> PlannedBranch {
         let all = self.settings.branches;
+        let slot = (self.branches + self.planned.len() as u64 - self.portfolio.planned) % all;
         let RoundSplit { fresh, long } = match self.settings.arms.is_empty() {
             true => RoundSplit {
                 fresh: all,
@@ -196,9 +229,7 @@ impl Search {
             true => Some(slot),
             false => (slot < fresh + long).then_some(all + slot),
         };
-        let branch = self.next_branch(long_run, &mut draws);
-        self.planned.push_back(branch);
-        self.draws = draws.state().clone();
+        self.next_branch(long_run, draws)
     }
 
     /// Continues or starts the given long run, or plans a short branch if there is none.
@@ -229,7 +260,7 @@ impl Search {
     fn fresh_branch(&self, long_run: u64, draws: &mut Stream) -> PlannedBranch {
         let tape = &self.tree.get(ROOT).tape;
         // The very first branch is the scenario's own run, with its seed unchanged.
-        let tape = match self.branches == 0 && long_run == 0 {
+        let tape = match self.branches == 0 && self.planned.is_empty() {
             true => tape.clone(),
             false => Strategy::Fresh.mutate(tape, draws),
         };
@@ -305,43 +336,125 @@ impl Search {
             (_, Some(_)) => LONG_BRANCH_FACTOR,
             (_, None) => 1,
         };
-        let until = self.tree.get(from).at_ns + factor * self.settings.stretch_ns;
-        let until = until.next_multiple_of(self.settings.grid_ns);
+        let busy_ns = self.portfolio.busy_stretch_ns;
+        let until =
+            self.tree.get(from).at_ns + factor * busy_ns.unwrap_or(self.settings.stretch_ns);
+        // A short branch is only continued with another tape, so it may end off the grid.
+        let until = match busy_ns.is_some() && long_run.is_none() {
+            true => until,
+            false => until.next_multiple_of(self.settings.grid_ns),
+        };
         PlannedBranch {
             from,
             tape,
             until_ns: until.min(self.settings.end_ns),
             arm: strategy,
             long_run,
+            technique: None,
+            probes: 0,
         }
     }
 
     /// Admits the result of the first planned branch, and plans one more. Returns the new tree node
     /// if the branch's end was added to the tree.
     pub fn admit(&mut self, summary: &BranchSummary) -> Option<TreeNodeId> {
+        self.admit_with(summary, &[], &[])
+    }
+
+    pub(super) fn admit_with(
+        &mut self,
+        summary: &BranchSummary,
+        sites: &[SiteVisit],
+        peaks: &[PeakState],
+    ) -> Option<TreeNodeId> {
         let branch = self
             .planned
             .pop_front()
             .expect("the planning window is never empty");
-        let slot = self.branches % self.settings.branches;
-        let mut novelty = self.corpus.record_coverage(summary);
+        // Other techniques leave no snapshots for the corpus, so they must not use up its novelty.
+        let mut novelty = match branch.technique {
+            None => self.corpus.record_coverage(summary),
+            Some(_) => Novelty::default(),
+        };
+        let sites = if summary.failures.is_empty() {
+            sites
+        } else {
+            &[]
+        };
+        let new_sites = self.portfolio.sites.record(self.branches, &branch, sites);
+        if let Some(technique) = &branch.technique {
+            let stats = self.portfolio.stats.entry(technique.clone()).or_default();
+            stats.add(
+                summary.instructions,
+                new_sites,
+                !summary.failures.is_empty(),
+            );
+            self.round.fruitful += u64::from(new_sites > 0);
+        }
         self.record_failures(&branch, summary);
         let schedule = branch.tape.schedule();
         // The branch started a PCT pass, rather than continuing one.
         if schedule.1.is_some() && schedule != self.tree.get(branch.from).tape.schedule() {
             self.recent.add_pct_pass(branch.from, summary.steps);
         }
-        let can_continue = summary.failures.is_empty() && !summary.over;
+        let can_continue =
+            summary.failures.is_empty() && !summary.over && branch.technique.is_none();
         let node_id = can_continue
             .then(|| self.add_to_corpus(&branch, summary, &mut novelty))
             .flatten();
+        if branch.technique.is_none()
+            && summary.failures.is_empty()
+            && self.portfolio.uses(SearchTechnique::Corpus)
+        {
+            self.offer_peaks(&branch, summary, peaks, &mut novelty);
+            let length_ns = u128::from(summary.at_ns - self.tree.get(branch.from).at_ns);
+            let affordable_ns =
+                length_ns * SHORT_BRANCH_INSTRUCTIONS / u128::from(summary.instructions.max(1));
+            self.portfolio.busy_stretch_ns = u64::try_from(affordable_ns)
+                .ok()
+                .filter(|ns| (1..self.settings.stretch_ns).contains(ns));
+        }
         self.record_stats(&branch, summary, novelty);
+        self.round.cells = self.corpus.cells() as u64;
         if self.is_between_rounds() {
-            self.round.cells = self.corpus.cells() as u64;
             self.rounds.push(std::mem::take(&mut self.round));
         }
-        self.plan(slot);
+        self.plan();
         node_id
+    }
+
+    fn time_left(&self, at_ns: u64) -> TimeLeft {
+        let (ready_ns, end_ns) = (self.tree.get(ROOT).at_ns, self.settings.end_ns);
+        TimeLeft {
+            ns: end_ns.saturating_sub(at_ns),
+            total_ns: end_ns.saturating_sub(ready_ns),
+        }
+    }
+
+    /// Offers states from the middle of a branch to the corpus. Their snapshots are derived on demand.
+    fn offer_peaks(
+        &mut self,
+        branch: &PlannedBranch,
+        summary: &BranchSummary,
+        peaks: &[PeakState],
+        novelty: &mut Novelty,
+    ) {
+        let inside = self.tree.get(branch.from).at_ns + 1..summary.at_ns;
+        for peak in peaks.iter().filter(|peak| inside.contains(&peak.at_ns)) {
+            let (at_ns, left, mut own) =
+                (peak.at_ns, self.time_left(peak.at_ns), Novelty::default());
+            let part = BranchSummary {
+                at_ns,
+                sights: peak.state.clone(),
+                faults: summary.faults,
+                ..BranchSummary::default()
+            };
+            self.corpus.offer(&part, &mut own, left, || {
+                self.tree.add(branch.from, branch.tape.clone(), at_ns)
+            });
+            novelty.cell |= own.cell;
+            novelty.goal_progress |= own.goal_progress;
+        }
     }
 
     /// Adds the end of a branch to the tree if the corpus accepts it or a long run continues from
@@ -352,11 +465,7 @@ impl Search {
         summary: &BranchSummary,
         novelty: &mut Novelty,
     ) -> Option<TreeNodeId> {
-        let (ready_ns, end_ns) = (self.tree.get(ROOT).at_ns, self.settings.end_ns);
-        let left = TimeLeft {
-            ns: end_ns.saturating_sub(summary.at_ns),
-            total_ns: end_ns.saturating_sub(ready_ns),
-        };
+        let left = self.time_left(summary.at_ns);
         let mut add = || {
             self.tree
                 .add(branch.from, branch.tape.clone(), summary.at_ns)
@@ -397,6 +506,9 @@ impl Search {
         } else {
             let both = self.traffic.iter_mut().zip(&summary.traffic);
             both.for_each(|(total, added)| total.add(added));
+        }
+        if branch.technique.is_some() {
+            return;
         }
         if branch.arm != Strategy::Fresh {
             self.budget
@@ -439,6 +551,7 @@ impl Search {
         let long_runs = self.long_runs.values().map(|long_run| long_run.at);
         let planned = self.planned.iter().map(|branch| branch.from);
         candidates
+            .chain(self.portfolio.sites.node_ids())
             .chain(long_runs)
             .chain(planned)
             .chain([ROOT])

@@ -2,9 +2,12 @@
 //! it has few faults.
 
 use super::reproducer::{Reproducer, ScheduledFault};
+use crate::run::injector::FaultCall;
 
 /// Faults are not shortened below this duration, in nanoseconds.
 const MIN_DURATION_NS: u64 = 50_000_000;
+/// The number of early calls that are tried in place of a later one.
+const MAX_NTH: u64 = 6;
 
 /// All reproducers that are one step simpler than `base`, largest steps first. Every step strictly
 /// reduces something, so repeated shrinking terminates.
@@ -24,6 +27,25 @@ pub(super) fn shrink(base: &Reproducer) -> Vec<Reproducer> {
         }
     }
     all
+}
+
+/// Variants of fault number `index` whose system call trigger survives a rebuild of the program: it counts
+/// calls from the start of the run, or at least names no site.
+pub(super) fn plainer_triggers(base: &Reproducer, index: usize) -> Vec<Reproducer> {
+    let variant = |nth: Option<u64>| {
+        let mut candidate = base.clone();
+        let scheduled = &mut candidate.faults.as_mut()?[index];
+        FaultCall {
+            site: None,
+            nth,
+            ..FaultCall::of(&scheduled.fault)?
+        }
+        .store_in(&mut scheduled.fault);
+        scheduled.at_ns = nth.map_or(scheduled.at_ns, |_| 0);
+        Some(candidate)
+    };
+    let counted = (1..=MAX_NTH).filter(|_| index == 0).map(Some);
+    counted.chain([None]).filter_map(variant).collect()
 }
 
 /// Ranges that cover `0..count` as a whole, then in halves, in quarters, and so on down to single

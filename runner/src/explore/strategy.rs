@@ -174,6 +174,15 @@ pub struct StrategyStats {
     pub failed: u64,
 }
 
+impl StrategyStats {
+    pub(super) fn add(&mut self, instructions: u64, new: u64, failed: bool) {
+        self.branches += 1;
+        self.instructions += instructions;
+        self.new += new;
+        self.failed += u64::from(failed);
+    }
+}
+
 /// The bandit's state: the statistics of every strategy that has run.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StrategyBandit(pub BTreeMap<Strategy, StrategyStats>);
@@ -211,11 +220,10 @@ impl StrategyBandit {
 
     /// Adds a finished branch to its strategy's statistics.
     pub(super) fn record(&mut self, strategy: Strategy, instructions: u64, new: u64, failed: bool) {
-        let stats = self.0.entry(strategy).or_default();
-        stats.branches += 1;
-        stats.instructions += instructions;
-        stats.new += new;
-        stats.failed += u64::from(failed);
+        self.0
+            .entry(strategy)
+            .or_default()
+            .add(instructions, new, failed);
     }
 }
 

@@ -17,17 +17,17 @@ const MAX_LISTED_NODES: usize = 4_000;
 /// running.
 #[must_use]
 pub fn summary(search: &Search, explore: &ExploreSpec, ended: &str) -> ExplorationSummary {
-    let strategies = search.arms.0.iter().map(|(strategy, stats)| {
+    let strategies = search.strategy_stats().map(|(name, stats)| {
         let stats = StrategySummary {
             branches: stats.branches,
             instructions: stats.instructions,
             new: stats.new,
             failed: stats.failed,
         };
-        (strategy.name().to_owned(), stats)
+        (name.to_owned(), stats)
     });
     let mut coverage = 0;
-    let rounds = search.rounds.iter().map(|round| RoundSummary {
+    let rounds = search.all_rounds().map(|round| RoundSummary {
         cells: round.cells,
         coverage: {
             coverage += round.new_ways;
@@ -66,6 +66,7 @@ pub fn summary(search: &Search, explore: &ExploreSpec, ended: &str) -> Explorati
             value,
         });
     ExplorationSummary {
+        call_sites: search.call_sites(),
         goals: goals.collect(),
         mode: format!("{:?}", explore.mode).to_lowercase(),
         seed: explore.seed.to_string(),
@@ -73,8 +74,8 @@ pub fn summary(search: &Search, explore: &ExploreSpec, ended: &str) -> Explorati
         checkpoints: search.tree.count() as u64,
         cells: search.corpus.cells() as u64,
         coverage: search.corpus.edge_count() as u64,
-        virtual_time_ns: search.rounds.iter().map(|round| round.virtual_ns).sum(),
-        instructions: search.rounds.iter().map(|round| round.instructions).sum(),
+        virtual_time_ns: search.all_rounds().map(|round| round.virtual_ns).sum(),
+        instructions: search.all_rounds().map(|round| round.instructions).sum(),
         news_per_mille: search.corpus.novelty_per_mille(),
         networks: search.traffic.clone(),
         arms: strategies.collect(),

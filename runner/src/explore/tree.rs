@@ -132,6 +132,7 @@ impl SearchTree {
             (seed != node.tape.seed_of(topic)).then_some(seed)
         };
         let schedule = Some(tape.schedule()).filter(|now| *now != node.tape.schedule());
+        let (hints, before) = (tape.hints(), node.tape.hints());
         let fork = ForkSpec {
             at_ns: node.at_ns - self.get(ROOT).at_ns,
             faults: new_seed(StreamTopic::Faults),
@@ -142,6 +143,9 @@ impl SearchTree {
                 .filter(|storms| *storms != node.tape.storms_enabled()),
             ambushes: Some(tape.ambushes_enabled())
                 .filter(|now| *now != node.tape.ambushes_enabled()),
+            vary: Some(hints.vary).filter(|now| *now != before.vary),
+            sequences: Some(hints.sequences).filter(|now| *now != before.sequences),
+            probe: new_seed(StreamTopic::Faults).and(hints.probe),
         };
         (ForkSpec { at_ns: 0, ..fork } != ForkSpec::default()).then_some(fork)
     }

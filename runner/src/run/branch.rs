@@ -8,12 +8,14 @@ use chaosrun_vmm::engine::EdgeHit;
 use chaosrun_vmm::tape::{StreamTopic, Tape};
 use chaosrun_vmm::world::{World, WorldCounters};
 
+use super::call_sites::{SiteSampler, SiteVisit};
 use super::controller::RunController;
 use super::decisions::{DecisionTracker, RandomDecision};
 use super::monitor::evidence::{self, flood_errors};
 use super::observed::ObservedState;
 use super::outcome::{RunEndReason, network_summaries};
-use super::simulation::{RunError, RunObserver, RunSetup, Simulation};
+use super::peaks::{PeakState, PeakTracker};
+use super::simulation::{RunError, RunObserver, RunSetup, Simulation, apply_fork};
 use super::snapshot::{BranchSnapshot, EventBatch, MAX_BATCH_BYTES, ReadySnapshot};
 use crate::host_memory::is_shortage;
 use crate::outcome::summary::NetworkSummary;
@@ -24,6 +26,9 @@ use crate::property::CheckResult;
 pub struct BranchRunner<'a> {
     plan: &'a Plan,
     simulation: Simulation<'a>,
+    /// The call sites of the current branch, if they are observed.
+    sites: Option<SiteSampler>,
+    peaks: PeakTracker,
 }
 
 /// The counters at the start of a branch, which its outcome is relative to.
@@ -89,7 +94,12 @@ impl<'a> BranchRunner<'a> {
         // provides those.
         simulation.takes_hashes = false;
         simulation.controller.disable_logs();
-        Self { plan, simulation }
+        Self {
+            plan,
+            simulation,
+            sites: None,
+            peaks: PeakTracker::default(),
+        }
     }
 
     /// Runs from power-on until the cluster is ready, and returns that snapshot. The inner error
@@ -218,7 +228,16 @@ impl<'a> BranchRunner<'a> {
         until_ns: u64,
         observer: &mut dyn RunObserver,
     ) -> Result<BranchOutcome<'a>, RunError> {
-        self.simulation.branch(&from.run, tape)?;
+        // Switch tapes once, as a plain run does: whether guest kernels are reseeded depends on that switch.
+        let (mut tape, since_ready) = (tape.clone(), from.run.controller.since_ready());
+        let due = from
+            .run
+            .forks
+            .partition_point(|fork| fork.at_ns <= since_ready);
+        let (due, later) = from.run.forks.split_at(due);
+        due.iter().for_each(|fork| apply_fork(&mut tape, fork));
+        self.simulation.branch(&from.run, &tape)?;
+        self.simulation.forks = later;
         self.run_until(from, until_ns, observer)
     }
 
@@ -231,17 +250,45 @@ impl<'a> BranchRunner<'a> {
         let baseline = self.baseline(from);
         let simulation = &mut self.simulation;
         simulation.pause_ns = until_ns;
+        simulation.controller.peaks = Some(PeakTracker::default());
         let mut end = None;
         // The end of the run is only detected by one more step.
         while end.is_none()
             && (simulation.now() < until_ns || simulation.now() >= simulation.controller.end_ns())
         {
+            let allows_faults =
+                simulation.controller.since_ready() < self.plan.faults.quiet_from_ns;
+            simulation
+                .world
+                .observe_calls(self.sites.is_some() && allows_faults);
             end = simulation.step(observer)?;
+            if let Some(sites) = &mut self.sites {
+                let calls = simulation.world.take_observed_calls();
+                calls.for_each(|call| sites.add(call, &simulation.controller));
+            }
             if end.is_none() && simulation.controller.has_failed() {
                 end = Some(RunEndReason::Failed);
             }
         }
+        simulation.world.observe_calls(false);
+        self.peaks = simulation.controller.peaks.take().unwrap_or_default();
         self.outcome(from, baseline, end)
+    }
+
+    /// Sets whether the next branches collect their call sites. That does not affect them.
+    pub(crate) fn observe_sites(&mut self, enabled: bool) {
+        self.sites = enabled.then(SiteSampler::default);
+    }
+
+    pub(crate) fn take_peaks(&mut self) -> Vec<PeakState> {
+        std::mem::take(&mut self.peaks).into_peaks()
+    }
+
+    pub(crate) fn take_sites(&mut self) -> Vec<SiteVisit> {
+        self.sites
+            .as_mut()
+            .map(SiteSampler::take)
+            .unwrap_or_default()
     }
 
     /// Reads the counters just after `from` has been restored.

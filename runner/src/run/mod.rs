@@ -11,6 +11,7 @@
 //! [`snapshot`] saves and restores runs. docs/design/simulation.md describes the design.
 
 mod branch;
+mod call_sites;
 pub mod cluster;
 mod collect;
 mod controller;
@@ -21,19 +22,24 @@ mod logs;
 mod monitor;
 pub mod observed;
 mod outcome;
+mod peaks;
 mod simulation;
 pub mod snapshot;
 mod tape_policy;
 
 pub use branch::{BranchOutcome, BranchRunner, DrawRanges};
+pub use call_sites::SiteVisit;
+pub(crate) use call_sites::site_key;
 pub use collect::CollectedFile;
 pub use decisions::{DecisionKind, RandomDecision};
 pub use logs::recorder::BUILT_IN_EVENTS;
 pub use outcome::{FailedToStart, RunEndReason, RunOutcome};
+pub use peaks::PeakState;
 pub use simulation::{NoopObserver, RunError, RunObserver, RunProgress, RunSetup, run};
 pub use snapshot::{
     BranchSnapshot, ReadyCache, ReadySnapshot, SnapshotRequest, StoredRun, load_ready_snapshot,
 };
+pub(crate) use tape_policy::SiteProbe;
 
 pub(crate) use logs::notes;
 pub(crate) use monitor::evidence::flood_errors;

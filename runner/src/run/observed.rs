@@ -25,7 +25,7 @@ pub enum ObservedValue {
 }
 
 impl ObservedValue {
-    fn of(published: &PublishedValue) -> Self {
+    pub(super) fn of(published: &PublishedValue) -> Self {
         match published {
             PublishedValue::Number(number) => {
                 Self::Number((*number).clamp(i64::MIN.into(), i64::MAX.into()) as i64)
@@ -60,6 +60,18 @@ impl LogPatterns {
             .collect(),
         )
     }
+
+    /// The values in a console line, with their names.
+    pub fn values_in(&self, line: &str) -> impl Iterator<Item = (&str, ObservedValue)> {
+        self.0.iter().filter_map(move |(name, pattern)| {
+            let found = pattern.find(line)?;
+            let text = |_| ObservedValue::Text(short_hash(found));
+            Some((
+                name.as_str(),
+                found.parse().map_or_else(text, ObservedValue::Number),
+            ))
+        })
+    }
 }
 
 /// What the guests have revealed of their state up to some point of a run.
@@ -74,32 +86,19 @@ pub struct ObservedState {
 }
 
 impl ObservedState {
-    /// Extracts values from a console line of `node`.
-    pub(super) fn observe_line(&mut self, node: usize, line: &str, logs: &LogPatterns) {
-        for (name, pattern) in logs.0.iter() {
-            if let Some(found) = pattern.find(line) {
-                let value = found.parse().map_or_else(
-                    |_| ObservedValue::Text(short_hash(found)),
-                    ObservedValue::Number,
-                );
-                self.values
-                    .entry(name.clone())
-                    .or_default()
-                    .insert(node, value);
-            }
+    /// Sets a value of `node`, unless there are too many names.
+    pub(super) fn set(&mut self, name: &str, node: usize, value: ObservedValue) {
+        if self.values.contains_key(name) || self.values.len() < MAX_VALUES {
+            self.values
+                .entry(name.to_owned())
+                .or_default()
+                .insert(node, value);
         }
     }
 
-    /// Updates the state with an observation of `node`.
+    /// Updates the assertion outcomes and the stopped nodes with an observation of `node`.
     pub(super) fn observe(&mut self, node: usize, kind: &ObservationKind) {
         match kind {
-            ObservationKind::Publish { key, value } => {
-                let known = self.values.contains_key(key);
-                if known || self.values.len() < MAX_VALUES {
-                    let by_node = self.values.entry(key.clone()).or_default();
-                    by_node.insert(node, ObservedValue::of(value));
-                }
-            }
             ObservationKind::Assert(hit) if self.outcomes.len() < MAX_OUTCOMES => {
                 let outcome = format!("{} {}", hit.condition, hit.site.message);
                 self.outcomes.insert(short_hash(&outcome));

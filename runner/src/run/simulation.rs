@@ -105,7 +105,7 @@ pub fn run(setup: RunSetup<'_>, observer: &mut dyn RunObserver) -> Result<RunOut
 }
 
 /// Applies a fork's seeds and settings to `tape`.
-fn apply_fork(tape: &mut Tape, fork: &ForkSpec) {
+pub(super) fn apply_fork(tape: &mut Tape, fork: &ForkSpec) {
     let ForkSpec {
         at_ns: _,
         faults,
@@ -114,6 +114,9 @@ fn apply_fork(tape: &mut Tape, fork: &ForkSpec) {
         steps,
         storms,
         ambushes,
+        vary,
+        sequences,
+        probe,
     } = *fork;
     if let Some(storms) = storms {
         tape.enable_storms(storms);
@@ -134,6 +137,11 @@ fn apply_fork(tape: &mut Tape, fork: &ForkSpec) {
     if let Some(steps) = steps {
         tape.set_pct_steps(steps);
     }
+    let mut hints = tape.hints();
+    hints.vary = vary.unwrap_or(hints.vary);
+    hints.sequences = sequences.unwrap_or(hints.sequences);
+    hints.probe = probe.or(hints.probe);
+    tape.set_hints(hints);
 }
 
 /// A run in progress: a world, its controller and the chain of state hashes.
@@ -231,7 +239,11 @@ impl<'a> Simulation<'a> {
         if self.now() >= self.next_hash && !self.take_hash(observer)? {
             return Ok(Some(RunEndReason::Diverged));
         }
-        for command in self.controller.due_commands() {
+        let commands = self.controller.due_commands();
+        for operation in self.controller.take_operations() {
+            self.world.operate(operation)?;
+        }
+        for command in commands {
             self.world.command(command)?;
         }
         if let Some(end) = self.controller.end_reason() {
@@ -305,10 +317,11 @@ impl<'a> Simulation<'a> {
         if self.controller.injector().awaits_writes() {
             self.world.report_unflushed();
         }
-        let events = self.world.take_events();
+        let (events, traps) = (self.world.take_events(), self.world.take_trapped_calls());
         if let Some(batches) = &mut self.event_batches {
-            batches.push(EventBatch::new(self.world.now(), &events));
+            batches.push(EventBatch::new(self.world.now(), &events, &traps));
         }
+        self.controller.on_traps(traps);
         self.controller.advance(self.now(), events);
     }
 

@@ -6,6 +6,25 @@
 //! defines what they mean to the fault injector, the run loop and the search.
 
 use chaosrun_vmm::tape::{StreamTopic, Tape};
+use chaosrun_vmm::trace::CallPhase;
+
+/// A fault at the next call of a node at a site.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct SiteProbe {
+    pub node: usize,
+    pub site: u32,
+    pub phase: CallPhase,
+    /// Selects the fault among those that are possible.
+    pub attempt: u32,
+}
+
+pub(super) const fn phase_number(phase: CallPhase) -> u32 {
+    match phase {
+        CallPhase::Before => 0,
+        CallPhase::After => 1,
+        CallPhase::Flush(flush) => flush as u32 + 1,
+    }
+}
 
 /// Access to the search policy of a [`Tape`].
 pub(crate) trait TapePolicy {
@@ -29,7 +48,12 @@ pub(crate) trait TapePolicy {
     /// [`Machine::set_pct_pass`](chaosrun_vmm::machine::Machine::set_pct_pass).
     fn set_pct_steps(&mut self, steps: u32);
 
-    /// Gives `topic` its own seed. A new scheduler seed cancels the old seed's PCT pass.
+    /// The probe that is armed when the fault seed takes effect.
+    fn probe(&self) -> Option<SiteProbe>;
+
+    fn set_probe(&mut self, probe: SiteProbe);
+
+    /// Gives `topic` its own seed, and cancels the old seed's PCT pass or probe.
     fn reseed_topic(&mut self, topic: StreamTopic, seed: u64);
 }
 
@@ -64,13 +88,41 @@ impl TapePolicy for Tape {
         self.set_hints(hints);
     }
 
+    fn probe(&self) -> Option<SiteProbe> {
+        let [node, site, phase, attempt] = self.hints().probe?;
+        let phase = match phase {
+            0 => CallPhase::Before,
+            1 => CallPhase::After,
+            _ => CallPhase::Flush(u8::try_from(phase - 1).ok()?),
+        };
+        Some(SiteProbe {
+            node: node as usize,
+            site,
+            phase,
+            attempt,
+        })
+    }
+
+    fn set_probe(&mut self, probe: SiteProbe) {
+        let mut hints = self.hints();
+        hints.probe = Some([
+            probe.node as u32,
+            probe.site,
+            phase_number(probe.phase),
+            probe.attempt,
+        ]);
+        self.set_hints(hints);
+    }
+
     fn reseed_topic(&mut self, topic: StreamTopic, seed: u64) {
         self.reseed(topic, seed);
-        if topic == StreamTopic::Schedule {
-            let mut hints = self.hints();
-            hints.steps = None;
-            self.set_hints(hints);
+        let mut hints = self.hints();
+        match topic {
+            StreamTopic::Schedule => hints.steps = None,
+            StreamTopic::Faults => hints.probe = None,
+            StreamTopic::Inputs => {}
         }
+        self.set_hints(hints);
     }
 }
 

@@ -12,7 +12,9 @@
 mod pair;
 
 mod boots;
+mod calls;
 mod clock;
+mod connection;
 mod console_prompts;
 mod crash;
 mod date;
@@ -40,6 +42,8 @@ fn every_kind_of_fault_has_a_test() {
         disk::TESTED,
         node::TESTED,
         process::TESTED,
+        calls::TESTED,
+        connection::TESTED,
         clock::TESTED,
         memory::TESTED,
         interrupt::TESTED,

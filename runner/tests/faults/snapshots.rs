@@ -48,13 +48,11 @@ fn runs_resumed_from_serialized_snapshots_match_an_uninterrupted_run() {
     let mut compiled = reboots_plan();
     // Some snapshots are taken before this fork and some after it.
     compiled.plan.run.forks.push(ForkSpec {
-        storms: None,
-        steps: None,
-        ambushes: None,
         at_ns: 100 * MILLI,
         faults: Some(3),
         inputs: Some(5),
         schedule: Some(7),
+        ..ForkSpec::default()
     });
     let images = images(REBOOTS, &compiled);
     let tape = Tape::new(compiled.plan.run.seed_first);

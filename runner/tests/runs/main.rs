@@ -34,6 +34,7 @@ mod signals;
 mod snapshot_cache;
 mod snapshots;
 mod starter;
+mod techniques;
 mod test_commands;
 mod test_composer;
 mod text;

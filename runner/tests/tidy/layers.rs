@@ -56,13 +56,13 @@ pub const OTHERS: &str = "others";
 pub const MODULES: &[(&str, &str)] = &[
     (
         "vmm/x86/src",
-        "word+flags+state+model+cpuid+bus+exit fpu simd native memory+tlb cpu+mode+reset \
+        "word+flags+state+model+cpuid+exit fpu simd native memory+tlb bus cpu+mode+reset \
          mmu+interrupt+msr+debug+watch op block exec lower code jit run",
     ),
     (
         "vmm/src",
         "affinity invariant panic_context envelope page_store radix_tree time model tape dlog ram \
-         disk devices engine machine world",
+         disk devices trace engine machine world",
     ),
     ("runner/language/src", "scenario plan schema"),
     // Checkers and report writers must not use each other, so both orders have to hold.

@@ -11,6 +11,10 @@ use serde::{Deserialize, Serialize};
 /// The maximum length of a line in bytes, including the newline.
 pub const MAX_LINE: usize = 4096;
 
+/// A `program` of [`Action::Run`] that init implements itself. The arguments are a glob pattern, and either
+/// the number of bytes to cut off, or the number of bytes to invert and their offset.
+pub const DAMAGE_FILE: &str = "chaosrun:damage-file";
+
 /// A command: `{"id":7,"action":{"process_kill":{"process":"raft","restart_after_ns":100000000}}}`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -147,9 +147,19 @@ impl ArmedDiskFaults {
         &mut self,
         extent: DiskExtent,
         stream: &mut Stream,
-        mut wanted: impl FnMut(DiskFaultKind) -> Option<T>,
+        wanted: impl FnMut(DiskFaultKind) -> Option<T>,
     ) -> Option<T> {
-        self.armed.values_mut().find_map(|armed| {
+        self.trigger_all(extent, stream, wanted).next()
+    }
+
+    /// Like [`Self::trigger`], but lazily continues with the later faults.
+    pub fn trigger_all<T>(
+        &mut self,
+        extent: DiskExtent,
+        stream: &mut Stream,
+        mut wanted: impl FnMut(DiskFaultKind) -> Option<T>,
+    ) -> impl Iterator<Item = T> {
+        self.armed.values_mut().filter_map(move |armed| {
             let kind = wanted(armed.fault.kind)?;
             let struck = armed.left != Some(0)
                 && touches(&armed.fault, extent)

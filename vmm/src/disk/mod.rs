@@ -7,6 +7,7 @@
 //! cache. Writes are atomic per 512-byte sector.
 
 mod base;
+mod crash_state;
 mod fault;
 mod pages;
 mod serialized;
@@ -24,6 +25,7 @@ pub use fault::{DiskCounters, DiskFault, DiskFaultKind};
 pub use serialized::SerializedDisk;
 
 use crate::invariant::invariant;
+use crate::model::MachineModel;
 use crate::tape::{Stream, Tape};
 use fault::{ArmedDiskFaults, DiskExtent};
 use pages::{ALL_SECTORS, DiskPageBytes, DiskPages};
@@ -115,6 +117,8 @@ pub struct VirtualDisk {
     faults: ArmedDiskFaults,
     stream: Stream,
     counters: DiskCounters,
+    /// The model of the tape that the disk is attached to.
+    model: MachineModel,
 }
 
 impl VirtualDisk {
@@ -144,6 +148,7 @@ impl VirtualDisk {
             faults: ArmedDiskFaults::default(),
             stream: Tape::default().stream("disk/faults"),
             counters: DiskCounters::default(),
+            model: MachineModel::default(),
         })
     }
 
@@ -197,6 +202,7 @@ impl VirtualDisk {
     /// of an earlier machine are discarded.
     pub fn attach(&mut self, tape: &Tape, name: &str) {
         self.interrupted_writes.clear();
+        self.model = tape.model();
         self.stream = if self.stream.state().name == name {
             tape.resume(self.stream.state())
         } else {
@@ -206,6 +212,7 @@ impl VirtualDisk {
 
     /// Switches to `tape`, keeping the stream position.
     pub fn set_tape(&mut self, tape: &Tape) {
+        self.model = tape.model();
         self.stream = tape.resume(self.stream.state());
     }
 
@@ -226,14 +233,23 @@ impl VirtualDisk {
             DiskOperation::Flush => DiskExtent::ALL,
             DiskOperation::Read | DiskOperation::Write => DiskExtent { offset, len },
         };
+        let limit = if self.model.adds_up_disk_delays() {
+            usize::MAX
+        } else {
+            1
+        };
         let slow = self
             .faults
-            .trigger(extent, &mut self.stream, |kind| match kind {
+            .trigger_all(extent, &mut self.stream, |kind| match kind {
                 DiskFaultKind::Slow { min, max } => Some((min, max)),
                 _ => None,
             });
-        let added = slow.map_or(0, |(min, max)| self.stream.range(min, max));
-        self.counters.slowed += u64::from(slow.is_some());
+        let slow: Vec<_> = slow.take(limit).collect();
+        self.counters.slowed += u64::from(!slow.is_empty());
+        let delays = slow
+            .into_iter()
+            .map(|(min, max)| self.stream.range(min, max));
+        let added = delays.fold(0, u64::saturating_add);
         let latency = self.config.latency;
         latency.saturating_add(len).saturating_add(added)
     }

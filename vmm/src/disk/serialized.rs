@@ -33,6 +33,8 @@ impl VirtualDisk {
             faults,
             stream,
             counters,
+            // Comes from the tape.
+            model: _,
         } = self;
         SerializedDisk {
             size: config.size,
@@ -75,6 +77,7 @@ impl VirtualDisk {
             interrupted_writes,
             faults,
             stream: Tape::default().resume(&stream),
+            model: self.model,
             counters,
         })
     }

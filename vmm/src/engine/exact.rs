@@ -194,6 +194,10 @@ impl Engine for ExactEngine {
         }
     }
 
+    fn edit_registers(&mut self, vcpu: u32, edit: &mut dyn FnMut(&mut [u64; 16], &mut u64)) {
+        self.cpu_mut(vcpu).edit_registers(edit);
+    }
+
     fn cover(&mut self, vcpu: u32, counts: bool) {
         self.cpu_mut(vcpu).set_coverage_enabled(counts);
     }

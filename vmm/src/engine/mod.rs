@@ -311,6 +311,12 @@ pub trait Engine: Send {
         let _ = (vcpu, wanted);
     }
 
+    /// Changes the general registers and RIP of a `vcpu` that the bus has stopped at a system call. Engines
+    /// that do not report system calls ignore this.
+    fn edit_registers(&mut self, vcpu: u32, edit: &mut dyn FnMut(&mut [u64; 16], &mut u64)) {
+        let _ = (vcpu, edit);
+    }
+
     /// Enables or disables [coverage](EngineOptions::coverage) collection for `vcpu`.
     fn cover(&mut self, vcpu: u32, counts: bool) {
         let _ = (vcpu, counts);

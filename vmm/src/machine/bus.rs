@@ -3,7 +3,7 @@
 //! As on a PC, an unclaimed read returns all ones and an unclaimed write is dropped. Both are
 //! counted.
 
-use chaosrun_x86::{Bus, BusAccess};
+use chaosrun_x86::{Bus, BusAccess, UserContext};
 
 use super::platform::{MachinePlatform, PlatformState};
 use crate::devices::pic::PicState;
@@ -72,6 +72,21 @@ fn mask(size: u8) -> u64 {
 }
 
 impl Bus for MachinePlatform {
+    fn system_call(&mut self, at: &mut BusAccess, user: &UserContext<'_>) {
+        // The shared boot is not traced, because it may be replayed instead of executed.
+        if let Some(mut tracer) = self.tracer.take_if(|_| self.state.introduced) {
+            at.stop = tracer.on_entry(at.vcpu, user, || self.access_time(at));
+            self.tracer = Some(tracer);
+        }
+    }
+
+    fn user_return(&mut self, at: &mut BusAccess, user: &mut UserContext<'_>) {
+        if let Some(mut tracer) = self.tracer.take() {
+            at.stop = tracer.on_return(at.vcpu, user, || self.access_time(at));
+            self.tracer = Some(tracer);
+        }
+    }
+
     fn read_mmio(&mut self, at: &mut BusAccess, gpa: u64, size: u8) -> u64 {
         let vcpu = at.vcpu as usize;
         let value = match self.mmio_target(at.vcpu, gpa) {

@@ -26,6 +26,7 @@ mod state_hash;
 mod stop;
 #[cfg(test)]
 mod tests;
+mod traps;
 mod vm;
 
 pub use acpi::VirtioSlot;

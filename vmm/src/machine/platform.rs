@@ -25,6 +25,7 @@ use crate::dlog::DlogEvent;
 use crate::invariant::invariant;
 use crate::tape::{Stream, Tape};
 use crate::time::{TscClock, VirtTime};
+use crate::trace::SyscallTracer;
 
 /// The stream for RDRAND and RDSEED until the guest requests its identity.
 const BOOT_RDRAND_STREAM: &str = "boot/rdrand";
@@ -138,6 +139,8 @@ pub(super) struct MachinePlatform {
     /// The node's identity blob.
     pub identity: Option<Arc<[u8]>>,
     pub(super) effects: Vec<DeviceEffect>,
+    /// The node's tracer, while the machine runs.
+    pub tracer: Option<Box<SyscallTracer>>,
 }
 
 impl MachinePlatform {
@@ -161,6 +164,7 @@ impl MachinePlatform {
             image_tape: Tape::default(),
             identity: None,
             effects: Vec::new(),
+            tracer: None,
         }
     }
 

@@ -37,6 +37,9 @@ impl Machine {
             if let Some(stop) = &self.stopped {
                 return Ok(stop.clone());
             }
+            if self.waits_at_trap(until) {
+                return Ok(MachineStop::Reached);
+            }
             let mut deadline = self.platform.expire();
             if self.now() >= self.platform.state.attention.next() {
                 self.check_lockups()?;
@@ -58,12 +61,37 @@ impl Machine {
                 });
             } else if self.now() >= until {
                 return Ok(MachineStop::Reached);
-            } else if let Some(timeslice) = self.scheduler.next_timeslice(self.runnable()) {
+            } else if let Some(timeslice) = self.next_timeslice() {
+                let until = self
+                    .scheduler
+                    .stall_end()
+                    .map_or(until, |end| end.min(until));
                 let next_check = self.platform.state.attention.next();
                 self.run_timeslice(timeslice, deadline, until.min(next_check))?;
+            } else if let Some(end) = self.scheduler.stall_end() {
+                let next = deadline
+                    .map_or(end, |deadline| deadline.min(end))
+                    .min(until);
+                self.platform
+                    .state
+                    .clock
+                    .jump(next.max(self.now().after(1)));
             } else {
                 self.idle(deadline, until)?;
             }
+        }
+    }
+
+    fn next_timeslice(&mut self) -> Option<Timeslice> {
+        let runnable = self.runnable();
+        match self.machine_model.stalls_vcpus()
+            && self.platform.state.introduced
+            && self.engine.vcpus() > 1
+        {
+            true => self
+                .scheduler
+                .next_timeslice_with_stalls(runnable, self.now()),
+            false => self.scheduler.next_timeslice(runnable),
         }
     }
 

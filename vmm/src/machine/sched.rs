@@ -1,18 +1,20 @@
 //! The vCPU scheduler: chooses which vCPU runs, and for how many instructions.
 //!
 //! A machine's vCPUs run one at a time, in timeslices whose lengths are drawn from the tape. While
-//! only one vCPU is runnable, it runs without limit and nothing is drawn. The remaining slice is
+//! only one vCPU is runnable, it runs without limit, unless it [stalls](stall). The remaining slice is
 //! part of the state, so stopping and resuming in the middle of one changes nothing.
 
 mod pass;
 mod pct;
 mod ranks;
+mod stall;
 
 use serde::{Deserialize, Serialize};
 
 use crate::engine::PreemptionPoint;
 use crate::invariant::invariant;
 use crate::tape::{Stream, StreamState, Tape};
+use crate::time::VirtTime;
 use pass::{PctPass, STEPS_MAX};
 use pct::PctEpoch;
 
@@ -82,6 +84,14 @@ enum SliceBudget {
         more: u64,
         to: PreemptionPoint,
     },
+    /// Like `Sharp`, for a vCPU that runs alone and stalls at the preemption point.
+    BeforeStall {
+        left: u64,
+        more: u64,
+        to: PreemptionPoint,
+    },
+    /// Only the other vCPUs may run. The end is drawn when the scheduler next learns the time.
+    Stalled { vcpu: u32, until: Option<VirtTime> },
 }
 
 impl SliceBudget {
@@ -288,7 +298,9 @@ impl VcpuScheduler {
         let switched = self.current != before;
         self.switches += u64::from(switched);
         let (budget, pauses) = match self.slice {
-            SliceBudget::Solo => (u64::MAX, None),
+            SliceBudget::Solo | SliceBudget::BeforeStall { .. } | SliceBudget::Stalled { .. } => {
+                (u64::MAX, None)
+            }
             SliceBudget::Sharp { left: 0, more, to } => (more, Some(to)),
             SliceBudget::Left(left) | SliceBudget::Sharp { left, .. } => (left, None),
         };
@@ -310,8 +322,14 @@ impl VcpuScheduler {
     /// Charges `instructions` to the current slice.
     pub fn charge(&mut self, instructions: u64) {
         match &mut self.slice {
-            SliceBudget::Solo => {}
-            SliceBudget::Sharp {
+            SliceBudget::Solo | SliceBudget::Stalled { .. } => {}
+            SliceBudget::BeforeStall {
+                left: 0,
+                more: left,
+                ..
+            }
+            | SliceBudget::BeforeStall { left, .. }
+            | SliceBudget::Sharp {
                 left: 0,
                 more: left,
                 ..
@@ -323,7 +341,13 @@ impl VcpuScheduler {
 
     /// Ends the current slice, because the vCPU has reached its preemption point.
     pub fn preempt(&mut self) {
-        self.slice = SliceBudget::Left(0);
+        self.slice = match self.slice {
+            SliceBudget::BeforeStall { .. } => SliceBudget::Stalled {
+                vcpu: self.current,
+                until: None,
+            },
+            _ => SliceBudget::Left(0),
+        };
     }
 
     /// Chooses among several runnable vCPUs and draws a new slice if needed.

@@ -294,6 +294,8 @@ impl MachinePlatform {
             image_tape: _,
             identity: _,
             effects,
+            // Saved with the node.
+            tracer: _,
         } = self;
         debug_assert!(effects.is_empty(), "effects are pending between steps");
         PlatformSnapshot {

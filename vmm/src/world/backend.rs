@@ -13,6 +13,7 @@ use crate::machine::{
 };
 use crate::tape::Tape;
 use crate::time::VirtTime;
+use crate::trace::SyscallTracer;
 
 /// A type-erased snapshot, which only a backend of the same type can restore.
 pub(super) type BackendSnapshot = Arc<dyn Any + Send + Sync>;
@@ -23,7 +24,11 @@ pub(super) trait NodeBackend: Send {
     fn now(&self) -> VirtTime;
 
     /// Runs until `until` or until the machine stops. May overshoot by part of an instruction.
-    fn run_until(&mut self, until: VirtTime) -> Result<MachineStop, EngineError>;
+    fn run_until(
+        &mut self,
+        until: VirtTime,
+        tracer: &mut Option<Box<SyscallTracer>>,
+    ) -> Result<MachineStop, EngineError>;
 
     /// The time of the next event in the absence of input: `None` if a vCPU is runnable,
     /// `VirtTime(u64::MAX)` if nothing is scheduled.

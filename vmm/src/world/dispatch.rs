@@ -16,6 +16,7 @@ use crate::engine::EngineError;
 use crate::machine::{MachineInput, MachineOutput, MachineStop};
 use crate::panic_context::PanicContext;
 use crate::time::VirtTime;
+use crate::trace::SyscallTracer;
 
 /// The expected instructions that justify waking a worker: about as many as run in the time that a
 /// wake-up takes.
@@ -31,6 +32,8 @@ pub(super) struct WindowJob {
     pub node: usize,
     /// The node's machine.
     pub backend: Box<dyn NodeBackend>,
+    /// The node's tracer.
+    pub tracer: Option<Box<SyscallTracer>>,
     /// The inputs with their machine times, in order.
     pub inputs: Vec<(VirtTime, MachineInput)>,
     /// The end of the window in machine time.
@@ -49,6 +52,8 @@ pub(super) struct WindowResult {
     pub node: usize,
     /// The node's machine.
     pub backend: Box<dyn NodeBackend>,
+    /// The node's tracer.
+    pub tracer: Option<Box<SyscallTracer>>,
     /// The machine's outputs.
     pub outputs: Vec<MachineOutput>,
     /// The number of inputs delivered before the machine stopped.
@@ -74,7 +79,7 @@ impl WindowJob {
         let mut taken = 0;
         let mut stop = Ok(MachineStop::Reached);
         for (time, input) in self.inputs {
-            stop = self.backend.run_until(time);
+            stop = self.backend.run_until(time, &mut self.tracer);
             if !matches!(stop, Ok(MachineStop::Reached)) {
                 break;
             }
@@ -88,13 +93,14 @@ impl WindowJob {
             taken += 1;
         }
         if matches!(stop, Ok(MachineStop::Reached)) {
-            stop = self.backend.run_until(self.until);
+            stop = self.backend.run_until(self.until, &mut self.tracer);
         }
         WindowResult {
             node: self.node,
             outputs: self.backend.take_outputs(),
             ran: self.backend.retired() - before,
             backend: self.backend,
+            tracer: self.tracer,
             worker: self.worker,
             taken,
             stop,

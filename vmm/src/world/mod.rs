@@ -12,12 +12,14 @@ pub mod clock;
 mod code_pool;
 mod command;
 pub mod config;
+mod connection;
 mod dispatch;
 mod event;
 pub mod fabric;
 mod factory;
 mod inspect;
 mod node;
+mod operation;
 pub mod pcap;
 mod snapshot;
 #[cfg(test)]
@@ -37,12 +39,14 @@ pub use command::WorldCommand;
 pub use config::{
     LinkFaultLayer, LinkRule, NetworkConfig, NicConfig, NodeConfig, Reachability, WorldConfig,
 };
+pub use connection::{ConnectionFault, ConnectionFaultKind};
 pub use event::{WorldEvent, WorldEventKind};
 pub use fabric::{
     Chance, InFlightInfo, LATENCY_MIN_NS, LinkCounters, LinkFault, LinkFaultKind, LinkShape,
     NetworkCounters,
 };
 pub use node::{NodeCounters, PowerState};
+pub use operation::OperationCommand;
 pub use snapshot::WorldSnapshot;
 pub use thread_pool::ThreadPool;
 pub use window::WINDOW_MAX_NS;
@@ -53,7 +57,9 @@ use crate::machine::{HashComponent, MachineError, MachineInput, StateHash};
 pub use crate::page_store::SnapshotReadError;
 use crate::tape::Tape;
 use crate::time::VirtTime;
+use crate::trace::CallEvent;
 use backend::MachineFactory;
+use connection::ArmedConnectionFaults;
 use dispatch::NodeDispatcher;
 use fabric::{Fabric, FabricMember, FrameArrival};
 use node::WorldNode;
@@ -145,6 +151,11 @@ pub struct World {
     /// The number of node outputs so far, used as a sequence number.
     emitted: u64,
     events: Vec<WorldEvent>,
+    connections: ArmedConnectionFaults,
+    /// The trapped calls that have not been taken yet.
+    trapped: Vec<CallEvent>,
+    /// The same for all other calls, if they are observed.
+    observed: Option<Vec<CallEvent>>,
     chain: u128,
     /// Whether a node's power state may have changed since `lookahead` was computed.
     lifecycle_changed: bool,
@@ -247,6 +258,9 @@ impl World {
             pending: Vec::new(),
             emitted: 0,
             events: Vec::new(),
+            connections: ArmedConnectionFaults::default(),
+            trapped: Vec::new(),
+            observed: None,
             chain: 0,
             lifecycle_changed: true,
             lookahead: Vec::new(),
@@ -402,6 +416,9 @@ impl World {
         }
         part("travelling".to_owned(), digest_of(&fabric.flight));
         part("waiting".to_owned(), self.pending_digest());
+        if !self.connections.0.is_empty() {
+            part("connections".to_owned(), digest_of(&self.connections));
+        }
         let before = self.chain ^ self.tape.model().hash_salt();
         let hash = StateHash::chained(before, self.now, parts);
         self.chain = hash.chain;

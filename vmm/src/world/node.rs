@@ -15,6 +15,7 @@ use crate::engine::EngineError;
 use crate::machine::{HashComponent, MachineError, MachineInput};
 use crate::tape::{Stream, Tape};
 use crate::time::VirtTime;
+use crate::trace::SyscallTracer;
 
 /// The limits on the inputs queued for a paused node, by count and by bytes: about the size of a
 /// virtual NIC's queue.
@@ -77,6 +78,8 @@ pub(super) struct WorldNodeState {
     /// The [boot instructions](NodeBackend::boot_instructions) of earlier incarnations.
     pub boot_instructions: u64,
     pub counters: NodeCounters,
+    /// `None` before the node first runs, and while its machine has the tracer.
+    pub tracer: Option<Box<SyscallTracer>>,
 }
 
 /// A node of a world.
@@ -120,6 +123,7 @@ impl WorldNode {
                 queued_bytes: 0,
                 caveats: BTreeSet::new(),
                 boot_instructions: 0,
+                tracer: None,
                 counters: NodeCounters {
                     name: name.to_owned(),
                     ..NodeCounters::default()
@@ -217,6 +221,9 @@ impl WorldNode {
         self.state.queued.clear();
         self.state.queued_bytes = 0;
         self.weight = 0;
+        if let Some(tracer) = &mut self.state.tracer {
+            tracer.power_off();
+        }
         if let Some(backend) = self.backend.take() {
             let (outputs, console) = backend.dropped_output();
             self.state.counters.outputs_lost += outputs;
@@ -393,6 +400,8 @@ impl WorldNode {
             queued,
             // Derived from `queued`.
             queued_bytes: _,
+            // Derived from what the guest and the caller did, so any effect shows in the machine.
+            tracer: _,
             // Statistics about how the host ran the node.
             caveats: _,
             boot_instructions: _,

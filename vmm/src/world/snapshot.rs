@@ -20,6 +20,8 @@ use crate::engine::EngineError;
 use crate::machine::MachineError;
 use crate::tape::{StreamState, Tape};
 use crate::time::VirtTime;
+use crate::trace::CallEvent;
+use crate::world::connection::ArmedConnectionFaults;
 
 /// A snapshot of a world. Cloning is cheap, and unchanged RAM and disk pages are shared with other
 /// snapshots.
@@ -41,6 +43,8 @@ struct WorldSnapshotData {
     pending: Vec<PendingEmission>,
     emitted: u64,
     events: Vec<WorldEvent>,
+    connections: ArmedConnectionFaults,
+    trapped: Vec<CallEvent>,
     chain: u128,
     /// The JIT's code store, for forks to share. A cache, not state.
     code: Option<CodeStore>,
@@ -69,10 +73,13 @@ impl World {
             fabric,
             tape: _,
             dispatcher: _,
+            observed: _,
             code,
             pending,
             emitted,
             events,
+            connections,
+            trapped,
             chain,
             // Derived from the other fields.
             lifecycle_changed: _,
@@ -95,6 +102,8 @@ impl World {
             pending: pending.clone(),
             emitted: *emitted,
             events: events.clone(),
+            connections: connections.clone(),
+            trapped: trapped.clone(),
             chain: *chain,
             code: Some(CodeStore::clone(code)),
         };
@@ -121,6 +130,8 @@ impl World {
             pending,
             emitted,
             events,
+            connections,
+            trapped,
             chain,
             code: _,
         } = &*snapshot.0;
@@ -142,6 +153,8 @@ impl World {
         self.pending.clone_from(pending);
         self.emitted = *emitted;
         self.events.clone_from(events);
+        self.connections.clone_from(connections);
+        self.trapped.clone_from(trapped);
         self.chain = *chain;
         self.lifecycle_changed = true;
         self.poisoned = false;

@@ -17,6 +17,7 @@ use crate::machine::{
     MachineOutput, MachineStop, ReplayedBoot, VmSnapshot,
 };
 use crate::time::VirtTime;
+use crate::trace::SyscallTracer;
 
 /// A node's machine for one incarnation.
 pub(super) struct VmBackend {
@@ -186,7 +187,11 @@ impl NodeBackend for VmBackend {
         }
     }
 
-    fn run_until(&mut self, until: VirtTime) -> Result<MachineStop, EngineError> {
+    fn run_until(
+        &mut self,
+        until: VirtTime,
+        tracer: &mut Option<Box<SyscallTracer>>,
+    ) -> Result<MachineStop, EngineError> {
         if let VmStage::Replaying(replay) = &mut self.stage
             && replay.advance(until)
         {
@@ -194,7 +199,7 @@ impl NodeBackend for VmBackend {
         }
         self.materialize(ReplayedBoot::into_machine);
         match &mut self.stage {
-            VmStage::Machine(machine) => machine.run_until(until),
+            VmStage::Machine(machine) => machine.run_traced(until, tracer),
             VmStage::Failed(error) => Err(error.clone()),
             VmStage::Replaying(_) => unreachable!("`materialize` ends the replay"),
         }

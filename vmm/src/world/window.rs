@@ -19,6 +19,7 @@ use crate::engine::CoverageScope;
 use crate::invariant::invariant;
 use crate::machine::{MachineInput, MachineOutput, MachineOutputKind, MachineStop};
 use crate::time::VirtTime;
+use crate::trace::TRAP_STOP_NS;
 
 /// The maximum time in nanoseconds that a node runs in one window, even if its frames can reach no
 /// other node.
@@ -93,9 +94,11 @@ impl World {
             let earliest = arrival
                 .map_or(own, |arrival| own.min(arrival))
                 .max(self.now);
-            let lookahead = self.lookahead[index]
-                .unwrap_or(WINDOW_MAX_NS)
-                .min(WINDOW_MAX_NS);
+            let limit = match &self.nodes[index].state.tracer {
+                Some(tracer) if !tracer.traps.is_empty() => TRAP_STOP_NS,
+                _ => WINDOW_MAX_NS,
+            };
+            let lookahead = self.lookahead[index].unwrap_or(limit).min(limit);
             end = end.min(earliest.after(lookahead));
         }
         for pending in &self.pending {
@@ -183,6 +186,8 @@ impl World {
             );
         }
         let backend = node.take_backend()?;
+        let mut tracer = node.state.tracer.take().unwrap_or_default();
+        tracer.observes = self.observed.is_some();
         let inputs = arrivals.iter().map(|FrameArrival { time, nic, frame }| {
             let bytes = frame.bytes.0.to_vec();
             (
@@ -198,6 +203,7 @@ impl World {
             worker: node.worker,
             pin: Arc::clone(&node.pin),
             backend,
+            tracer: Some(tracer),
         };
         self.arriving[index] = arrivals;
         Some(job)
@@ -208,6 +214,7 @@ impl World {
         let WindowResult {
             node: index,
             backend,
+            mut tracer,
             outputs,
             taken,
             ran,
@@ -216,6 +223,10 @@ impl World {
         } = done;
         let stopped_at = self.nodes[index].world_time(backend.now());
         self.nodes[index].return_backend(backend);
+        if let Some(tracer) = &mut tracer {
+            self.collect_calls(index, tracer.events.drain(..));
+        }
+        self.nodes[index].state.tracer = tracer;
         self.nodes[index].weight = ran;
         self.nodes[index].worker = worker;
         for (number, arrival) in self.arriving[index].drain(..).enumerate() {
@@ -283,7 +294,11 @@ impl World {
         } in self.pending.drain(..ready)
         {
             match what {
-                NodeEmission::Frame { nic, bytes } => self.fabric.send(time, node, nic, bytes),
+                NodeEmission::Frame { nic, mut bytes } => {
+                    let impairment = self.connections.apply(node, &mut bytes);
+                    self.fabric
+                        .send_impaired(time, node, nic, bytes, impairment);
+                }
                 NodeEmission::Event(kind) => {
                     invariant!(
                         self.events.last().is_none_or(|last| last.time <= time),

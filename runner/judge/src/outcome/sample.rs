@@ -153,7 +153,17 @@ pub fn failing() -> RunReport {
         bytes_delivered: 12_000_000,
     });
     report.faults_injected = [("kill".to_owned(), 10), ("partition".to_owned(), 4)].into();
-    report.exploration = Some(ExplorationSummary {
+    report.exploration = Some(exploration());
+    report.attachments.push(ReportAttachment {
+        name: "console of n3".to_owned(),
+        path: "consoles/n3.log".to_owned(),
+        content_type: "text/plain".to_owned(),
+    });
+    report.finish()
+}
+
+fn exploration() -> ExplorationSummary {
+    ExplorationSummary {
         goals: vec![crate::outcome::summary::GoalSummary {
             goal: "highest lag".to_owned(),
             value: Some(7),
@@ -166,6 +176,7 @@ pub fn failing() -> RunReport {
         coverage: 5_120,
         virtual_time_ns: 800_000_000_000,
         instructions: 9_000_000_000,
+        call_sites: Vec::new(),
         news_per_mille: 12,
         networks: Vec::new(),
         arms: BTreeMap::new(),
@@ -173,13 +184,7 @@ pub fn failing() -> RunReport {
         moments: Vec::new(),
         violations: Vec::new(),
         ended: "a property failed".to_owned(),
-    });
-    report.attachments.push(ReportAttachment {
-        name: "console of n3".to_owned(),
-        path: "consoles/n3.log".to_owned(),
-        content_type: "text/plain".to_owned(),
-    });
-    report.finish()
+    }
 }
 
 fn split_brain() -> Finding {

@@ -101,6 +101,9 @@ pub struct ExplorationSummary {
     /// The published values that the search tried to maximize or minimize.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub goals: Vec<GoalSummary>,
+    /// The call sites at which the search could inject faults.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub call_sites: Vec<CallSiteSummary>,
     /// Network traffic, summed over all branches.
     #[serde(default)]
     pub networks: Vec<NetworkSummary>,
@@ -119,13 +122,32 @@ pub struct ExplorationSummary {
     pub ended: String,
 }
 
+/// A system call in one calling context.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+pub struct CallSiteSummary {
+    /// The file name of the program.
+    pub program: String,
+    /// The kind of call.
+    pub syscall: String,
+    /// The file of one of the calls.
+    pub file: Option<String>,
+    /// The server's port, for a call on a socket.
+    pub port: Option<u16>,
+    /// The ID that `site=` accepts.
+    pub site: u32,
+    /// The number of faults and crash states that the scenario allows there.
+    pub faults: u64,
+    /// How many of them the search has tried or queued.
+    pub tried: u64,
+}
+
 /// A published value that a search tried to maximize or minimize.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct GoalSummary {
     /// `highest` or `lowest`, followed by the value's name.
     pub goal: String,
-    /// The best value on any node at the end of a branch; null if no node published it.
+    /// The best value on any node; null if no node published it.
     pub value: Option<i64>,
 }
 

@@ -5,7 +5,9 @@ use std::fmt::Write;
 
 use super::terminal::{self, TerminalStyle};
 use crate::outcome::model::ReportDocument;
-use crate::outcome::summary::{ExplorationSummary, GoalSummary, RoundSummary, StrategySummary};
+use crate::outcome::summary::{
+    CallSiteSummary, ExplorationSummary, GoalSummary, RoundSummary, StrategySummary,
+};
 use crate::outcome::{text, time};
 
 /// The line width in columns.
@@ -40,6 +42,7 @@ fn search(out: &mut String, name: &str, exploration: &ExplorationSummary) {
         instructions,
         news_per_mille,
         goals,
+        call_sites,
         networks,
         arms,
         rounds,
@@ -96,6 +99,37 @@ fn search(out: &mut String, name: &str, exploration: &ExplorationSummary) {
         );
     }
     rounds_table(out, rounds);
+    call_sites_table(out, call_sites);
+}
+
+fn call_sites_table(out: &mut String, sites: &[CallSiteSummary]) {
+    if !sites.is_empty() {
+        let _ = writeln!(
+            out,
+            "\n  {:>10} {:>6} {:>6}  call",
+            "site", "faults", "tried"
+        );
+    }
+    for row in sites {
+        let target = row
+            .file
+            .clone()
+            .or(row.port.map(|port| format!("port {port}")));
+        let call = format!(
+            "{} {} {}",
+            row.program,
+            row.syscall,
+            target.unwrap_or_default()
+        );
+        let _ = writeln!(
+            out,
+            "  {:>10} {:>6} {:>6}  {}",
+            row.site,
+            row.faults,
+            row.tried,
+            text::line(&call, 160)
+        );
+    }
 }
 
 fn rounds_table(out: &mut String, rounds: &[RoundSummary]) {

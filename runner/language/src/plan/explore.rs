@@ -25,6 +25,47 @@ pub enum ExploreMode {
     Random,
 }
 
+/// A way in which a search chooses its branches.
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
+#[serde(rename_all = "kebab-case")]
+pub enum SearchTechnique {
+    /// Forks the snapshots that reached new states or coverage.
+    Corpus,
+    /// Runs seeds with drawn latencies, CPU speeds and subsets of fault kinds.
+    Environment,
+    /// Runs seeds in which each fault follows the system's reaction to the last one.
+    Sequences,
+    /// Injects faults at the least-tried call sites.
+    CallSites,
+    /// Enumerates the states that a power loss during a flush can leave.
+    CrashStates,
+}
+
+impl SearchTechnique {
+    /// All techniques.
+    pub const ALL: [Self; 5] = [
+        Self::Corpus,
+        Self::Environment,
+        Self::Sequences,
+        Self::CallSites,
+        Self::CrashStates,
+    ];
+
+    /// The name in scenarios and reports.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Corpus => "corpus",
+            Self::Environment => "environment",
+            Self::Sequences => "sequences",
+            Self::CallSites => "call-sites",
+            Self::CrashStates => "crash-states",
+        }
+    }
+}
+
 /// The source of the code coverage that guides a search.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
@@ -80,6 +121,9 @@ impl GoalDirection {
 pub struct ExploreSpec {
     /// What the search mutates.
     pub mode: ExploreMode,
+    /// The techniques to use; all if empty.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub techniques: Vec<SearchTechnique>,
     /// The number of rounds.
     pub rounds: u64,
     /// The number of branches per round.

@@ -10,6 +10,7 @@ mod interrupt;
 mod memory;
 mod network;
 mod node;
+mod operation;
 mod process;
 
 use schemars::JsonSchema;
@@ -25,7 +26,8 @@ pub use disk::{DiskAction, DiskOpFilter};
 pub use interrupt::InterruptAction;
 pub use memory::MemoryAction;
 pub use network::{FrameFilter, NetworkAction, PartitionLayout};
-pub use node::NodeAction;
+pub use node::{CrashState, NodeAction};
+pub use operation::{ConnectionFilter, InjectableError, OperationAction};
 pub use process::ProcessAction;
 
 #[doc(hidden)]
@@ -43,6 +45,9 @@ pub struct FaultPlan {
     pub budget: FaultBudget,
     /// The start of the quiet period: all faults are healed and no new ones begin.
     pub quiet_from_ns: u64,
+    /// Whether each seed draws its own latencies, CPU speeds and subset of fault kinds.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub vary: bool,
 }
 
 /// A trigger with the faults that it injects together.
@@ -101,6 +106,35 @@ pub enum FaultTrigger {
         /// The maximum number of occurrences.
         times: u64,
     },
+    /// At a system call.
+    Call(CallTrigger),
+}
+
+/// The system calls that a `before` or `after` trigger waits for.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct CallTrigger {
+    /// The kinds of call.
+    pub syscalls: Vec<String>,
+    /// Whether the trigger fires when the call has succeeded, rather than before it runs.
+    pub after: bool,
+    /// Fires just before the call's disk flush with this number instead.
+    pub flush: Option<u8>,
+    /// A glob pattern for the program's file name.
+    pub program: Option<String>,
+    /// A glob pattern for the file's path.
+    pub file: Option<String>,
+    /// The server's port.
+    pub port: Option<u16>,
+    /// The ID of the call site.
+    pub site: Option<u32>,
+    /// Fires at every nth matching call of a node.
+    pub nth: u64,
+    /// The time from which calls count.
+    pub start_ns: u64,
+    /// The name of the node set to watch.
+    pub on: String,
+    /// The maximum number of occurrences.
+    pub times: u64,
 }
 
 /// The event that an `after` trigger waits for.

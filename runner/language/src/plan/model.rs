@@ -17,7 +17,9 @@ use super::kernel::{DebianKernel, KernelName};
 use super::property::{PropertyCheck, PropertySpec};
 
 pub use super::disk::{DiskSource, DiskSpec, Filesystem};
-pub use super::explore::{CoverageSource, ExploreMode, ExploreSpec, GoalDirection, SearchGoal};
+pub use super::explore::{
+    CoverageSource, ExploreMode, ExploreSpec, GoalDirection, SearchGoal, SearchTechnique,
+};
 pub use super::guest::{GuestSource, GuestSpec, ReadinessProbe, RestartPolicy, RootStorage};
 
 #[doc(hidden)]
@@ -604,6 +606,15 @@ pub struct ForkSpec {
     /// events on a node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ambushes: Option<bool>,
+    /// Whether an environment is drawn.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub vary: Option<bool>,
+    /// Whether faults come in sequences that follow rare activity.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sequences: Option<bool>,
+    /// A fault at a call site: the numbers of the node, site, phase and attempt.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub probe: Option<[u32; 4]>,
 }
 
 /// How a scenario's runs are divided among CI jobs.

@@ -293,6 +293,15 @@ fn scheduled(scheduled: &ScheduledFaults) -> String {
             duration(*start_ns),
             duration(*end_ns)
         ),
+        FaultTrigger::Call(call) => {
+            let when = if call.after { "after" } else { "before" };
+            format!(
+                "{when} {} number {} on {}",
+                call.syscalls.join(" or "),
+                call.nth,
+                call.on
+            )
+        }
         FaultTrigger::After { on, delay, .. } => {
             format!("{} after an event on {on}", range(*delay))
         }

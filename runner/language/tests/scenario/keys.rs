@@ -171,7 +171,7 @@ fn is_exempt(section: &SectionDef, key: &KeyDef) -> bool {
         ("scenario", "include") | ("include", _) | ("guest.ready", "notify") => true,
         // These share the keys of `node`, of `scenario` and of `at`.
         ("template" | "variant", _) => true,
-        ("every" | "between" | "after", _) => is_fault,
+        ("every" | "between" | "before" | "after", _) => is_fault,
         (_, name) => name == "name" && names_a_block,
     }
 }

@@ -107,6 +107,7 @@ fn every_key_has_an_example() {
         let shared = matches!(section.name, "template" | "variant");
         for key in section.keys().filter(|k| !shared || k.name == "name") {
             let by_kind = section.name == "after"
+                || section.name == "before"
                 || section.name == "every"
                 || section.name == "between"
                 || section.name == "at";

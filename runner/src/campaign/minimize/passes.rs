@@ -89,6 +89,10 @@ impl FindingMinimizer<'_> {
             self.note_skipped("runs with nodes on KVM cannot be forked deterministically");
             return None;
         }
+        if self.finding.sweep.is_out_of_time() {
+            self.note_skipped("the time was up");
+            return None;
+        }
         let original = self.finding.unminimized();
         let (_, outcome) = self.run_from_power_on(&original)?;
         let violation = CheckResult::violated(&outcome.judgements, &self.finding.property)?;
@@ -108,8 +112,14 @@ impl FindingMinimizer<'_> {
         if !faults.is_empty() {
             from.faults = Some(faults);
             for fork in &mut from.forks {
-                // Storms and ambushes apply only to random faults.
-                (fork.storms, fork.ambushes) = (None, None);
+                // The faults that these settings produced are explicit now.
+                (
+                    fork.storms,
+                    fork.ambushes,
+                    fork.vary,
+                    fork.sequences,
+                    fork.probe,
+                ) = Default::default();
             }
         } else if from.decisions.is_empty() && from.redraws.is_empty() {
             return None;
@@ -229,7 +239,7 @@ impl FindingMinimizer<'_> {
         if !self.can_build_images() {
             return;
         }
-        let is_cancelled = || self.campaign.is_cancelled();
+        let is_cancelled = || self.campaign.is_cancelled() || self.finding.sweep.is_out_of_time();
         for image in self.finding.sweep.images.iter().rev().take(MAX_NODES_TRIED) {
             let mut fewer = minimized.difference.clone();
             fewer.left_out.insert(0, image.node.clone());
@@ -366,7 +376,10 @@ impl<'a> BudgetedTester<'a> {
         tail_ns: Option<u64>,
         stage: u64,
     ) -> Result<(BatchOutcome, bool), ExecutorError> {
-        if self.spent > stage * self.budget {
+        let sweep = self.minimizer.finding.sweep;
+        // The first batch, the finding itself, always runs.
+        let is_out_of_time = || self.runs > 0 && sweep.is_out_of_time();
+        if self.spent > stage * self.budget || is_out_of_time() {
             return Ok((BatchOutcome::Unknown, false));
         }
         self.emit(SearchEvent::MinimizeProgress {
@@ -377,8 +390,14 @@ impl<'a> BudgetedTester<'a> {
             campaign, finding, ..
         } = *self.minimizer;
         let trials = Vec::from_iter(batch.iter().map(|one| self.minimizer.trial(one, tail_ns)));
-        let stop = || campaign.is_cancelled().then(|| "interrupted".to_owned());
-        let result = self.executor.first(&trials, &finding.property, &stop)?;
+        let stop =
+            || (campaign.is_cancelled() || is_out_of_time()).then(|| "interrupted".to_owned());
+        let result = match self.executor.first(&trials, &finding.property, &stop) {
+            Err(ExecutorError::Stopped(_)) if is_out_of_time() => {
+                return Ok((BatchOutcome::Unknown, false));
+            }
+            result => result?,
+        };
         if self.runs == 0 {
             // The first batch is the unminimized finding alone.
             self.budget = INSTRUCTION_BUDGET.max(BUDGET_RUNS * result.instructions);

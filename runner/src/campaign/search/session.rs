@@ -16,7 +16,7 @@ use crate::executor::{
 };
 use crate::explore::checkpoint::{self, SearchCheckpoint, plan_hash};
 use crate::explore::driver::drive_search;
-use crate::explore::search::{Search, SearchSettings};
+use crate::explore::search::{Portfolio, Search, SearchSettings};
 use crate::explore::strategy::Strategy;
 use crate::host_memory::snapshot_budget;
 use crate::outcome::time::counted;
@@ -83,6 +83,7 @@ impl<'a> SearchSession<'a> {
         let cancelled = sweep.campaign.start_running();
         let stop = || match cancelled.load(Ordering::Relaxed) {
             true => Some("the search was interrupted".to_owned()),
+            false if sweep.is_out_of_time() => Some("its time was up".to_owned()),
             false => {
                 (started.elapsed() > wall_limit).then(|| "the `wall-limit` was reached".to_owned())
             }
@@ -115,8 +116,9 @@ impl<'a> SearchSession<'a> {
         let mut search = self.checkpoint.search.take().unwrap_or_else(|| {
             let root = executor.root();
             let settings = settings(plan, explore, strategies, root);
-            Search::new(
+            Search::with_portfolio(
                 settings,
+                Portfolio::new(plan, explore, &sweep.seeds),
                 tape.without_boot_seed(),
                 root.ready_ns,
                 &root.observed,
@@ -199,7 +201,9 @@ impl<'a> SearchSession<'a> {
         let mut persisted = clock::now();
         let mut reporter = FindingReporter::continuing(self.sweep, self.dirs);
         let mut on_round = |search: &Search| {
-            emit(SearchEvent::Round { search });
+            if search.is_between_rounds() {
+                emit(SearchEvent::Round { search });
+            }
             if persisted.elapsed() > CHECKPOINT_INTERVAL {
                 self.checkpoint.search = Some(search.clone());
                 self.persist();
@@ -265,7 +269,7 @@ fn settings(
     }
 }
 
-/// The deterministic stop rules, which are checked between rounds.
+/// The deterministic stop rules, which are checked between rounds and after each finding.
 fn stop_reason(search: &Search, explore: &ExploreSpec) -> Option<String> {
     if search.rounds.len() as u64 >= explore.rounds {
         return Some("all rounds were completed".to_owned());

@@ -114,9 +114,12 @@ const LAYOUTS: &[(&str, &[Section], &str)] = &[
         &[
             (
                 MAIN,
-                "rounds wall-limit stop-after plateau out dashboard discard-findings fail-fast record",
+                "for rounds wall-limit stop-after plateau out dashboard discard-findings fail-fast record",
             ),
-            ("Search strategy", "mode coverage branches seed search-seed"),
+            (
+                "Search strategy",
+                "mode techniques coverage branches seed search-seed",
+            ),
             SELECTION,
             REPORTS,
             SEARCH_EXECUTION,
@@ -138,7 +141,7 @@ const LAYOUTS: &[(&str, &[Section], &str)] = &[
     (
         "minimize",
         &[
-            (MAIN, "keep property out discard-findings"),
+            (MAIN, "for keep property out discard-findings"),
             REPORTS,
             (
                 "Execution",

@@ -22,6 +22,12 @@ pub struct PlannedBranch {
     /// The number of the long run that the branch belongs to; `None` for a short branch.
     #[serde(rename = "runner")]
     pub(super) long_run: Option<u64>,
+    /// The name of the technique that planned the branch, unless that is the corpus.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) technique: Option<String>,
+    /// The number of call sites that the timeline probes.
+    #[serde(default)]
+    pub(super) probes: u32,
 }
 
 /// The description of a timeline that violated a property or was inconclusive, sufficient to run it

@@ -96,7 +96,7 @@ pub(super) struct Novelty {
     /// Whether the branch ended in a new cell.
     pub cell: bool,
     /// Whether it improved on a goal.
-    goal_progress: bool,
+    pub goal_progress: bool,
 }
 
 impl Novelty {

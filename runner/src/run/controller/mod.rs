@@ -9,7 +9,8 @@ mod observe;
 
 use chaosrun_vmm::machine::StateHash;
 use chaosrun_vmm::tape::Tape;
-use chaosrun_vmm::world::{WorldCommand, WorldCounters, WorldEvent};
+use chaosrun_vmm::trace::CallEvent;
+use chaosrun_vmm::world::{OperationCommand, WorldCommand, WorldCounters, WorldEvent};
 
 use super::injector::{CommandResult, FaultAction, FaultInjector, FaultTransition};
 use super::logs::console::ConsoleReader;
@@ -24,6 +25,8 @@ use super::monitor::readiness::ReadinessMonitor;
 use super::monitor::startup::StartupMonitor;
 use super::observed::{LogPatterns, ObservedState};
 use super::outcome::{RunEndReason, RunOutcome};
+use super::peaks::PeakTracker;
+use crate::outcome::event::InjectedFault;
 use crate::plan::Plan;
 use crate::plan::model::NodeSpec;
 use crate::property::observation::{
@@ -66,6 +69,8 @@ pub(super) struct RunController<'a> {
     unhealed: Vec<String>,
     /// The state that the guests have published, which guides a search.
     observed_state: ObservedState,
+    /// The peaks of its values, while a branch runs.
+    pub peaks: Option<PeakTracker>,
     log_patterns: LogPatterns,
     /// Whether console output and guest events are stored for the report.
     keeps_logs: bool,
@@ -117,6 +122,7 @@ impl<'a> RunController<'a> {
             observed_state: ObservedState::default(),
             log_patterns: LogPatterns::from_plan(plan),
             keeps_logs: true,
+            peaks: None,
         }
     }
 
@@ -279,6 +285,22 @@ impl<'a> RunController<'a> {
         commands
     }
 
+    /// Takes the commands that the world must execute before those of [`Self::due_commands`].
+    pub fn take_operations(&mut self) -> Vec<OperationCommand> {
+        self.injector.take_operations()
+    }
+
+    /// Passes on the calls at which traps have stopped nodes.
+    pub fn on_traps(&mut self, traps: Vec<CallEvent>) {
+        for event in traps {
+            let at = event
+                .time
+                .as_nanos()
+                .saturating_sub(self.ready_ns.unwrap_or(0));
+            self.injector.on_trap(at, event);
+        }
+    }
+
     /// Why the run must end now, if it must.
     pub fn end_reason(&self) -> Option<RunEndReason> {
         if let Some(what) = &self.unimplemented {
@@ -383,7 +405,8 @@ impl<'a> RunController<'a> {
                     self.recorder
                         .add(self.seq, now, None, fault_event(now, logged));
                     if begins {
-                        let (class, nodes) = (event.class, event.affected_nodes);
+                        let (class, nodes) =
+                            (class_for_checkers(&event).to_owned(), event.affected_nodes);
                         let kind = ObservationKind::FaultBegan { id, class, nodes };
                         self.emit(now, None, None, kind);
                     }
@@ -517,6 +540,15 @@ impl<'a> RunController<'a> {
         outcome.notes.extend(test_notes.unwrap_or_default());
         outcome.notes.extend(self.lost.unchecked_histories());
         outcome
+    }
+}
+
+/// Checkers excuse a program that aborts after a `disk` fault, so that class must mean damage or I/O errors.
+fn class_for_checkers(fault: &InjectedFault) -> &str {
+    match fault.name.as_str() {
+        "disk-slow" => "disk-slow",
+        "call-error" | "file-corrupt" | "file-truncate" => "disk",
+        _ => &fault.class,
     }
 }
 

@@ -18,6 +18,7 @@ use crate::property::observation::{
 use crate::run::injector::GuestActivity;
 use crate::run::logs::console::{ConsoleReader, recorded_text};
 use crate::run::logs::excerpt::LogExcerpt;
+use crate::run::observed::ObservedValue;
 
 impl RunController<'_> {
     /// Dispatches one event of the world.
@@ -119,8 +120,9 @@ impl RunController<'_> {
         if line.ended {
             self.injector
                 .on_activity(self.since_ready(), node, line.text);
-            self.observed_state
-                .observe_line(node, line.text, &self.log_patterns);
+            for (name, value) in self.log_patterns.clone().values_in(line.text) {
+                self.set_value(time, node, name, value);
+            }
         }
         if let Some(line) = recorded_text(line) {
             self.seq += 1;
@@ -293,6 +295,9 @@ impl RunController<'_> {
             kind,
         };
         if let Some(node) = node {
+            if let ObservationKind::Publish { key, value } = &observation.kind {
+                self.set_value(time, node, key, ObservedValue::of(value));
+            }
             self.observed_state.observe(node, &observation.kind);
         }
         if self.keeps_logs {
@@ -300,6 +305,13 @@ impl RunController<'_> {
         }
         let failed = self.checkers.observe(&observation);
         self.note_failure(failed);
+    }
+
+    fn set_value(&mut self, time: u64, node: usize, name: &str, value: ObservedValue) {
+        if let Some(peaks) = &mut self.peaks {
+            peaks.before_update(&self.observed_state, (name, node), value, time);
+        }
+        self.observed_state.set(name, node, value);
     }
 
     /// Records the first failure of a property, and protects the log entries that led to it.

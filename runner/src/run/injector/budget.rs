@@ -67,6 +67,12 @@ impl BudgetUsage {
         }
     }
 
+    pub fn impairs(&self, id: u64, node: usize) -> bool {
+        self.impaired
+            .get(&id)
+            .is_some_and(|nodes| nodes.contains(&node))
+    }
+
     pub fn end(&mut self, id: u64) {
         self.impaired.remove(&id);
     }

@@ -2,6 +2,7 @@
 
 use chaosrun_chance::Chance;
 
+use super::FaultCall;
 use crate::outcome::event::InjectedFault;
 use crate::plan::model::DurationRange;
 use crate::scenario::units::duration;
@@ -28,10 +29,18 @@ pub(super) fn ratio(chance: Chance) -> String {
     format!("{}%", text.trim_end_matches('0').trim_end_matches('.'))
 }
 
-/// Renders a logged fault as one line of a KDL scenario.
+/// Renders a logged fault as one line of a KDL scenario, inside its trigger if that was a system call.
 #[must_use]
 pub fn fault_to_kdl(fault: &InjectedFault) -> String {
-    crate::kdl_writer::fault(fault).to_string()
+    let node = crate::kdl_writer::fault(fault);
+    match FaultCall::of(fault) {
+        Some(call) => FaultCall { site: None, ..call }
+            .to_kdl()
+            .child(node)
+            .inline()
+            .to_string(),
+        None => node.to_string(),
+    }
 }
 
 #[cfg(test)]

@@ -50,7 +50,8 @@ impl FaultInjector<'_> {
     pub fn on_disks_mounted(&mut self, node: usize) {
         let status = self.nodes.get_mut(node);
         status.mounted = Some(status.boot);
-        if !status.full.is_empty() {
+        self.send_file_damage(node);
+        if !self.nodes.get_mut(node).full.is_empty() {
             self.send_full_disks(node);
         }
     }

@@ -2,12 +2,12 @@
 //! [`kinds`](super::kinds).
 
 use chaosrun_protocol::control::Action as GuestAction;
-use chaosrun_vmm::world::WorldCommand;
+use chaosrun_vmm::world::{OperationCommand, WorldCommand};
 
 use super::init_requests::RequestPurpose;
 use super::kinds::{
     ClockEffect, ClockUndo, DiskEffect, DiskUndo, InterruptEffect, InterruptUndo, NetworkEffect,
-    NetworkUndo, NodeEffect, NodeUndo,
+    NetworkUndo, NodeEffect, NodeUndo, OperationFault,
 };
 use super::{FaultAction, FaultInjector};
 
@@ -19,6 +19,7 @@ pub(super) enum ResolvedEffect {
     Node(NodeEffect),
     Clock(ClockEffect),
     Interrupt(InterruptEffect),
+    Operation(OperationFault),
     /// A request to the node's init, for process and memory faults.
     Guest {
         node: usize,
@@ -34,6 +35,8 @@ pub(super) enum UndoStep {
     Node(NodeUndo),
     Clock(ClockUndo),
     Interrupt(InterruptUndo),
+    /// Disarms whatever was armed under the fault's ID.
+    Operation,
     /// A request to the node's init. It is discarded when the node goes down.
     Guest {
         node: usize,
@@ -50,6 +53,7 @@ impl FaultInjector<'_> {
             ResolvedEffect::Node(effect) => self.perform_on_node(at, id, effect),
             ResolvedEffect::Clock(effect) => self.perform_on_clock(id, effect),
             ResolvedEffect::Interrupt(effect) => self.perform_interrupt(at, id, effect),
+            ResolvedEffect::Operation(effect) => self.perform_operation(id, effect),
             ResolvedEffect::Guest { node, action } => self.perform_in_guest(at, id, node, action),
         }
     }
@@ -61,6 +65,7 @@ impl FaultInjector<'_> {
             UndoStep::Node(undo) => self.undo_on_node(id, undo),
             UndoStep::Clock(undo) => self.undo_on_clock(id, undo),
             UndoStep::Interrupt(undo) => self.undo_interrupt(id, undo),
+            UndoStep::Operation => self.operations.push(OperationCommand::Disarm { id }),
             UndoStep::Guest { node, action } => {
                 self.send_fault_request(id, node, RequestPurpose::End, action)
             }

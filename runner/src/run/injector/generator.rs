@@ -31,30 +31,35 @@ impl FaultInjector<'_> {
         if !possible.is_empty() {
             let choice = self.stream(&generator.name).below(possible.len() as u64);
             let kind = possible[choice as usize];
-            if let Some(fault) = self.draw_fault(generator, kind)
-                && !self.try_start(at, &fault)
-            {
-                self.record_skipped(&fault.name, &fault.action);
+            if let Some(fault) = self.draw_fault(generator, kind) {
+                self.start_or_skip(at, &fault);
             }
         }
         self.schedule_generator(at, index);
     }
 
     /// Whether the cluster has the hardware that this kind of fault needs.
-    fn is_possible(&self, kind: FaultKind) -> bool {
+    pub(super) fn is_possible(&self, kind: FaultKind) -> bool {
         match kind.family() {
             Family::Network => {
                 let mut networks = self.plan.networks.iter();
                 networks.any(|network| network.members.len() > 1)
             }
             Family::Disk => self.plan.nodes.iter().any(|node| !node.disks.is_empty()),
-            Family::Node | Family::Process | Family::Clock | Family::Memory | Family::Interrupt => {
-                true
-            }
+            Family::Node
+            | Family::Process
+            | Family::Clock
+            | Family::Memory
+            | Family::Interrupt
+            | Family::Operation => true,
         }
     }
 
-    fn draw_fault(&mut self, generator: &FaultGenerator, kind: FaultKind) -> Option<FaultSpec> {
+    pub(super) fn draw_fault(
+        &mut self,
+        generator: &FaultGenerator,
+        kind: FaultKind,
+    ) -> Option<FaultSpec> {
         // Hitting `all` nodes at once would exceed any budget, so a random fault hits one of them.
         let target = match generator.target.pick {
             NodePick::All => FaultTarget {
@@ -76,6 +81,7 @@ impl FaultInjector<'_> {
             _ => all.from.clone(),
         };
         let mut from = DrawContext {
+            varies: self.varies(),
             stream: self.stream(&generator.name),
             all,
             among,

@@ -9,8 +9,9 @@ use std::collections::BTreeSet;
 use chaosrun_protocol::control::{Action as GuestAction, Command as GuestCommand};
 use chaosrun_vmm::world::WorldCommand;
 
+use super::calls::INIT_HOLD_NS;
 use super::effect::{ResolvedEffect, UndoStep};
-use super::kinds::{ClockEffect, ClockUndo};
+use super::kinds::{ClockEffect, ClockUndo, OperationFault};
 use super::prepare::PreparedFault;
 use super::queue::ScheduledEvent;
 use super::{FaultAction, FaultInjector, FaultTransition};
@@ -59,6 +60,14 @@ impl FaultInjector<'_> {
         event: &FaultEvent,
     ) {
         if prepared.effects.iter().any(ResolvedEffect::involves_init) {
+            if self
+                .calls
+                .trapped
+                .as_ref()
+                .is_some_and(|call| prepared.targets.contains(&call.node))
+            {
+                self.hold_trapped_call(INIT_HOLD_NS);
+            }
             let sent = InitFault {
                 source: source.to_owned(),
                 event: event.clone(),
@@ -205,6 +214,7 @@ impl FaultInjector<'_> {
     pub(super) fn on_node_down(&mut self, node: usize) {
         self.nodes.get_mut(node).end_incarnation();
         self.drop_node_commands(node);
+        self.cancel_trap(node);
         let dead = |_: &u64, request: &mut PendingRequest| request.node == node;
         let dead: Vec<PendingRequest> = self
             .pending_requests
@@ -298,7 +308,14 @@ impl FaultInjector<'_> {
             .all()
             .filter(|(_, status)| !status.accepts_requests);
         let unnoticed: Vec<(usize, u64)> = unnoticed
-            .flat_map(|(node, status)| status.unconfirmed_jumps.iter().map(move |id| (node, *id)))
+            .flat_map(|(node, status)| {
+                let files = status.file_damage.iter().map(|(id, _)| id);
+                status
+                    .unconfirmed_jumps
+                    .iter()
+                    .chain(files)
+                    .map(move |id| (node, *id))
+            })
             .collect();
         for (node, fault) in unnoticed {
             self.mark_ineffective(fault, node, "the node never started its programs again");
@@ -313,11 +330,13 @@ impl ResolvedEffect {
     fn involves_init(&self) -> bool {
         match self {
             Self::Guest { .. }
+            | Self::Operation(OperationFault::DamageFile { .. })
             | Self::Clock(ClockEffect::Skew { .. } | ClockEffect::Jump { .. }) => true,
             Self::Network(_)
             | Self::Disk(_)
             | Self::Node(_)
             | Self::Clock(ClockEffect::Drift { .. })
+            | Self::Operation(_)
             | Self::Interrupt(_) => false,
         }
     }
@@ -332,6 +351,7 @@ impl UndoStep {
             | Self::Disk(_)
             | Self::Node(_)
             | Self::Clock(ClockUndo::Drift { .. })
+            | Self::Operation
             | Self::Interrupt(_) => false,
         }
     }

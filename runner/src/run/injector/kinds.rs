@@ -8,6 +8,7 @@ mod interrupt;
 mod memory;
 mod network;
 mod node;
+mod operation;
 mod process;
 
 use chaosrun_chance::Chance;
@@ -24,6 +25,7 @@ pub(super) use disk::{DiskEffect, DiskUndo};
 pub(super) use interrupt::{InterruptEffect, InterruptUndo};
 pub(super) use network::{NetworkEffect, NetworkUndo};
 pub(super) use node::{NodeEffect, NodeUndo};
+pub(super) use operation::OperationFault;
 pub(super) use process::{process_name, shell_line};
 
 /// One millisecond, in nanoseconds.
@@ -46,6 +48,8 @@ pub(super) struct DrawContext<'a> {
     pub duration: DurationRange,
     /// The RAM of the smallest node.
     pub memory_bytes: u64,
+    /// Whether the environment varies, which widens some ranges.
+    pub varies: bool,
 }
 
 impl DrawContext<'_> {
@@ -82,6 +86,7 @@ pub(super) fn draw(kind: FaultKind, draw: &mut DrawContext<'_>) -> Option<FaultE
         FaultKind::Clock(kind) => FaultEffect::Clock(clock::draw(kind, draw)),
         FaultKind::Memory(kind) => FaultEffect::Memory(memory::draw(kind, draw)),
         FaultKind::Interrupt(kind) => FaultEffect::Interrupt(interrupt::draw(kind, draw)),
+        FaultKind::Operation(kind) => FaultEffect::Operation(operation::draw(kind, draw)?),
     })
 }
 
@@ -97,6 +102,7 @@ impl FaultInjector<'_> {
             FaultEffect::Clock(action) => self.prepare_clock(name, action),
             FaultEffect::Memory(action) => self.prepare_memory(name, action),
             FaultEffect::Interrupt(action) => self.prepare_interrupt(name, action),
+            FaultEffect::Operation(action) => self.prepare_operation(name, action),
         }
     }
 }

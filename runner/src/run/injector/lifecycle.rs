@@ -1,5 +1,7 @@
 //! The lifecycle of a fault: admission by the budget, injection, logging and healing.
 
+use super::ENVIRONMENT;
+use super::calls::BARE_STOP;
 use super::prepare::PreparedFault;
 use super::queue::ScheduledEvent;
 use super::{ActiveFault, FaultAction, FaultInjector, FaultTransition, occurrence_stream};
@@ -7,19 +9,40 @@ use crate::outcome::event::InjectedFault as FaultEvent;
 use crate::plan::fault::{FaultEffect, FaultSpec};
 use crate::plan::model::DurationRange;
 
+fn uses_budget(source: &str) -> bool {
+    ![ENVIRONMENT, BARE_STOP].contains(&source)
+}
+
 impl FaultInjector<'_> {
+    pub(super) fn start_or_skip(&mut self, at: u64, fault: &FaultSpec) {
+        if !self.try_start(at, fault) {
+            self.record_skipped(&fault.name, &fault.action);
+        }
+    }
+
     /// Starts a fault if it has an eligible target and the budget allows it. Returns `false` if it
     /// cannot start now.
     pub(super) fn try_start(&mut self, at: u64, fault: &FaultSpec) -> bool {
         if self.is_setting_up_test() {
             return false;
         }
+        if self.defer_to_next_call(fault) {
+            return true;
+        }
         let name = fault.name.clone();
         let Some(prepared) = self.prepare(&name, &fault.action) else {
             return false;
         };
-        let (active, down) = (self.active.len(), self.nodes.down());
-        if !self.budget.allows(at, &prepared.cost, active, &down) {
+        let active = self
+            .active
+            .values()
+            .filter(|fault| uses_budget(&fault.source));
+        // Counting is linear, so stop at the limit.
+        let active = active
+            .take(self.plan.faults.budget.faults.unwrap_or(0) as usize)
+            .count();
+        let down = self.nodes.down();
+        if uses_budget(&name) && !self.budget.allows(at, &prepared.cost, active, &down) {
             // Retry when the gap ends. Otherwise this fault would wait until another one ends.
             if let Some(gap_end) = self.budget.gap_end().filter(|gap_end| *gap_end > at) {
                 self.queue.add(gap_end, ScheduledEvent::Retry);
@@ -50,12 +73,15 @@ impl FaultInjector<'_> {
         duration: Option<u64>,
     ) {
         let id = self.fresh_id();
-        let event = self.fault_event(action, &prepared, duration);
+        let mut event = self.fault_event(action, &prepared, duration);
+        self.note_trapped_call(&mut event);
         let (record, fault) = (self.actions.len(), event.clone());
         self.track_init_fault(id, source, &prepared, &event);
         self.maybe_start_storm(at, &prepared);
         let missed = prepared.missed;
-        self.budget.begin(at, id, prepared.cost);
+        if uses_budget(source) {
+            self.budget.begin(at, id, prepared.cost);
+        }
         self.last_fault = Some(self.last_fault.map_or(at, |last| last.max(at)));
         self.active.insert(
             id,

@@ -16,21 +16,26 @@
 
 mod ambush;
 mod budget;
+mod calls;
 mod commands;
 mod composer;
 mod date;
 mod details;
 mod disk_full;
 mod effect;
+mod environment;
 mod generator;
 mod init_requests;
 mod kinds;
 mod lifecycle;
 mod model;
 mod nodes;
+mod permits;
 mod prepare;
+mod probe;
 mod queue;
 mod reseed;
+mod sequence;
 mod storm;
 mod targets;
 #[cfg(test)]
@@ -40,7 +45,7 @@ mod workloads;
 use std::collections::{BTreeMap, VecDeque};
 
 use chaosrun_vmm::tape::{Stream, StreamState, Tape, fault_stream};
-use chaosrun_vmm::world::WorldCommand;
+use chaosrun_vmm::world::{OperationCommand, WorldCommand};
 
 use crate::outcome::event::InjectedFault as FaultEvent;
 use crate::plan::Plan;
@@ -50,17 +55,22 @@ use crate::property::pattern::ConsoleMatcher;
 use crate::scenario::vocab::FaultKind;
 use ambush::AmbushState;
 use budget::BudgetUsage;
+use calls::CallTraps;
 use commands::OneShotCommand;
 use composer::TestComposer;
 use effect::UndoStep;
 use init_requests::{InitFault, PendingRequest};
 use nodes::NodeFaultStates;
 use queue::{FaultQueue, ScheduledEvent};
+use sequence::SequenceState;
 use storm::StormState;
 
 pub use ambush::is_crash;
+pub(crate) use calls::{ARM_AHEAD_NS, FaultCall};
 pub use commands::CommandResult;
 pub use details::fault_to_kdl;
+pub(crate) use environment::ENVIRONMENT;
+pub(crate) use sequence::SEQUENCE;
 
 /// The name of the stream that can suppress single occurrences of a fault. If the tape overrides
 /// decision K with 0, the fault's K-th occurrence (from zero) is skipped. Its other random
@@ -174,6 +184,11 @@ pub struct FaultInjector<'p> {
     budget: BudgetUsage,
     storm: Option<StormState>,
     ambush: AmbushState,
+    sequence: SequenceState,
+    calls: CallTraps,
+    /// The node that a fault with one random target must hit.
+    victim: Option<usize>,
+    operations: Vec<OperationCommand>,
     next_id: u64,
     /// How often each fault of the plan has started, including occurrences that the tape
     /// suppressed.
@@ -223,6 +238,10 @@ impl<'p> FaultInjector<'p> {
             budget: BudgetUsage::new(plan.faults.budget.clone()),
             storm: None,
             ambush: AmbushState::default(),
+            sequence: SequenceState::default(),
+            calls: CallTraps::default(),
+            victim: None,
+            operations: Vec::new(),
             next_id: 1,
             start_counts: BTreeMap::new(),
             last_fault: None,
@@ -234,6 +253,7 @@ impl<'p> FaultInjector<'p> {
         };
         injector.schedule_all();
         injector.arm_ambush(0);
+        injector.schedule_sequence(0);
         injector
     }
 
@@ -354,7 +374,11 @@ impl<'p> FaultInjector<'p> {
             ScheduledEvent::StartWorkloads => self.signal_workloads("start"),
             ScheduledEvent::TestTick => self.test_tick(at),
             ScheduledEvent::Quiet => self.begin_quiet_period(at),
+            ScheduledEvent::Trapped(node) => self.handle_trap(at, node),
             _ if at >= quiet => {}
+            ScheduledEvent::ArmTrigger(trigger) => self.arm_call_trigger(trigger),
+            ScheduledEvent::SequenceTimer => self.on_sequence_timer(at),
+            ScheduledEvent::DrawEnvironment => self.draw_environment(at),
             ScheduledEvent::Trigger(trigger) => self.fire_trigger(at, trigger),
             ScheduledEvent::Every {
                 trigger,
@@ -391,8 +415,12 @@ impl<'p> FaultInjector<'p> {
         }
         self.queue
             .add(self.plan.faults.quiet_from_ns, ScheduledEvent::Quiet);
+        if self.varies() {
+            self.queue.add(0, ScheduledEvent::DrawEnvironment);
+        }
         for (index, scheduled) in self.plan.faults.schedule.iter().enumerate() {
             match &scheduled.trigger {
+                FaultTrigger::Call(call) => self.schedule_call_trigger(index, call),
                 FaultTrigger::At { at_ns } => {
                     self.queue.add(*at_ns, ScheduledEvent::Trigger(index))
                 }
@@ -463,11 +491,8 @@ impl<'p> FaultInjector<'p> {
         if at >= until_ns || times.is_some_and(|times| occurrence >= times) {
             return;
         }
-        for index in 0..scheduled.faults.len() {
-            let fault = self.fault(trigger, index);
-            if !self.try_start(at, fault) {
-                self.record_skipped(&fault.name, &fault.action);
-            }
+        for fault in &scheduled.faults {
+            self.start_or_skip(at, fault);
         }
         let next = occurrence + 1;
         let jitter = self.stream(&scheduled.name).range(0, jitter_ns);
@@ -515,6 +540,8 @@ impl<'p> FaultInjector<'p> {
             self.start_node(node);
         }
         self.ambush = AmbushState::default();
+        self.sequence = SequenceState::default();
+        self.disarm_traps(|_| true);
         self.assert_healed();
         self.actions.push(FaultAction::Quiet);
         self.signal_workloads("quiet");

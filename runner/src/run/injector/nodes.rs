@@ -3,6 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use chaosrun_protocol::control::Action as GuestAction;
+
 use crate::plan::Plan;
 
 /// The combined effect of the active faults on one node.
@@ -26,6 +28,8 @@ pub(super) struct NodeFaultState {
     pub mounted: Option<u64>,
     /// The mounted disks that are full, as pairs of fault ID and disk index.
     pub full: BTreeSet<(u64, usize)>,
+    /// The file faults that wait for the next boot, as pairs of fault ID and request.
+    pub file_damage: Vec<(u64, GuestAction)>,
     /// Skews of the real-time clock, by fault ID.
     pub skews: BTreeMap<u64, ActiveSkew>,
     /// The permanent offset of the real-time clock that jumps have added up to.

@@ -25,6 +25,14 @@ pub(super) enum ScheduledEvent {
     ArmAmbush,
     /// An ambush brings a scheduled crash forward and aims it at this node.
     AmbushCrash(usize),
+    /// Arms the traps of the system call trigger with this index.
+    ArmTrigger(usize),
+    /// The stop of this node at a trap ends.
+    Trapped(usize),
+    /// A sequence starts, or stops waiting for activity.
+    SequenceTimer,
+    /// Draws the varied environment.
+    DrawEnvironment,
     /// Ends the active fault with this ID.
     EndFault(u64),
     /// Restarts a node, unless it has been restarted since boot number `boot`.

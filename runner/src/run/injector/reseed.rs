@@ -23,7 +23,11 @@ impl FaultInjector<'_> {
         let faults_changed = tape.seed_of(StreamTopic::Faults)
             != self.tape.seed_of(StreamTopic::Faults)
             || tape.storms_enabled() != self.tape.storms_enabled()
-            || tape.ambushes_enabled() != self.tape.ambushes_enabled();
+            || tape.ambushes_enabled() != self.tape.ambushes_enabled()
+            || tape.hints().sequences != self.tape.hints().sequences;
+        if tape.hints().vary && !self.varies() {
+            self.queue.add(now, ScheduledEvent::DrawEnvironment);
+        }
         self.tape.clone_from(tape);
         for stream in self.streams.values_mut() {
             *stream = tape.resume(stream.state());
@@ -43,6 +47,8 @@ impl FaultInjector<'_> {
             }
             self.reschedule_storm(now);
             self.arm_ambush(now);
+            self.schedule_sequence(now);
+            self.arm_probe();
         }
     }
 

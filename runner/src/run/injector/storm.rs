@@ -140,16 +140,21 @@ impl FaultInjector<'_> {
         if self.ambush.victim.is_some() {
             return all.into_iter().filter(|kind| is_crash(*kind)).collect();
         }
-        if !self.tape.storms_enabled() {
+        let storms = self.tape.storms_enabled();
+        if !storms && !self.varies() {
             return all;
         }
         let mut some = all.clone();
-        if self.storm.is_none() && self.stream(STREAM).below(2) == 0 {
+        if storms && self.storm.is_none() && self.stream(STREAM).below(2) == 0 {
             some.retain(|kind| removes_node(*kind));
         } else {
             // Read the stream from its start each time, so that the subset is constant for a seed.
             let mut swarm = self.tape.stream(&fault_stream("storm/climate"));
-            let one_in = swarm.range(2, 5);
+            let one_in = if storms {
+                swarm.range(2, 5)
+            } else {
+                swarm.range(1, 3)
+            };
             some.retain(|_| swarm.below(one_in) == 0);
         }
         if some.is_empty() { all } else { some }
@@ -190,4 +195,11 @@ fn removes_node(kind: FaultKind) -> bool {
 fn log_uniform(stream: &mut Stream, max: u64) -> u64 {
     let max = max >> stream.below(HALVINGS);
     stream.range(max / 2, max)
+}
+
+/// Like [`log_uniform`], for all magnitudes from `min` to `max`.
+pub(super) fn log_uniform_over(stream: &mut Stream, min: u64, max: u64) -> u64 {
+    let doublings = (max.saturating_sub(1) / min.max(1)).max(1).ilog2();
+    let low = (min << stream.range(0, doublings.into())).min(max);
+    stream.range(low, low.saturating_mul(2).min(max))
 }

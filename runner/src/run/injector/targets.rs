@@ -42,6 +42,7 @@ impl FaultInjector<'_> {
         let victim = self
             .ambush
             .victim
+            .or(self.victim)
             .filter(|victim| candidates.contains(victim));
         if count == 1
             && let Some(one) = victim.or_else(|| self.draw_storm_focus(&candidates))

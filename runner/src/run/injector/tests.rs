@@ -304,7 +304,8 @@ fn a_guest_event_fires_its_trigger_at_most_times_times() {
 #[test]
 fn drawn_faults_differ_by_seed_and_repeat_with_it() {
     let plan = plan(
-        "random rate=\"3/s\" from=\"network,disk,node,clock,process,memory,interrupt\"\n quiet \"10s\"",
+        "random rate=\"3/s\" from=\"network,disk,node,clock,process,memory,interrupt,operation\"\n \
+         quiet \"10s\"",
     );
     let runs: Vec<Vec<(u64, FaultAction)>> = [1, 1, 2].map(|seed| play(&plan, seed)).into();
     assert_eq!(runs[0], runs[1]);
@@ -324,14 +325,23 @@ fn drawn_faults_differ_by_seed_and_repeat_with_it() {
     }
     for kind in FaultKind::ALL {
         let name = kind.name();
-        assert_eq!(kinds.contains(name), kind.is_random_candidate(), "{name}");
+        let expected = kind.is_random_candidate() && !waits_for_a_call(*kind);
+        assert_eq!(kinds.contains(name), expected, "{name}");
     }
+}
+
+/// [`play`] has no guests that make calls. `tests/faults/calls.rs` covers these kinds.
+fn waits_for_a_call(kind: FaultKind) -> bool {
+    ["call-hold", "call-error"].contains(&kind.name())
 }
 
 /// The scenario text of a fault of this kind, with only its required keys.
 fn minimal_fault_text(kind: FaultKind) -> String {
     let required = kind.section().keys().filter(|key| key.required);
     let keys = required.map(|key| {
+        if key.name == "path" {
+            return " path=\"/data/log\"".to_owned();
+        }
         let value = example_value(key.kind).expect("a plain value");
         format!(" {}={value}", key.name)
     });
@@ -375,8 +385,9 @@ fn every_kind_has_the_same_name_in_scenario_plan_and_event() {
                 _ => None,
             });
         let sent: Vec<(String, String)> = records.map(|fault| (fault.name, fault.class)).collect();
-        assert!(
+        assert_eq!(
             sent.contains(&(name.to_owned(), family.to_owned())),
+            !waits_for_a_call(*kind),
             "{sent:?}"
         );
     }
@@ -434,7 +445,8 @@ fn waiting_faults_are_skipped_when_the_quiet_period_begins() {
 #[test]
 fn no_end_of_a_fault_reads_like_a_beginning() {
     let plan = plan(
-        "random rate=\"3/s\" from=\"network,disk,node,clock,process,memory,interrupt\"\n quiet \"10s\"",
+        "random rate=\"3/s\" from=\"network,disk,node,clock,process,memory,interrupt,operation\"\n \
+         quiet \"10s\"",
     );
     let mut ended = std::collections::BTreeSet::new();
     for seed in 0..20 {
@@ -469,6 +481,7 @@ fn no_end_of_a_fault_reads_like_a_beginning() {
         "memory",
         "network",
         "node",
+        "operation",
         "process",
     ];
     assert!(ended.iter().eq(lasting), "{ended:?}");

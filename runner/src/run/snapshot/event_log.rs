@@ -5,6 +5,7 @@ use std::io::Read;
 
 use chaosrun_vmm::machine::{MachineEvent, StateHash};
 use chaosrun_vmm::time::VirtTime;
+use chaosrun_vmm::trace::CallEvent;
 use chaosrun_vmm::world::{SnapshotReadError, WorldEvent, WorldEventKind};
 use serde::{Deserialize, Serialize};
 
@@ -20,13 +21,14 @@ pub(crate) const MAX_BATCH_BYTES: usize = 2 << 30;
 pub(crate) struct EventBatch {
     pub(super) now: VirtTime,
     pub(super) events: Vec<WorldEvent>,
+    pub(super) traps: Vec<CallEvent>,
 }
 
 impl EventBatch {
     /// Copies the events of the window that ended at `now`.
-    pub fn new(now: VirtTime, events: &[WorldEvent]) -> Self {
-        let events = events.to_vec();
-        Self { now, events }
+    pub fn new(now: VirtTime, events: &[WorldEvent], traps: &[CallEvent]) -> Self {
+        let (events, traps) = (events.to_vec(), traps.to_vec());
+        Self { now, events, traps }
     }
 
     /// The approximate memory use of the batch.

@@ -18,7 +18,7 @@ pub(crate) struct RunSnapshot<'a> {
     chain_len: usize,
     next_hash: u64,
     pub(crate) tape: Tape,
-    forks: &'a [ForkSpec],
+    pub(in crate::run) forks: &'a [ForkSpec],
 }
 
 impl<'a> Simulation<'a> {

@@ -113,16 +113,18 @@ impl Simulation<'_> {
         batches: impl IntoIterator<Item = EventBatch>,
     ) -> Result<bool, RunError> {
         let (mut before, mut reseeded) = (None, false);
-        for EventBatch { now, events } in batches {
+        for EventBatch { now, events, traps } in batches {
             if let Some(before) = before {
                 self.controller.check_ready();
                 reseeded |= self.reseed_controller(before);
                 // The restored world already reflects these commands.
                 drop(self.controller.due_commands());
+                drop(self.controller.take_operations());
                 if self.controller.end_reason().is_some() {
                     return Err(RunError::OtherCourse);
                 }
             }
+            self.controller.on_traps(traps);
             self.controller.advance(now.as_nanos(), events);
             before = Some(now.as_nanos());
         }

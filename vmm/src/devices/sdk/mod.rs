@@ -4,7 +4,7 @@
 //! defines the block. The port write only records the call. The machine serves it before the next
 //! instruction.
 
-mod paging;
+pub(crate) mod paging;
 mod realtime;
 #[cfg(test)]
 mod tests;

@@ -1,5 +1,5 @@
-//! A long-mode page table walker (Intel SDM vol. 3, 4.5), which translates the address of a
-//! hypercall's argument block.
+//! A long-mode page table walker (Intel SDM vol. 3, 4.5), for the arguments of hypercalls and
+//! system calls.
 
 use chaosrun_x86::{CpuMemory, CpuState};
 
@@ -7,6 +7,7 @@ const PRESENT: u64 = 1 << 0;
 const WRITABLE: u64 = 1 << 1;
 const USER: u64 = 1 << 2;
 const LARGE: u64 = 1 << 7;
+const NO_EXECUTE: u64 = 1 << 63;
 const ADDRESS: u64 = 0x000f_ffff_ffff_f000;
 
 const CR0_PAGING: u64 = 1 << 31;
@@ -16,7 +17,7 @@ const EFER_LONG_MODE_ACTIVE: u64 = 1 << 10;
 const CS: usize = 1;
 
 /// A vCPU's address space and privilege level.
-pub(super) struct AddressSpaceView {
+pub(crate) struct AddressSpaceView {
     root: u64,
     levels: u32,
     /// Whether the vCPU is in user mode and so limited to user pages.
@@ -25,7 +26,7 @@ pub(super) struct AddressSpaceView {
 
 /// The page is unmapped, or the caller lacks permission.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct NotMapped;
+pub(crate) struct NotMapped;
 
 impl AddressSpaceView {
     /// The vCPU's address space, or `None` if it is not in long mode.
@@ -40,6 +41,20 @@ impl AddressSpaceView {
             },
             user: state.segments[CS].selector & 3 == 3,
         })
+    }
+
+    /// The four-level address space with this CR3, as the kernel sees it.
+    pub fn with_root(cr3: u64) -> Self {
+        Self {
+            root: cr3 & ADDRESS,
+            levels: 4,
+            user: false,
+        }
+    }
+
+    /// Whether an address is mapped as code.
+    pub fn is_executable(&self, memory: &CpuMemory, address: u64) -> bool {
+        self.walk(memory, address, false, NO_EXECUTE).is_ok()
     }
 
     /// Copies bytes at a virtual address into `into`.
@@ -102,6 +117,16 @@ impl AddressSpaceView {
         address: u64,
         write: bool,
     ) -> Result<u64, NotMapped> {
+        self.walk(memory, address, write, 0)
+    }
+
+    fn walk(
+        &self,
+        memory: &CpuMemory,
+        address: u64,
+        write: bool,
+        forbidden: u64,
+    ) -> Result<u64, NotMapped> {
         let unused = 64 - (12 + 9 * self.levels);
         if (address << unused) as i64 >> unused != address as i64 {
             return Err(NotMapped);
@@ -115,7 +140,7 @@ impl AddressSpaceView {
                 return Err(NotMapped);
             }
             let entry = u64::from_le_bytes(entry);
-            if entry & needed != needed {
+            if entry & (needed | forbidden) != needed {
                 return Err(NotMapped);
             }
             let leaf = level == 0 || (level <= 2 && entry & LARGE != 0);

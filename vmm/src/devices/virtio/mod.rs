@@ -307,6 +307,13 @@ impl VirtioState {
         }
     }
 
+    /// Whether servicing the devices at `now` would complete a flush.
+    pub(crate) fn has_flush_due(&self, now: VirtTime) -> bool {
+        let mut devices = self.slots.iter().map(|slot| &slot.device);
+        devices
+            .any(|device| matches!(device, VirtioDevice::Block(block) if block.has_flush_due(now)))
+    }
+
     /// Derives the levels of the shared lines: a line is asserted while one of its devices asserts.
     fn update_lines(&mut self, effects: &mut Vec<DeviceEffect>) {
         let mut lines = 0;

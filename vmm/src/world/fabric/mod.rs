@@ -67,6 +67,13 @@ pub struct FrameArrival {
     pub frame: InFlightFrame,
 }
 
+/// Faults of a single frame, in addition to those of its link.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct FrameImpairment {
+    pub delay_ns: u64,
+    pub drops: bool,
+}
+
 /// All networks of a world and their in-flight frames.
 pub struct Fabric {
     networks: Vec<FabricNetwork>,
@@ -153,10 +160,21 @@ impl Fabric {
     /// Sends a frame from interface `nic` of `node`. Calls must be in time order. An unknown
     /// interface is ignored.
     pub fn send(&mut self, time: VirtTime, node: usize, nic: usize, bytes: Vec<u8>) {
+        self.send_impaired(time, node, nic, bytes, FrameImpairment::default());
+    }
+
+    pub(super) fn send_impaired(
+        &mut self,
+        time: VirtTime,
+        node: usize,
+        nic: usize,
+        bytes: Vec<u8>,
+        impairment: FrameImpairment,
+    ) {
         let Some(&(network, port)) = self.ports.get(node).and_then(|nics| nics.get(nic)) else {
             return;
         };
-        self.networks[network].send(network, time, port, bytes, &mut self.in_flight);
+        self.networks[network].send(network, time, port, bytes, impairment, &mut self.in_flight);
     }
 
     /// Arms `fault` from `now` on, replacing any fault with this `id` on its network. A fault for

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::FrameImpairment;
 use super::config::{LinkFaultLayer, NetworkConfig, Reachability};
 use super::counters::{LinkCounters, SwitchCounters};
 use super::fault::{ArmedLinkFault, ArmedLinkFaultState, LinkConditions, LinkFault};
@@ -217,12 +218,13 @@ impl FabricNetwork {
     }
 
     /// Sends a frame from `port` at `now`. `own` is this network's index.
-    pub fn send(
+    pub(super) fn send(
         &mut self,
         own: usize,
         now: VirtTime,
         port: usize,
         bytes: Vec<u8>,
+        impairment: FrameImpairment,
         in_flight: &mut InFlightQueue,
     ) {
         self.counters.frames += 1;
@@ -237,7 +239,7 @@ impl FabricNetwork {
             Ok(receivers) => {
                 let exempt = self.layer == LinkFaultLayer::Ip && is_neighbor_discovery(&bytes);
                 for to in receivers {
-                    let outcome = self.carry(now, port, to, bytes.len() as u64, exempt);
+                    let outcome = self.carry(now, port, to, bytes.len() as u64, exempt, impairment);
                     if let Some(annotations) = &mut annotations {
                         annotate(annotations, (to, &self.ports[to].name), &outcome);
                     }
@@ -304,6 +306,7 @@ impl FabricNetwork {
         to: usize,
         len: u64,
         exempt: bool,
+        impairment: FrameImpairment,
     ) -> Result<FrameDelivery, DropCause> {
         let link = self.links[port * self.ports.len() + to].as_mut();
         let link = link.ok_or(DropCause::Down)?;
@@ -311,7 +314,11 @@ impl FabricNetwork {
             return link.carry_unimpaired(now, len);
         }
         let (sender, receiver) = (self.ports[port].node, self.ports[to].node);
-        let mut conditions = LinkConditions::default();
+        let mut conditions = LinkConditions {
+            latency_ns: impairment.delay_ns,
+            down: impairment.drops.then_some(DropCause::Loss),
+            ..LinkConditions::default()
+        };
         for armed in self.armed.values_mut() {
             armed.add_to(&mut conditions, now, sender, receiver);
         }

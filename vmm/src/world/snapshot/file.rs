@@ -13,7 +13,9 @@ use crate::machine::RestoreConstraints;
 use crate::page_store::{self, PageStore, PageStoreWriter, SnapshotReadError};
 use crate::tape::StreamState;
 use crate::time::VirtTime;
+use crate::trace::CallEvent;
 use crate::world::backend::MachineFactory;
+use crate::world::connection::ArmedConnectionFaults;
 use crate::world::fabric::FabricState;
 use crate::world::factory::VmFactory;
 use crate::world::node::WorldNodeState;
@@ -30,6 +32,8 @@ struct SerializedWorld {
     pending: Vec<PendingEmission>,
     emitted: u64,
     events: Vec<WorldEvent>,
+    connections: ArmedConnectionFaults,
+    trapped: Vec<CallEvent>,
     chain: u128,
 }
 
@@ -56,6 +60,8 @@ impl WorldSnapshot {
             pending,
             emitted,
             events,
+            connections,
+            trapped,
             chain,
             // A cache that the JIT refills.
             code: _,
@@ -68,6 +74,8 @@ impl WorldSnapshot {
             pending: pending.clone(),
             emitted: *emitted,
             events: events.clone(),
+            connections: connections.clone(),
+            trapped: trapped.clone(),
             chain: *chain,
         };
         page_store::write(out, &world, &writer)
@@ -111,6 +119,8 @@ impl WorldSnapshot {
             pending: world.pending,
             emitted: world.emitted,
             events: world.events,
+            connections: world.connections,
+            trapped: world.trapped,
             chain: world.chain,
             code: None,
         })))

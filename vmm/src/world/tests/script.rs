@@ -275,7 +275,11 @@ impl NodeBackend for ScriptedBackend {
         VirtTime(self.now)
     }
 
-    fn run_until(&mut self, until: VirtTime) -> Result<MachineStop, EngineError> {
+    fn run_until(
+        &mut self,
+        until: VirtTime,
+        _: &mut Option<Box<crate::trace::SyscallTracer>>,
+    ) -> Result<MachineStop, EngineError> {
         while let Some(entry) = self.queue.first_entry() {
             let begin = entry.key().0.max(self.now);
             if begin >= until.0 {

@@ -10,6 +10,11 @@ const ARMS = {
   inputs: 'mutate guest randomness',
   schedule: 'mutate vCPU scheduling',
   everything: 'mutate everything',
+  seeds: 'plain seeds',
+  environment: 'vary the environment',
+  sequences: 'sequences of faults',
+  'call-sites': 'faults at call sites',
+  'crash-states': 'crash states at flushes',
 };
 
 /** All runs, a row for each scenario or variant and a square for each seed. `chosen` shows a run. */
@@ -81,7 +86,28 @@ function explorationOf(explored) {
     growthOf(explored.rounds),
     treeOf(explored),
     armsOf(explored.arms),
+    callSitesOf(explored.call_sites ?? []),
     explored.networks.length ? networksOf(explored.networks) : null);
+}
+
+/** The call sites, with the number of faults that were tried at each. */
+function callSitesOf(rows) {
+  if (!rows.length) return null;
+  const tried = rows.filter((row) => row.tried > 0).length;
+  return h('details', {},
+    h('summary', {}, `Faults were tried at ${count(tried)} of ${counted(rows.length, 'call site')}`),
+    table({
+      label: 'Call sites',
+      rows,
+      columns: [
+        { title: 'Program', value: (row) => row.program },
+        { title: 'Call', value: (row) => row.syscall },
+        { title: 'File or port', value: (row) => `${row.file ?? row.port ?? ''}` },
+        { title: 'Site', value: (row) => `${row.site}` },
+        numbers('Possible faults', 'faults'),
+        numbers('Tried', 'tried'),
+      ],
+    }).element);
 }
 
 /** How many states were known after each round, with the rounds that violated something. */

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::{
     ClockAction, DiskAction, FaultTarget, InterruptAction, MemoryAction, NetworkAction, NodeAction,
-    ProcessAction,
+    OperationAction, ProcessAction,
 };
 use crate::plan::lower::Lowerer;
 use crate::plan::model::DurationRange;
@@ -28,6 +28,7 @@ pub enum FaultEffect {
     Clock(ClockAction),
     Memory(MemoryAction),
     Interrupt(InterruptAction),
+    Operation(OperationAction),
 }
 
 /// The networks or nodes that a fault affects.
@@ -51,6 +52,9 @@ impl FaultEffect {
             FaultKind::Process(kind) => Self::Process(ProcessAction::lower(kind, lower, block)?),
             FaultKind::Clock(kind) => Self::Clock(ClockAction::lower(kind, lower, block)?),
             FaultKind::Memory(kind) => Self::Memory(MemoryAction::lower(kind, lower, block)?),
+            FaultKind::Operation(kind) => {
+                Self::Operation(OperationAction::lower(kind, lower, block)?)
+            }
             FaultKind::Interrupt(kind) => {
                 Self::Interrupt(InterruptAction::lower(kind, lower, block)?)
             }
@@ -68,6 +72,7 @@ impl FaultEffect {
             Self::Clock(action) => FaultKind::Clock(action.kind()),
             Self::Memory(action) => FaultKind::Memory(action.kind()),
             Self::Interrupt(action) => FaultKind::Interrupt(action.kind()),
+            Self::Operation(action) => FaultKind::Operation(action.kind()),
         }
     }
 
@@ -81,6 +86,7 @@ impl FaultEffect {
             Self::Clock(action) => action.scope(),
             Self::Memory(action) => action.scope(),
             Self::Interrupt(action) => action.scope(),
+            Self::Operation(action) => action.scope(),
         }
     }
 
@@ -93,7 +99,8 @@ impl FaultEffect {
             | Self::Process(_)
             | Self::Clock(_)
             | Self::Memory(_)
-            | Self::Interrupt(_) => None,
+            | Self::Interrupt(_)
+            | Self::Operation(_) => None,
         }
     }
 
@@ -107,7 +114,8 @@ impl FaultEffect {
             | Self::Disk(_)
             | Self::Clock(_)
             | Self::Memory(_)
-            | Self::Interrupt(_) => None,
+            | Self::Interrupt(_)
+            | Self::Operation(_) => None,
         }
     }
 
@@ -139,6 +147,7 @@ impl<'de> Deserialize<'de> for FaultEffect {
                 FaultKind::Clock(_) => Self::Clock(ClockAction::deserialize(&value)?),
                 FaultKind::Memory(_) => Self::Memory(MemoryAction::deserialize(&value)?),
                 FaultKind::Interrupt(_) => Self::Interrupt(InterruptAction::deserialize(&value)?),
+                FaultKind::Operation(_) => Self::Operation(OperationAction::deserialize(&value)?),
             })
         };
         read().map_err(de::Error::custom)
@@ -162,6 +171,7 @@ impl JsonSchema for FaultEffect {
                 Family::Clock => ClockAction::json_schema(generator),
                 Family::Memory => MemoryAction::json_schema(generator),
                 Family::Interrupt => InterruptAction::json_schema(generator),
+                Family::Operation => OperationAction::json_schema(generator),
             };
             if let Some(Value::Array(of_family)) = schema.remove("oneOf") {
                 kinds.extend(of_family);

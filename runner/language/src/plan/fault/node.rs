@@ -12,6 +12,51 @@ use crate::scenario::codes;
 use crate::scenario::diag::Diag;
 use crate::scenario::vocab::NodeKind;
 
+/// The unflushed pages that survive a power loss. Pages are numbered from one, by disk and offset.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum CrashState {
+    /// All pages.
+    All,
+    /// This many pages, which may be zero.
+    First(u64),
+    /// All pages except the one with this number.
+    AllBut(u64),
+}
+
+impl CrashState {
+    fn lower(lower: &mut Lowerer<'_>, block: &ScenarioBlock) -> Option<Self> {
+        let state = match Vec::from_iter(block.text("keep")?.split_whitespace())[..] {
+            ["none"] => Some(Self::First(0)),
+            ["all"] => Some(Self::All),
+            ["first", count] => count.parse().ok().map(Self::First),
+            ["all", "but", page] => page.parse().ok().filter(|page| *page > 0).map(Self::AllBut),
+            _ => None,
+        };
+        if state.is_none() {
+            lower.push(
+                Diag::error(codes::NOT_ONE_OF, "`keep` is not a crash state")
+                    .label(block.span_of("keep"), "not an allowed value")
+                    .help("write `none`, `all`, `first N` or `all but N`, with N counted from 1"),
+            );
+        }
+        lower
+            .require_second_model("keep", block.span_of("keep"))
+            .and(state)
+    }
+}
+
+impl std::fmt::Display for CrashState {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::All => f.write_str("all"),
+            Self::First(0) => f.write_str("none"),
+            Self::First(count) => write!(f, "first {count}"),
+            Self::AllBut(page) => write!(f, "all but {page}"),
+        }
+    }
+}
+
 /// The effect of a node fault.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
@@ -38,6 +83,8 @@ pub enum NodeAction {
         target: FaultTarget,
         restart_after: Option<DurationRange>,
         torn: Chance,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        keep: Option<CrashState>,
     },
     /// Slows nodes to the fraction `to` of their speed.
     Throttle { target: FaultTarget, to: Chance },
@@ -62,7 +109,11 @@ impl NodeAction {
             NodeKind::PowerLoss => Self::PowerLoss {
                 target,
                 restart_after,
-                torn: block.ratio("torn")?,
+                torn: match block.has("keep") && !block.has("torn") {
+                    true => Chance::NEVER,
+                    false => block.ratio("torn")?,
+                },
+                keep: CrashState::lower(lower, block),
             },
             NodeKind::Throttle => {
                 let to = block.ratio("to")?;

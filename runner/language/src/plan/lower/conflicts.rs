@@ -165,6 +165,7 @@ impl Lowerer<'_> {
                     *start_ns
                 }
                 FaultTrigger::After { .. } => 0,
+                FaultTrigger::Call(call) => call.start_ns,
             });
         }
         for timed in timed_faults {

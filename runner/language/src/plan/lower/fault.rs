@@ -61,6 +61,7 @@ enum TriggerKind {
     Every,
     Between,
     After,
+    Before,
 }
 
 impl Lowerer<'_> {
@@ -134,6 +135,10 @@ impl Lowerer<'_> {
             schedule,
             random,
             budget,
+            vary: block.bool("vary")
+                && self
+                    .require_second_model("vary", block.span_of("vary"))
+                    .is_some(),
             quiet_from_ns: window.quiet_from_ns,
         }
     }
@@ -206,7 +211,8 @@ impl Lowerer<'_> {
             }
             TriggerKind::Every => self.every(block, window),
             TriggerKind::Between => self.between(block, window),
-            TriggerKind::After => self.after(block),
+            TriggerKind::After if !block.has("syscall") => self.after(block),
+            TriggerKind::After | TriggerKind::Before => self.call_trigger(block, window),
         }
     }
 
@@ -303,6 +309,11 @@ impl Lowerer<'_> {
     }
 
     fn after(&mut self, block: &ScenarioBlock) -> Option<(FaultTrigger, String)> {
+        self.reject_keys(
+            block,
+            &["program", "file", "port", "site", "nth", "start"],
+            "needs `syscall`",
+        );
         let (signal, label) = match (block.spanned_text("event"), block.has("console")) {
             (event, console) if block.has("fault") => {
                 if event.is_some() || console {
@@ -350,7 +361,10 @@ impl Lowerer<'_> {
             (None, false) => {
                 self.push(
                     Diag::error(codes::MISSING_KEY, "`after` has nothing to wait for")
-                        .label(block.span, "missing an event, `console` or `fault`")
+                        .label(
+                            block.span,
+                            "missing an event, `console`, `fault` or `syscall`",
+                        )
                         .help(
                             "write `after \"event-name\" { ... }` or `after console=\"text\" { \
                              ... }`",
@@ -489,5 +503,6 @@ fn earliest_time(trigger: &FaultTrigger) -> u64 {
         FaultTrigger::At { at_ns } => *at_ns,
         FaultTrigger::Every { start_ns, .. } | FaultTrigger::Between { start_ns, .. } => *start_ns,
         FaultTrigger::After { delay, .. } => delay.min_ns,
+        FaultTrigger::Call(call) => call.start_ns,
     }
 }

@@ -1,6 +1,7 @@
 //! Lowering: the pass that turns a validated scenario into a plan. It resolves names, hashes files,
 //! fills in defaults and reports semantic errors. Each submodule lowers one kind of block.
 
+mod call;
 mod cluster;
 mod conflicts;
 mod disk;

@@ -188,6 +188,20 @@ impl Lowerer<'_> {
                     ),
             );
         }
+        for key in ["vary", "sequences", "probe"]
+            .into_iter()
+            .filter(|key| fork.has(key))
+        {
+            self.require_second_model(key, fork.span_of(key));
+        }
+        let probe = <[i64; 4]>::try_from(fork.ints("probe")).ok();
+        if probe.is_none() || !fork.has("faults") {
+            self.reject_keys(
+                fork,
+                &["probe"],
+                "needs four numbers, and a seed in `faults`",
+            );
+        }
         ForkSpec {
             at_ns: fork.amount("time").unwrap_or(0),
             faults: fork.unsigned("faults"),
@@ -196,6 +210,9 @@ impl Lowerer<'_> {
             steps: fork.unsigned("steps").map(|steps| steps as u32),
             storms: fork.field("storms").map(|_| fork.bool("storms")),
             ambushes: fork.field("ambushes").map(|_| fork.bool("ambushes")),
+            vary: fork.field("vary").map(|_| fork.bool("vary")),
+            sequences: fork.field("sequences").map(|_| fork.bool("sequences")),
+            probe: probe.map(|numbers| numbers.map(|number| number as u32)),
         }
     }
 
@@ -233,6 +250,11 @@ pub fn default_explore() -> ExploreSpec {
 fn explore_settings(block: &ScenarioBlock) -> ExploreSpec {
     ExploreSpec {
         mode: choice(block, "mode").unwrap_or(ExploreMode::Hybrid),
+        techniques: block
+            .texts("techniques")
+            .iter()
+            .map(|word| variant(&word.value))
+            .collect(),
         rounds: block.unsigned("rounds").unwrap_or(0),
         branches: block.unsigned("branches").unwrap_or(0),
         depth: block.unsigned("depth").unwrap_or(0),

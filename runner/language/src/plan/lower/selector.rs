@@ -50,7 +50,7 @@ impl Lowerer<'_> {
     }
 
     /// Resolves the selectors under `key` to a fixed node set. Random selectors are an error.
-    pub(super) fn nodes_of(&mut self, block: &ScenarioBlock, key: &str) -> Option<String> {
+    pub(in crate::plan) fn nodes_of(&mut self, block: &ScenarioBlock, key: &str) -> Option<String> {
         let words = block.texts(key);
         let (set, pick) = self.resolve_selectors(&words, block.span_of(key))?;
         if pick.is_some() {
@@ -143,7 +143,7 @@ impl Lowerer<'_> {
     }
 
     /// Narrows `all` to the system under test, and rejects a set that names the workload's node.
-    fn without_workload_node(&mut self, set: String, span: Span) -> Option<String> {
+    pub(super) fn without_workload_node(&mut self, set: String, span: Span) -> Option<String> {
         let Some(system) = self.sets.get(SYSTEM_NODES) else {
             return Some(set);
         };

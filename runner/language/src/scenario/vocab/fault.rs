@@ -1,7 +1,7 @@
 //! The vocabulary of the `faults` block: triggers, random generators and the budget.
 
 use super::kinds::KINDS;
-use super::{NameKind, SectionDef, ValueType, key};
+use super::{KeyDef, NameKind, SectionDef, ValueType, key};
 
 /// The `at` trigger.
 pub static AT: SectionDef = SectionDef {
@@ -92,11 +92,99 @@ pub static BETWEEN: SectionDef = SectionDef {
     ],
 };
 
+const SYSCALL: KeyDef = key(
+    "syscall",
+    ValueType::Choices(&[
+        "sync",
+        "fsync",
+        "fdatasync",
+        "write",
+        "rename",
+        "unlink",
+        "truncate",
+        "lock",
+        "send",
+        "receive",
+        "connect",
+        "accept",
+    ]),
+    "The [kinds of system call](CALLS.md#calls) to wait for.",
+);
+
+/// The keys that narrow `syscall`.
+const CALL: &[KeyDef] = &[
+    key(
+        "program",
+        ValueType::Text,
+        "A glob pattern for the file name of the calling program.",
+    ),
+    key(
+        "file",
+        ValueType::Text,
+        "A glob pattern for the absolute path of the call's file. `*` also matches `/`.",
+    ),
+    key(
+        "port",
+        ValueType::Int(1, 65_535),
+        "The server's port, for a call on either end of a connection.",
+    ),
+    key(
+        "site",
+        ValueType::Int(0, u32::MAX as i64),
+        "The ID of a call site, from a search's report.",
+    ),
+    key(
+        "nth",
+        ValueType::Int(1, i64::MAX),
+        "Fires at every nth matching call of a node.",
+    )
+    .default("1"),
+    key(
+        "start",
+        ValueType::Duration,
+        "The time from which calls count.",
+    )
+    .default("0"),
+];
+
+/// The `before` trigger.
+static BEFORE: SectionDef = SectionDef {
+    name: "before",
+    doc: "Injects faults when a program makes a [system call](CALLS.md), before the kernel executes it. \
+     A fault with `any=1` hits the calling node.",
+    args: &[],
+    variadic: false,
+    groups: &[
+        &[SYSCALL.required()],
+        CALL,
+        &[
+            key(
+                "flush",
+                ValueType::Int(1, 4),
+                "Lets the call run until the disk is about to complete its flush with this number.",
+            ),
+            key(
+                "on",
+                ValueType::Names(NameKind::Selector),
+                "The nodes to watch.",
+            )
+            .default("all"),
+            key(
+                "times",
+                ValueType::Int(1, 1_000_000),
+                "The maximum number of occurrences.",
+            )
+            .default("1"),
+        ],
+        KINDS,
+    ],
+};
+
 /// The `after` trigger.
 pub static AFTER: SectionDef = SectionDef {
     name: "after",
-    doc: "Injects faults after a guest sends an SDK event, a console matches a pattern, or \
-     another fault ends.",
+    doc: "Injects faults after a guest sends an SDK event, a console matches a pattern, \
+     another fault ends, or a [system call](CALLS.md) succeeds.",
     args: &["event"],
     variadic: false,
     groups: &[
@@ -135,7 +223,9 @@ pub static AFTER: SectionDef = SectionDef {
                 "The maximum number of occurrences.",
             )
             .default("1"),
+            SYSCALL,
         ],
+        CALL,
         KINDS,
     ],
 };
@@ -152,7 +242,7 @@ pub static RANDOM: SectionDef = SectionDef {
             "from",
             ValueType::Names(NameKind::FaultKind),
             "The fault kinds or families to choose from. The families are network, disk, \
-             node, process, clock, memory and interrupt.",
+             node, process, clock, memory, interrupt and operation.",
         )
         .default("network,disk,node,clock"),
         key(
@@ -244,9 +334,21 @@ pub static FAULTS: SectionDef = SectionDef {
         key(
             "after",
             ValueType::Block(&AFTER),
-            "Faults after an event, a console line or another fault.",
+            "Faults after an event, a console line, another fault or a system call.",
         )
         .many(),
+        key(
+            "before",
+            ValueType::Block(&BEFORE),
+            "Faults before a system call.",
+        )
+        .many(),
+        key(
+            "vary",
+            ValueType::Bool,
+            "Whether each seed draws its own [environment](EXPLORING.md#environment).",
+        )
+        .default("false"),
         key(
             "random",
             ValueType::Block(&RANDOM),

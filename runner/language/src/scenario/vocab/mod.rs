@@ -18,7 +18,7 @@ pub use cluster::{
 pub use fault::{AFTER, AT, BETWEEN, BUDGET, EVERY, FAULTS, RANDOM};
 pub use kinds::{
     ClockKind, DiskKind, Family, FaultKind, InterruptKind, KINDS, MemoryKind, NetworkKind,
-    NodeKind, ProcessKind,
+    NodeKind, OperationFaultKind, ProcessKind,
 };
 pub use network::{LINK, NETWORK};
 pub use property::{HISTORY_MODELS, ISOLATION_LEVELS, PROPERTIES, TOLERATED_ANOMALIES};

@@ -428,6 +428,22 @@ pub static FORK: SectionDef = SectionDef {
             ValueType::Bool,
             "Whether randomly timed crashes become [ambushes](#storms-ambushes-and-redraws).",
         ),
+        key(
+            "vary",
+            ValueType::Bool,
+            "Whether an [environment](EXPLORING.md#environment) is drawn.",
+        ),
+        key(
+            "sequences",
+            ValueType::Bool,
+            "Whether faults come in [sequences](EXPLORING.md#sequences).",
+        ),
+        key(
+            "probe",
+            ValueType::Ints(0, u32::MAX as i64),
+            "A fault at a call site, as a search chose it: the numbers of the node, site, phase and \
+             attempt. Minimizing turns it into `before` or `after`. Requires this fork's `faults` key.",
+        ),
     ]],
 };
 
@@ -448,6 +464,17 @@ pub static EXPLORE: SectionDef = SectionDef {
              cost.",
         )
         .default("hybrid"),
+        key(
+            "techniques",
+            ValueType::Choices(&[
+                "corpus",
+                "environment",
+                "sequences",
+                "call-sites",
+                "crash-states",
+            ]),
+            "The [techniques](EXPLORING.md#techniques) to use. The default is all that suit the mode.",
+        ),
         key(
             "rounds",
             ValueType::Int(1, 1_000_000_000),

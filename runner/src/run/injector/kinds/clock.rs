@@ -8,7 +8,11 @@ use crate::run::injector::FaultInjector;
 use crate::run::injector::details::{FaultDetail, signed};
 use crate::run::injector::effect::{ResolvedEffect, UndoStep};
 use crate::run::injector::prepare::{FaultTraits, PreparedFault, TargetRequirement};
+use crate::run::injector::storm::log_uniform_over;
 use crate::scenario::vocab::ClockKind;
+
+/// Ninety days.
+const MAX_VARIED_JUMP_MS: u64 = 90 * 86_400_000;
 
 /// The effect of a fault on a node's clock.
 #[derive(Debug, Clone, PartialEq)]
@@ -37,6 +41,13 @@ pub(super) fn draw(kind: ClockKind, draw: &mut DrawContext<'_>) -> ClockAction {
             target,
             by_ppb: draw.signed(50_000, 20_000_000),
         },
+        ClockKind::ClockJump if draw.varies => {
+            let by_ns = log_uniform_over(draw.stream, 1, MAX_VARIED_JUMP_MS) * MS;
+            ClockAction::ClockJump {
+                target,
+                by_ns: draw.signed(by_ns, by_ns),
+            }
+        }
         ClockKind::ClockJump => ClockAction::ClockJump {
             target,
             by_ns: draw.signed(10 * MS, 10_000 * MS),

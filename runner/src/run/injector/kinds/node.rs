@@ -1,10 +1,10 @@
 //! Node faults, which affect a whole machine: kill, power loss, restart, pause and throttle.
 
 use chaosrun_chance::Chance;
-use chaosrun_vmm::world::WorldCommand;
+use chaosrun_vmm::world::{OperationCommand, WorldCommand};
 
 use super::DrawContext;
-use crate::plan::fault::NodeAction;
+use crate::plan::fault::{CrashState, NodeAction};
 use crate::run::injector::FaultInjector;
 use crate::run::injector::details::{FaultDetail, ratio};
 use crate::run::injector::effect::{ResolvedEffect, UndoStep};
@@ -20,6 +20,7 @@ pub(in crate::run::injector) enum NodeEffect {
     Down {
         node: usize,
         torn: Chance,
+        keep: Option<CrashState>,
         restart_after: Option<u64>,
     },
     /// Starts the node if it is down, and resets it if it is running.
@@ -61,6 +62,7 @@ pub(super) fn draw(kind: NodeKind, draw: &mut DrawContext<'_>) -> Option<NodeAct
             target,
             restart_after,
             torn: draw.percent(0, 100),
+            keep: None,
         },
         NodeKind::Throttle => NodeAction::Throttle {
             target,
@@ -91,7 +93,13 @@ fn traits(action: &NodeAction) -> FaultTraits {
 /// The parameters for the fault's event.
 fn details(action: &NodeAction) -> Vec<FaultDetail> {
     match action {
-        NodeAction::PowerLoss { torn, .. } => vec![("torn", ratio(*torn).into())],
+        NodeAction::PowerLoss { torn, keep, .. } => {
+            let torn =
+                (keep.is_none() || torn.is_possible()).then(|| ("torn", ratio(*torn).into()));
+            torn.into_iter()
+                .chain(keep.map(|keep| ("keep", keep.to_string().into())))
+                .collect()
+        }
         NodeAction::Throttle { to, .. } => vec![("to", ratio(*to).into())],
         NodeAction::Kill { .. }
         | NodeAction::Restart { .. }
@@ -129,11 +137,13 @@ impl FaultInjector<'_> {
             NodeAction::Kill { .. } => NodeEffect::Down {
                 node,
                 torn: Chance::NEVER,
+                keep: None,
                 restart_after,
             },
-            NodeAction::PowerLoss { torn, .. } => NodeEffect::Down {
+            NodeAction::PowerLoss { torn, keep, .. } => NodeEffect::Down {
                 node,
                 torn: *torn,
+                keep: *keep,
                 restart_after,
             },
             NodeAction::Restart { .. } => NodeEffect::Reset { node },
@@ -153,8 +163,16 @@ impl FaultInjector<'_> {
             NodeEffect::Down {
                 node,
                 torn,
+                keep,
                 restart_after,
             } => {
+                let lost = keep.map(|keep| match keep {
+                    CrashState::All => 0..0,
+                    CrashState::First(count) => count..u64::MAX,
+                    CrashState::AllBut(page) => page.saturating_sub(1)..page,
+                });
+                self.operations
+                    .extend(lost.map(|except| OperationCommand::WriteBack { node, except }));
                 self.take_down(at, node, torn, restart_after);
                 None
             }

@@ -87,6 +87,11 @@ impl BlockState {
         self.pending.first_key_value().map(|((due, _), _)| *due)
     }
 
+    pub(super) fn has_flush_due(&self, now: VirtTime) -> bool {
+        let mut due = self.pending.iter().take_while(|((due, _), _)| *due <= now);
+        due.any(|(_, request)| request.is_flush())
+    }
+
     /// The number of in-flight requests.
     pub fn pending(&self) -> usize {
         self.pending.len()

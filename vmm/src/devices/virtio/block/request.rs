@@ -55,6 +55,10 @@ pub(super) struct InterruptedWrite {
 }
 
 impl BlockRequest {
+    pub fn is_flush(&self) -> bool {
+        self.kind == BlockRequestKind::Flush
+    }
+
     /// Parses a descriptor chain.
     ///
     /// # Errors

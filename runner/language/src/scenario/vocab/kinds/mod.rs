@@ -138,6 +138,7 @@ mod interrupt;
 mod memory;
 mod network;
 mod node;
+mod operation;
 mod process;
 
 pub use clock::ClockKind;
@@ -146,6 +147,7 @@ pub use interrupt::InterruptKind;
 pub use memory::MemoryKind;
 pub use network::NetworkKind;
 pub use node::NodeKind;
+pub use operation::OperationFaultKind;
 pub use process::ProcessKind;
 
 families! {
@@ -156,6 +158,7 @@ families! {
     Clock(ClockKind) = "clock", "Faults of a machine's clocks.";
     Memory(MemoryKind) = "memory", "Memory pressure.";
     Interrupt(InterruptKind) = "interrupt", "Spurious or delayed interrupts.";
+    Operation(OperationFaultKind) = "operation", "Faults of one system call, connection or file.";
 }
 
 /// The purpose of a fault kind.
@@ -167,6 +170,8 @@ enum FaultRole {
     Recovery,
     /// Performs an operator's task, which the cluster must also tolerate.
     Operation,
+    /// Disrupts something that the scenario must name.
+    Targeted,
 }
 
 impl Family {
@@ -205,7 +210,7 @@ impl FaultKind {
     pub const fn is_random_candidate(self) -> bool {
         match self.role() {
             FaultRole::Disruption => true,
-            FaultRole::Recovery | FaultRole::Operation => false,
+            FaultRole::Recovery | FaultRole::Operation | FaultRole::Targeted => false,
         }
     }
 }

@@ -68,6 +68,12 @@ fault!(
                 "The fraction of unflushed writes that are partly persisted."
             )
             .default("50%"),
+            key(
+                "keep",
+                ValueType::Text,
+                "The unflushed pages that survive: `none`, `all`, `first N` or `all but N`. See \
+                 [crash states](CALLS.md#crash-states). It changes the default of `torn` to 0%."
+            ),
         ],
         COMMON
     ]

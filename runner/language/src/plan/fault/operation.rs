@@ -1,0 +1,176 @@
+//! Operation faults in a plan, which hit one system call, connection or file.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{FaultScope, FaultTarget};
+use crate::plan::lower::Lowerer;
+use crate::scenario::block::ScenarioBlock;
+use crate::scenario::vocab::OperationFaultKind;
+
+/// An error that `call-error` can inject.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct InjectableError {
+    /// The name in `errno.h`.
+    pub name: &'static str,
+    /// The number on x86-64 Linux.
+    pub number: u16,
+    /// The kinds of call whose manual pages list it.
+    pub calls: &'static [&'static str],
+}
+
+impl InjectableError {
+    /// All errors.
+    pub const ALL: [Self; 7] = [
+        Self::new(
+            "EIO",
+            5,
+            &["fsync", "fdatasync", "write", "unlink", "truncate"],
+        ),
+        Self::new("ENOSPC", 28, &["fsync", "fdatasync", "write", "rename"]),
+        Self::new("ENOLCK", 37, &["lock"]),
+        Self::new("EINTR", 4, &["send", "receive", "accept"]),
+        Self::new("ENOBUFS", 105, &["send"]),
+        Self::new("ECONNREFUSED", 111, &["connect"]),
+        Self::new("EMFILE", 24, &["accept"]),
+    ];
+
+    const fn new(name: &'static str, number: u16, calls: &'static [&'static str]) -> Self {
+        Self {
+            name,
+            number,
+            calls,
+        }
+    }
+
+    /// Looks up an error by name.
+    #[must_use]
+    pub fn from_name(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|error| error.name == name)
+    }
+}
+
+/// The TCP connections that a fault may hit.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ConnectionFilter {
+    /// The senders.
+    pub target: FaultTarget,
+    /// The name of the node set of the receivers.
+    pub to: String,
+    /// A port that one of the two ends must have.
+    pub port: Option<u16>,
+}
+
+/// The effect of an operation fault.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(tag = "kind", rename_all = "kebab-case")]
+#[allow(
+    missing_docs,
+    reason = "the fields repeat the documented keys of the language"
+)]
+pub enum OperationAction {
+    /// Puts one thread to sleep at a system call.
+    CallHold { target: FaultTarget },
+    /// Fails one system call.
+    CallError { target: FaultTarget, error: String },
+    /// Delays one direction of a connection.
+    ConnectionDelay {
+        connection: ConnectionFilter,
+        by_ns: u64,
+    },
+    /// Blocks one direction of a connection.
+    ConnectionStall { connection: ConnectionFilter },
+    /// Resets a connection.
+    ConnectionReset { connection: ConnectionFilter },
+    /// Inverts bytes of a file.
+    FileCorrupt {
+        target: FaultTarget,
+        path: String,
+        offset_bytes: u64,
+        bytes: u64,
+    },
+    /// Removes the end of a file.
+    FileTruncate {
+        target: FaultTarget,
+        path: String,
+        by_bytes: u64,
+    },
+}
+
+impl OperationAction {
+    pub(in crate::plan) fn lower(
+        kind: OperationFaultKind,
+        lower: &mut Lowerer<'_>,
+        block: &ScenarioBlock,
+    ) -> Option<Self> {
+        lower.require_second_model(block.section.name, block.span)?;
+        let target = lower.target(block)?;
+        let mut connection = || {
+            Some(ConnectionFilter {
+                target: target.clone(),
+                to: lower.nodes_of(block, "to")?,
+                port: block.unsigned("port").map(|port| port as u16),
+            })
+        };
+        Some(match kind {
+            OperationFaultKind::CallHold => Self::CallHold { target },
+            OperationFaultKind::CallError => Self::CallError {
+                target,
+                error: block.text("error")?.to_owned(),
+            },
+            OperationFaultKind::ConnectionDelay => Self::ConnectionDelay {
+                connection: connection()?,
+                by_ns: block.amount("by")?,
+            },
+            OperationFaultKind::ConnectionStall => Self::ConnectionStall {
+                connection: connection()?,
+            },
+            OperationFaultKind::ConnectionReset => Self::ConnectionReset {
+                connection: connection()?,
+            },
+            OperationFaultKind::FileCorrupt => Self::FileCorrupt {
+                target,
+                path: lower.glob(block, "path", &["/"])?,
+                offset_bytes: block.amount("offset")?,
+                bytes: block.unsigned("bytes")?,
+            },
+            OperationFaultKind::FileTruncate => Self::FileTruncate {
+                target,
+                path: lower.glob(block, "path", &["/"])?,
+                by_bytes: block.amount("by")?,
+            },
+        })
+    }
+
+    /// The fault kind.
+    #[must_use]
+    pub const fn kind(&self) -> OperationFaultKind {
+        match self {
+            Self::CallHold { .. } => OperationFaultKind::CallHold,
+            Self::CallError { .. } => OperationFaultKind::CallError,
+            Self::ConnectionDelay { .. } => OperationFaultKind::ConnectionDelay,
+            Self::ConnectionStall { .. } => OperationFaultKind::ConnectionStall,
+            Self::ConnectionReset { .. } => OperationFaultKind::ConnectionReset,
+            Self::FileCorrupt { .. } => OperationFaultKind::FileCorrupt,
+            Self::FileTruncate { .. } => OperationFaultKind::FileTruncate,
+        }
+    }
+
+    /// The affected nodes.
+    #[must_use]
+    pub const fn target(&self) -> &FaultTarget {
+        match self {
+            Self::CallHold { target }
+            | Self::CallError { target, .. }
+            | Self::FileCorrupt { target, .. }
+            | Self::FileTruncate { target, .. } => target,
+            Self::ConnectionDelay { connection, .. }
+            | Self::ConnectionStall { connection }
+            | Self::ConnectionReset { connection } => &connection.target,
+        }
+    }
+
+    pub(super) const fn scope(&self) -> FaultScope<'_> {
+        FaultScope::Nodes(self.target())
+    }
+}

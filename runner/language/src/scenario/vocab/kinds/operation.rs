@@ -1,0 +1,149 @@
+//! The vocabulary of faults that hit one system call, connection or file.
+
+use super::{COMMON, KeyDef, LASTING, NameKind, TARGET, ValueType, key};
+
+const CONNECTION: &[KeyDef] = &[
+    key(
+        "to",
+        ValueType::Names(NameKind::Selector),
+        "The nodes that may be at the receiving end.",
+    )
+    .default("all"),
+    key(
+        "port",
+        ValueType::Int(1, 65_535),
+        "A port that one of the two ends must have.",
+    ),
+];
+
+const PATH: &[KeyDef] = &[key(
+    "path",
+    ValueType::Text,
+    "An absolute path or glob pattern. Of the matching files with data, the last modified one is damaged. \
+     On a node that is down, that happens at the next boot, before the programs start.",
+)
+.required()];
+
+fault!(
+    CALL_HOLD,
+    "call-hold",
+    &["target"],
+    true,
+    "Puts one thread to sleep at a [system call](CALLS.md) while the others continue. It hits the trigger's \
+     call, or else the next call of one of the targets.",
+    [
+        TARGET,
+        &[key(
+            "for",
+            ValueType::DurationRange,
+            "The duration, or a range for a random one."
+        )
+        .required()],
+        COMMON
+    ]
+);
+
+fault!(
+    CALL_ERROR,
+    "call-error",
+    &["target"],
+    true,
+    "Fails one [system call](CALLS.md) without executing it. It hits the trigger's call, or else the next \
+     call of one of the targets that can return the error.",
+    [
+        TARGET,
+        &[key(
+            "error",
+            ValueType::Choice(&[
+                "EIO",
+                "ENOSPC",
+                "ENOLCK",
+                "EINTR",
+                "ENOBUFS",
+                "ECONNREFUSED",
+                "EMFILE"
+            ]),
+            "The error that the call returns."
+        )
+        .required()],
+        COMMON
+    ]
+);
+
+fault!(
+    CONNECTION_DELAY,
+    "connection-delay",
+    &["target"],
+    true,
+    "Delays one direction of the next TCP connection on which a target sends data.",
+    [
+        TARGET,
+        CONNECTION,
+        &[key("by", ValueType::Duration, "The added latency.").required()],
+        LASTING,
+        COMMON
+    ]
+);
+
+fault!(
+    CONNECTION_STALL,
+    "connection-stall",
+    &["target"],
+    true,
+    "Blocks one direction of the next TCP connection on which a target sends data.",
+    [TARGET, CONNECTION, LASTING, COMMON]
+);
+
+fault!(
+    CONNECTION_RESET,
+    "connection-reset",
+    &["target"],
+    true,
+    "Resets the next TCP connection on which a target sends data, and loses that data. On a server, this \
+     delivers a request but loses its reply. `for` limits how long the fault waits for data.",
+    [TARGET, CONNECTION, LASTING, COMMON]
+);
+
+fault!(
+    FILE_CORRUPT,
+    "file-corrupt",
+    &["target"],
+    true,
+    "Inverts bytes of a file.",
+    [
+        TARGET,
+        PATH,
+        &[
+            key("offset", ValueType::Size, "The position of the first byte.").default("0B"),
+            key("bytes", ValueType::Int(1, 1 << 20), "The number of bytes.").default("1"),
+        ],
+        COMMON
+    ]
+);
+
+fault!(
+    FILE_TRUNCATE,
+    "file-truncate",
+    &["target"],
+    true,
+    "Removes the end of a file.",
+    [
+        TARGET,
+        PATH,
+        &[key("by", ValueType::Size, "The amount to remove.").required()],
+        COMMON
+    ]
+);
+
+kinds! {
+    /// The kinds of operation fault.
+    OperationFaultKind {
+        CallHold = CALL_HOLD, Disruption, "Holds one thread at a system call.";
+        CallError = CALL_ERROR, Disruption, "Fails one system call.";
+        ConnectionDelay = CONNECTION_DELAY, Disruption, "Delays one connection.";
+        ConnectionStall = CONNECTION_STALL, Disruption, "Blocks one connection.";
+        ConnectionReset = CONNECTION_RESET, Disruption, "Resets one connection.";
+        FileCorrupt = FILE_CORRUPT, Targeted, "Corrupts a file.";
+        FileTruncate = FILE_TRUNCATE, Targeted, "Truncates a file.";
+    }
+}

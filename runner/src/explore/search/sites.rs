@@ -1,0 +1,223 @@
+//! The call sites that a search has seen, and the choice of the next one to probe with a fault.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use chaosrun_vmm::tape::{Stream, StreamTopic, Tape};
+use chaosrun_vmm::trace::CallPhase;
+use serde::{Deserialize, Serialize};
+
+use super::branch::PlannedBranch;
+use crate::explore::strategy::SEED_LIMIT;
+use crate::explore::tree::{SearchTree, TreeNodeId};
+use crate::outcome::summary::CallSiteSummary;
+use crate::run::injector::ARM_AHEAD_NS;
+use crate::run::{SiteProbe, SiteVisit, TapePolicy, site_key};
+
+const MAX_SITES: usize = 4_000;
+/// The limit on probes in one timeline.
+const MAX_DEPTH: u32 = 3;
+/// The interval between the snapshots along a timeline, which its probes share.
+const SNAPSHOT_EVERY_NS: u64 = 1_000_000_000;
+
+/// A branch whose calls can be probed. Only its start was saved; the executor derives the rest on demand.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+struct ObservedTimeline {
+    tape: Tape,
+    /// The branch's start, and the snapshots along it that have been needed so far.
+    snapshots: Vec<TreeNodeId>,
+    /// The number of probes that led to it.
+    depth: u32,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+struct SiteEntry {
+    visit: SiteVisit,
+    timeline: u64,
+    /// The snapshot just before the visit, once it has been probed.
+    snapshot: Option<TreeNodeId>,
+    attempts: u32,
+    /// The number of calls in all branches.
+    calls: u64,
+}
+
+impl SiteEntry {
+    fn is_flush(&self) -> bool {
+        matches!(self.visit.event.phase, CallPhase::Flush(_))
+    }
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct SiteTable {
+    sites: BTreeMap<u64, SiteEntry>,
+    /// The timelines by the number of their branch.
+    timelines: BTreeMap<u64, ObservedTimeline>,
+}
+
+/// The start of a branch that probes a site.
+pub(super) struct ProbeStart {
+    pub from: TreeNodeId,
+    pub tape: Tape,
+    pub depth: u32,
+    /// The virtual time that the executor must replay to get there.
+    pub replay_ns: u64,
+    /// How often all faults of the site have been tried before.
+    pub passes: u64,
+}
+
+impl SiteTable {
+    /// Records the sites of branch number `number`, and returns how many were new.
+    pub fn record(&mut self, number: u64, branch: &PlannedBranch, visits: &[SiteVisit]) -> u64 {
+        if branch.probes >= MAX_DEPTH || visits.is_empty() {
+            return 0;
+        }
+        let before = self.sites.len();
+        for visit in visits {
+            let entry = SiteEntry {
+                visit: visit.clone(),
+                timeline: number,
+                snapshot: None,
+                attempts: 0,
+                calls: visit.count,
+            };
+            let is_full = self.sites.len() >= MAX_SITES;
+            match self.sites.get_mut(&site_key(&visit.event)) {
+                Some(known) => {
+                    known.calls += visit.count;
+                    // A flush keeps its occurrence until all of its crash states are tried.
+                    let is_done =
+                        !known.is_flush() || u64::from(known.attempts) % known.visit.probes == 0;
+                    if known.snapshot.is_some() && is_done {
+                        *known = SiteEntry {
+                            attempts: known.attempts,
+                            calls: known.calls,
+                            ..entry
+                        };
+                    }
+                }
+                None if is_full => {}
+                None => _ = self.sites.insert(site_key(&visit.event), entry),
+            }
+        }
+        let timeline = ObservedTimeline {
+            tape: branch.tape.clone(),
+            snapshots: vec![branch.from],
+            depth: branch.probes,
+        };
+        self.timelines.insert(number, timeline);
+        let used: BTreeSet<u64> = self.sites.values().map(|site| site.timeline).collect();
+        self.timelines.retain(|number, _| used.contains(number));
+        (self.sites.len() - before) as u64
+    }
+
+    pub fn has_sites(&self, flushes: bool) -> bool {
+        self.sites.values().any(|site| site.is_flush() == flushes)
+    }
+
+    /// Chooses the least-tried site. Ties favor rare sites, which include all that only recovery reaches.
+    pub fn next_probe(
+        &mut self,
+        flushes: bool,
+        tree: &mut SearchTree,
+        grid_ns: u64,
+        draws: &mut Stream,
+    ) -> Option<ProbeStart> {
+        let salt = draws.any() | 1;
+        let candidates = self
+            .sites
+            .iter_mut()
+            .filter(|(_, site)| site.is_flush() == flushes);
+        let (_, site) = candidates.min_by_key(|(key, site)| {
+            let luck = key.wrapping_mul(salt) >> 48;
+            (
+                site.attempts,
+                luck * u64::from(site.calls.max(1).ilog2() + 4),
+            )
+        })?;
+        let (event, timeline) = (&site.visit.event, self.timelines.get_mut(&site.timeline)?);
+        let mut replay_ns = 0;
+        let from = *site.snapshot.get_or_insert_with(|| {
+            let at_ns = event.time.as_nanos().saturating_sub(ARM_AHEAD_NS);
+            timeline.snapshot_at(at_ns, tree, grid_ns, &mut replay_ns)
+        });
+        let mut tape = timeline.tape.clone();
+        tape.reseed_topic(StreamTopic::Faults, draws.below(SEED_LIMIT));
+        tape.set_probe(SiteProbe {
+            node: event.node,
+            site: event.call.site,
+            phase: event.phase,
+            attempt: site.attempts,
+        });
+        let passes = u64::from(site.attempts) / site.visit.probes;
+        site.attempts += 1;
+        Some(ProbeStart {
+            from,
+            tape,
+            depth: timeline.depth + 1,
+            replay_ns,
+            passes,
+        })
+    }
+
+    pub fn node_ids(&self) -> impl Iterator<Item = TreeNodeId> {
+        let shared = self
+            .timelines
+            .values()
+            .flat_map(|timeline| &timeline.snapshots);
+        shared
+            .chain(self.sites.values().flat_map(|site| &site.snapshot))
+            .copied()
+    }
+
+    /// One row for each site, over all of its phases.
+    pub fn summary(&self) -> Vec<CallSiteSummary> {
+        let mut rows: BTreeMap<u32, CallSiteSummary> = BTreeMap::new();
+        for SiteEntry {
+            visit, attempts, ..
+        } in self.sites.values()
+        {
+            let call = &visit.event.call;
+            let row = rows.entry(call.site).or_insert_with(|| CallSiteSummary {
+                program: call.program.to_string(),
+                syscall: call.kind.name().to_owned(),
+                file: call.file.as_deref().map(str::to_owned),
+                port: call.port,
+                site: call.site,
+                faults: 0,
+                tried: 0,
+            });
+            row.faults += visit.probes;
+            row.tried += visit.probes.min((*attempts).into());
+        }
+        let mut rows: Vec<_> = rows.into_values().collect();
+        rows.sort();
+        rows
+    }
+}
+
+impl ObservedTimeline {
+    /// Adds the tree node of this timeline at `at_ns`, and the time to derive it to `replay_ns`.
+    fn snapshot_at(
+        &mut self,
+        at_ns: u64,
+        tree: &mut SearchTree,
+        grid_ns: u64,
+        replay_ns: &mut u64,
+    ) -> TreeNodeId {
+        let mut index = 0;
+        loop {
+            let (parent, start_ns) = (self.snapshots[index], tree.get(self.snapshots[index]).at_ns);
+            // Off the grid, a pause is only harmless if the tape changes there, as it does at a probe.
+            let next_ns = (start_ns + SNAPSHOT_EVERY_NS).next_multiple_of(grid_ns);
+            if at_ns <= next_ns {
+                *replay_ns += at_ns.saturating_sub(start_ns);
+                return tree.add(parent, self.tape.clone(), at_ns.max(start_ns + 1));
+            }
+            index += 1;
+            if index == self.snapshots.len() {
+                *replay_ns += next_ns - start_ns;
+                self.snapshots
+                    .push(tree.add(parent, self.tape.clone(), next_ns));
+            }
+        }
+    }
+}

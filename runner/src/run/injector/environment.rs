@@ -1,0 +1,124 @@
+//! The varied environment: disk latency, network latency and CPU speed that are drawn for a whole run.
+//!
+//! They are injected as ordinary faults, so reports list them, findings spell them out and the minimizer
+//! removes them. They use no budget.
+
+use chaosrun_chance::Chance;
+use chaosrun_vmm::disk::LATENCY;
+
+use super::FaultInjector;
+use super::calls::one_of;
+use super::queue::ScheduledEvent;
+use super::storm::log_uniform_over;
+use crate::plan::fault::{
+    DiskAction, DiskOpFilter, FaultEffect, FaultSpec, FaultTarget, FrameFilter, NetworkAction,
+    NodeAction, NodePick,
+};
+use crate::plan::workload::SYSTEM_NODES;
+
+/// The source of the environment's faults, and the name of its stream.
+pub(crate) const ENVIRONMENT: &str = "varied environment";
+const US: u64 = 1_000;
+const DEFAULT_NETWORK_LATENCY_NS: u64 = 1_000 * US;
+/// One node in this many is slow. It is rare because a slow node has to execute its boots.
+const SLOW_CPU_ODDS: u64 = 12;
+
+impl FaultInjector<'_> {
+    pub(super) fn varies(&self) -> bool {
+        self.plan.faults.vary || self.tape.hints().vary
+    }
+
+    /// The name of the set of all nodes but the workload's.
+    pub(super) fn system_nodes(&self) -> &'static str {
+        if self.sets.contains_key(SYSTEM_NODES) {
+            SYSTEM_NODES
+        } else {
+            "all"
+        }
+    }
+
+    pub(super) fn draw_environment(&mut self, at: u64) {
+        if self.is_setting_up_test() {
+            return self
+                .queue
+                .add(at + 10_000 * US, ScheduledEvent::DrawEnvironment);
+        }
+        let (plan, set) = (self.plan, self.system_nodes());
+        let all = FaultTarget {
+            from: set.to_owned(),
+            pick: NodePick::All,
+        };
+        let mut disk_ns = 0;
+        for node in self.node_set(set) {
+            self.victim = Some(node);
+            // Most clusters have the same disks in all nodes.
+            if disk_ns == 0 || self.stream(ENVIRONMENT).below(4) == 0 {
+                disk_ns = log_uniform_over(self.stream(ENVIRONMENT), 50, 50_000) * US;
+            }
+            for disk in plan.nodes[node]
+                .disks
+                .iter()
+                .filter(|disk| !disk.read_only && disk.latency_ns == LATENCY)
+            {
+                let disks = DiskOpFilter {
+                    target: one_of(set),
+                    disk: Some(disk.name.clone()),
+                    chance: Chance::ALWAYS,
+                    times: None,
+                    offset_bytes: 0,
+                    length_bytes: None,
+                };
+                let by = (disk_ns / 2, disk_ns).into();
+                self.add_to_environment(at, FaultEffect::Disk(DiskAction::DiskSlow { disks, by }));
+            }
+            if self.stream(ENVIRONMENT).below(SLOW_CPU_ODDS) == 0 {
+                let to = Chance::new(1, 1 << self.stream(ENVIRONMENT).range(1, 3));
+                self.add_to_environment(
+                    at,
+                    FaultEffect::Node(NodeAction::Throttle {
+                        target: one_of(set),
+                        to,
+                    }),
+                );
+            }
+        }
+        self.victim = None;
+        for network in plan
+            .networks
+            .iter()
+            .filter(|it| it.shape.latency_ns == DEFAULT_NETWORK_LATENCY_NS)
+        {
+            let is_whole = network.members.len() == plan.nodes.len();
+            if is_whole && self.stream(ENVIRONMENT).below(2) == 0 {
+                let by_ns = log_uniform_over(self.stream(ENVIRONMENT), 200, 25_000) * US;
+                let to = FaultTarget {
+                    from: "all".to_owned(),
+                    ..all.clone()
+                };
+                let frames = FrameFilter {
+                    networks: vec![network.name.clone()],
+                    from: all.clone(),
+                    to,
+                };
+                let latency = NetworkAction::Latency {
+                    frames,
+                    by_ns,
+                    jitter_ns: by_ns,
+                    overtake: false,
+                };
+                self.add_to_environment(at, FaultEffect::Network(latency));
+            }
+        }
+    }
+
+    fn add_to_environment(&mut self, at: u64, action: FaultEffect) {
+        self.try_start(
+            at,
+            &FaultSpec {
+                name: ENVIRONMENT.to_owned(),
+                action,
+                duration: None,
+            },
+        );
+    }
+}

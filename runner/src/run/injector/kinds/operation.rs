@@ -1,0 +1,228 @@
+//! Operation faults, which hit one system call, connection or file.
+
+use chaosrun_protocol::control::{Action as GuestAction, DAMAGE_FILE};
+use chaosrun_vmm::world::{ConnectionFault, ConnectionFaultKind, OperationCommand};
+
+use super::{DrawContext, MS};
+use crate::plan::fault::{ConnectionFilter, FaultTarget, InjectableError, OperationAction};
+use crate::run::injector::FaultInjector;
+use crate::run::injector::details::FaultDetail;
+use crate::run::injector::effect::{ResolvedEffect, UndoStep};
+use crate::run::injector::init_requests::RequestPurpose;
+use crate::run::injector::prepare::{FaultTraits, PreparedFault, TargetRequirement};
+use crate::scenario::units::duration;
+use crate::scenario::vocab::OperationFaultKind;
+
+/// The effect of an operation fault.
+#[derive(Debug, Clone, PartialEq)]
+pub(in crate::run::injector) enum OperationFault {
+    /// Holds the trapped call for the fault's duration.
+    Hold,
+    /// Fails the trapped call with this error number.
+    Fail(u16),
+    Connection(ConnectionFault),
+    DamageFile {
+        node: usize,
+        request: GuestAction,
+    },
+}
+
+/// Draws the parameters of an operation fault. Files are never damaged at random.
+pub(super) fn draw(
+    kind: OperationFaultKind,
+    draw: &mut DrawContext<'_>,
+) -> Option<OperationAction> {
+    let target = draw.target.clone();
+    let connection = ConnectionFilter {
+        target: target.clone(),
+        to: "all".to_owned(),
+        port: None,
+    };
+    Some(match kind {
+        OperationFaultKind::CallHold => OperationAction::CallHold { target },
+        OperationFaultKind::CallError => {
+            let errors = InjectableError::ALL;
+            let error = errors[draw.stream.below(errors.len() as u64) as usize]
+                .name
+                .to_owned();
+            OperationAction::CallError { target, error }
+        }
+        OperationFaultKind::ConnectionDelay => OperationAction::ConnectionDelay {
+            connection,
+            by_ns: draw.range(5 * MS, 1_000 * MS),
+        },
+        OperationFaultKind::ConnectionStall => OperationAction::ConnectionStall { connection },
+        OperationFaultKind::ConnectionReset => OperationAction::ConnectionReset { connection },
+        OperationFaultKind::FileCorrupt | OperationFaultKind::FileTruncate => return None,
+    })
+}
+
+impl FaultInjector<'_> {
+    pub(super) fn prepare_operation(
+        &mut self,
+        name: &str,
+        action: &OperationAction,
+    ) -> Option<PreparedFault> {
+        let size = |bytes: &u64| format!("{bytes}B").into();
+        let (mut prepared, details): (_, Vec<FaultDetail>) = match action {
+            OperationAction::CallHold { target } => {
+                (self.prepare_call(target, OperationFault::Hold)?, Vec::new())
+            }
+            OperationAction::CallError { target, error } => {
+                let effect = OperationFault::Fail(InjectableError::from_name(error)?.number);
+                (
+                    self.prepare_call(target, effect)?,
+                    vec![("error", error.as_str().into())],
+                )
+            }
+            OperationAction::ConnectionDelay { connection, by_ns } => (
+                self.prepare_connection(name, connection, ConnectionFaultKind::Delay(*by_ns))?,
+                vec![("by", duration(*by_ns).into())],
+            ),
+            OperationAction::ConnectionStall { connection } => {
+                return self.prepare_connection(name, connection, ConnectionFaultKind::Stall);
+            }
+            OperationAction::ConnectionReset { connection } => {
+                return self.prepare_connection(name, connection, ConnectionFaultKind::Reset);
+            }
+            OperationAction::FileCorrupt {
+                target,
+                path,
+                offset_bytes,
+                bytes,
+            } => (
+                self.prepare_file(name, target, path, &[*bytes, *offset_bytes])?,
+                vec![("offset", size(offset_bytes)), ("bytes", (*bytes).into())],
+            ),
+            OperationAction::FileTruncate {
+                target,
+                path,
+                by_bytes,
+            } => (
+                self.prepare_file(name, target, path, &[*by_bytes])?,
+                vec![("by", size(by_bytes))],
+            ),
+        };
+        prepared.details.extend(details);
+        Some(prepared)
+    }
+
+    fn prepare_call(&self, target: &FaultTarget, effect: OperationFault) -> Option<PreparedFault> {
+        let node = self.calls.trapped.as_ref()?.node;
+        let mut prepared = PreparedFault::default();
+        prepared.cost.lasts = effect == OperationFault::Hold;
+        prepared.effects.push(ResolvedEffect::Operation(effect));
+        prepared.targets.insert(node);
+        self.node_set(&target.from)
+            .contains(&node)
+            .then_some(prepared)
+    }
+
+    fn prepare_connection(
+        &mut self,
+        name: &str,
+        filter: &ConnectionFilter,
+        kind: ConnectionFaultKind,
+    ) -> Option<PreparedFault> {
+        let from = self.pick_targets(name, &filter.target, |_, _| true)?;
+        let mut prepared = PreparedFault::default();
+        let receivers = self
+            .node_set(&filter.to)
+            .into_iter()
+            .map(|node| &self.plan.nodes[node]);
+        let to = (filter.to != "all").then(|| {
+            let names = Vec::from_iter(receivers.clone().map(|node| node.name.as_str()));
+            prepared.details.push(("to", names.join(",").into()));
+            receivers
+                .flat_map(|node| &node.nics)
+                .flat_map(|nic| nic.address.parse())
+                .collect()
+        });
+        let port = filter.port.or(self
+            .calls
+            .trapped
+            .as_ref()
+            .and_then(|event| event.call.port));
+        prepared
+            .details
+            .extend(port.map(|port| ("port", port.into())));
+        prepared.targets.extend(&from);
+        prepared.cost.lasts = true;
+        let fault = ConnectionFault {
+            from,
+            to,
+            port,
+            kind,
+        };
+        prepared
+            .effects
+            .push(ResolvedEffect::Operation(OperationFault::Connection(fault)));
+        Some(prepared)
+    }
+
+    fn prepare_file(
+        &mut self,
+        name: &str,
+        target: &FaultTarget,
+        path: &str,
+        numbers: &[u64],
+    ) -> Option<PreparedFault> {
+        let traits = FaultTraits {
+            needs: TargetRequirement::Nothing,
+            impairs: false,
+            lasts: false,
+        };
+        let mut prepared = self.prepare_on_nodes(name, target, traits, |_, node| {
+            let request = GuestAction::Run {
+                process: String::new(),
+                program: DAMAGE_FILE.to_owned(),
+                args: [path.to_owned()]
+                    .into_iter()
+                    .chain(numbers.iter().map(u64::to_string))
+                    .collect(),
+                like: None,
+            };
+            ResolvedEffect::Operation(OperationFault::DamageFile { node, request })
+        })?;
+        prepared.cost.disks = prepared.targets.clone();
+        prepared.details.push(("path", path.into()));
+        Some(prepared)
+    }
+
+    pub(in crate::run::injector) fn perform_operation(
+        &mut self,
+        id: u64,
+        effect: OperationFault,
+    ) -> Option<UndoStep> {
+        match effect {
+            OperationFault::Hold => {
+                self.hold_trapped_call(self.active[&id].event.max_duration_ns.unwrap_or(0));
+                Some(UndoStep::Operation)
+            }
+            OperationFault::Fail(errno) => {
+                self.calls.fate.errno = Some(errno);
+                None
+            }
+            OperationFault::Connection(fault) => {
+                self.operations
+                    .push(OperationCommand::ArmConnection { id, fault });
+                Some(UndoStep::Operation)
+            }
+            OperationFault::DamageFile { node, request } => {
+                self.nodes.get_mut(node).file_damage.push((id, request));
+                self.send_file_damage(node);
+                None
+            }
+        }
+    }
+
+    /// Sends the waiting file faults to a node's init, if it has mounted its disks.
+    pub(in crate::run::injector) fn send_file_damage(&mut self, node: usize) {
+        let status = self.nodes.get_mut(node);
+        if status.mounted == Some(status.boot) && self.nodes.is_up(node) {
+            for (id, request) in std::mem::take(&mut self.nodes.get_mut(node).file_damage) {
+                self.send_fault_request(id, node, RequestPurpose::Begin, request);
+            }
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! The faults that a search may inject at a time and node of its own choice.
+//!
+//! A failure is only a bug under faults that the scenario says the system tolerates. So each such fault is
+//! one that a `random`, `every` or `between` block could have injected, or a milder form of it.
+
+use super::FaultInjector;
+use super::budget::FaultCost;
+use super::calls::one_of;
+use super::queue::ScheduledEvent;
+use super::storm::log_uniform_over;
+use crate::plan::fault::{
+    FaultEffect, FaultGenerator, FaultSpec, FaultTrigger, NetworkAction, NodeAction,
+    PartitionLayout, ProcessAction,
+};
+use crate::plan::model::DurationRange;
+use crate::scenario::vocab::FaultKind;
+
+/// A kind of fault that the plan allows now.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct FaultPermit<'p> {
+    pub kind: FaultKind,
+    /// How long the fault may last, or keep its target down.
+    pub duration: DurationRange,
+    pub source: PermitSource<'p>,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) enum PermitSource<'p> {
+    Generator(&'p FaultGenerator),
+    /// A scheduled fault, and the event that injecting it uses up.
+    Scheduled(&'p FaultSpec, Option<ScheduledEvent>),
+}
+
+/// The node set of a fault that can be aimed at one of its members.
+fn target_set(action: &FaultEffect) -> Option<&str> {
+    let target = match action {
+        FaultEffect::Node(action) => action.target(),
+        FaultEffect::Process(action) => action.target(),
+        FaultEffect::Operation(action) => action.target(),
+        FaultEffect::Network(NetworkAction::Partition { split, .. }) => match split {
+            PartitionLayout::Isolate { target, .. } => target,
+            PartitionLayout::Groups { among, .. } => return Some(among),
+            PartitionLayout::Sides { .. } => return None,
+        },
+        _ => return None,
+    };
+    Some(&target.from)
+}
+
+impl<'p> FaultInjector<'p> {
+    /// The permits for `node` at time `at`, one for each kind. They do not consider the budget.
+    pub(super) fn permits(&self, at: u64, node: usize) -> Vec<FaultPermit<'p>> {
+        let has_node = |set: &str| self.sets.get(set).is_some_and(|set| set.contains(&node));
+        let mut permits = Vec::new();
+        for generator in &self.plan.faults.random {
+            if has_node(&generator.target.from)
+                && (generator.start_ns..generator.until_ns).contains(&at)
+            {
+                let (duration, source) = (generator.duration, PermitSource::Generator(generator));
+                let kinds = generator
+                    .kinds
+                    .iter()
+                    .filter(|kind| self.is_possible(**kind));
+                permits.extend(kinds.map(|&kind| FaultPermit {
+                    kind,
+                    duration,
+                    source,
+                }));
+            }
+        }
+        for (index, scheduled) in self.plan.faults.schedule.iter().enumerate() {
+            let event = ScheduledEvent::Trigger(index);
+            let uses_up = match scheduled.trigger {
+                FaultTrigger::Every {
+                    period_ns,
+                    start_ns,
+                    until_ns,
+                    times: None,
+                    ..
+                } if at < until_ns && (start_ns <= at || start_ns == period_ns) => None,
+                FaultTrigger::Between { start_ns, .. }
+                    if start_ns <= at && self.queue.iter().any(|queued| queued == event) =>
+                {
+                    Some(event)
+                }
+                _ => continue,
+            };
+            // Faults in one block may depend on each other, and one without an end on a later `heal`.
+            if let [fault] = &scheduled.faults[..]
+                && let Some(duration) = fault.duration.or(fault.action.restart_after().copied())
+                && target_set(&fault.action).is_some_and(has_node)
+                && permits
+                    .iter()
+                    .all(|permit| permit.kind != fault.action.kind())
+            {
+                let (kind, source) = (fault.action.kind(), PermitSource::Scheduled(fault, uses_up));
+                permits.push(FaultPermit {
+                    kind,
+                    duration,
+                    source,
+                });
+            }
+        }
+        permits
+    }
+
+    /// Whether the budget allows making these nodes unavailable.
+    pub(super) fn may_impair(&self, at: u64, nodes: &[usize]) -> bool {
+        let cost = FaultCost {
+            nodes: nodes.iter().copied().collect(),
+            ..FaultCost::default()
+        };
+        at < self.plan.faults.quiet_from_ns
+            && !self.is_setting_up_test()
+            && self.budget.allows(at, &cost, 0, &self.nodes.down())
+    }
+
+    /// Draws a fault called `name` from a permit.
+    pub(super) fn use_permit(&mut self, name: &str, permit: FaultPermit<'_>) -> Option<FaultSpec> {
+        let mut fault = match permit.source {
+            PermitSource::Generator(generator) => {
+                let mut fault = self.draw_fault(generator, permit.kind)?;
+                if let FaultEffect::Network(NetworkAction::Partition { split, .. }) =
+                    &mut fault.action
+                {
+                    // Clients keep reaching the node, so that they can see it misbehave.
+                    let set = &generator.target.from;
+                    let among = if self.node_set(set).len() > 1 {
+                        set
+                    } else {
+                        "all"
+                    }
+                    .to_owned();
+                    *split = PartitionLayout::Isolate {
+                        target: one_of(set),
+                        among,
+                    };
+                }
+                fault
+            }
+            PermitSource::Scheduled(fault, uses_up) => {
+                uses_up
+                    .into_iter()
+                    .for_each(|event| self.queue.remove_first(event));
+                fault.clone()
+            }
+        };
+        if let FaultEffect::Node(
+            NodeAction::Kill { restart_after, .. } | NodeAction::PowerLoss { restart_after, .. },
+        )
+        | FaultEffect::Process(ProcessAction::ProcessKill { restart_after, .. }) =
+            &mut fault.action
+        {
+            // Mostly restart while the peers still rely on the node's earlier state.
+            let DurationRange { min_ns, max_ns } = permit.duration;
+            let ns = log_uniform_over(self.stream(name), min_ns.max(1_000_000).min(max_ns), max_ns);
+            *restart_after = Some((ns, ns).into());
+        }
+        name.clone_into(&mut fault.name);
+        Some(fault)
+    }
+}

@@ -1,0 +1,191 @@
+//! Faults at system calls, crash states, damaged files and the varied environment, observed by a program that
+//! rewrites a file.
+
+use chaosrun::explore::reproducer::{Reproducer, ScheduledFault, scenario_text};
+use serde_json::{Value, json};
+
+use crate::pair::{Observed, compiled, faults, guest_events, images, outcome, run_on};
+
+const PAGES: &str = r#"
+scenario "pages" schema=1 {
+    kernel "tiny"
+    guest "writer" crate="observer" { args "pages" "/data" }
+    node "n1" {
+        guest "writer"; memory "128MiB"; vcpus 2
+        disk "data" size="16MiB" filesystem="ext4" mount="/data"
+    }
+    FAULTS
+    run duration="3s" seed=1
+}"#;
+
+/// The numbers, from one, of the operations whose `key` is in `range`.
+fn hit(observed: &Observed, name: &str, key: &str, range: std::ops::Range<i64>) -> Vec<usize> {
+    let events = (1..).zip(observed.events(name));
+    events
+        .filter(|(_, event)| range.contains(&event.number(key)))
+        .map(|(number, _)| number)
+        .collect()
+}
+
+/// The first byte of each page after the program's restart.
+fn found_after(scenario: &str, faults: &str) -> Value {
+    let found = guest_events(&outcome(scenario, faults), "n1", "found");
+    assert_eq!(found.len(), 1, "{faults}");
+    found[0].1["pages"].clone()
+}
+
+faults! { PAGES;
+    "call-hold" => a_held_thread_waits_through_signals_while_another_runs,
+    r#"before syscall="write" file="/data/p*" nth=3 { call-hold for="300ms" }
+       after syscall="sync" program="writer" nth=5 times=2 { call-hold for="200ms" }"#,
+    |with, without| {
+        assert_eq!(hit(&with, "write", "us", 300_000..305_000), [3]);
+        assert_eq!(hit(&with, "sync", "us", 200_000..205_000), [5, 10]);
+        for name in ["write", "sync"] {
+            assert!(hit(&with, name, "errno", 1..200).is_empty());
+            assert!(hit(&without, name, "us", 5_000..i64::MAX).is_empty());
+        }
+        assert!(with.between("tick", 100, 300).len() >= 9);
+    }
+    "call-error" => only_the_selected_call_fails,
+    r#"before syscall="fdatasync" nth=4 { call-error error="EIO" }
+       before syscall="write" file="*/other" { call-error error="EIO" }
+       at "0s" { call-error error="ENOSPC" }"#,
+    |with, without| {
+        assert_eq!(hit(&with, "sync", "errno", 5..6), [4]);
+        assert_eq!(hit(&with, "write", "errno", 1..200), [1]);
+        assert_eq!(with.events("write")[0].number("errno"), 28);
+        assert!(hit(&without, "sync", "errno", 1..200).is_empty());
+    }
+    "file-corrupt" => a_file_is_corrupted_before_the_program_restarts,
+    r#"after syscall="sync" nth=2 { kill restart-after="10ms"; file-corrupt path="/data/*" offset="4KiB" }"#
+        - r#"after syscall="sync" nth=2 { kill restart-after="10ms" }"#,
+    |with, without| {
+        assert_eq!(with.events("found")[0].details["pages"], json!([2, 253, 2, 2]));
+        assert_eq!(without.events("found")[0].details["pages"], json!([2, 2, 2, 2]));
+    }
+    "file-truncate" => a_file_is_truncated_before_the_program_restarts,
+    r#"at "1s" { process-kill restart-after="200ms"; file-truncate path="/data/pages" by="384B" }"#
+        - r#"at "1s" { process-kill restart-after="200ms" }"#,
+    |with, without| {
+        assert_eq!(with.events("found")[0].number("size"), 16_000);
+        assert_eq!(without.events("found")[0].number("size"), 16_384);
+    }
+}
+
+#[test]
+fn a_crash_lands_exactly_before_or_after_its_call_on_both_kernels() {
+    for scenario in [PAGES.to_owned(), PAGES.replace("tiny", "debian")] {
+        for (trigger, fault, round) in [
+            ("before syscall=fdatasync", "kill", 2),
+            ("after syscall=fdatasync", "kill", 3),
+            ("before syscall=write", "process-kill", 2),
+            ("after syscall=write", "process-kill", 3),
+        ] {
+            let faults = format!(r#"{trigger} nth=3 {{ {fault} any=1 restart-after="10ms" }}"#);
+            assert_eq!(
+                found_after(&scenario, &faults),
+                json!(vec![round; 4]),
+                "{faults}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_power_loss_during_a_flush_keeps_exactly_the_chosen_pages() {
+    for (keep, pages) in [
+        ("none", [2, 2, 2, 2]),
+        ("all", [3, 3, 3, 3]),
+        ("first 3", [3, 3, 3, 2]),
+        ("all but 2", [3, 2, 3, 3]),
+    ] {
+        let fault = format!(r#"power-loss keep="{keep}" restart-after="10ms""#);
+        let faults = format!("before syscall=fdatasync nth=3 flush=1 {{ {fault} }}");
+        assert_eq!(found_after(PAGES, &faults), json!(pages), "{keep}");
+    }
+}
+
+#[test]
+fn a_trap_that_never_fires_changes_nothing_and_is_noted() {
+    let (armed, plain) = (
+        outcome(PAGES, "before syscall=rename { kill }"),
+        outcome(PAGES, ""),
+    );
+    assert!(armed.chain == plain.chain && plain.chain.len() > 10);
+    assert!(
+        armed
+            .notes
+            .iter()
+            .any(|note| note.contains("@before rename")),
+        "{:?}",
+        armed.notes
+    );
+}
+
+#[test]
+fn a_varied_environment_draws_only_a_disk_latency_that_is_left_open() {
+    let spread = |scenario: &str, faults| {
+        let sync_us = |seed| {
+            let scenario = scenario.replace(r#""3s" seed=1"#, &format!(r#""1s" seed={seed}"#));
+            guest_events(&outcome(&scenario, faults), "n1", "sync")[2].1["us"]
+                .as_u64()
+                .unwrap()
+        };
+        let times: Vec<u64> = (1..=6).map(sync_us).collect();
+        times.iter().max().unwrap() / times.iter().min().unwrap()
+    };
+    assert!(spread(PAGES, "vary") >= 10);
+    assert_eq!(spread(PAGES, ""), 1);
+    assert_eq!(
+        spread(&PAGES.replace("mount=", r#"latency="2ms" mount="#), "vary"),
+        1
+    );
+}
+
+#[test]
+fn drawn_faults_repeat_the_run_exactly_when_they_are_spelled_out() {
+    let dir = tempfile::tempdir().unwrap();
+    let original = dir.path().join("original.kdl");
+    let text = format!(
+        r#"scenario "drawn" schema=1 {{
+    include "{}/../scenarios/raft.kdl" without="faults,run"
+    kernel "tiny"
+    faults {{
+        random rate="4/s" from="operation,partition,power-loss,process-kill" target="tag:server" for="50ms..500ms"
+        budget nodes=1; vary; quiet "1s"
+    }}
+    run duration="7s" stop-on-failure=#false {{ fork "0s" sequences=#true }}
+}}"#,
+        env!("CARGO_MANIFEST_DIR")
+    );
+    std::fs::write(&original, &text).unwrap();
+    let (mut drawn, mut kinds) = (compiled(&text), std::collections::BTreeSet::new());
+    let images = images(&text, &drawn);
+    for seed in 1..=4 {
+        drawn.plan.run.seed_first = seed;
+        let first = run_on(&drawn, &images);
+        let faults = Some(ScheduledFault::from_outcome(&first));
+        let explicit = Reproducer {
+            faults,
+            ..Reproducer::drawn(&drawn.plan, seed, &[], &[])
+        };
+        let text = scenario_text(
+            "explicit",
+            "",
+            &drawn.plan,
+            &original,
+            &dir.path().join("none"),
+            &explicit,
+        );
+        let second = run_on(&compiled(&text), &images);
+        assert_eq!(
+            (first.instructions, &first.faults),
+            (second.instructions, &second.faults),
+            "{text}"
+        );
+        assert!(first.consoles == second.consoles);
+        kinds.extend(first.faults.into_keys());
+    }
+    assert!(kinds.len() >= 9, "{kinds:?}");
+}

@@ -1,0 +1,171 @@
+//! The search's techniques: what each finds, and that its findings are minimized, replay and do not depend on
+//! the number of workers.
+
+use std::fs;
+
+use crate::exploring::{chaosrun, puzzle, race, search_state};
+use crate::harness::{PASSED, PROPERTY_FAILED, Project, guest};
+
+/// A store whose scenario allows power losses, but practically never draws one.
+fn store(mode: &str, explore: &str) -> Project {
+    Project::new(&format!(
+        r#"scenario "store" schema=1 {{
+    kernel "tiny"
+    guest "store" crate="{}" {{ args "store" "{mode}" }}
+    node "n1" {{ guest "store"; memory "64MiB"; disk "data" size="16MiB" filesystem="ext4" mount="/data" }}
+    faults {{ random rate="1/1000h" from="power-loss" for="10ms"; quiet "400ms" }}
+    properties {{ monotonic "kept" }}
+    ready seed=1
+    run duration="1s"
+    explore rounds=5 {explore}
+}}"#,
+        guest("puzzle")
+    ))
+}
+
+#[test]
+fn faults_at_calls_and_flushes_find_a_lost_write_and_are_minimized_to_one_trigger() {
+    store("early", r#"mode="random""#).run(&[]).exits(PASSED);
+    for (technique, expected) in [
+        ("call-sites", "nth="),
+        ("crash-states", "keep="),
+        ("sequences", "power-loss"),
+    ] {
+        let finding = race(
+            &store("early", &format!("techniques={technique}")),
+            "monotonic: kept",
+        );
+        assert_eq!(finding.matches("syscall=").count(), 1, "{finding}");
+        assert!(
+            finding.contains(expected) && !finding.contains("site=") && !finding.contains("probe"),
+            "{finding}"
+        );
+    }
+    let unminimized = race(
+        &store("early", "techniques=crash-states minimize=#false"),
+        "monotonic: kept",
+    );
+    assert!(unminimized.contains("probe"), "{unminimized}");
+}
+
+#[test]
+fn a_sound_store_passes_all_techniques_with_any_workers_and_across_a_resume() {
+    let project = store("right", "");
+    let result = project.run(&["--jobs", "1"]);
+    let exploration = &result.exits(PASSED).prints("call sites tried").report()["exploration"];
+    for technique in [
+        "seeds",
+        "environment",
+        "sequences",
+        "call-sites",
+        "crash-states",
+    ] {
+        assert!(
+            exploration["arms"][technique]["branches"].as_u64() > Some(0),
+            "{exploration:#}"
+        );
+    }
+    let sites = exploration["call_sites"].as_array().unwrap();
+    for (call, file) in [
+        ("write", "/data/number.new"),
+        ("rename", "/data/number"),
+        ("fsync", "/data"),
+    ] {
+        assert!(
+            sites
+                .iter()
+                .any(|site| site["syscall"] == call && site["file"] == file),
+            "{sites:#?}"
+        );
+    }
+    // Restarts move the program in memory, which must not multiply its sites.
+    assert!(sites.len() <= 8, "{sites:#?}");
+    let first = [
+        "explore", "test.kdl", "--rounds", "2", "--jobs", "3", "--out", "other",
+    ];
+    for args in [
+        &first[..],
+        &["resume", "other", "--rounds", "5", "--jobs", "2"],
+    ] {
+        project.execute(&mut chaosrun(&project, args)).exits(PASSED);
+    }
+    assert!(search_state(&project.path("out")) == search_state(&project.path("other")));
+}
+
+#[test]
+fn a_finding_spells_out_the_environment_that_it_needs() {
+    let project = store("right", "techniques=environment");
+    let path = project.path("test.kdl");
+    let script = "sleep 1; echo 1 >/data/a; time -f took%e sync; sleep 9";
+    let text = fs::read_to_string(&path).unwrap();
+    let guest = text.lines().find(|line| line.contains("crate=")).unwrap();
+    let shell = format!(
+        r#"guest "store" {{ packages "busybox"; command "busybox" "sh" "-c" "{script}" }}"#
+    );
+    let text = text
+        .replace(guest, &shell)
+        .replace("ready seed=1", r#"ready after="1s""#)
+        .replace(
+            r#"monotonic "kept""#,
+            r#"never "slow" console="/took0.(0[3-9]|[1-9])/""#,
+        );
+    fs::write(&path, text).unwrap();
+    project.run(&["--seeds", "1..3"]).exits(PASSED);
+    let finding = race(&project, "slow");
+    assert!(
+        finding.contains("disk-slow") && !finding.contains("vary"),
+        "{finding}"
+    );
+}
+
+#[test]
+fn a_failure_of_the_scenarios_own_seed_is_reported_after_one_branch() {
+    let project = store("unsynced", "minimize=#false");
+    let path = project.path("test.kdl");
+    fs::write(
+        &path,
+        fs::read_to_string(&path)
+            .unwrap()
+            .replace("1/1000h", "20/s"),
+    )
+    .unwrap();
+    assert_eq!(
+        project.run(&[]).exits(PROPERTY_FAILED).report()["exploration"]["branches"],
+        1
+    );
+    let args = ["minimize", "out/findings/001", "--for", "1ms"];
+    project
+        .execute(&mut chaosrun(&project, &args))
+        .exits(PROPERTY_FAILED)
+        .prints("ran out of budget")
+        .prints("(1 run tried)");
+}
+
+#[test]
+fn a_time_budget_replaces_the_limit_on_rounds() {
+    let project = store("right", "");
+    let args = ["explore", "test.kdl", "--for", "4s", "--branches", "1"];
+    project
+        .execute(&mut chaosrun(&project, &args))
+        .prints("its time was up");
+}
+
+#[test]
+fn a_best_value_counts_even_if_it_falls_again_within_the_branch() {
+    // A branch has 20 steps, so its end is almost never the highest point.
+    let explore = r#"mode="inputs" checkpoint-every="100ms" rounds=100 highest="height""#;
+    race(&puzzle("climb", "", explore), "the top is reached");
+}
+
+#[test]
+fn a_stall_lets_a_sleeping_thread_overtake() {
+    let project = |interleave| {
+        puzzle(
+            "overtaken",
+            &format!("vcpus 2; interleave {interleave}"),
+            "mode=schedule rounds=2",
+        )
+    };
+    race(&project("races"), "the count is unchanged after its check");
+    project("random").run(&[]).exits(PASSED);
+}

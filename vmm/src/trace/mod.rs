@@ -1,0 +1,71 @@
+//! Tracing of the system calls of unmodified Linux programs, and traps that stop a machine at one.
+//!
+//! The tracer only reads the guest until a trap fires. The machine then stands still, and the caller
+//! decides what happens to the call. See docs/design/calls.md.
+
+mod call;
+mod stack;
+mod tasks;
+mod tracer;
+
+pub use call::{CallEvent, CallFate, CallKind, CallPhase, CallTrap, TRAP_STOP_NS, TracedCall};
+pub(crate) use tracer::SyscallTracer;
+
+use chaosrun_x86::UserContext;
+
+use crate::devices::sdk::paging::AddressSpaceView;
+
+const RAX: usize = 0;
+const RSP: usize = 4;
+const RBP: usize = 5;
+/// The registers of a system call's first arguments: RDI, RSI, RDX and R10.
+const ARGUMENTS: [usize; 4] = [7, 6, 2, 10];
+/// Longer paths are truncated.
+const PATH_MAX: usize = 512;
+
+/// Read access to a thread that enters or leaves the kernel. Memory that is not paged in reads as `None`.
+#[derive(Clone, Copy)]
+struct ThreadView<'a>(&'a UserContext<'a>);
+
+impl ThreadView<'_> {
+    fn space(self) -> AddressSpaceView {
+        AddressSpaceView::with_root(self.0.cr3)
+    }
+
+    fn argument(self, index: usize) -> u64 {
+        self.0.regs[ARGUMENTS[index]]
+    }
+
+    fn bytes<const N: usize>(self, address: u64) -> Option<[u8; N]> {
+        let mut bytes = [0; N];
+        self.space().read(self.0.memory, address, &mut bytes).ok()?;
+        Some(bytes)
+    }
+
+    fn word(self, address: u64) -> Option<u64> {
+        self.bytes(address).map(u64::from_le_bytes)
+    }
+
+    /// Like [`Self::bytes`], with zeros from the first unmapped page on.
+    fn padded<const N: usize>(self, address: u64) -> [u8; N] {
+        let mut bytes = [0; N];
+        _ = self.space().read(self.0.memory, address, &mut bytes);
+        bytes
+    }
+
+    fn string(self, address: u64) -> String {
+        let bytes = self.padded::<PATH_MAX>(address);
+        let text = bytes.split(|byte| *byte == 0).next();
+        String::from_utf8_lossy(text.unwrap_or_default()).into_owned()
+    }
+}
+
+/// The target of a 32-bit displacement from `base`.
+fn displaced(base: u64, displacement: [u8; 4]) -> u64 {
+    base.wrapping_add_signed(i32::from_le_bytes(displacement).into())
+}
+
+/// One step of a multiplicative hash. Findings contain site IDs, so it is part of the machine model.
+fn mix(hash: u64, value: u64) -> u64 {
+    (hash.rotate_left(23) ^ value).wrapping_mul(0x9e37_79b9_7f4a_7c15)
+}

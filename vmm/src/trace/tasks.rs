@@ -1,0 +1,416 @@
+//! The guest's processes and their file descriptors, reconstructed from their system calls. This needs no
+//! knowledge of the kernel's data structures, which differ between builds.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use syscalls::x86_64::Sysno;
+
+use super::{CallKind, RAX, RSP, ThreadView, TracedCall, displaced, mix};
+
+/// The limits on tracked threads, and on descriptor numbers. Calls beyond them are not traced.
+const THREADS_MAX: usize = 4096;
+const DESCRIPTORS_MAX: u64 = 4096;
+const CLONES_MAX: usize = 256;
+const AT_FDCWD: i32 = -100;
+const CLONE_FILES: u64 = 0x400;
+const O_DSYNC: u64 = 0x1000;
+/// AF_INET and AF_INET6.
+const IP_FAMILIES: [u64; 2] = [2, 10];
+/// F_DUPFD and F_DUPFD_CLOEXEC.
+const DUP_COMMANDS: [u32; 2] = [0, 1030];
+/// F_SETLK, F_SETLKW and their open file description variants.
+const LOCK_COMMANDS: [u32; 4] = [6, 7, 37, 38];
+/// chaosrun's own programs. Init, which has no `execve` after tracing begins, has the empty name.
+const UNTRACED_PROGRAMS: [&str; 2] = ["", "chaosrun-guest"];
+
+/// An open file or IP socket.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+enum OpenFile {
+    File {
+        path: Arc<str>,
+        template: u64,
+        syncs_writes: bool,
+    },
+    Socket {
+        port: u16,
+        is_client: bool,
+    },
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+struct TracedProcess {
+    program: Arc<str>,
+    directory: Arc<str>,
+    files: Arc<BTreeMap<u32, OpenFile>>,
+    /// The number of threads, including those that have not run yet.
+    threads: u32,
+    /// The program of an `execve` that has not failed so far.
+    next_program: Option<Arc<str>>,
+}
+
+/// A thread that has been requested, but has not reached user mode.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+struct PendingClone {
+    rip: u64,
+    rsp: u64,
+    process: u64,
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(super) struct TaskTable {
+    /// The per-CPU offset of the running thread's kernel stack, which identifies the thread.
+    stack_variable: Option<u64>,
+    /// The process of each thread.
+    threads: BTreeMap<u64, u64>,
+    processes: BTreeMap<u64, TracedProcess>,
+    clones: Vec<PendingClone>,
+    /// The last new thread. A page fault makes it return to its first instruction twice.
+    newest_thread: u64,
+    /// The threads in `execve`, with their old page tables.
+    executing: BTreeMap<u64, u64>,
+    next_process: u64,
+}
+
+/// The kind of a call if it is made on a file, and if it is made on a socket.
+pub(super) fn kinds(number: Sysno, thread: ThreadView<'_>) -> [Option<CallKind>; 2] {
+    use Sysno::*;
+    match number {
+        fsync => [Some(CallKind::Fsync), None],
+        fdatasync => [Some(CallKind::Fdatasync), None],
+        sync | syncfs | msync => [Some(CallKind::Sync), None],
+        write | writev | sendfile => [Some(CallKind::Write), Some(CallKind::Send)],
+        pwrite64 | pwritev | pwritev2 => [Some(CallKind::Write), None],
+        rename | renameat | renameat2 => [Some(CallKind::Rename), None],
+        unlink | unlinkat => [Some(CallKind::Unlink), None],
+        truncate | ftruncate | fallocate => [Some(CallKind::Truncate), None],
+        fcntl if !LOCK_COMMANDS.contains(&(thread.argument(1) as u32)) => [None, None],
+        flock | fcntl => [Some(CallKind::Lock), None],
+        sendto | sendmsg | sendmmsg => [None, Some(CallKind::Send)],
+        read | readv | recvfrom | recvmsg | recvmmsg => [None, Some(CallKind::Receive)],
+        connect => [None, Some(CallKind::Connect)],
+        accept | accept4 => [None, Some(CallKind::Accept)],
+        _ => [None, None],
+    }
+}
+
+/// Whether [`TaskTable::on_return`] needs the call's result.
+pub(super) fn changes_process(number: Sysno) -> bool {
+    use Sysno::*;
+    matches!(
+        number,
+        open | openat | creat | socket | bind | accept | accept4
+    ) || matches!(number, dup | dup2 | dup3 | fcntl | chdir | fchdir | execve)
+}
+
+impl TaskTable {
+    fn thread_id(&mut self, thread: ThreadView<'_>) -> Option<u64> {
+        if self.stack_variable.is_none() {
+            // Linux's entry code loads RSP from GS, at an absolute or a RIP-relative address.
+            let (entry, code) = (thread.0.lstar, thread.bytes::<96>(thread.0.lstar)?);
+            self.stack_variable = (0..)
+                .zip(code.windows(9))
+                .find_map(|(at, bytes)| match *bytes {
+                    [0x65, 0x48, 0x8b, 0x24, 0x25, a, b, c, d] => Some(displaced(0, [a, b, c, d])),
+                    [0x65, 0x48, 0x8b, 0x25, a, b, c, d, _] => {
+                        Some(displaced(entry.wrapping_add(at + 8), [a, b, c, d]))
+                    }
+                    _ => None,
+                });
+        }
+        thread.word(thread.0.kernel_gs_base.wrapping_add(self.stack_variable?))
+    }
+
+    fn process(&mut self, thread: ThreadView<'_>) -> Option<&mut TracedProcess> {
+        let id = self.thread_id(thread)?;
+        let process = self.processes.get_mut(self.threads.get(&id)?)?;
+        if self
+            .executing
+            .get(&id)
+            .is_some_and(|root| *root != thread.0.cr3 >> 12)
+        {
+            self.executing.remove(&id);
+            process.program = process.next_program.take().unwrap_or_default();
+            // Close-on-exec flags are not tracked, and programs set them on nearly everything.
+            Arc::make_mut(&mut process.files).split_off(&3);
+        }
+        Some(process)
+    }
+
+    /// Removes one thread from a process, and the process with its last thread.
+    fn leave(&mut self, id: u64) {
+        if let Some(process) = self.processes.get_mut(&id) {
+            process.threads -= 1;
+            if process.threads == 0 {
+                self.processes.remove(&id);
+            }
+        }
+    }
+
+    fn forget_thread(&mut self, id: u64) {
+        self.executing.remove(&id);
+        if let Some(process) = self.threads.remove(&id) {
+            self.leave(process);
+        }
+    }
+
+    pub fn on_entry(&mut self, number: Sysno, thread: ThreadView<'_>) -> Option<()> {
+        let (first, second) = (thread.argument(0), thread.argument(1));
+        match number {
+            Sysno::fork | Sysno::vfork => self.on_clone(thread, 0, 0)?,
+            Sysno::clone => self.on_clone(thread, first, second)?,
+            Sysno::clone3 => {
+                let field = |index: u64| thread.word(first.wrapping_add(8 * index));
+                self.on_clone(thread, field(0)?, field(5)?.wrapping_add(field(6)?))?;
+            }
+            Sysno::execve => {
+                let path = thread.string(first);
+                let name = path.rsplit('/').next().filter(|name| !name.is_empty());
+                self.process(thread)?.next_program = Some(name.unwrap_or("unknown").into());
+                let id = self.thread_id(thread)?;
+                self.executing.insert(id, thread.0.cr3 >> 12);
+            }
+            Sysno::exit | Sysno::exit_group => {
+                let id = self.thread_id(thread)?;
+                self.forget_thread(id);
+            }
+            Sysno::close => self.process(thread)?.set(first as u32 as u64, None),
+            Sysno::close_range if thread.argument(2) == 0 => {
+                let files = Arc::make_mut(&mut self.process(thread)?.files);
+                files.retain(|fd, _| !(first as u32..=second as u32).contains(fd));
+            }
+            Sysno::connect => self.process(thread)?.set_port(thread, true)?,
+            _ => {}
+        }
+        Some(())
+    }
+
+    fn on_clone(&mut self, thread: ThreadView<'_>, flags: u64, stack: u64) -> Option<()> {
+        let id = self.thread_id(thread)?;
+        let process = if flags & CLONE_FILES == 0 {
+            let parent = self.process(thread).cloned().unwrap_or_default();
+            self.next_process += 1;
+            self.processes.insert(
+                self.next_process,
+                TracedProcess {
+                    threads: 1,
+                    ..parent
+                },
+            );
+            self.next_process
+        } else {
+            self.process(thread)?.threads += 1;
+            self.threads[&id]
+        };
+        if self.clones.len() == CLONES_MAX {
+            let failed = self.clones.remove(0);
+            self.leave(failed.process);
+        }
+        let rsp = if stack == 0 {
+            thread.0.regs[RSP]
+        } else {
+            stack
+        };
+        self.clones.push(PendingClone {
+            rip: thread.0.rip,
+            rsp,
+            process,
+        });
+        self.newest_thread = 0;
+        Some(())
+    }
+
+    /// Registers the thread if it enters user mode for the first time.
+    pub fn adopt(&mut self, thread: ThreadView<'_>) -> Option<()> {
+        let start = (thread.0.rip, thread.0.regs[RSP], thread.0.regs[RAX]);
+        let index = self
+            .clones
+            .iter()
+            .position(|clone| (clone.rip, clone.rsp, 0) == start)?;
+        let id = self
+            .thread_id(thread)
+            .filter(|id| *id != self.newest_thread)?;
+        // A thread that was killed leaves its entry behind until its stack is reused.
+        self.forget_thread(id);
+        if self.threads.len() == THREADS_MAX {
+            self.forget_thread(*self.threads.last_key_value()?.0);
+        }
+        self.threads.insert(id, self.clones.remove(index).process);
+        self.newest_thread = id;
+        Some(())
+    }
+
+    pub fn on_return(&mut self, number: Sysno, thread: ThreadView<'_>) -> Option<()> {
+        if number == Sysno::execve {
+            let id = self.thread_id(thread)?;
+            self.executing.remove(&id);
+        }
+        let result = Some(thread.0.regs[RAX]).filter(|result| result.cast_signed() >= 0)?;
+        let process = self.process(thread)?;
+        let file = match number {
+            Sysno::open => OpenFile::new(process.path(thread, None, 0), thread.argument(1)),
+            Sysno::creat => OpenFile::new(process.path(thread, None, 0), 0),
+            Sysno::openat => OpenFile::new(process.path(thread, Some(0), 1), thread.argument(2)),
+            Sysno::socket => {
+                (IP_FAMILIES.contains(&(thread.argument(0) & 0xffff))).then_some(OpenFile::Socket {
+                    port: 0,
+                    is_client: false,
+                })
+            }
+            Sysno::bind => return process.set_port(thread, false),
+            Sysno::chdir | Sysno::fchdir => {
+                process.directory = match number {
+                    Sysno::chdir => process.path(thread, None, 0)?.into(),
+                    _ => process.get(thread.argument(0))?.path()?.clone(),
+                };
+                return Some(());
+            }
+            Sysno::fcntl if !DUP_COMMANDS.contains(&(thread.argument(1) as u32)) => return None,
+            // A duplicate, or a connection that inherits the port of its listener.
+            _ => process.get(thread.argument(0)).cloned(),
+        };
+        process.set(result, file);
+        Some(())
+    }
+
+    /// Whether the call may flush a disk.
+    pub fn is_flushing(&mut self, kind: CallKind, thread: ThreadView<'_>) -> bool {
+        let syncs_writes = |process: &mut TracedProcess| {
+            matches!(
+                process.get(thread.argument(0)),
+                Some(OpenFile::File {
+                    syncs_writes: true,
+                    ..
+                })
+            )
+        };
+        kind.is_sync() || kind == CallKind::Write && self.process(thread).is_some_and(syncs_writes)
+    }
+
+    /// Describes a call, unless it is not traced. The kernel preserves the arguments, so this also works
+    /// when the call returns.
+    pub fn describe(&mut self, number: Sysno, thread: ThreadView<'_>) -> Option<TracedCall> {
+        let process = self
+            .process(thread)
+            .filter(|it| !UNTRACED_PROGRAMS.contains(&&*it.program))?;
+        let named = |directory, name| OpenFile::new(process.path(thread, directory, name), 0);
+        let file = match number {
+            Sysno::sync | Sysno::msync => None,
+            Sysno::unlink | Sysno::truncate => Some(named(None, 0)?),
+            Sysno::rename => Some(named(None, 1)?),
+            Sysno::unlinkat => Some(named(Some(0), 1)?),
+            Sysno::renameat | Sysno::renameat2 => Some(named(Some(2), 3)?),
+            _ => Some(process.get(thread.argument(0))?.clone()),
+        };
+        let [on_file, on_socket] = kinds(number, thread);
+        let (kind, port, target) = match file {
+            None => (on_file?, None, 0),
+            Some(OpenFile::File { template, .. }) => (on_file?, None, template),
+            Some(OpenFile::Socket { port, is_client }) => {
+                // An event loop sends everything from one place, but the size hints at the message type.
+                let has_size = matches!(number, Sysno::write | Sysno::sendto);
+                let size = if has_size {
+                    (thread.argument(2) | 1).ilog2() / 2
+                } else {
+                    0
+                };
+                let target = u64::from(size) << 17 | u64::from(port) << 1 | u64::from(is_client);
+                (on_socket?, Some(port).filter(|port| *port != 0), target)
+            }
+        };
+        let context = [kind as u64, target, thread.stack_hash()];
+        let site = process
+            .program
+            .bytes()
+            .map(u64::from)
+            .chain(context)
+            .fold(0, mix);
+        Some(TracedCall {
+            kind,
+            program: Arc::clone(&process.program),
+            file: file.as_ref().and_then(OpenFile::path).cloned(),
+            port,
+            site: (site >> 32) as u32,
+        })
+    }
+}
+
+impl TracedProcess {
+    fn get(&self, fd: u64) -> Option<&OpenFile> {
+        self.files.get(&(fd as u32))
+    }
+
+    fn set(&mut self, fd: u64, file: Option<OpenFile>) {
+        match file {
+            Some(file) if fd < DESCRIPTORS_MAX => {
+                _ = Arc::make_mut(&mut self.files).insert(fd as u32, file)
+            }
+            None if self.get(fd).is_some() => {
+                _ = Arc::make_mut(&mut self.files).remove(&(fd as u32))
+            }
+            _ => {}
+        }
+    }
+
+    /// Records the port that is passed to `bind` or `connect`.
+    fn set_port(&mut self, thread: ThreadView<'_>, is_client: bool) -> Option<()> {
+        let port = u16::from_be_bytes(thread.bytes(thread.argument(1).wrapping_add(2))?);
+        let fd = u64::from(thread.argument(0) as u32);
+        (self.get(fd)?.path().is_none())
+            .then(|| self.set(fd, Some(OpenFile::Socket { port, is_client })))
+    }
+
+    /// Resolves the path in argument `name` against the descriptor in argument `directory`. Symbolic links
+    /// are not followed.
+    fn path(
+        &self,
+        thread: ThreadView<'_>,
+        directory: Option<usize>,
+        name: usize,
+    ) -> Option<String> {
+        let name = thread.string(thread.argument(name));
+        let base = match directory.map(|index| thread.argument(index)) {
+            _ if name.starts_with('/') => "",
+            Some(fd) if fd as i32 != AT_FDCWD => self.get(fd)?.path()?,
+            _ => &self.directory,
+        };
+        let mut parts = Vec::new();
+        for part in base.split('/').chain(name.split('/')) {
+            match part {
+                "" | "." => {}
+                ".." => _ = parts.pop(),
+                part => parts.push(part),
+            }
+        }
+        Some(format!("/{}", parts.join("/"))).filter(|path| path.len() < super::PATH_MAX)
+    }
+}
+
+impl OpenFile {
+    /// Returns `None` for pseudo-files, and for the files through which programs report to chaosrun.
+    fn new(path: Option<String>, flags: u64) -> Option<Self> {
+        let path = path?;
+        let is_under = |prefixes: &[&str]| prefixes.iter().any(|prefix| path.starts_with(prefix));
+        if is_under(&["/proc/", "/sys/", "/dev/", "/run/chaosrun/"])
+            && !is_under(&["/dev/vd", "/dev/disk/"])
+        {
+            return None;
+        }
+        // Words with digits are sequence numbers or temporary names.
+        let words = path.split(|letter: char| !letter.is_alphanumeric());
+        let stable = words.filter(|word| word.chars().all(char::is_alphabetic));
+        Some(Self::File {
+            template: stable.flat_map(str::bytes).map(u64::from).fold(0, mix),
+            path: path.into(),
+            syncs_writes: flags & O_DSYNC != 0,
+        })
+    }
+
+    fn path(&self) -> Option<&Arc<str>> {
+        match self {
+            Self::File { path, .. } => Some(path),
+            Self::Socket { .. } => None,
+        }
+    }
+}

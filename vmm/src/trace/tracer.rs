@@ -1,0 +1,319 @@
+//! The state machine that follows a node's system calls, fires traps, and holds or fails trapped calls.
+
+use std::collections::BTreeMap;
+
+use chaosrun_x86::UserContext;
+use serde::{Deserialize, Serialize};
+use syscalls::x86_64::Sysno;
+
+use super::tasks::{TaskTable, changes_process, kinds};
+use super::{
+    ARGUMENTS, CallEvent, CallFate, CallKind, CallPhase, CallTrap, RAX, RSP, TRAP_STOP_NS,
+    ThreadView, TracedCall,
+};
+use crate::time::VirtTime;
+
+/// The limit on calls in progress. Threads that are killed never finish theirs.
+const PENDING_MAX: usize = 8192;
+/// Later flushes are not attributed to the last sync, because they probably come from the kernel itself.
+const FLUSHES_MAX: u8 = 4;
+/// A stop ends by itself after this, for callers such as the debugger that ignore traps.
+const STOP_MAX_NS: u64 = 10 * TRAP_STOP_NS;
+/// The length of the SYSCALL instruction.
+const SYSCALL_BYTES: u64 = 2;
+const EINPROGRESS: i64 = 115;
+
+/// The page table and stack pointer of a thread, which are equal when it enters and leaves a call.
+type CallKey = (u64, u64);
+
+/// A call in progress.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+struct PendingCall {
+    /// The address that it returns to.
+    rip: u64,
+    number: u32,
+}
+
+/// A call that was replaced by `poll(NULL, 0, timeout)`, which sleeps without using memory.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+enum DivertedCall {
+    Sleeping {
+        rip: u64,
+        until: VirtTime,
+        arguments: [u64; 3],
+        /// The original call's number if it `restarts`, and otherwise its result.
+        rax: u64,
+        restarts: bool,
+    },
+    /// The thread is about to make the original call, which has been observed already.
+    Restarting,
+}
+
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+struct TrapStop {
+    until: VirtTime,
+    phase: CallPhase,
+    /// The vCPU, key and return address of the call. A flush has none.
+    caller: Option<(u32, CallKey, u64)>,
+}
+
+/// The tracer of one node. Times are machine time.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct SyscallTracer {
+    pub traps: BTreeMap<u64, CallTrap>,
+    /// Whether calls are reported even if no trap fires.
+    pub observes: bool,
+    pub events: Vec<CallEvent>,
+    tasks: TaskTable,
+    pending: BTreeMap<CallKey, PendingCall>,
+    diverted: BTreeMap<CallKey, DivertedCall>,
+    /// The last call that may flush a disk, and the number of flushes since.
+    last_sync: Option<(TracedCall, u8)>,
+    stop: Option<TrapStop>,
+}
+
+fn key_of(user: &UserContext<'_>) -> CallKey {
+    (user.cr3 >> 12, user.regs[RSP])
+}
+
+fn prepare_sleep(regs: &mut [u64; 16], ns: u64) {
+    regs[RAX] = Sysno::poll as u64;
+    let milliseconds = ns.div_ceil(1_000_000).min(i32::MAX as u64);
+    set_arguments(regs, [0, 0, milliseconds]);
+}
+
+fn set_arguments(regs: &mut [u64; 16], arguments: [u64; 3]) {
+    for (register, value) in ARGUMENTS.into_iter().zip(arguments) {
+        regs[register] = value;
+    }
+}
+
+impl SyscallTracer {
+    /// Forgets everything but the traps.
+    pub fn power_off(&mut self) {
+        *self = Self {
+            traps: std::mem::take(&mut self.traps),
+            ..Self::default()
+        };
+    }
+
+    /// Handles a SYSCALL instruction. Returns whether the machine must stop.
+    pub fn on_entry(
+        &mut self,
+        vcpu: u32,
+        user: &UserContext<'_>,
+        now: impl Fn() -> VirtTime,
+    ) -> bool {
+        let (thread, key) = (ThreadView(user), key_of(user));
+        let Some(number) = Sysno::new(user.regs[RAX] as u32 as usize) else {
+            return false;
+        };
+        if matches!(number, Sysno::poll | Sysno::restart_syscall)
+            && self.diverted.contains_key(&key)
+        {
+            return false;
+        }
+        let is_restart = matches!(self.diverted.remove(&key), Some(DivertedCall::Restarting));
+        self.tasks.on_entry(number, thread);
+        let kind = kinds(number, thread).into_iter().flatten().next();
+        if kind.is_none() && !changes_process(number) {
+            self.pending.remove(&key);
+            return false;
+        }
+        if self.pending.len() == PENDING_MAX {
+            self.pending.pop_first();
+        }
+        self.pending.insert(
+            key,
+            PendingCall {
+                rip: user.rip,
+                number: number as u32,
+            },
+        );
+        let Some(kind) = kind else {
+            return false;
+        };
+        if self.tasks.is_flushing(kind, thread) {
+            self.last_sync = self.tasks.describe(number, thread).map(|call| (call, 0));
+        }
+        !is_restart && self.check_call(vcpu, user, number, CallPhase::Before, now)
+    }
+
+    /// Handles a return to user mode, from a call or otherwise. Returns whether the machine must stop.
+    pub fn on_return(
+        &mut self,
+        vcpu: u32,
+        user: &mut UserContext<'_>,
+        now: impl Fn() -> VirtTime,
+    ) -> bool {
+        let key = key_of(user);
+        if self.diverted.contains_key(&key) && self.wake(user, now()) {
+            return false;
+        }
+        let thread = ThreadView(user);
+        if self.tasks.adopt(thread).is_some() {
+            return false;
+        }
+        // Another address means that the kernel restarts the call.
+        let call = self
+            .pending
+            .remove(&key)
+            .filter(|call| call.rip == user.rip);
+        let Some(number) = call.and_then(|call| Sysno::new(call.number as usize)) else {
+            return false;
+        };
+        if changes_process(number) {
+            self.tasks.on_return(number, thread);
+        }
+        let result = user.regs[RAX].cast_signed();
+        (result >= 0 || result == -EINPROGRESS)
+            && self.check_call(vcpu, user, number, CallPhase::After, now)
+    }
+
+    /// Continues a diverted call whose sleep has returned. Returns whether there was one.
+    fn wake(&mut self, user: &mut UserContext<'_>, now: VirtTime) -> bool {
+        let key = key_of(user);
+        let Some(&DivertedCall::Sleeping {
+            rip,
+            until,
+            arguments,
+            rax,
+            restarts,
+        }) = self.diverted.get(&key)
+        else {
+            return false;
+        };
+        if rip != user.rip {
+            return false;
+        }
+        if now < until {
+            // A signal handler has cut the sleep short.
+            prepare_sleep(user.regs, until.0 - now.0);
+            user.rip = rip.wrapping_sub(SYSCALL_BYTES);
+            return true;
+        }
+        set_arguments(user.regs, arguments);
+        user.regs[RAX] = rax;
+        self.diverted.remove(&key);
+        if restarts {
+            user.rip = rip.wrapping_sub(SYSCALL_BYTES);
+            self.diverted.insert(key, DivertedCall::Restarting);
+        }
+        true
+    }
+
+    fn check_call(
+        &mut self,
+        vcpu: u32,
+        user: &UserContext<'_>,
+        number: Sysno,
+        phase: CallPhase,
+        now: impl Fn() -> VirtTime,
+    ) -> bool {
+        let thread = ThreadView(user);
+        let is_observed = |kind: CallKind| kind.observed_phase() == phase;
+        let observed =
+            self.observes && kinds(number, thread).into_iter().flatten().any(is_observed);
+        if !observed && self.traps.values().all(|trap| trap.phase != phase) {
+            return false;
+        }
+        if let Some(call) = self.tasks.describe(number, thread) {
+            self.report(
+                call,
+                phase,
+                now(),
+                observed,
+                Some((vcpu, key_of(user), user.rip)),
+            );
+        }
+        self.stop.is_some()
+    }
+
+    /// Handles a disk flush that is about to complete.
+    pub fn on_flush(&mut self, now: VirtTime, unflushed_pages: impl FnOnce() -> u64) {
+        if let Some((call, flushes @ ..FLUSHES_MAX)) = &mut self.last_sync {
+            *flushes += 1;
+            let (call, phase) = (call.clone(), CallPhase::Flush(*flushes));
+            if let Some(event) = self.report(call, phase, now, self.observes, None) {
+                event.unflushed_pages = unflushed_pages();
+            }
+        }
+    }
+
+    /// Fires the traps that are due, and records an event if there are any or if the call is `observed`.
+    fn report(
+        &mut self,
+        call: TracedCall,
+        phase: CallPhase,
+        time: VirtTime,
+        observed: bool,
+        caller: Option<(u32, CallKey, u64)>,
+    ) -> Option<&mut CallEvent> {
+        let fires = |_: &u64, trap: &mut CallTrap| {
+            let skip = trap.skip.saturating_sub(1);
+            trap.matches(&call, phase) && std::mem::replace(&mut trap.skip, skip) == 0
+        };
+        let traps: Vec<u64> = self.traps.extract_if(.., fires).map(|(id, _)| id).collect();
+        if !traps.is_empty() {
+            self.stop = Some(TrapStop {
+                until: time.after(STOP_MAX_NS),
+                phase,
+                caller,
+            });
+        } else if !observed {
+            return None;
+        }
+        Some(self.events.push_mut(CallEvent {
+            node: 0,
+            time,
+            call,
+            phase,
+            unflushed_pages: 0,
+            traps,
+        }))
+    }
+
+    /// When the machine continues, if a trap has stopped it.
+    pub fn stopped_until(&self) -> Option<VirtTime> {
+        self.stop.map(|stop| stop.until)
+    }
+
+    /// Ends a stop that has expired. Returns whether it was at a flush, which must not be reported again.
+    pub fn end_stop(&mut self) -> bool {
+        self.stop.take().is_some_and(|stop| stop.caller.is_none())
+    }
+
+    /// Lets a stopped machine continue at `now`. Returns the vCPU that is in the trapped call.
+    pub fn release(&mut self, now: VirtTime) -> Option<u32> {
+        let stop = self.stop.as_mut()?;
+        stop.until = now;
+        stop.caller.map(|(vcpu, ..)| vcpu)
+    }
+
+    /// Rewrites the registers of the [released](Self::release) call to give it its `fate`.
+    pub fn divert(&mut self, fate: CallFate, regs: &mut [u64; 16], next_rip: &mut u64) {
+        let Some(TrapStop {
+            until: now,
+            phase,
+            caller: Some((_, key, rip)),
+        }) = self.stop
+        else {
+            return;
+        };
+        let sleeping = DivertedCall::Sleeping {
+            rip,
+            until: now.after(fate.hold_ns),
+            arguments: std::array::from_fn(|index| regs[ARGUMENTS[index]]),
+            rax: fate
+                .errno
+                .map_or(regs[RAX], |errno| u64::from(errno).wrapping_neg()),
+            restarts: phase == CallPhase::Before && fate.errno.is_none(),
+        };
+        self.pending.remove(&key);
+        self.diverted.insert(key, sleeping);
+        prepare_sleep(regs, fate.hold_ns);
+        if phase == CallPhase::After {
+            *next_rip = rip.wrapping_sub(SYSCALL_BYTES);
+        }
+    }
+}

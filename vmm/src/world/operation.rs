@@ -1,0 +1,122 @@
+//! Observation and faults of single operations: system calls, connections and unflushed pages.
+
+use std::ops::Range;
+
+use super::{ConnectionFault, World, WorldError};
+use crate::trace::{CallEvent, CallFate, CallTrap};
+
+/// An action on a single operation, which takes effect at the world's current time.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+#[allow(
+    missing_docs,
+    reason = "`node` is a node's index, and `id` is chosen by the caller"
+)]
+pub enum OperationCommand {
+    /// Arms a trap on a node. Several nodes may have traps with one ID.
+    ArmTrap {
+        node: usize,
+        id: u64,
+        trap: CallTrap,
+    },
+    /// Arms a connection fault.
+    ArmConnection { id: u64, fault: ConnectionFault },
+    /// Disarms the traps and the connection fault with this ID.
+    Disarm { id: u64 },
+    /// Continues a node that a trap has stopped.
+    Release { node: usize, fate: CallFate },
+    /// Makes a node's unflushed pages durable, apart from a range of them. The pages that differ from the
+    /// medium are numbered from zero, by disk and offset.
+    WriteBack { node: usize, except: Range<u64> },
+}
+
+impl World {
+    /// Executes a command at the current time. One for an unknown node does nothing.
+    ///
+    /// # Errors
+    /// If an engine fails.
+    pub fn operate(&mut self, command: OperationCommand) -> Result<(), WorldError> {
+        self.check_not_poisoned()?;
+        match command {
+            OperationCommand::ArmTrap { node, id, trap } => {
+                if let Some(node) = self.nodes.get_mut(node) {
+                    node.state
+                        .tracer
+                        .get_or_insert_default()
+                        .traps
+                        .insert(id, trap);
+                }
+            }
+            OperationCommand::ArmConnection { id, fault } => {
+                _ = self.connections.0.insert(id, (fault, None))
+            }
+            OperationCommand::Disarm { id } => {
+                self.connections.0.remove(&id);
+                for tracer in self
+                    .nodes
+                    .iter_mut()
+                    .flat_map(|node| &mut node.state.tracer)
+                {
+                    tracer.traps.remove(&id);
+                }
+            }
+            OperationCommand::Release { node, .. } | OperationCommand::WriteBack { node, .. }
+                if node >= self.nodes.len() => {}
+            OperationCommand::Release { node, fate } => {
+                self.catch_up(node)?;
+                let node = &mut self.nodes[node];
+                let machine = node
+                    .backend
+                    .as_mut()
+                    .and_then(|backend| backend.machine_mut());
+                if let (Some(machine), Some(tracer)) = (machine, &mut node.state.tracer) {
+                    machine.release(tracer, fate);
+                }
+            }
+            OperationCommand::WriteBack { node, except } => {
+                self.catch_up(node)?;
+                let (mut index, mut numbers) = (0, 0..);
+                while let Some(disk) = self.nodes[node].disk_mut(index) {
+                    for (page, number) in disk.changed_pages().into_iter().zip(&mut numbers) {
+                        if !except.contains(&number) {
+                            disk.write_back(page);
+                        }
+                    }
+                    index += 1;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes the calls at which traps have stopped nodes. Each needs an [`OperationCommand::Release`].
+    pub fn take_trapped_calls(&mut self) -> Vec<CallEvent> {
+        std::mem::take(&mut self.trapped)
+    }
+
+    /// Sets whether all traced calls are collected. That does not affect the run.
+    pub fn observe_calls(&mut self, enabled: bool) {
+        self.observed = enabled.then(Vec::new);
+    }
+
+    /// Takes the [observed](Self::observe_calls) calls. Those of each node are in order.
+    pub fn take_observed_calls(&mut self) -> impl Iterator<Item = CallEvent> {
+        self.observed.iter_mut().flat_map(|calls| calls.drain(..))
+    }
+
+    /// Collects the events of a node's tracer after it has run.
+    pub(super) fn collect_calls(&mut self, index: usize, events: impl Iterator<Item = CallEvent>) {
+        for event in events {
+            let time = self.nodes[index].world_time(event.time);
+            let event = CallEvent {
+                node: index,
+                time,
+                ..event
+            };
+            match &mut self.observed {
+                Some(observed) if event.traps.is_empty() => observed.push(event),
+                _ => self.trapped.push(event),
+            }
+        }
+    }
+}
