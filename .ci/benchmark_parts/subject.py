@@ -1,0 +1,20 @@
+"""The bugs and controls that the benchmark runs."""
+
+from dataclasses import dataclass
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[2]
+
+
+@dataclass(frozen=True)
+class Subject:
+    """One variant of a scenario."""
+
+    group: str
+    name: str
+    scenario: Path
+    variant: str
+    is_control: bool = False
+
+    def selection(self) -> list[str]:
+        return [str(self.scenario), "-E", f"scenario({self.variant})"]

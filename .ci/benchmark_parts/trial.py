@@ -1,0 +1,85 @@
+"""Runs chaosrun until its first failure, and measures the CPU time."""
+
+import os
+import re
+import shlex
+import subprocess
+import tempfile
+import time
+from dataclasses import dataclass
+from pathlib import Path
+
+from .subject import Subject
+
+TECHNIQUES = ["corpus", "environment", "sequences", "call-sites", "crash-states"]
+METHODS = ["seeds", "explore", *TECHNIQUES]
+# Trials use disjoint ranges of seeds, so that they are independent.
+SEEDS_PER_TRIAL = 10_000
+PROPERTY_FAILED = 1
+
+
+@dataclass(frozen=True)
+class Result:
+    subject: str
+    method: str
+    number: int
+    seconds: float
+    # The property that failed, or None if the trial was stopped after `seconds`.
+    failed: str | None
+
+
+def arguments(subject: Subject, method: str, number: int) -> list[str]:
+    seed = number * SEEDS_PER_TRIAL + 1
+    common = [*subject.selection(), "--jobs", "1", "--replay", "none"]
+    if method == "seeds":
+        return ["run", *common, "--seeds", f"{seed}..{seed + SEEDS_PER_TRIAL - 1}", "--fail-fast"]
+    only = [] if method == "explore" else ["--techniques", method]
+    return ["explore", *common, "--seed", str(seed), "--search-seed", str(seed), "--for", "1000h", *only]
+
+
+def cpu_seconds(pid: int) -> float:
+    """User and system time of a process that has not been reaped, without that of its children."""
+    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+
+
+def has_exited(pid: int) -> bool:
+    """Leaves the process unreaped, so that its CPU time can still be read."""
+    return os.waitid(os.P_PID, pid, os.WEXITED | os.WNOHANG | os.WNOWAIT) is not None
+
+
+def failed_property(out: Path, log: Path) -> str | None:
+    # A search writes a finding's scenario before it confirms and minimizes it.
+    findings = "".join(path.read_text() for path in out.glob("findings/001/scenario.kdl"))
+    found = re.search("`(.*?)` fails here", findings) or re.search(r"✗ (.+?)(  |\n)", log.read_text())
+    return found[1] if found else None
+
+
+def measure(binary: Path, subject: Subject, method: str, number: int, cap: float) -> Result:
+    with tempfile.TemporaryDirectory() as directory:
+        out, log = Path(directory) / "out", Path(directory) / "log"
+        command = [str(binary), *arguments(subject, method, number), "--out", str(out)]
+        with log.open("w") as file:
+            process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=file, stderr=file)
+        try:
+            while True:
+                time.sleep(0.05)
+                exited, failed = has_exited(process.pid), failed_property(out, log)
+                seconds = cpu_seconds(process.pid)
+                if failed or seconds > cap:
+                    break
+                if exited:
+                    raise SystemExit(f"`{shlex.join(command)}` ended without a failure:\n{log.read_text()}")
+        finally:
+            process.kill()
+            process.wait()
+    return Result(subject.name, method, number, min(seconds, cap), failed if seconds <= cap else None)
+
+
+def warm_up(binary: Path, subject: Subject) -> None:
+    """Builds the guests and caches their boots, so that no trial pays for them."""
+    with tempfile.TemporaryDirectory() as out:
+        command = [str(binary), "run", *subject.selection(), "--replay", "none", "--jobs", "1", "--out", out]
+        ended = subprocess.run(command, capture_output=True, text=True)
+    if ended.returncode not in (0, PROPERTY_FAILED):
+        raise SystemExit(f"`{shlex.join(command)}` failed:\n{ended.stdout}{ended.stderr}")
