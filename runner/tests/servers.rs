@@ -160,6 +160,13 @@ mod conda {
 
     #[test]
     #[ignore = "needs micromamba; run with --ignored"]
+    fn valkey_does_not_restart_with_zeros_in_its_log() {
+        let text = sweep(&scenario("found/valkey-aof-tail"), "valkey", "1..20", 1);
+        assert!(text.contains("Bad file format"), "{text}");
+    }
+
+    #[test]
+    #[ignore = "needs micromamba; run with --ignored"]
     fn mongodb() {
         assert_service("mongodb", "w1", "✗ history");
         assert_generators_pass(
