@@ -66,3 +66,30 @@ fn a_crash_of_a_child_process_fails() {
         assert!(reason.contains(cause), "{reason}");
     }
 }
+
+#[test]
+fn only_damage_and_io_errors_excuse_an_abort() {
+    for (fault, verdict) in [
+        ("call-error error=EIO", "pass"),
+        ("call-error error=ENOLCK", "fail"),
+        (r#"disk-slow by="1ms" for="100ms""#, "fail"),
+    ] {
+        let scenario = format!(
+            r##"scenario test schema=1 {{
+    guest app {{
+        packages busybox util-linux
+        command sh -c #"sleep 1; echo a >/data/a; flock /data/a true; sh -c 'kill -ABRT $$'; sleep 9"#
+    }}
+    node n1 {{ guest app; disk data size="16MiB" filesystem=ext4 mount="/data" }}
+    faults {{ at "100ms" {{ {fault} }} }}
+    properties {{ service-checks }}
+    ready after="100ms"
+    run duration="3s"
+}}"##
+        );
+        let (_project, result) = run(&scenario, &[]);
+        result
+            .prints("· 1 fault ·")
+            .has_verdict("no-crash", verdict);
+    }
+}

@@ -99,7 +99,8 @@ pub enum ObservationKind {
     FaultBegan {
         /// An id that is unique within the run.
         id: u64,
-        /// The fault's family, such as `network`, `node`, `disk`, `clock`, `process` or `memory`.
+        /// The fault's family, such as `network`, `node`, `disk`, `clock`, `process` or `memory`. `disk`
+        /// covers all damage to files and I/O errors, and a disk that is only slow has the class `disk-slow`.
         class: String,
         /// The affected nodes; empty means all.
         nodes: Vec<String>,

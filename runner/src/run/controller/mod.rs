@@ -545,9 +545,15 @@ impl<'a> RunController<'a> {
 
 /// Checkers excuse a program that aborts after a `disk` fault, so that class must mean damage or I/O errors.
 fn class_for_checkers(fault: &InjectedFault) -> &str {
+    let error = fault
+        .details
+        .named
+        .get("error")
+        .and_then(|error| error.as_str());
     match fault.name.as_str() {
         "disk-slow" => "disk-slow",
-        "call-error" | "file-corrupt" | "file-truncate" => "disk",
+        "call-error" if matches!(error, Some("EIO" | "ENOSPC")) => "disk",
+        "file-corrupt" | "file-truncate" => "disk",
         _ => &fault.class,
     }
 }
