@@ -24,6 +24,7 @@ use super::run::{RunOptions, RunResults};
 use super::scenario::SelectedScenario;
 use super::sweep::{Sweep, SweepResult, mark_interrupted};
 use crate::explore::checkpoint::{self, SearchCheckpoint};
+use crate::explore::search::Search;
 use crate::explore::strategy::Strategy;
 use crate::explore::summary::summary;
 use crate::host_memory::is_shortage;
@@ -208,10 +209,8 @@ pub(super) fn run(
             mark_out_of_memory(report, &reason);
         }
     }
-    if search.as_ref().is_none_or(|search| search.branches == 0) {
-        for report in &mut reports {
-            mark_unexplored(report, &reason);
-        }
+    for report in &mut reports {
+        mark_unexplored(report, search.as_ref(), explore, &reason);
     }
     // The HTML report shows the assertions over all branches, which include the reported run.
     if let Some(search) = &search {
@@ -273,19 +272,36 @@ fn mark_out_of_memory(report: &mut RunReport, reason: &str) {
     *report = report.clone().finish();
 }
 
-/// Keeps a search that ran no branch from passing on the strength of the scenario's own run.
-fn mark_unexplored(report: &mut RunReport, reason: &str) {
+/// Keeps a search from passing if it ran no branch, or none of a technique that was selected by name.
+fn mark_unexplored(
+    report: &mut RunReport,
+    search: Option<&Search>,
+    explore: &ExploreSpec,
+    reason: &str,
+) {
     if report.totals.failed > 0 || !report.errors.is_empty() {
         return;
     }
+    let (missing, help) = match search.filter(|search| search.branches > 0) {
+        None => (
+            "explored anything".to_owned(),
+            "`--for` and `wall-limit` include the time to boot the nodes and for them to become ready",
+        ),
+        Some(search) => {
+            let Some(unused) = explore.techniques.iter().find(|it| !search.has_run(**it)) else {
+                return;
+            };
+            (
+                format!("used the technique `{}`", unused.name()),
+                "check that the mode and the scenario's faults allow this technique, or search for longer",
+            )
+        }
+    };
     report.errors.push(ToolError {
         cause: ErrorCause::Interrupted,
         code: "chaosrun::explore::no_branch".to_owned(),
-        message: format!("the search ended before it explored anything: {reason}"),
-        help: Some(
-            "`wall-limit` includes the time to boot the nodes and for them to become ready"
-                .to_owned(),
-        ),
+        message: format!("the search ended before it {missing}: {reason}"),
+        help: Some(help.to_owned()),
     });
     *report = report.clone().finish();
 }

@@ -4,7 +4,7 @@
 use std::fs;
 
 use crate::exploring::{chaosrun, puzzle, race, search_state};
-use crate::harness::{PASSED, PROPERTY_FAILED, Project, guest};
+use crate::harness::{INCONCLUSIVE, PASSED, PROPERTY_FAILED, Project, guest};
 
 /// A store whose scenario allows power losses, but practically never draws one.
 fn store(mode: &str, explore: &str) -> Project {
@@ -139,6 +139,17 @@ fn a_failure_of_the_scenarios_own_seed_is_reported_after_one_branch() {
         .exits(PROPERTY_FAILED)
         .prints("ran out of budget")
         .prints("(1 run tried)");
+}
+
+#[test]
+fn a_search_does_not_pass_if_a_selected_technique_never_ran() {
+    store("right", "mode=inputs techniques=corpus")
+        .run(&[])
+        .exits(PASSED);
+    store("right", "mode=inputs techniques=crash-states")
+        .run(&[])
+        .exits(INCONCLUSIVE)
+        .prints("before it used the technique `crash-states`");
 }
 
 #[test]

@@ -130,6 +130,14 @@ impl Search {
             || self.portfolio.uses(SearchTechnique::CrashStates)
     }
 
+    /// Whether a technique has completed a branch.
+    pub(crate) fn has_run(&self, technique: SearchTechnique) -> bool {
+        match technique {
+            SearchTechnique::Corpus => self.arms.0.values().any(|stats| stats.branches > 0),
+            _ => self.portfolio.stats.contains_key(technique.name()),
+        }
+    }
+
     pub(crate) fn call_sites(&self) -> Vec<CallSiteSummary> {
         self.portfolio.sites.summary()
     }
