@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! puzzle maze | climb [guided|logged] | safe
-//! puzzle lost-update | half-made | lock-order | reuse | closed | overtaken
+//! puzzle lost-update | half-made | lock-order | reuse | closed | overtaken | reread
 //! puzzle store right|unsynced|early|directory
 //! ```
 
@@ -30,6 +30,7 @@ fn main() -> ExitCode {
         "reuse" => races::reuse,
         "closed" => races::closed,
         "overtaken" => races::overtaken,
+        "reread" => races::reread,
         "store" => store::play,
         other => {
             eprintln!("puzzle: unknown puzzle {other:?}");

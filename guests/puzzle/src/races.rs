@@ -220,12 +220,25 @@ pub fn closed() {
 /// Check, then act: the threads take turns half a millisecond apart, so they never run at the same time
 /// unless one of them stalls.
 pub fn overtaken() {
+    check_then_act(|count, checked| count.swap(checked + 1, Ordering::SeqCst));
+}
+
+/// Like [`overtaken`], but only a switch between two plain loads is noticed.
+pub fn reread() {
+    check_then_act(|count, checked| {
+        let found = count.load(Ordering::SeqCst);
+        count.store(checked + 1, Ordering::Release);
+        found
+    });
+}
+
+fn check_then_act(act: impl Fn(&AtomicU64, u64) -> u64 + Sync) {
     let (count, start) = (AtomicU64::new(0), now());
     let work = |first: u32| {
         for turn in (first..).step_by(2) {
             sleep((start + Duration::from_micros(500) * turn).saturating_duration_since(now()));
             let checked = count.load(Ordering::SeqCst);
-            let found = count.swap(checked + 1, Ordering::SeqCst);
+            let found = act(&count, checked);
             assert_always_or_unreachable!(
                 found == checked,
                 "the count is unchanged after its check",

@@ -194,6 +194,12 @@ impl Engine for ExactEngine {
         }
     }
 
+    fn pause_at_shared_access(&mut self, vcpu: u32) {
+        if let (before, [own, after @ ..]) = self.cpus.split_at_mut(vcpu as usize) {
+            own.pause_at_shared_accesses(before.iter().chain(&*after));
+        }
+    }
+
     fn edit_registers(&mut self, vcpu: u32, edit: &mut dyn FnMut(&mut [u64; 16], &mut u64)) {
         self.cpu_mut(vcpu).edit_registers(edit);
     }

@@ -311,6 +311,11 @@ pub trait Engine: Send {
         let _ = (vcpu, wanted);
     }
 
+    /// Like [`Self::pause_at`], before a load from or a store to a page that another vCPU has written.
+    fn pause_at_shared_access(&mut self, vcpu: u32) {
+        let _ = vcpu;
+    }
+
     /// Changes the general registers and RIP of a `vcpu` that the bus has stopped at a system call. Engines
     /// that do not report system calls ignore this.
     fn edit_registers(&mut self, vcpu: u32, edit: &mut dyn FnMut(&mut [u64; 16], &mut u64)) {

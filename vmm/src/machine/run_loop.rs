@@ -235,6 +235,9 @@ impl Machine {
         if exit.is_none() && self.engine.activity(vcpu) == ActivityState::Running {
             let budget = self.prepare_interrupt_window(vcpu, budget);
             self.engine.pause_at(vcpu, pauses);
+            if self.scheduler.awaits_shared_access() {
+                self.engine.pause_at_shared_access(vcpu);
+            }
             exit = Some(
                 self.engine
                     .run(vcpu, &mut self.ram, &mut self.platform, budget)?,

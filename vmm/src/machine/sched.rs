@@ -88,7 +88,10 @@ enum SliceBudget {
     BeforeStall {
         left: u64,
         more: u64,
-        to: PreemptionPoint,
+        /// `None` is any access to a page that another vCPU has written.
+        to: Option<PreemptionPoint>,
+        /// The number of such points to pass first.
+        skip: u8,
     },
     /// Only the other vCPUs may run. The end is drawn when the scheduler next learns the time.
     Stalled { vcpu: u32, until: Option<VirtTime> },
@@ -342,6 +345,17 @@ impl VcpuScheduler {
     /// Ends the current slice, because the vCPU has reached its preemption point.
     pub fn preempt(&mut self) {
         self.slice = match self.slice {
+            SliceBudget::BeforeStall {
+                more,
+                to,
+                skip: skip @ 1..,
+                ..
+            } => SliceBudget::BeforeStall {
+                left: 1,
+                more,
+                to,
+                skip: skip - 1,
+            },
             SliceBudget::BeforeStall { .. } => SliceBudget::Stalled {
                 vcpu: self.current,
                 until: None,

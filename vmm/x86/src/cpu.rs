@@ -169,6 +169,8 @@ pub struct Cpu {
     /// Sorted RAM offsets of the pages shared with other vCPUs. The CPU pauses before storing to
     /// one.
     pub(crate) shared_pages: Vec<u64>,
+    /// Whether loads from those pages pause too.
+    pub(crate) pause_on_loads: bool,
     /// A single-step trap is due because SYSCALL or SYSRET left TF set.
     pub(crate) trap_due: bool,
     /// The #DB being delivered does not set RF in its frame.
@@ -259,6 +261,7 @@ impl Cpu {
             no_step_trap: false,
             pause_on_atomics: false,
             shared_pages: Vec::new(),
+            pause_on_loads: false,
             trap_due: false,
             debug_trap: false,
             walk_must_not_write_code: false,

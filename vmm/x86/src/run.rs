@@ -55,6 +55,9 @@ impl Cpu {
         self.age_traces(self.retired().wrapping_sub(before));
         self.detach();
         self.shared_pages.clear();
+        if std::mem::take(&mut self.pause_on_loads) {
+            self.tlb.set_slow_loads(&[]);
+        }
         // Virtual time derives from this count, so any error in it would be visible to the guest.
         let retired = self.retired().wrapping_sub(before);
         assert!(
@@ -78,10 +81,25 @@ impl Cpu {
     /// that user code recently accessed on one of the `others`, according to their TLBs.
     pub fn pause_at_stores<'a>(&mut self, others: impl Iterator<Item = &'a Self>) {
         self.shared_pages = others
-            .flat_map(|other| other.tlb.user_data_pages())
+            .flat_map(|other| {
+                [AccessKind::Read, AccessKind::Write].map(|kind| other.tlb.user_pages(kind))
+            })
+            .flatten()
             .collect();
         self.shared_pages.sort_unstable();
         self.tlb.protect_among(&self.shared_pages);
+    }
+
+    /// Like [`Cpu::pause_at_stores`], for both loads from and stores to the pages that `others` have written.
+    /// Loads alone would depend on the JIT, which may omit one that follows a store.
+    pub fn pause_at_shared_accesses<'a>(&mut self, others: impl Iterator<Item = &'a Self>) {
+        self.shared_pages = others
+            .flat_map(|other| other.tlb.user_pages(AccessKind::Write))
+            .collect();
+        self.shared_pages.sort_unstable();
+        self.tlb.protect_among(&self.shared_pages);
+        self.tlb.set_slow_loads(&self.shared_pages);
+        self.pause_on_loads = true;
     }
 
     fn run_attached(&mut self, store: &CodeStore) -> CpuExit {
@@ -187,6 +205,9 @@ impl Cpu {
             return Some(exit);
         }
         self.tlb.protect_among(&shared_pages);
+        if self.pause_on_loads {
+            self.tlb.set_slow_loads(&shared_pages);
+        }
         self.shared_pages = shared_pages;
         // Charge the delivery. Otherwise a handler whose first instruction faults would loop
         // forever.

@@ -43,8 +43,8 @@ impl CpuSnapshot {
 
 impl Cpu {
     /// Takes a snapshot. Must not be called from a bus access.
+    // Every field is named, so that a new field does not compile until it is classified here.
     pub fn save(&self) -> CpuSnapshot {
-        // Every field is named, so that a new field does not compile until it is classified here.
         let Self {
             code_page,
             code_add,
@@ -100,6 +100,7 @@ impl Cpu {
             coverage_enabled: _,
             pause_on_atomics: _,
             shared_pages: _,
+            pause_on_loads: _,
             host_breakpoints: _,
             tracked_pages: _,
             tracked_page_written: _,

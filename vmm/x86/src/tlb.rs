@@ -27,7 +27,8 @@ const CROWDED: usize = 2048;
 const EMPTY: u64 = u64::MAX;
 
 /// Set in a write entry's tag while stores have to take the slow path, because the page is clean or
-/// holds decoded instructions. It is not architectural.
+/// holds decoded instructions, and in a read entry's while loads are preemption points. It is not
+/// architectural.
 const SLOW: u64 = 1;
 
 /// One translation: `linear + add` is the offset of the byte in the host mapping.
@@ -262,18 +263,37 @@ impl Tlb {
         });
     }
 
-    /// The RAM offsets of the pages that have user-mode read or write entries.
-    pub(crate) fn user_data_pages(&self) -> impl Iterator<Item = u64> {
-        let table = |kind| {
-            let first = position(kind, true, 0);
-            self.used
-                .all_from(first)
-                .take_while(move |position| *position < first + ENTRIES)
-        };
-        let entries = table(AccessKind::Read)
-            .chain(table(AccessKind::Write))
-            .map(|position| self.entries[position]);
-        entries.map(|TlbEntry { tag, add }| (tag & !SLOW).wrapping_add(add))
+    /// The RAM offsets of the pages that have user-mode entries of a kind.
+    pub(crate) fn user_pages(&self, kind: AccessKind) -> impl Iterator<Item = u64> {
+        let first = position(kind, true, 0);
+        let used = self
+            .used
+            .all_from(first)
+            .take_while(move |position| *position < first + ENTRIES);
+        used.map(|position| self.entries[position])
+            .map(|TlbEntry { tag, add }| (tag & !SLOW).wrapping_add(add))
+    }
+
+    /// Makes user-mode loads take the slow path for exactly the pages at these sorted offsets.
+    pub(crate) fn set_slow_loads(&mut self, offsets: &[u64]) {
+        let mut next = position(AccessKind::Read, true, 0);
+        let end = next + ENTRIES;
+        while let Some(position) = self
+            .used
+            .first_from(next)
+            .filter(|position| *position < end)
+        {
+            let entry = &mut self.entries[position];
+            entry.tag &= !SLOW;
+            if offsets
+                .binary_search(&entry.tag.wrapping_add(entry.add))
+                .is_ok()
+            {
+                entry.tag |= SLOW;
+                self.clear_fast_entry(position);
+            }
+            next = position + 1;
+        }
     }
 
     /// Makes stores to the page at a linear address take the slow path.

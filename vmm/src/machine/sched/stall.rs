@@ -11,6 +11,8 @@ use crate::time::VirtTime;
 /// default rate, a vCPU loses less than half of its time.
 const DISTANCE_LOG2: (u64, u64) = (8, 22);
 const LENGTH_LOG2: (u64, u64) = (14, 21);
+/// The first point after a random instruction is nearly always a check, and the act is among the next ones.
+const MAX_SKIPPED: u64 = 16;
 
 impl VcpuScheduler {
     /// When the current stall ends.
@@ -19,6 +21,18 @@ impl VcpuScheduler {
             SliceBudget::Stalled { until, .. } => until,
             _ => None,
         }
+    }
+
+    /// Whether the current slice ends before an access to a page that another vCPU has written.
+    pub(crate) fn awaits_shared_access(&self) -> bool {
+        matches!(
+            self.slice,
+            SliceBudget::BeforeStall {
+                left: 0,
+                to: None,
+                ..
+            }
+        )
     }
 
     /// Like [`Self::next_timeslice`], but [`Interleaving::Races`] also stalls vCPUs.
@@ -55,16 +69,18 @@ impl VcpuScheduler {
                     more: more @ 1..,
                     to,
                     ..
-                } => return self.run_first(runnable, more, Some(to)),
+                } => return self.run_first(runnable, more, to),
                 _ => {
                     let points = [
-                        PreemptionPoint::SharedStore,
-                        PreemptionPoint::Synchronization,
+                        Some(PreemptionPoint::SharedStore),
+                        Some(PreemptionPoint::Synchronization),
+                        None,
                     ];
-                    let to = points[self.lengths.below(2) as usize];
+                    let to = points[self.lengths.below(3) as usize];
                     self.slice = SliceBudget::BeforeStall {
                         left: self.log_uniform(DISTANCE_LOG2),
                         more: max,
+                        skip: (self.lengths.below(MAX_SKIPPED) >> self.lengths.below(4)) as u8,
                         to,
                     };
                 }

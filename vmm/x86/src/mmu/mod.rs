@@ -400,7 +400,7 @@ impl Cpu {
         let tracked = kind == AccessKind::Write && self.is_tracked(linear);
         self.tracked_page_written |= tracked;
         if let Some(add) = self.tlb.find(kind, user, linear) {
-            self.check_shared_store(linear.wrapping_add(add), kind, user)?;
+            self.check_shared_access(linear.wrapping_add(add), kind, user)?;
             return Ok(PhysicalTarget::Ram(linear.wrapping_add(add)));
         }
         let (gpa, span) = self.walk(linear, kind, user)?;
@@ -412,18 +412,18 @@ impl Cpu {
             linear % PAGE_SIZE,
             "translation must preserve the page offset"
         );
-        self.check_shared_store(offset, kind, user)?;
+        self.check_shared_access(offset, kind, user)?;
         let fast = kind != AccessKind::Write || self.memory().is_dirty_data(offset) && !tracked;
         self.tlb.insert(kind, user, linear, offset, span, fast);
         Ok(PhysicalTarget::Ram(offset))
     }
 
-    /// Aborts the instruction, as a page fault would, if it is a user-mode store to a shared page
+    /// Aborts the instruction, as a page fault would, if it is a user-mode access to a shared page
     /// before which the CPU must pause.
     #[inline]
-    fn check_shared_store(&mut self, offset: u64, kind: AccessKind, user: bool) -> ExecResult<()> {
+    fn check_shared_access(&mut self, offset: u64, kind: AccessKind, user: bool) -> ExecResult<()> {
         if user
-            && kind == AccessKind::Write
+            && (kind == AccessKind::Write || kind == AccessKind::Read && self.pause_on_loads)
             && self
                 .shared_pages
                 .binary_search(&(offset & !(PAGE_SIZE - 1)))

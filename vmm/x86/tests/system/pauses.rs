@@ -1,4 +1,4 @@
-//! Tests of preemption points in user code: before atomic instructions, futex calls and stores to
+//! Tests of preemption points in user code: before atomic instructions, futex calls and accesses to
 //! shared pages.
 
 use chaosrun_x86::{CodeStore, CpuExit};
@@ -115,6 +115,42 @@ fn programs_pause_before_stores_to_pages_that_another_cpu_has_read() {
                 (p.at(3), 3 * round)
             );
             assert_eq!(m.run(11), CpuExit::Budget, "it was asked for one run");
+        }
+    }
+}
+
+#[test]
+fn programs_pause_before_loads_only_from_pages_that_another_cpu_has_written() {
+    let (mut reader, _) = TestMachine::user(|a| a.mov(rax, qword_ptr(USER_DATA + 64)));
+    let (mut writer, _) = TestMachine::user(|a| a.mov(qword_ptr(USER_DATA + 64), rax));
+    assert_eq!(reader.run(1), CpuExit::Budget);
+    assert_eq!(writer.run(1), CpuExit::Budget);
+    for (piece, compile_after) in [(1, 0), (1000, 0), (2, 1), (1000, 1)] {
+        let (mut m, p) = TestMachine::user(|a| {
+            let mut again = a.create_label();
+            a.set_label(&mut again)?;
+            a.mov(rax, qword_ptr(rsp - 8))?;
+            // Its result is never used, but it must pause all the same.
+            a.mov(rax, qword_ptr(USER_DATA))?;
+            a.xor(eax, eax)?;
+            a.jmp(again)
+        });
+        m.code.compile_after(compile_after);
+        for round in 0..20 {
+            let pauses = |_| {
+                m.cpu.pause_at_shared_accesses([&writer.cpu].into_iter());
+                m.run(piece) == CpuExit::Paused
+            };
+            assert!((0..5).any(pauses), "{round}");
+            assert_eq!(m.cpu.state().rip, p.at(1));
+            let retired = m.cpu.retired();
+            assert_eq!(m.run(40_000), CpuExit::Budget);
+            m.cpu.pause_at_shared_accesses([&reader.cpu].into_iter());
+            assert_eq!(m.run(9), CpuExit::Budget);
+            m.cpu.pause_at_shared_accesses([&writer.cpu].into_iter());
+            assert_eq!(m.run(40_000), CpuExit::Paused);
+            assert_eq!(m.cpu.retired() - retired, 40_012);
+            assert_eq!(m.run(1), CpuExit::Budget);
         }
     }
 }
