@@ -11,6 +11,8 @@ use crate::run::injector::prepare::{FaultTraits, PreparedFault, TargetRequiremen
 use crate::run::injector::storm::log_uniform_over;
 use crate::scenario::vocab::ClockKind;
 
+/// The largest random step that is never undone.
+const MAX_JUMP_NS: u64 = 10_000 * MS;
 /// Ninety days.
 const MAX_VARIED_JUMP_MS: u64 = 90 * 86_400_000;
 
@@ -43,14 +45,18 @@ pub(super) fn draw(kind: ClockKind, draw: &mut DrawContext<'_>) -> ClockAction {
         },
         ClockKind::ClockJump if draw.varies => {
             let by_ns = log_uniform_over(draw.stream, 1, MAX_VARIED_JUMP_MS) * MS;
-            ClockAction::ClockJump {
-                target,
-                by_ns: draw.signed(by_ns, by_ns),
+            let (is_large, by_ns) = (by_ns > MAX_JUMP_NS, draw.signed(by_ns, by_ns));
+            // Signatures and leases rightly fail while a clock is far off, so it must be reset before
+            // liveness is checked.
+            if is_large {
+                ClockAction::ClockSkew { target, by_ns }
+            } else {
+                ClockAction::ClockJump { target, by_ns }
             }
         }
         ClockKind::ClockJump => ClockAction::ClockJump {
             target,
-            by_ns: draw.signed(10 * MS, 10_000 * MS),
+            by_ns: draw.signed(10 * MS, MAX_JUMP_NS),
         },
     }
 }
