@@ -11,7 +11,7 @@ use crate::outcome::event::{InjectedFault, RunEventKind};
 use crate::plan::Plan;
 use crate::plan::model::{DecisionSpec, ForkSpec, RedrawSpec, RunSpec};
 use crate::run::RunOutcome;
-use crate::run::injector::{ARM_AHEAD_NS, FaultCall, SEQUENCE};
+use crate::run::injector::{ARM_AHEAD_NS, ENVIRONMENT, FaultCall, SEQUENCE};
 use crate::scenario::scalar::duration_range;
 use crate::scenario::units::duration;
 
@@ -81,20 +81,27 @@ impl ScheduledFault {
                 continue;
             };
             let (fault, at_ns) = (&record.fault, event.vtime_ns.saturating_sub(ready_ns));
-            let is_step =
-                |fault: &InjectedFault| fault.name == "partition" && has_source(fault, SEQUENCE);
+            let may_end_early = |fault: &InjectedFault| match fault.name.as_str() {
+                "partition" => has_source(fault, SEQUENCE),
+                "throttle" => has_source(fault, ENVIRONMENT),
+                _ => false,
+            };
+            let is_same = |begun: &InjectedFault| {
+                may_end_early(begun)
+                    && (&begun.name, &begun.affected_nodes) == (&fault.name, &fault.affected_nodes)
+            };
             if fault.is_start() {
                 let ahead_ns = FaultCall::of(fault).map_or(0, |_| TRAP_STOP_NS + ARM_AHEAD_NS);
                 faults.push(Self::at(at_ns.saturating_sub(ahead_ns), fault.clone()));
-            } else if is_step(fault)
+            } else if may_end_early(fault)
                 && let Some(ns) = fault
                     .details
                     .named
                     .get("lasted_ns")
                     .and_then(|ns| ns.as_u64())
-                && let Some(step) = faults.iter_mut().rfind(|begun| is_step(&begun.fault))
+                && let Some(step) = faults.iter_mut().rfind(|begun| is_same(&begun.fault))
             {
-                // The next step of the sequence may have ended it early.
+                // The next step of the sequence, or a crash of the slow node, may have ended it early.
                 step.fault = step.fault.clone().lasting(ns);
             }
         }

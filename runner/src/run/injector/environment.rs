@@ -20,8 +20,8 @@ use crate::plan::workload::SYSTEM_NODES;
 pub(crate) const ENVIRONMENT: &str = "varied environment";
 const US: u64 = 1_000;
 const DEFAULT_NETWORK_LATENCY_NS: u64 = 1_000 * US;
-/// One node in this many is slow. It is rare because a slow node has to execute its boots.
-const SLOW_CPU_ODDS: u64 = 12;
+/// One node in this many is slow.
+const SLOW_CPU_ODDS: u64 = 6;
 
 impl FaultInjector<'_> {
     pub(super) fn varies(&self) -> bool {
@@ -107,6 +107,19 @@ impl FaultInjector<'_> {
                     overtake: false,
                 };
                 self.add_to_environment(at, FaultEffect::Network(latency));
+            }
+        }
+    }
+
+    /// Gives a node that goes down its full speed back, because a slow boot cannot be replayed from the cache.
+    pub(super) fn end_drawn_throttle(&mut self, at: u64, node: usize) {
+        for id in self.nodes.get_mut(node).throttles.keys() {
+            if self
+                .active
+                .get(id)
+                .is_some_and(|fault| fault.source == ENVIRONMENT)
+            {
+                self.queue.add(at, ScheduledEvent::EndFault(*id));
             }
         }
     }

@@ -253,6 +253,7 @@ impl FaultInjector<'_> {
         self.forget_pauses(node);
         self.on_node_down(node);
         self.command_world(WorldCommand::PowerLoss { node, torn });
+        self.end_drawn_throttle(at, node);
         if let Some(after) = restart_after {
             self.queue.add(
                 at.saturating_add(after),
