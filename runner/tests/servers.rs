@@ -154,6 +154,16 @@ fn mariadb_loses_updates_at_repeatable_read() {
     assert_published("mariadb-lost-update", "lost update");
 }
 
+#[test]
+#[ignore = "takes minutes; run with --ignored"]
+fn nats_does_not_load_its_streams_from_a_full_disk() {
+    assert_told_apart(
+        "found/nats-full-disk",
+        ["explicit-limit", "affected"],
+        "✗ writes-resume",
+    );
+}
+
 /// Servers that the scenarios install with micromamba.
 mod conda {
     use super::*;
