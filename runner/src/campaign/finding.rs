@@ -263,7 +263,10 @@ impl FindingCandidate<'_> {
                 "`{}` failed earlier, but not when the same timeline was run from power-on",
                 self.property
             ),
-            help: Some("this is a bug in chaosrun; please report it with the scenario".to_owned()),
+            help: Some(
+                "unless you edited the scenario meanwhile, please report this bug in chaosrun"
+                    .to_owned(),
+            ),
         });
         *report = report.clone().finish();
     }

@@ -23,6 +23,7 @@ use super::output::finding_dirs::FindingDirs;
 use super::run::{RunOptions, RunResults};
 use super::scenario::SelectedScenario;
 use super::sweep::{Sweep, SweepResult, mark_interrupted};
+use crate::explore::UNLIMITED_ROUNDS;
 use crate::explore::checkpoint::{self, SearchCheckpoint};
 use crate::explore::search::Search;
 use crate::explore::strategy::Strategy;
@@ -203,7 +204,11 @@ pub(super) fn run(
         unwritten = inconclusive::add_to_report(search, sweep, report).err();
         if was_cancelled {
             let left = explore.rounds.saturating_sub(search.rounds.len() as u64);
-            mark_interrupted(report, &format!("{left} of {} rounds", explore.rounds));
+            let rounds = match explore.rounds {
+                UNLIMITED_ROUNDS => "further rounds".to_owned(),
+                all => format!("{left} of {all} rounds"),
+            };
+            mark_interrupted(report, &rounds);
         }
         if is_shortage(&reason) {
             mark_out_of_memory(report, &reason);
@@ -255,7 +260,7 @@ fn strategies(sweep: &Sweep<'_>, explore: &ExploreSpec) -> Result<Vec<Strategy>,
     }
     if explore.branches == 1 && !strategies.is_empty() {
         sweep.campaign.note(
-            "with one branch per round, the search only runs new seeds; forking needs at least two branches",
+            "with one branch per round, the corpus only runs new seeds; forking needs at least two branches",
         );
     }
     Ok(strategies)

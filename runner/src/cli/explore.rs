@@ -9,10 +9,8 @@ use clap::builder::PossibleValuesParser;
 use super::run::CommonRunArgs;
 use super::{Exit, Failure, units};
 use crate::campaign::SearchOptions;
+use crate::explore::UNLIMITED_ROUNDS;
 use crate::plan::model::{CoverageSource, ExploreMode, SearchTechnique};
-
-/// The limit on rounds when time is the only one.
-pub(super) const UNLIMITED_ROUNDS: u64 = 1_000_000_000;
 
 /// Search scenarios for runs that violate a property.
 ///

@@ -84,7 +84,7 @@ impl SearchProgress {
             variant => short_line(&format!("{}[{variant}]", plan.name)),
         };
         let template = match max_rounds {
-            super::explore::UNLIMITED_ROUNDS => "{prefix} for {elapsed}, round {pos}\n  {wide_msg}",
+            crate::explore::UNLIMITED_ROUNDS => "{prefix} for {elapsed}, round {pos}\n  {wide_msg}",
             _ => "{prefix} [{wide_bar}] round {pos} of {len}\n  {wide_msg}",
         };
         let bar = show_bar(format!("exploring {name}"), template, || {
@@ -143,13 +143,19 @@ impl SearchProgress {
         });
         let sites = search.call_sites();
         let tried = sites.iter().filter(|site| site.tried > 0).count();
-        let sites = match sites.len() {
-            0 => String::new(),
-            seen => format!(
-                "{tried} of {} tried, ",
-                counted(seen as u64, "call site", "call sites")
-            ),
-        };
+        let probed = [
+            ((tried, sites.len()), "call site"),
+            (search.transitions(), "transition"),
+        ];
+        let sites = probed
+            .map(|((tried, seen), noun)| match seen {
+                0 => String::new(),
+                _ => format!(
+                    "{tried} of {} tried, ",
+                    counted(seen as u64, noun, &format!("{noun}s"))
+                ),
+            })
+            .concat();
         format!(
             "{} ({}.{}/s), {} ({}% chance of a new one), {sites}{}{best}",
             counted(search.branches, "branch", "branches"),

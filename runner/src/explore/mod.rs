@@ -26,3 +26,6 @@ pub mod tree;
 
 #[doc(hidden)]
 pub use crate::compat::explore::*;
+
+/// The limit on rounds when time is the only one.
+pub(crate) const UNLIMITED_ROUNDS: u64 = 1_000_000_000;

@@ -258,13 +258,18 @@ impl<'a> BranchRunner<'a> {
         {
             let allows_faults =
                 simulation.controller.since_ready() < self.plan.faults.quiet_from_ns;
-            simulation
-                .world
-                .observe_calls(self.sites.is_some() && allows_faults);
+            let observes = self.sites.is_some() && allows_faults;
+            simulation.world.observe_calls(observes);
+            simulation.controller.rare_activity = observes.then(Vec::new);
             end = simulation.step(observer)?;
             if let Some(sites) = &mut self.sites {
+                let activity = simulation.controller.rare_activity.take();
+                activity
+                    .into_iter()
+                    .flatten()
+                    .for_each(|rare| sites.add_activity(rare));
                 let calls = simulation.world.take_observed_calls();
-                calls.for_each(|call| sites.add(call, &simulation.controller));
+                calls.for_each(|call| sites.add(&call, &simulation.controller));
             }
             if end.is_none() && simulation.controller.has_failed() {
                 end = Some(RunEndReason::Failed);

@@ -1,14 +1,20 @@
-//! The call sites that a branch reached, with one occurrence of each at which a search can inject a fault.
+//! The call sites and transitions that a branch reached, each with one call that a search can probe.
+//!
+//! A node's state is its last burst of [rare activity](super::activity), and a transition is a pair of
+//! consecutive states.
 
 use std::collections::BTreeMap;
 
 use chaosrun_vmm::trace::{CallEvent, CallPhase};
 use serde::{Deserialize, Serialize};
 
+use super::activity::{RareActivity, mix};
 use super::controller::RunController;
 
 /// The limit on the sites of one branch. Guests can have any number.
 const MAX_SITES: usize = 2_000;
+/// A transition's call is one of this many after it.
+const MAX_CALLS_LATER: u64 = 16;
 
 /// One occurrence of a call site.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,24 +26,95 @@ pub struct SiteVisit {
     pub probes: u64,
     /// How often the branch reached the site.
     pub count: u64,
+    /// The hash of the transition that the call follows, if the visit stands for that instead of the site.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub transition: Option<u32>,
 }
 
-/// Identifies a site and phase. Flushes of very different sizes count as different sites.
-pub(crate) fn site_key(event: &CallEvent) -> u64 {
+impl SiteVisit {
+    pub(crate) fn key(&self) -> u64 {
+        visit_key(&self.event, self.transition)
+    }
+}
+
+/// Identifies a transition, or a site and phase. Flushes of very different sizes count as different sites.
+fn visit_key(event: &CallEvent, transition: Option<u32>) -> u64 {
+    if let Some(transition) = transition {
+        return 1 << 48 | u64::from(transition);
+    }
     let phase = super::tape_policy::phase_number(event.phase);
     let size = event.unflushed_pages.checked_ilog2().unwrap_or(0);
     u64::from(event.call.site) << 16 | u64::from(phase << 8 | size)
 }
 
-/// Samples one occurrence of each site uniformly.
+/// The inferred state of one node.
 #[derive(Debug, Default)]
-pub(super) struct SiteSampler(BTreeMap<u64, (u64, SiteVisit)>);
+struct InferredState {
+    /// The class of the last activity of the previous burst.
+    previous: u64,
+    /// The last activity of the burst in progress, which the next call ends.
+    burst: Option<RareActivity>,
+    /// The last transition, and the number of calls to skip before it is sampled.
+    pending: Option<(u32, u64)>,
+}
+
+impl InferredState {
+    /// Reports a call, and returns the transition that it is to stand for.
+    fn on_call(&mut self, at_ns: u64) -> Option<u32> {
+        let mut overtaken = None;
+        if let Some(rare) = self.burst.take_if(|rare| rare.at_ns <= at_ns) {
+            let transition = mix(
+                std::mem::replace(&mut self.previous, rare.class),
+                rare.class,
+            );
+            let luck = mix(transition, at_ns) >> 32;
+            let skip = (luck % MAX_CALLS_LATER) >> (luck >> 30);
+            overtaken = self.pending.replace(((transition >> 32) as u32, skip));
+        }
+        let due = overtaken.or_else(|| self.pending.take_if(|(_, skip)| *skip == 0));
+        if let Some((_, skip)) = &mut self.pending {
+            *skip = skip.saturating_sub(1);
+        }
+        due.map(|(transition, _)| transition)
+    }
+}
+
+/// Samples one occurrence of each site and transition uniformly.
+#[derive(Debug, Default)]
+pub(super) struct SiteSampler {
+    /// The visits and their ranks by key, for sites and for transitions.
+    visits: [BTreeMap<u64, (u64, SiteVisit)>; 2],
+    states: BTreeMap<Option<usize>, InferredState>,
+}
 
 impl SiteSampler {
-    pub fn add(&mut self, event: CallEvent, controller: &RunController<'_>) {
-        let (key, is_full) = (site_key(&event), self.0.len() >= MAX_SITES);
-        let rank = event.time.as_nanos().wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        let count = match self.0.get_mut(&key) {
+    pub fn add_activity(&mut self, rare: RareActivity) {
+        self.states.entry(rare.node).or_default().burst = Some(rare);
+    }
+
+    pub fn add(&mut self, event: &CallEvent, controller: &RunController<'_>) {
+        self.sample(event, None, controller);
+        if matches!(event.phase, CallPhase::Flush(_)) {
+            return;
+        }
+        for node in [Some(event.node), None] {
+            let state = self.states.get_mut(&node);
+            if let Some(transition) = state.and_then(|state| state.on_call(event.time.as_nanos())) {
+                self.sample(event, Some(transition), controller);
+            }
+        }
+    }
+
+    fn sample(
+        &mut self,
+        event: &CallEvent,
+        transition: Option<u32>,
+        controller: &RunController<'_>,
+    ) {
+        let visits = &mut self.visits[usize::from(transition.is_some())];
+        let (key, is_full) = (visit_key(event, transition), visits.len() >= MAX_SITES);
+        let rank = mix(0, event.time.as_nanos());
+        let count = match visits.get_mut(&key) {
             Some((best, visit)) => {
                 visit.count += 1;
                 if rank >= *best {
@@ -50,27 +127,27 @@ impl SiteSampler {
         };
         if let probes @ 1.. = controller
             .injector()
-            .possible_probes(controller.since_ready(), &event)
+            .possible_probes(controller.since_ready(), event)
         {
-            self.0.insert(
-                key,
-                (
-                    rank,
-                    SiteVisit {
-                        event,
-                        probes,
-                        count,
-                    },
-                ),
-            );
+            let visit = SiteVisit {
+                event: event.clone(),
+                probes,
+                count,
+                transition,
+            };
+            visits.insert(key, (rank, visit));
         }
     }
 
     pub fn take(&mut self) -> Vec<SiteVisit> {
         let mut visits = Vec::new();
-        for (_, visit) in std::mem::take(&mut self.0).into_values() {
+        for (_, visit) in std::mem::take(self)
+            .visits
+            .into_iter()
+            .flat_map(BTreeMap::into_values)
+        {
             // A trap that is armed before a call also catches its return.
-            if visit.event.phase == CallPhase::Before {
+            if visit.event.phase == CallPhase::Before && visit.transition.is_none() {
                 visits.push_mut(visit.clone()).event.phase = CallPhase::After;
             }
             visits.push(visit);

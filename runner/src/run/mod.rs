@@ -10,6 +10,7 @@
 //! To execute a plan, build its [`tape`] and its [world](cluster::world), and call [`run`]. The module
 //! [`snapshot`] saves and restores runs. docs/design/simulation.md describes the design.
 
+mod activity;
 mod branch;
 mod call_sites;
 pub mod cluster;
@@ -29,7 +30,6 @@ mod tape_policy;
 
 pub use branch::{BranchOutcome, BranchRunner, DrawRanges};
 pub use call_sites::SiteVisit;
-pub(crate) use call_sites::site_key;
 pub use collect::CollectedFile;
 pub use decisions::{DecisionKind, RandomDecision};
 pub use logs::recorder::BUILT_IN_EVENTS;

@@ -118,6 +118,42 @@ fn a_finding_spells_out_the_environment_that_it_needs() {
     );
 }
 
+/// A program that makes the same call all the time, and writes `word` for 20 ms after it logs a line.
+fn logger(word: &str, explore: &str) -> Project {
+    let script = format!(
+        "put() {{ for i in $(seq $2); do echo $1 1<>/state; read -t 0.005 <>/pipe; done; }}; \
+         grep busy /state; mkfifo /pipe; put idle 200; echo compacting $$; put {word} 4; put idle 9999"
+    );
+    Project::new(&format!(
+        r#"scenario "logger" schema=1 {{
+    kernel "tiny"
+    guest "logger" {{ packages "busybox"; command "busybox" "sh" "-c" "{script}" }}
+    node "n1" {{ guest "logger"; memory "64MiB" }}
+    faults {{ random rate="1/1000h" from="process-kill" for="10ms"; quiet "400ms" }}
+    properties {{ never "interrupted" console="/^busy/" }}
+    ready after="500ms" seed=1
+    run duration="3s"
+    explore rounds=10 branches=2 {explore}
+}}"#
+    ))
+}
+
+#[test]
+fn a_log_line_directs_faults_to_a_short_phase_that_has_no_call_site_of_its_own() {
+    let finding = race(
+        &logger("busy", "techniques=transitions"),
+        "never: interrupted",
+    );
+    assert_eq!(finding.matches("process-kill").count(), 1, "{finding}");
+    logger("busy", "techniques=call-sites")
+        .run(&[])
+        .exits(PASSED);
+    logger("safe", "techniques=transitions")
+        .run(&[])
+        .exits(PASSED)
+        .prints("transitions tried");
+}
+
 #[test]
 fn a_failure_of_the_scenarios_own_seed_is_reported_after_one_branch() {
     let project = store("unsynced", "minimize=#false");
@@ -170,13 +206,18 @@ fn a_best_value_counts_even_if_it_falls_again_within_the_branch() {
 
 #[test]
 fn a_stall_lets_a_sleeping_thread_overtake() {
-    let project = |interleave| {
+    let project = |program, interleave| {
         puzzle(
-            "overtaken",
+            program,
             &format!("vcpus 2; interleave {interleave}"),
             "mode=schedule rounds=2",
         )
     };
-    race(&project("races"), "the count is unchanged after its check");
-    project("random").run(&[]).exits(PASSED);
+    for program in ["overtaken", "reread"] {
+        race(
+            &project(program, "races"),
+            "the count is unchanged after its check",
+        );
+        project(program, "random").run(&[]).exits(PASSED);
+    }
 }

@@ -41,16 +41,19 @@ pub enum SearchTechnique {
     CallSites,
     /// Enumerates the states that a power loss during a flush can leave.
     CrashStates,
+    /// Injects faults just after the changes of state that logs, events and histories reveal.
+    Transitions,
 }
 
 impl SearchTechnique {
     /// All techniques.
-    pub const ALL: [Self; 5] = [
+    pub const ALL: [Self; 6] = [
         Self::Corpus,
         Self::Environment,
         Self::Sequences,
         Self::CallSites,
         Self::CrashStates,
+        Self::Transitions,
     ];
 
     /// The name in scenarios and reports.
@@ -62,6 +65,7 @@ impl SearchTechnique {
             Self::Sequences => "sequences",
             Self::CallSites => "call-sites",
             Self::CrashStates => "crash-states",
+            Self::Transitions => "transitions",
         }
     }
 }

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use chaosrun_vmm::tape::{Stream, StreamTopic};
 use serde::{Deserialize, Serialize};
 
+use super::settings::QUIET_ODDS;
 use super::sites::SiteTable;
 use super::{PlannedBranch, Search};
 use crate::explore::strategy::{Strategy, StrategyStats};
@@ -27,6 +28,12 @@ const PROBE_NS: u64 = 1_000_000_000;
 const FULL_PROBE_ODDS: u64 = 16;
 /// The limit on the factor by which probing yields to other techniques once all sites have been tried.
 const MAX_REPEAT_PENALTY: u64 = 4;
+/// The techniques that inject a fault at a call of an earlier branch.
+const PROBING: [SearchTechnique; 3] = [
+    SearchTechnique::CallSites,
+    SearchTechnique::CrashStates,
+    SearchTechnique::Transitions,
+];
 
 /// A technique's share of the search. Plain seeds have no technique.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -68,23 +75,31 @@ impl Portfolio {
             _ if !explore.techniques.is_empty() && !explore.techniques.contains(&technique) => 0,
             // Few of its branches reach the final reads.
             SearchTechnique::Corpus if needs_final_reads => 1,
-            SearchTechnique::Corpus if has_faults => 3,
+            SearchTechnique::Corpus if has_faults => 4,
             SearchTechnique::Corpus => 8,
             _ if !adds_faults => 0,
-            SearchTechnique::Environment => 3 * u64::from(has_faults || needs_final_reads),
-            SearchTechnique::Sequences => 4 * u64::from(repeats),
+            SearchTechnique::Environment if needs_final_reads => 4,
+            SearchTechnique::Environment => 2 * u64::from(has_faults),
+            SearchTechnique::Sequences if plan.nodes.len() > 2 => 10 * u64::from(repeats),
+            SearchTechnique::Sequences => 3 * u64::from(repeats),
             SearchTechnique::CallSites => 3,
+            SearchTechnique::Transitions => 2,
             // On a single server, storage is most of what can go wrong.
             SearchTechnique::CrashStates if plan.nodes.len() == 1 => 12,
             SearchTechnique::CrashStates if plan.nodes.len() == 2 => 6,
             SearchTechnique::CrashStates => 3,
         };
-        // The corpus has fresh runs of its own.
-        let plain = (None, u64::from(weight(SearchTechnique::Corpus) <= 1));
+        let plain = match weight(SearchTechnique::Corpus) {
+            0 => 1,
+            // Each seed draws another mix of operations, and some bugs need nothing else.
+            _ if needs_final_reads => 5,
+            // The corpus has fresh runs of its own.
+            _ => 0,
+        };
         let weights = SearchTechnique::ALL.map(|technique| (Some(technique), weight(technique)));
         let shares = weights
             .into_iter()
-            .chain([plain])
+            .chain([(None, plain)])
             .filter(|(_, weight)| *weight > 0);
         Self {
             own_seeds: seeds.iter().copied().take(MAX_OWN_SEEDS).collect(),
@@ -113,8 +128,7 @@ impl Portfolio {
             .iter()
             .enumerate()
             .filter(|(_, share)| match share.technique {
-                Some(SearchTechnique::CallSites) => self.sites.has_sites(false),
-                Some(SearchTechnique::CrashStates) => self.sites.has_sites(true),
+                Some(technique) if PROBING.contains(&technique) => self.sites.has_sites(technique),
                 _ => true,
             });
         ready
@@ -126,8 +140,9 @@ impl Portfolio {
 impl Search {
     /// Whether branches must report their call sites.
     pub(crate) fn observes_calls(&self) -> bool {
-        self.portfolio.uses(SearchTechnique::CallSites)
-            || self.portfolio.uses(SearchTechnique::CrashStates)
+        PROBING
+            .iter()
+            .any(|technique| self.portfolio.uses(*technique))
     }
 
     /// Whether a technique has completed a branch.
@@ -140,6 +155,11 @@ impl Search {
 
     pub(crate) fn call_sites(&self) -> Vec<CallSiteSummary> {
         self.portfolio.sites.summary()
+    }
+
+    /// The numbers of transitions that were tried and seen.
+    pub(crate) fn transitions(&self) -> (usize, usize) {
+        self.portfolio.sites.transitions()
     }
 
     /// The statistics of the corpus's strategies and of the other techniques, by name.
@@ -173,15 +193,12 @@ impl Search {
         let (mut replay_ns, mut penalty) = (0, 1);
         let branch = match self.portfolio.shares[index].technique {
             Some(SearchTechnique::Corpus) => self.corpus_branch(draws),
-            Some(technique @ (SearchTechnique::CallSites | SearchTechnique::CrashStates)) => {
-                let (flushes, grid_ns) = (
-                    technique == SearchTechnique::CrashStates,
-                    self.settings.grid_ns,
-                );
+            Some(technique) if PROBING.contains(&technique) => {
+                let grid_ns = self.settings.grid_ns;
                 let probe =
                     self.portfolio
                         .sites
-                        .next_probe(flushes, &mut self.tree, grid_ns, draws);
+                        .next_probe(technique, &mut self.tree, grid_ns, draws);
                 let probe = probe.expect("the share is ready");
                 (replay_ns, penalty) = (probe.replay_ns, MAX_REPEAT_PENALTY.min(probe.passes + 1));
                 let mut branch = self.whole_run(Some(technique));
@@ -222,7 +239,8 @@ impl Search {
                 && draws.below(2) == 0;
         branch.tape.set_hints(hints);
         // A healthy cluster executes the most instructions and shows the least.
-        if technique.is_some() && !self.portfolio.needs_final_reads && draws.below(4) != 0 {
+        if technique.is_some() && !self.portfolio.needs_final_reads && draws.below(QUIET_ODDS) != 0
+        {
             let until_ns =
                 (self.settings.quiet_ns + PROBE_NS).next_multiple_of(self.settings.grid_ns);
             branch.until_ns = branch.until_ns.min(until_ns);

@@ -1,4 +1,4 @@
-//! The call sites that a search has seen, and the choice of the next one to probe with a fault.
+//! The call sites and transitions that a search has seen, and the choice of the next one to probe.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,10 +10,13 @@ use super::branch::PlannedBranch;
 use crate::explore::strategy::SEED_LIMIT;
 use crate::explore::tree::{SearchTree, TreeNodeId};
 use crate::outcome::summary::CallSiteSummary;
+use crate::plan::model::SearchTechnique;
 use crate::run::injector::ARM_AHEAD_NS;
-use crate::run::{SiteProbe, SiteVisit, TapePolicy, site_key};
+use crate::run::{SiteProbe, SiteVisit, TapePolicy};
 
 const MAX_SITES: usize = 4_000;
+/// Transitions are admitted only below this size, because logs with random words yield endless ones.
+const MAX_WITH_TRANSITIONS: usize = 1_500;
 /// The limit on probes in one timeline.
 const MAX_DEPTH: u32 = 3;
 /// The interval between the snapshots along a timeline, which its probes share.
@@ -41,8 +44,13 @@ struct SiteEntry {
 }
 
 impl SiteEntry {
-    fn is_flush(&self) -> bool {
-        matches!(self.visit.event.phase, CallPhase::Flush(_))
+    /// The technique that probes it.
+    fn technique(&self) -> SearchTechnique {
+        match (self.visit.transition, self.visit.event.phase) {
+            (Some(_), _) => SearchTechnique::Transitions,
+            (_, CallPhase::Flush(_)) => SearchTechnique::CrashStates,
+            _ => SearchTechnique::CallSites,
+        }
     }
 }
 
@@ -79,13 +87,14 @@ impl SiteTable {
                 attempts: 0,
                 calls: visit.count,
             };
-            let is_full = self.sites.len() >= MAX_SITES;
-            match self.sites.get_mut(&site_key(&visit.event)) {
+            let is_full =
+                self.sites.len() >= visit.transition.map_or(MAX_SITES, |_| MAX_WITH_TRANSITIONS);
+            match self.sites.get_mut(&visit.key()) {
                 Some(known) => {
                     known.calls += visit.count;
                     // A flush keeps its occurrence until all of its crash states are tried.
-                    let is_done =
-                        !known.is_flush() || u64::from(known.attempts) % known.visit.probes == 0;
+                    let is_done = known.technique() != SearchTechnique::CrashStates
+                        || u64::from(known.attempts) % known.visit.probes == 0;
                     if known.snapshot.is_some() && is_done {
                         *known = SiteEntry {
                             attempts: known.attempts,
@@ -95,7 +104,7 @@ impl SiteTable {
                     }
                 }
                 None if is_full => {}
-                None => _ = self.sites.insert(site_key(&visit.event), entry),
+                None => _ = self.sites.insert(visit.key(), entry),
             }
         }
         let timeline = ObservedTimeline {
@@ -109,14 +118,16 @@ impl SiteTable {
         (self.sites.len() - before) as u64
     }
 
-    pub fn has_sites(&self, flushes: bool) -> bool {
-        self.sites.values().any(|site| site.is_flush() == flushes)
+    pub fn has_sites(&self, technique: SearchTechnique) -> bool {
+        self.sites
+            .values()
+            .any(|site| site.technique() == technique)
     }
 
     /// Chooses the least-tried site. Ties favor rare sites, which include all that only recovery reaches.
     pub fn next_probe(
         &mut self,
-        flushes: bool,
+        technique: SearchTechnique,
         tree: &mut SearchTree,
         grid_ns: u64,
         draws: &mut Stream,
@@ -125,7 +136,7 @@ impl SiteTable {
         let candidates = self
             .sites
             .iter_mut()
-            .filter(|(_, site)| site.is_flush() == flushes);
+            .filter(|(_, site)| site.technique() == technique);
         let (_, site) = candidates.min_by_key(|(key, site)| {
             let luck = key.wrapping_mul(salt) >> 48;
             (
@@ -168,12 +179,27 @@ impl SiteTable {
             .copied()
     }
 
+    /// The numbers of transitions that were tried and seen.
+    pub fn transitions(&self) -> (usize, usize) {
+        let seen = self
+            .sites
+            .values()
+            .filter(|site| site.visit.transition.is_some());
+        (
+            seen.clone().filter(|site| site.attempts > 0).count(),
+            seen.count(),
+        )
+    }
+
     /// One row for each site, over all of its phases.
     pub fn summary(&self) -> Vec<CallSiteSummary> {
         let mut rows: BTreeMap<u32, CallSiteSummary> = BTreeMap::new();
         for SiteEntry {
             visit, attempts, ..
-        } in self.sites.values()
+        } in self
+            .sites
+            .values()
+            .filter(|site| site.visit.transition.is_none())
         {
             let call = &visit.event.call;
             let row = rows.entry(call.site).or_insert_with(|| CallSiteSummary {

@@ -12,6 +12,7 @@ use chaosrun_vmm::tape::Tape;
 use chaosrun_vmm::trace::CallEvent;
 use chaosrun_vmm::world::{OperationCommand, WorldCommand, WorldCounters, WorldEvent};
 
+use super::activity::{ActivityClock, RareActivity};
 use super::injector::{CommandResult, FaultAction, FaultInjector, FaultTransition};
 use super::logs::console::ConsoleReader;
 use super::logs::excerpt::LogExcerpt;
@@ -71,6 +72,9 @@ pub(super) struct RunController<'a> {
     observed_state: ObservedState,
     /// The peaks of its values, while a branch runs.
     pub peaks: Option<PeakTracker>,
+    activity_clock: ActivityClock,
+    /// The rare activity since it was last taken, while a branch collects call sites.
+    pub rare_activity: Option<Vec<RareActivity>>,
     log_patterns: LogPatterns,
     /// Whether console output and guest events are stored for the report.
     keeps_logs: bool,
@@ -123,6 +127,8 @@ impl<'a> RunController<'a> {
             log_patterns: LogPatterns::from_plan(plan),
             keeps_logs: true,
             peaks: None,
+            activity_clock: ActivityClock::default(),
+            rare_activity: None,
         }
     }
 

@@ -13,7 +13,7 @@ use crate::property::checker::ConsoleLine;
 use crate::property::decode::decode;
 use crate::property::exit::loses_memory;
 use crate::property::observation::{
-    InitObservation, NodeChange, Observation, ObservationKind, StuckKind,
+    HistoryStepKind, InitObservation, NodeChange, Observation, ObservationKind, StuckKind,
 };
 use crate::run::injector::GuestActivity;
 use crate::run::logs::console::{ConsoleReader, recorded_text};
@@ -118,8 +118,7 @@ impl RunController<'_> {
                 .observe(since, node, GuestActivity::Console(line));
         }
         if line.ended {
-            self.injector
-                .on_activity(self.since_ready(), node, line.text);
+            self.on_activity(time, Some(node), line.text);
             for (name, value) in self.log_patterns.clone().values_in(line.text) {
                 self.set_value(time, node, name, value);
             }
@@ -130,6 +129,21 @@ impl RunController<'_> {
                 let name = &self.plan.nodes[node].name;
                 self.recorder
                     .add(self.seq, time, Some(name), RunEventKind::Console { line });
+            }
+        }
+    }
+
+    /// Handles a console line, the name of an event or published value, or the outcome of an operation.
+    fn on_activity(&mut self, time: u64, node: Option<usize>, text: &str) {
+        let rare = self.activity_clock.record(time, node, text);
+        if let Some(list) = &mut self.rare_activity {
+            list.extend(rare);
+        }
+        if let Some(node) = node {
+            self.injector.on_activity(self.since_ready(), node, text);
+            if let Some(rare) = rare {
+                self.injector
+                    .follow_activity(self.since_ready(), node, rare.class);
             }
         }
     }
@@ -156,11 +170,16 @@ impl RunController<'_> {
         for kind in kinds {
             if let ObservationKind::History(step) = &kind {
                 self.lost.history_step(self.plan, &step.history);
+                match step.step {
+                    HistoryStepKind::Invoke => {}
+                    HistoryStepKind::Ok => self.on_activity(time, None, "succeeded"),
+                    _ => self.on_activity(time, None, "failed"),
+                }
             }
             if let ObservationKind::Event { name, .. }
             | ObservationKind::Publish { key: name, .. } = &kind
             {
-                self.injector.on_activity(self.since_ready(), node, name);
+                self.on_activity(time, Some(node), name);
             }
             let became_ready = match &kind {
                 ObservationKind::Setup { .. } => {

@@ -103,11 +103,10 @@ impl FaultInjector<'_> {
     pub fn on_activity(&mut self, now: u64, node: usize, name: &str) {
         // Lines that differ only in their numbers count as the same activity.
         let letters = name.bytes().filter(u8::is_ascii_alphabetic);
-        let hash = letters.clone().fold(node % ACTIVITY_BUCKETS, |hash, byte| {
+        let hash = letters.fold(node % ACTIVITY_BUCKETS, |hash, byte| {
             (hash * 31 + usize::from(byte)) % ACTIVITY_BUCKETS
         });
         let silence = now - std::mem::replace(&mut self.ambush.last_seen_ns[hash], now);
-        self.follow_activity(now, node, letters.map(u64::from).sum(), silence);
         if self.ambush.trigger == Some(AmbushTrigger::RareActivity)
             && !self
                 .ambush

@@ -226,7 +226,7 @@ impl FaultInjector<'_> {
             .iter()
             .any(|id| matches!(self.calls.armed.get(id), Some((_, TrapPurpose::Sequence))))
         {
-            self.end_sequence_step(at);
+            self.heal_sequence_partitions(at);
         }
         (self.calls.trapped, self.calls.injected, self.victim) =
             (Some(event.clone()), false, Some(node));

@@ -111,7 +111,7 @@ impl FaultInjector<'_> {
         }
     }
 
-    /// Gives a node that goes down its full speed back, because a slow boot cannot be replayed from the cache.
+    /// Restores the speed of a node that goes down, because a slow boot cannot be replayed from the cache.
     pub(super) fn end_drawn_throttle(&mut self, at: u64, node: usize) {
         for id in self.nodes.get_mut(node).throttles.keys() {
             if self

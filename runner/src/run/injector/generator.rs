@@ -28,7 +28,7 @@ impl FaultInjector<'_> {
         let kinds = generator.kinds.iter().copied();
         let possible: Vec<FaultKind> = kinds.filter(|kind| self.is_possible(*kind)).collect();
         let possible = self.enabled_kinds(possible);
-        if !possible.is_empty() {
+        if !possible.is_empty() && !self.is_replaced_by_sequences(&generator.kinds) {
             let choice = self.stream(&generator.name).below(possible.len() as u64);
             let kind = possible[choice as usize];
             if let Some(fault) = self.draw_fault(generator, kind) {

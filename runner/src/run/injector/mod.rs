@@ -491,7 +491,10 @@ impl<'p> FaultInjector<'p> {
         if at >= until_ns || times.is_some_and(|times| occurrence >= times) {
             return;
         }
-        for fault in &scheduled.faults {
+        let is_replaced = times.is_none()
+            && permits::standalone(&scheduled.faults)
+                .is_some_and(|(fault, ..)| self.is_replaced_by_sequences(&[fault.action.kind()]));
+        for fault in scheduled.faults.iter().filter(|_| !is_replaced) {
             self.start_or_skip(at, fault);
         }
         let next = occurrence + 1;

@@ -47,6 +47,14 @@ fn target_set(action: &FaultEffect) -> Option<&str> {
     Some(&target.from)
 }
 
+/// A block's fault with its duration and target set, if it can be injected at other times. Faults in one
+/// block may depend on each other, and one without an end on a later `heal`.
+pub(super) fn standalone(faults: &[FaultSpec]) -> Option<(&FaultSpec, DurationRange, &str)> {
+    let [fault] = faults else { return None };
+    let duration = fault.duration.or(fault.action.restart_after().copied())?;
+    Some((fault, duration, target_set(&fault.action)?))
+}
+
 impl<'p> FaultInjector<'p> {
     /// The permits for `node` at time `at`, one for each kind. They do not consider the budget.
     pub(super) fn permits(&self, at: u64, node: usize) -> Vec<FaultPermit<'p>> {
@@ -85,10 +93,8 @@ impl<'p> FaultInjector<'p> {
                 }
                 _ => continue,
             };
-            // Faults in one block may depend on each other, and one without an end on a later `heal`.
-            if let [fault] = &scheduled.faults[..]
-                && let Some(duration) = fault.duration.or(fault.action.restart_after().copied())
-                && target_set(&fault.action).is_some_and(has_node)
+            if let Some((fault, duration, set)) = standalone(&scheduled.faults)
+                && has_node(set)
                 && permits
                     .iter()
                     .all(|permit| permit.kind != fault.action.kind())

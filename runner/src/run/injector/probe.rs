@@ -33,7 +33,8 @@ pub(super) enum SiteFault<'p> {
         permit: FaultPermit<'p>,
         all_nodes: bool,
     },
-    Isolate(FaultPermit<'p>),
+    /// A fault of the permit's own kind that hits the calling node.
+    Permitted(FaultPermit<'p>),
     /// A hold of at most this many nanoseconds.
     Hold(u64),
     Error(&'static str),
@@ -170,7 +171,7 @@ impl<'p> FaultInjector<'p> {
         faults.extend(
             find(&[partition])
                 .filter(|_| on_socket)
-                .map(SiteFault::Isolate),
+                .map(SiteFault::Permitted),
         );
         if event.phase != CallPhase::Before {
             return faults;
@@ -242,7 +243,7 @@ impl<'p> FaultInjector<'p> {
                 }
                 return Some(fault);
             }
-            SiteFault::Isolate(permit) => return self.use_permit(name, permit),
+            SiteFault::Permitted(permit) => return self.use_permit(name, permit),
             SiteFault::Hold(max_ns) => {
                 let stream = self.stream(name);
                 let timeout = TIMEOUTS_MS[stream.below(TIMEOUTS_MS.len() as u64) as usize];

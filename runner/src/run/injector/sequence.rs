@@ -1,41 +1,94 @@
 //! Sequences: faults that each hit the node that reacted to the previous one.
 //!
 //! Many bugs of replicated systems need several changes of leader in a row, each before the last has settled.
-//! A step waits until a node prints or publishes something rare, and then isolates or crashes it a few system
-//! calls later. The previous step's partition ends at that moment.
+//! A sequence picks one class of [rare activity](crate::run::activity) as its cue. Each step waits for the
+//! cue, and hits that node a few system calls later. The previous step's partition ends at that moment.
+//!
+//! A system that never commits anything has nothing to lose. So most sequences wait for a crashed node, most
+//! runs leave out the scenario's other random outages, and the system rests between sequences.
 
+use chaosrun_vmm::tape::fault_stream;
 use chaosrun_vmm::trace::{CallEvent, CallPhase, CallTrap};
 
-use super::FaultInjector;
 use super::calls::TrapPurpose;
+use super::permits::FaultPermit;
 use super::probe::{SiteFault, set_crash_state};
 use super::queue::ScheduledEvent;
 use super::storm::log_uniform_over;
+use super::{FaultInjector, is_crash};
+use crate::scenario::vocab::{ClockKind, DiskKind, FaultKind, NetworkKind, NodeKind, ProcessKind};
 
 /// The source of a sequence's faults, and the name of its stream.
 pub(crate) const SEQUENCE: &str = "fault sequence";
-/// Activity is rare if the node has not shown it for this long.
-const RARE_NS: u64 = 100_000_000;
-/// The range of the time that a step waits for rare activity before it picks a node at random.
-const PATIENCE_NS: (u64, u64) = (300_000_000, 3_000_000_000);
+/// The range of the time that a step waits for its cue before it picks a node at random.
+const PATIENCE_NS: (u64, u64) = (400_000_000, 3_200_000_000);
 /// The range of the rest between two sequences, in which the system makes progress.
-const REST_NS: (u64, u64) = (50_000_000, 1_500_000_000);
+const REST_NS: (u64, u64) = (100_000_000, 800_000_000);
 const MAX_STEPS: u64 = 8;
-const MAX_CALLS_LATER: u64 = 64;
+/// The cue is among this many rare activities after the first step.
+const MAX_CUE_POSITION: u64 = 16;
+/// The choices for a sequence's limit on the calls between a cue and its fault.
+const MAX_CALLS_LATER: [u64; 3] = [8, 32, 256];
+const PARTITION: FaultKind = FaultKind::Network(NetworkKind::Partition);
+/// The faults that make a node act on outdated knowledge.
+const DELAYS: [FaultKind; 5] = [
+    FaultKind::Network(NetworkKind::Latency),
+    FaultKind::Disk(DiskKind::DiskSlow),
+    FaultKind::Node(NodeKind::Pause),
+    FaultKind::Process(ProcessKind::ProcessPause),
+    FaultKind::Clock(ClockKind::ClockJump),
+];
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+enum SequenceStep {
+    Isolate,
+    Crash,
+    #[default]
+    Delay,
+}
 
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct SequenceState {
     steps_left: u64,
-    /// A bit for each class of activity that this sequence reacts to.
-    triggers: u64,
-    /// The share of the steps that are crashes, in quarters.
-    crashes: u64,
-    /// Whether the next step is a partition.
-    isolates: bool,
+    /// The class of activity that the steps wait for.
+    cue: Option<u64>,
+    /// How many rare activities pass before one becomes the cue.
+    cue_position: u64,
+    max_calls_later: u64,
+    /// Whether a step may hit while the `crashed` node has not booted.
+    is_hasty: bool,
+    crashed: Option<usize>,
+    next: SequenceStep,
     is_listening: bool,
 }
 
+/// What all sequences of a seed have in common.
+struct SequenceStyle {
+    replaces_outages: bool,
+    /// The weights of crashes and delays, if that of partitions is 4.
+    crashes: u64,
+    delays: u64,
+}
+
 impl FaultInjector<'_> {
+    fn sequence_style(&self) -> SequenceStyle {
+        let mut stream = self.tape.stream(&fault_stream("fault sequence/style"));
+        SequenceStyle {
+            replaces_outages: stream.below(4) != 0,
+            crashes: [0, 1, 1, 6][stream.below(4) as usize],
+            delays: [0, 1, 2, 4][stream.below(4) as usize],
+        }
+    }
+
+    /// Whether sequences take the place of a repeating source of these kinds of faults.
+    pub(super) fn is_replaced_by_sequences(&self, kinds: &[FaultKind]) -> bool {
+        self.tape.hints().sequences
+            && kinds
+                .iter()
+                .any(|kind| *kind == PARTITION || is_crash(*kind))
+            && self.sequence_style().replaces_outages
+    }
+
     /// Abandons the current sequence, and schedules a new one if the tape enables them.
     pub(super) fn schedule_sequence(&mut self, now: u64) {
         self.sequence = SequenceState::default();
@@ -51,29 +104,46 @@ impl FaultInjector<'_> {
         }
     }
 
-    /// Starts a sequence, or continues one that has provoked no reaction.
+    /// Ends a sequence, starts one, or continues one whose cue has not come.
     pub(super) fn on_sequence_timer(&mut self, at: u64) {
+        if self.sequence.steps_left == 0 && self.sequence.is_listening {
+            self.sequence.is_listening = false;
+            self.heal_sequence_partitions(at);
+            self.retry_waiting(at);
+            return self.set_sequence_timer(at, REST_NS);
+        }
+        // The trap fires on the busiest node most often, which tends to be a leader.
+        let nodes =
+            Vec::from_iter((0..self.plan.nodes.len()).filter(|node| self.can_follow(at, *node)));
+        if nodes.is_empty() {
+            return self.set_sequence_timer(at, REST_NS);
+        }
         if self.sequence.steps_left == 0 {
             let stream = self.stream(SEQUENCE);
             self.sequence = SequenceState {
-                steps_left: stream.range(2, MAX_STEPS),
-                triggers: stream.any(),
-                crashes: stream.below(4),
+                steps_left: stream.range(1, MAX_STEPS),
+                max_calls_later: MAX_CALLS_LATER[stream.below(3) as usize],
+                is_hasty: stream.below(4) == 0,
                 ..SequenceState::default()
             };
         }
-        // The trap fires on the busiest node most often, which tends to be a leader.
-        let nodes = (0..self.plan.nodes.len()).filter(|node| self.can_follow(at, *node));
-        self.arm_sequence_step(at, &Vec::from_iter(nodes));
+        self.sequence.cue = None;
+        self.sequence.cue_position =
+            log_uniform_over(self.stream(SEQUENCE), 2, MAX_CUE_POSITION) - 2;
+        self.arm_sequence_step(at, &nodes);
     }
 
-    /// Reports activity of class `class` that `node` has not shown for `silence_ns`.
-    pub(super) fn follow_activity(&mut self, now: u64, node: usize, class: u64, silence_ns: u64) {
-        if self.sequence.is_listening
-            && silence_ns > RARE_NS
-            && self.sequence.triggers >> (class % 64) & 1 != 0
-            && self.can_follow(now, node)
+    /// Reports rare activity of `node`.
+    pub(crate) fn follow_activity(&mut self, now: u64, node: usize, class: u64) {
+        if !self.sequence.is_listening
+            || self.sequence.steps_left == 0
+            || !self.can_follow(now, node)
         {
+            return;
+        }
+        if self.sequence.cue_position > 0 {
+            self.sequence.cue_position -= 1;
+        } else if *self.sequence.cue.get_or_insert(class) == class {
             self.arm_sequence_step(now, &[node]);
         }
     }
@@ -83,44 +153,61 @@ impl FaultInjector<'_> {
         let own = self
             .active
             .iter()
-            .filter(|(_, fault)| fault.source == SEQUENCE && fault.event.name == "partition");
+            .filter(|(_, fault)| fault.source == SEQUENCE && fault.event.name == PARTITION.name());
         own.map(|(id, _)| *id).collect()
     }
 
     fn can_follow(&self, at: u64, node: usize) -> bool {
-        let partitions = self.sequence_partitions();
-        !self.permits(at, node).is_empty()
+        let (
+            partitions,
+            SequenceState {
+                is_hasty, crashed, ..
+            },
+        ) = (self.sequence_partitions(), self.sequence);
+        (is_hasty || crashed.is_none_or(|crashed| self.nodes.accepts_requests(crashed)))
+            && !self.permits(at, node).is_empty()
             && !partitions.iter().any(|id| self.budget.impairs(*id, node))
             && (!partitions.is_empty() || self.may_impair(at, &[node]))
     }
 
+    fn draw_sequence_step(&mut self, permits: &[FaultPermit<'_>]) -> SequenceStep {
+        let allows = |wanted: fn(FaultKind) -> bool| {
+            u64::from(permits.iter().any(|permit| wanted(permit.kind)))
+        };
+        let (style, isolations) = (self.sequence_style(), 4 * allows(|kind| kind == PARTITION));
+        let is_replicated = isolations > 0 && self.node_set(self.system_nodes()).len() > 1;
+        let crashes = allows(is_crash) * if is_replicated { style.crashes } else { 8 };
+        let delays = allows(|kind| DELAYS.contains(&kind)) * style.delays;
+        match self.stream(SEQUENCE).below(isolations + crashes + delays) {
+            drawn if drawn < isolations => SequenceStep::Isolate,
+            drawn if drawn < isolations + crashes => SequenceStep::Crash,
+            _ => SequenceStep::Delay,
+        }
+    }
+
     fn arm_sequence_step(&mut self, now: u64, nodes: &[usize]) {
         self.disarm_traps(|purpose| *purpose == TrapPurpose::Sequence);
-        let permits = nodes
-            .first()
-            .map_or(Vec::new(), |node| self.permits(now, *node));
-        let allows = |name| permits.iter().any(|permit| permit.kind.name() == name);
-        self.sequence.isolates =
-            allows("partition") && self.stream(SEQUENCE).below(4) >= self.sequence.crashes;
-        let phases = if allows("power-loss") && !self.sequence.isolates {
-            5
-        } else {
-            2
+        let permits = self.permits(now, nodes[0]);
+        self.sequence.next = self.draw_sequence_step(&permits);
+        let cuts_power = self.sequence.next == SequenceStep::Crash
+            && permits
+                .iter()
+                .any(|permit| permit.kind == FaultKind::Node(NodeKind::PowerLoss));
+        let (mut trap, calls) = (CallTrap::default(), self.sequence.max_calls_later);
+        let stream = self.stream(SEQUENCE);
+        let (phase, calls) = match stream.below(if cuts_power { 5 } else { 2 }) {
+            0 => (CallPhase::Before, calls),
+            1 => (CallPhase::After, calls),
+            flush => (CallPhase::Flush(flush as u8 / 2), calls / 4),
         };
-        let (mut trap, stream) = (CallTrap::default(), self.stream(SEQUENCE));
-        trap.phase = match stream.below(phases) {
-            0 => CallPhase::Before,
-            1 => CallPhase::After,
-            flush => CallPhase::Flush(flush as u8 / 2),
-        };
-        trap.skip = log_uniform_over(stream, 1, MAX_CALLS_LATER) - 1;
+        (trap.phase, trap.skip) = (phase, stream.below(calls));
         self.arm_trap(nodes, trap, TrapPurpose::Sequence);
         self.sequence.is_listening = false;
         self.set_sequence_timer(now, PATIENCE_NS);
     }
 
     /// Heals the previous step's partition. That frees the budget for the next step, not for waiting faults.
-    pub(super) fn end_sequence_step(&mut self, at: u64) {
+    pub(super) fn heal_sequence_partitions(&mut self, at: u64) {
         let waiting = std::mem::take(&mut self.waiting);
         self.sequence_partitions()
             .into_iter()
@@ -128,29 +215,39 @@ impl FaultInjector<'_> {
         self.waiting = waiting;
     }
 
-    pub(super) fn inject_sequence_step(&mut self, at: u64, event: &CallEvent) {
+    fn inject_step_fault(&mut self, at: u64, step: SequenceStep, event: &CallEvent) {
         let mut faults = self.site_faults(at, event);
-        faults.retain(|fault| matches!(fault, SiteFault::Crash { .. } | SiteFault::Hold(_)));
-        let mut permits = self.permits(at, event.node).into_iter();
-        let partition =
-            permits.find(|permit| self.sequence.isolates && permit.kind.name() == "partition");
-        let other = faults
-            .get(self.stream(SEQUENCE).below(faults.len() as u64) as usize)
-            .copied();
-        let chosen = partition.map(SiteFault::Isolate).or(other);
-        if let Some(mut fault) = chosen.and_then(|fault| self.draw_site_fault(SEQUENCE, fault)) {
+        faults.retain(|fault| match fault {
+            SiteFault::Crash { .. } => step == SequenceStep::Crash,
+            SiteFault::Hold(_) | SiteFault::Stall(_) => step == SequenceStep::Delay,
+            _ => false,
+        });
+        let permits = self
+            .permits(at, event.node)
+            .into_iter()
+            .filter(|permit| match step {
+                SequenceStep::Isolate => permit.kind == PARTITION,
+                SequenceStep::Crash => false,
+                SequenceStep::Delay => DELAYS.contains(&permit.kind),
+            });
+        faults.extend(permits.map(SiteFault::Permitted));
+        let chosen = faults.get(self.stream(SEQUENCE).below(faults.len() as u64) as usize);
+        if let Some(mut fault) = chosen.and_then(|fault| self.draw_site_fault(SEQUENCE, *fault)) {
             set_crash_state(&mut fault, event, self.stream(SEQUENCE).any());
             self.try_start(at, &fault);
         }
+    }
+
+    pub(super) fn inject_sequence_step(&mut self, at: u64, event: &CallEvent) {
+        let (step, delays) = (self.sequence.next, self.sequence_style().delays);
+        self.inject_step_fault(at, step, event);
+        // An isolated node does the most harm if it is also late to notice.
+        if step == SequenceStep::Isolate && self.stream(SEQUENCE).below(3) < delays {
+            self.inject_step_fault(at, SequenceStep::Delay, event);
+        }
+        self.sequence.crashed = (step == SequenceStep::Crash).then_some(event.node);
         self.sequence.steps_left = self.sequence.steps_left.saturating_sub(1);
-        self.sequence.is_listening = self.sequence.steps_left > 0;
-        self.set_sequence_timer(
-            at,
-            if self.sequence.is_listening {
-                PATIENCE_NS
-            } else {
-                REST_NS
-            },
-        );
+        self.sequence.is_listening = true;
+        self.set_sequence_timer(at, PATIENCE_NS);
     }
 }

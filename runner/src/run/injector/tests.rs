@@ -6,6 +6,7 @@ mod disk_full;
 mod init_faults;
 mod round_trip;
 mod storms;
+mod variation;
 
 use chaosrun_chance::Chance;
 use chaosrun_vmm::world::LinkFaultKind;

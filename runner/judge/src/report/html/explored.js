@@ -15,6 +15,7 @@ const ARMS = {
   sequences: 'sequences of faults',
   'call-sites': 'faults at call sites',
   'crash-states': 'crash states at flushes',
+  transitions: 'faults after changes of state',
 };
 
 /** All runs, a row for each scenario or variant and a square for each seed. `chosen` shows a run. */

@@ -472,6 +472,7 @@ pub static EXPLORE: SectionDef = SectionDef {
                 "sequences",
                 "call-sites",
                 "crash-states",
+                "transitions",
             ]),
             "The [techniques](EXPLORING.md#techniques) to use. The default is all that suit the mode.",
         ),

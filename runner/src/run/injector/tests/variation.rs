@@ -1,0 +1,77 @@
+//! Tests of the varied environment, and of the faults that sequences replace.
+
+use super::*;
+
+fn records(actions: &[(u64, FaultAction)], wanted: FaultTransition) -> Vec<(u64, &FaultEvent)> {
+    let records = actions.iter().filter_map(|(at, action)| match action {
+        FaultAction::Record { stage, fault, .. } if *stage == wanted => Some((*at, fault)),
+        _ => None,
+    });
+    records.collect()
+}
+
+#[test]
+fn a_large_clock_step_is_undone_before_liveness_is_checked() {
+    let plan = plan(r#"random rate="2/s" from="clock-jump"; vary; quiet "5s""#);
+    let mut injector = FaultInjector::new(&plan, &Tape::new(1));
+    let mut largest_ns = 0;
+    while let Some(at) = injector.next_deadline().filter(|at| *at <= 25 * S) {
+        injector.advance(at);
+        let skews = injector.nodes.get_mut(0).skews.values();
+        largest_ns = skews.fold(largest_ns, |max, skew| max.max(skew.by_ns.unsigned_abs()));
+    }
+    assert!(largest_ns > 3600 * S, "{largest_ns}");
+    for node in 0..5 {
+        let status = injector.nodes.get_mut(node);
+        assert!(status.skews.is_empty() && status.jumped_ns.unsigned_abs() < 60 * S);
+    }
+}
+
+#[test]
+fn only_a_drawn_throttle_ends_when_its_node_goes_down() {
+    let ends = |faults: &str, seed| {
+        let plan = plan(&format!(
+            r#"at "2s" {{ kill "n1" restart-after="1s" }}; quiet "5s"; {faults}"#
+        ));
+        let actions = play(&plan, seed);
+        let ended = records(&actions, FaultTransition::End).into_iter();
+        let throttles =
+            ended.filter(|(_, fault)| fault.name == "throttle" && fault.affected_nodes == ["n1"]);
+        Vec::from_iter(throttles.map(|(at, _)| at))
+    };
+    let drawn = Vec::from_iter((1..40).flat_map(|seed| ends("vary", seed)));
+    assert!(
+        !drawn.is_empty() && drawn.iter().all(|at| *at == 2 * S),
+        "{drawn:?}"
+    );
+    assert_eq!(ends(r#"at "1s" { throttle "n1" to="50%" }"#, 1), [25 * S]);
+}
+
+#[test]
+fn sequences_replace_only_repeating_outages_and_not_in_every_seed() {
+    let seeds_with_faults = |faults: &str| {
+        let plan = plan(faults);
+        let has_faults = |seed: &u64| {
+            let mut tape = Tape::new(*seed);
+            let mut hints = tape.hints();
+            hints.sequences = true;
+            tape.set_hints(hints);
+            // Without guests, no trap fires, so sequences inject nothing themselves.
+            !commands(&play_with_tape(&plan, &tape)).is_empty()
+        };
+        (0..40).filter(has_faults).count()
+    };
+    for replaced in [
+        r#"random rate="1/s" from="partition""#,
+        r#"every "2s" { kill any=1 restart-after="1s" }"#,
+    ] {
+        assert!((1..20).contains(&seeds_with_faults(replaced)), "{replaced}");
+    }
+    for kept in [
+        r#"random rate="1/s" from="loss""#,
+        r#"at "2s" { kill any=1 restart-after="1s" }"#,
+        r#"every "2s" { kill "n1" restart-after="1s"; pause "n2" for="1s" }"#,
+    ] {
+        assert_eq!(seeds_with_faults(kept), 40, "{kept}");
+    }
+}
