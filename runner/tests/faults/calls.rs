@@ -153,6 +153,7 @@ fn drawn_faults_repeat_the_run_exactly_when_they_are_spelled_out() {
     kernel "tiny"
     faults {{
         random rate="4/s" from="operation,partition,power-loss,process-kill" target="tag:server" for="50ms..500ms"
+        random rate="1/s" from="operation" target="tag:server" for="50ms..500ms"
         budget nodes=1; vary; quiet "1s"
     }}
     run duration="7s" stop-on-failure=#false {{ fork "0s" sequences=#true }}
@@ -162,7 +163,7 @@ fn drawn_faults_repeat_the_run_exactly_when_they_are_spelled_out() {
     std::fs::write(&original, &text).unwrap();
     let (mut drawn, mut kinds) = (compiled(&text), std::collections::BTreeSet::new());
     let images = images(&text, &drawn);
-    for seed in 1..=4 {
+    for seed in 1..=8 {
         drawn.plan.run.seed_first = seed;
         let first = run_on(&drawn, &images);
         let faults = Some(ScheduledFault::from_outcome(&first));

@@ -142,7 +142,7 @@ impl FaultInjector<'_> {
     }
 
     pub(super) fn arm_trap(&mut self, nodes: &[usize], trap: CallTrap, purpose: TrapPurpose) {
-        let id = self.fresh_id();
+        let id = self.fresh_host_id();
         let arm = |&node| OperationCommand::ArmTrap {
             node,
             id,

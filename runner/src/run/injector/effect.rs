@@ -87,6 +87,16 @@ impl FaultInjector<'_> {
         self.actions.push(FaultAction::World(command));
     }
 
+    /// An ID for something that no guest may notice, such as a trap or a skipped fault. Requests to init
+    /// carry an ordinary ID, whose length changes the guest's timing.
+    pub(super) fn fresh_host_id(&mut self) -> u64 {
+        if self.plan.model == 1 {
+            return self.fresh_id();
+        }
+        self.host_ids += 1;
+        1 << 48 | self.host_ids
+    }
+
     pub(super) fn fresh_id(&mut self) -> u64 {
         let id = self.next_id;
         self.next_id += 1;

@@ -161,7 +161,7 @@ impl FaultInjector<'_> {
 
     pub(super) fn record_skipped(&mut self, source: &str, action: &FaultEffect) {
         let fault = self.fault_event(action, &PreparedFault::default(), None);
-        let id = self.fresh_id();
+        let id = self.fresh_host_id();
         self.actions.push(FaultAction::Record {
             id,
             source: source.to_owned(),

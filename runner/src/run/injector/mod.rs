@@ -190,6 +190,7 @@ pub struct FaultInjector<'p> {
     victim: Option<usize>,
     operations: Vec<OperationCommand>,
     next_id: u64,
+    host_ids: u64,
     /// How often each fault of the plan has started, including occurrences that the tape
     /// suppressed.
     start_counts: BTreeMap<String, u64>,
@@ -243,6 +244,7 @@ impl<'p> FaultInjector<'p> {
             victim: None,
             operations: Vec::new(),
             next_id: 1,
+            host_ids: 0,
             start_counts: BTreeMap::new(),
             last_fault: None,
             actions: Vec::new(),
