@@ -1,0 +1,1 @@
+//! Reader of Compose files for chaosrun.

@@ -1,0 +1,1 @@
+//! Pulls, builds and pins container images for chaosrun.

@@ -1,0 +1,1 @@
+//! The library through which Antithesis's SDKs reach chaosrun.
