@@ -1,1 +1,23 @@
 //! Pulls, builds and pins container images for chaosrun.
+//!
+//! [`ImageFetcher`] turns a reference or a build context into an image archive in the cache. A tag that is
+//! pulled from a registry is pinned in a lock file. A tag that a local container engine has is not pinned:
+//! the engine is asked every time, so that a rebuilt image takes effect at once.
+
+mod client;
+mod credentials;
+mod engine;
+mod error;
+mod fetcher;
+mod host;
+mod http;
+mod lock;
+mod name;
+mod pull;
+mod retry;
+mod store;
+#[cfg(test)]
+mod tests;
+
+pub use error::RegistryError;
+pub use fetcher::{ImageFetcher, PullPolicy};
