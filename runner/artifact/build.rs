@@ -1,8 +1,8 @@
-//! Build script that builds and embeds chaosrun-init and chaosrun-guest, and embeds the SDK's sources.
-//! Users therefore need no Rust toolchain for them, and both programs always match the host side.
+//! Build script that builds and embeds chaosrun-init, chaosrun-guest and libvoidstar.so, and embeds the SDK's
+//! sources. Users therefore need no Rust toolchain for them, and they always match the host side.
 //!
 //! On hosts that cannot build a static x86-64 program, set `CHAOSRUN_INIT` to the path of a prebuilt init,
-//! and put a prebuilt `chaosrun-guest` in the same directory.
+//! and put a prebuilt `chaosrun-guest` in the same directory. A `libvoidstar.so` there is used too.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -12,7 +12,7 @@ use std::{env, fs};
 #[path = "src/guest/recipe.rs"]
 mod recipe;
 
-use recipe::CargoRecipe;
+use recipe::{CargoRecipe, VOIDSTAR_FILE};
 
 /// The inputs of the embedded programs, relative to the workspace root.
 const PARTS: &[&str] = &[
@@ -26,7 +26,10 @@ const PARTS: &[&str] = &[
     "sdk/src",
     "sdk/protocol/Cargo.toml",
     "sdk/protocol/src",
+    VOIDSTAR_SOURCES,
 ];
+
+const VOIDSTAR_SOURCES: &str = "sdk/voidstar/src";
 
 /// Sources that are only embedded: the workload program is built on first use.
 const DEFERRED_PARTS: &[&str] = &[
@@ -53,9 +56,19 @@ fn main() {
     println!("cargo::rerun-if-env-changed=CHAOSRUN_INIT");
     let out = PathBuf::from(variable("OUT_DIR"));
     let init = env::var_os("CHAOSRUN_INIT").map(PathBuf::from);
-    let tool = (init.as_ref())
-        .map(|init| init.with_file_name("chaosrun-guest"))
-        .filter(|tool| tool.is_file());
+    let [tool, voidstar] = ["chaosrun-guest", VOIDSTAR_FILE]
+        .map(|name| Some(init.as_ref()?.with_file_name(name)).filter(|path| path.is_file()));
+    if let Some(prebuilt) = voidstar {
+        let library = fs::read(prebuilt).expect("the library exists");
+        fs::write(out.join(VOIDSTAR_FILE), library).expect("OUT_DIR can be written");
+    } else {
+        let mut command = Command::new(variable("RUSTC"));
+        recipe::configure_voidstar(&mut command, root, &out);
+        assert!(
+            command.status().is_ok_and(|status| status.success()),
+            "cannot build {VOIDSTAR_FILE} for x86-64 Linux; see rustc's output above"
+        );
+    }
     for (bin, package, prebuilt) in [
         ("chaosrun-init", "guests/init", init),
         ("chaosrun-guest", "guests/tools", tool),
@@ -86,7 +99,9 @@ fn files(mut open: Vec<PathBuf>) -> Vec<PathBuf> {
 
 /// The SDK files that `chaosrun new` copies into a project, in the format of [`embedded`].
 fn sdk(root: &Path) -> String {
-    let sources = PARTS.iter().filter(|part| part.starts_with("sdk/"));
+    let sources = PARTS
+        .iter()
+        .filter(|part| part.starts_with("sdk/") && **part != VOIDSTAR_SOURCES);
     let others = ["Cargo.toml", "LICENSE-APACHE", "LICENSE-MIT"];
     embedded(root, sources.copied().chain(others))
 }

@@ -1,4 +1,4 @@
-//! The init and `chaosrun-guest` executables of each machine model.
+//! The init, `chaosrun-guest` and `libvoidstar.so` of each machine model.
 //!
 //! Each model's init speaks that model's protocol, and recordings that do not embed their init need
 //! the same bytes again. So the sources of each released init are archived (`.ci/freeze-init`), and
@@ -13,7 +13,7 @@ use std::path::Path;
 use chaosrun_vmm::model::MachineModel;
 
 use super::INIT;
-use super::recipe::CargoRecipe;
+use super::recipe::{CargoRecipe, VOIDSTAR_FILE, configure_voidstar};
 use crate::cache::ProducedArtifact;
 use crate::error::ArtifactError;
 use crate::process;
@@ -44,6 +44,13 @@ pub(crate) static GUEST_TOOL: BuiltinProgram = BuiltinProgram {
     name: "guest",
     package: "guests/tools",
     embedded: include_bytes!(concat!(env!("OUT_DIR"), "/chaosrun-guest")),
+};
+
+/// The library that Antithesis's SDKs load. Model 1 does not have it.
+pub(crate) static VOIDSTAR: BuiltinProgram = BuiltinProgram {
+    name: "voidstar",
+    package: "sdk/voidstar",
+    embedded: include_bytes!(concat!(env!("OUT_DIR"), "/libvoidstar.so")),
 };
 
 /// The archived sources of a released model's init.
@@ -165,20 +172,29 @@ fn build(
     require_cargo(&what)?;
     let root = context.scratch.join("sources");
     write_sources(&root, files)?;
-    let recipe = CargoRecipe {
-        package_dir: &root.join(program.package),
-        root: &root,
-        bin: &bin,
-        target: &context.scratch.join("target"),
-        symbols: false,
-        extra_flags: &[],
-    };
-    let mut command = process::command("cargo");
-    recipe.configure(&mut command);
+    let (mut command, file);
+    if program.name == VOIDSTAR.name {
+        command = process::command("rustc");
+        configure_voidstar(&mut command, &root, Path::new("."));
+        file = root.join(VOIDSTAR_FILE);
+    } else {
+        let recipe = CargoRecipe {
+            package_dir: &root.join(program.package),
+            root: &root,
+            bin: &bin,
+            target: &context.scratch.join("target"),
+            symbols: false,
+            extra_flags: &[],
+        };
+        command = process::command("cargo");
+        recipe.configure(&mut command);
+        command.arg("--locked");
+        file = recipe.executable();
+    }
     let _step = context.progress.spinner(&what);
-    process::run_logged(&what, command.arg("--locked"), context.log)?;
+    process::run_logged(&what, &mut command, context.log)?;
     Ok(ProducedArtifact {
-        file: recipe.executable(),
+        file,
         version: format!("model {model}"),
         tree: None,
     })
@@ -196,6 +212,28 @@ mod tests {
             let model = MachineModel::try_from(number).unwrap();
             assert_eq!(whole, model.is_released(), "model {model}");
         }
+    }
+
+    #[test]
+    fn voidstar_is_reproducible_and_needs_no_other_library() {
+        let root = tempfile::tempdir().unwrap();
+        let files = SOURCES
+            .iter()
+            .map(|&(path, text)| (path.into(), text.into()));
+        write_sources(root.path(), &files.collect()).unwrap();
+        let mut command = process::command("rustc");
+        configure_voidstar(&mut command, root.path(), Path::new("."));
+        assert!(command.status().unwrap().success());
+        let library = root.path().join(VOIDSTAR_FILE);
+        assert!(fs::read(&library).unwrap() == VOIDSTAR.embedded);
+        let output = process::command("readelf")
+            .arg("-dl")
+            .arg(library)
+            .output()
+            .unwrap();
+        let headers = String::from_utf8_lossy(&output.stdout);
+        let found = ["SONAME", "NEEDED", "TLS"].map(|word| headers.contains(word));
+        assert_eq!(found, [true, false, false], "{headers}");
     }
 
     #[test]

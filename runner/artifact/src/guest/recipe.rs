@@ -79,6 +79,34 @@ impl CargoRecipe<'_> {
     }
 }
 
+/// The file name of the library that Antithesis's SDKs load.
+pub const VOIDSTAR_FILE: &str = "libvoidstar.so";
+
+/// Makes a `rustc` command build [`VOIDSTAR_FILE`] from the workspace at `root` into the directory `out`.
+/// The crate has no dependencies, and cargo cannot set the panic strategy of a single package.
+pub fn configure_voidstar(command: &mut Command, root: &Path, out: &Path) {
+    clean_environment(command);
+    command
+        .current_dir(root)
+        .args([
+            "sdk/voidstar/src/lib.rs",
+            "--edition=2024",
+            "--target",
+            TARGET,
+        ])
+        .args([
+            "--crate-name=voidstar",
+            "--crate-type=cdylib",
+            "-Cpanic=abort",
+        ])
+        .args(["-Copt-level=3", "-Ccodegen-units=1", "-Cstrip=symbols"])
+        .arg(format!(
+            "-Clink-args=-nostdlib -Wl,-z,defs,-soname,{VOIDSTAR_FILE}"
+        ))
+        .arg("--out-dir")
+        .arg(out);
+}
+
 /// Removes the caller's cargo and rustc variables from a command's environment, except those for
 /// cargo's home, registries, the network and the jobserver.
 pub fn clean_environment(command: &mut Command) {

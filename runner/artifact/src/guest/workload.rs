@@ -48,6 +48,7 @@ fn layout(model: u32) -> BTreeMap<String, String> {
             ))
         }
         Some(inner) => Some((inner.to_owned(), text)),
+        None if path.starts_with("sdk/voidstar/") => None,
         None => (path == "Cargo.toml" || path.starts_with("sdk/"))
             .then(|| (format!("chaosrun/{path}"), text)),
     };
