@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::plan::model::SearchGoal;
-use crate::run::observed::{ObservedState, ObservedValue};
+use crate::run::observed::{ObservedState, ObservedValue, is_high_water_mark};
 
 /// The number of buckets of remaining run time. Each bucket has half the time of the previous one,
 /// and holds one entry.
@@ -42,18 +42,32 @@ impl<T> GoalFeedback<T> {
     /// Updates the best value from `observed`. Returns the best value of any node in that state,
     /// unless an entry with at least as much time `left` is at least as good.
     pub fn observe(&mut self, observed: &ObservedState, left: TimeLeft) -> Option<i64> {
-        let by_node = observed.values.get(&self.goal.value).into_iter().flatten();
-        let numbers = by_node.filter_map(|(_, value)| match value {
-            ObservedValue::Number(number) => Some(*number),
-            ObservedValue::Text(_) => None,
-        });
-        let value = numbers.reduce(|a, b| if self.is_better(a, b) { a } else { b })?;
+        let value = self.value_in(observed)?;
         if self.best.is_none_or(|best| self.is_better(value, best)) {
             self.best = Some(value);
         }
         let mut before = self.entries.range(..=left.bucket());
         let known = before.any(|(_, (known, _))| !self.is_better(value, *known));
         (!known).then_some(value)
+    }
+
+    fn value_in(&self, observed: &ObservedState) -> Option<i64> {
+        let by_node = observed.values.get(&self.goal.value).into_iter().flatten();
+        let numbers = by_node.filter_map(|(_, value)| match value {
+            ObservedValue::Number(number) => Some(*number),
+            ObservedValue::Text(_) => None,
+        });
+        numbers.reduce(|a, b| if self.is_better(a, b) { a } else { b })
+    }
+
+    /// Drops the later entries with the same high-water mark as `observed`, so that it can replace them. The
+    /// program may have moved away from the mark by then.
+    pub fn drop_stale_marks(&mut self, observed: &ObservedState, is_later: impl Fn(&T) -> bool) {
+        if is_high_water_mark(&self.goal.value) {
+            let mark = self.value_in(observed);
+            self.entries
+                .retain(|_, (value, entry)| Some(*value) != mark || !is_later(entry));
+        }
     }
 
     /// Adds an entry, and drops those with no more time left and no better value.
@@ -136,6 +150,29 @@ mod tests {
             });
             assert_eq!(improved, [Some(5), Some(6), None, None]);
             assert_eq!(feedback.best.map(i64::abs), Some(6));
+        }
+    }
+
+    #[test]
+    fn the_earliest_entry_with_a_high_water_mark_wins() {
+        for (name, expected) in [("lag (x1000)", 10), ("lag", 20)] {
+            let (value, way) = (name.to_owned(), GoalDirection::Highest);
+            let mut feedback = GoalFeedback::new(SearchGoal { value, way });
+            let mut state = ObservedState::default();
+            state
+                .values
+                .insert(name.into(), [(0, ObservedValue::Number(7))].into());
+            for at_ns in [20, 10, 30] {
+                let left = TimeLeft {
+                    ns: 1000 - at_ns,
+                    total_ns: 1000,
+                };
+                feedback.drop_stale_marks(&state, |known_ns| *known_ns > at_ns);
+                if let Some(value) = feedback.observe(&state, left) {
+                    feedback.insert(value, left, at_ns);
+                }
+            }
+            assert!(feedback.entries().eq([&expected]), "{feedback:?}");
         }
     }
 

@@ -35,6 +35,12 @@ impl ObservedValue {
     }
 }
 
+/// Whether a published name is the numeric guidance of an Antithesis SDK. Those send only new extremes, so
+/// the value describes the program only at the moment when it changes.
+pub(crate) fn is_high_water_mark(name: &str) -> bool {
+    name.ends_with(" (x1000)")
+}
+
 fn short_hash(text: &str) -> u64 {
     let hash = blake3::hash(text.as_bytes());
     let (first, _) = hash

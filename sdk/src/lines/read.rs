@@ -6,7 +6,9 @@ use alloc::vec::Vec;
 use alloc::{format, vec};
 
 use chaosrun_protocol::message::is_placeholder;
-use chaosrun_protocol::{Assertion, Kind, Message, OpKind, Operation, Site, Value};
+use chaosrun_protocol::{
+    Assertion, HIGHEST, Kind, LOWEST, Message, OpKind, Operation, Site, Value,
+};
 use serde::de::DeserializeOwned;
 use serde_json::Value as Json;
 use serde_json::value::RawValue;
@@ -69,7 +71,9 @@ fn message(key: String, value: &str) -> Result<Option<Message>, String> {
         "antithesis_setup" => Message::SetupComplete {
             details: object().unwrap_or_default().raw("details").into(),
         },
-        "antithesis_sdk" | "antithesis_guidance" => return Ok(None),
+        "antithesis_sdk" => return Ok(None),
+        // Guidance cannot be a violation, so an unusable line is not lost evidence.
+        "antithesis_guidance" => return Ok(object().and_then(|object| goal(&object)).ok()),
         "chaosrun_publish" => publication(&object()?)?,
         "chaosrun_history" => history(&object()?)?,
         "chaosrun_fault_point" => Message::FaultPoint {
@@ -118,6 +122,47 @@ fn assertion(object: &RawObject<'_>) -> Result<Message, String> {
         condition,
         details: object.raw("details").into(),
     }))
+}
+
+/// Converts an `antithesis_guidance` object into a goal for the search: the difference of two operands, or
+/// the number of conditions that hold.
+fn goal(object: &RawObject<'_>) -> Result<Message, String> {
+    // A declaration may have placeholders as its data.
+    if !object.get::<bool>("hit")? {
+        return Err(invalid("hit"));
+    }
+    let data =
+        RawObject::parse(object.raw("guidance_data")).map_err(|_| invalid("guidance_data"))?;
+    let (value, unit) = match object.get::<String>("guidance_type")?.as_str() {
+        // The search recognizes these goals by their suffix.
+        "numeric" => (difference_in_thousandths(&data)?, " (x1000)"),
+        "boolean" => (
+            data.0
+                .values()
+                .filter(|value| value.get() == "true")
+                .count() as i64,
+            "",
+        ),
+        _ => return Err(invalid("guidance_type")),
+    };
+    let prefix = if object.get("maximize")? {
+        HIGHEST
+    } else {
+        LOWEST
+    };
+    Ok(Message::Publish {
+        key: format!("{prefix}{}{unit}", object.get::<String>("message")?),
+        value: value.into(),
+    })
+}
+
+/// `left - right`, saturated. Integers are scaled too, because some SDKs print the float 1.0 as `1`.
+fn difference_in_thousandths(data: &RawObject<'_>) -> Result<i64, String> {
+    let difference = match ["left", "right"].map(|side| data.raw(side).parse::<i128>()) {
+        [Ok(left), Ok(right)] => left.saturating_sub(right) as f64,
+        _ => data.get::<f64>("left")? - data.get::<f64>("right")?,
+    };
+    Ok((difference * 1000.0).round() as i64)
 }
 
 fn history(object: &RawObject<'_>) -> Result<Message, String> {
@@ -245,6 +290,47 @@ mod tests {
         let line = super::super::assertion(&site, false, false, Json::Null).to_string();
         let entry = Message::Catalog { sites: vec![site] };
         assert_eq!(messages(&line), Ok(vec![entry]));
+    }
+
+    #[test]
+    fn guidance_becomes_a_goal() {
+        let read = |kind: &str, maximize: bool, hit: bool, data: &str| {
+            messages(&format!(
+                r#"{{"antithesis_guidance":{{"guidance_type":"{kind}","message":"m","id":"x",
+                "maximize":{maximize},"hit":{hit},"guidance_data":{data}}}}}"#
+            ))
+        };
+        let goal = |key: &str, value| {
+            Ok(vec![Message::Publish {
+                key: key.into(),
+                value: Value::Int(value),
+            }])
+        };
+        for (left, right, expected) in [
+            ("3", "10", -7000),
+            ("1", "0.9", 100),
+            ("18446744073709551615", "18446744073709551614", 1000),
+            ("-1e308", "1e308", i64::MIN),
+        ] {
+            let data = format!(r#"{{"left": {left}, "right": {right}}}"#);
+            assert_eq!(
+                read("numeric", true, true, &data),
+                goal("highest:m (x1000)", expected)
+            );
+            assert_eq!(read("numeric", true, false, &data), Ok(Vec::new()));
+        }
+        let conditions = r#"{"a": true, "b": false, "c": true}"#;
+        assert_eq!(
+            read("boolean", false, true, conditions),
+            goal("lowest:m", 2)
+        );
+        for (kind, data) in [
+            ("json", "{}"),
+            ("boolean", "null"),
+            ("numeric", r#"{"left":"NaN","right":1}"#),
+        ] {
+            assert_eq!(read(kind, true, true, data), Ok(Vec::new()));
+        }
     }
 
     #[test]

@@ -232,6 +232,9 @@ impl Corpus {
         let edge = novelty
             .edge
             .filter(|_| !is_elite && self.frontier.len() < MAX_FRONTIER);
+        for goal in &mut self.goals {
+            goal.drop_stale_marks(&summary.sights, |elite| elite.at_ns > summary.at_ns);
+        }
         let goals = self.goals.iter_mut();
         let improved = goals.filter_map(|goal| Some((goal.observe(&summary.sights, left)?, goal)));
         let improved: Vec<_> = improved.collect();
