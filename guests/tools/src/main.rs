@@ -3,7 +3,9 @@
 //!
 //! It is separate from init so that a change here affects only the nodes that have a root file system.
 
+use std::path::Path;
 use std::process::{Command, ExitStatus};
+use std::time::Duration;
 
 use chaosrun_protocol::input::InputStatus;
 use chaosrun_protocol::{Assertion, Kind, Message, OpKind, Operation, Site};
@@ -13,6 +15,7 @@ use chaosrun_sdk::serde_json::value::RawValue;
 use chaosrun_sdk::serde_json::{self, Value as Json, json};
 
 mod adapter;
+mod catalog;
 mod compose;
 mod maelstrom;
 mod sys;
@@ -36,6 +39,8 @@ Commands:
   random END                       Print a number below END, chosen by chaosrun
   history NAME PROCESS OP F KEY [VALUE]
                                    Record an operation; OP is invoke, ok, fail or info
+  stop-faults SECONDS              Heal all faults, and inject none for this long
+  catalog [DIRECTORY]              Declare the Antithesis assertions in Python and Java files
   systemd UNIT...                  Run systemd, and report ready once the units have started
   maelstrom NODES PROGRAM...       Run a node that speaks Maelstrom's protocol
   maelstrom-client WORKLOAD NODES  Run a Maelstrom workload against such nodes
@@ -43,7 +48,12 @@ Commands:
 A VALUE that is not valid JSON is a string. The exit code is the PROGRAM's, or 2 for invalid arguments.";
 
 fn main() {
-    let words = std::env::args_os().skip(1);
+    let mut words = std::env::args_os();
+    // ANTITHESIS_STOP_FAULTS names a link to this program.
+    let link = words
+        .next()
+        .filter(|program| Path::new(program).ends_with("stop-faults"));
+    let words = link.map(|_| "stop-faults".into()).into_iter().chain(words);
     let words = words.map(|word| word.to_string_lossy().into_owned());
     std::process::exit(run(&words.collect::<Vec<_>>()));
 }
@@ -83,6 +93,8 @@ fn dispatch(words: &[&str]) -> Option<i32> {
                 std::thread::park();
             }
         }
+        ["catalog"] => catalog::report(catalog::DIRECTORY),
+        ["catalog", directory] => catalog::report(directory),
         ["adapter", port, program, args @ ..] => adapter::serve(port.parse().ok()?, program, args),
         ["maelstrom", nodes, command @ ..] => return Some(maelstrom::run(nodes, command)),
         ["maelstrom-client", workload, nodes] => {
@@ -123,6 +135,13 @@ fn message(words: &[&str]) -> Option<Message> {
             details: json!({ "program": program.join(" "), "signal": signal.parse::<i32>().ok()? })
                 .to_string(),
         },
+        ["stop-faults", seconds] => {
+            let pause = Duration::try_from_secs_f64(seconds.parse().ok()?).ok()?;
+            Message::Event {
+                name: "chaosrun.stop-faults".into(),
+                details: json!({ "ns": u64::try_from(pause.as_nanos()).ok()? }).to_string(),
+            }
+        }
         ["publish", key, text] => Message::Publish {
             key: (*key).into(),
             value: match (text.parse::<u64>(), text.parse::<i64>()) {
@@ -234,6 +253,10 @@ mod tests {
         assert_eq!(value("4"), 4u64.into());
         assert_eq!(value("-4"), (-4i64).into());
         assert_eq!(value("n1"), "n1".into());
+        assert_eq!(
+            message(&["stop-faults", "1.5"]),
+            message(&["event", "chaosrun.stop-faults", r#"{"ns":1500000000}"#])
+        );
     }
 
     #[test]
@@ -245,6 +268,10 @@ mod tests {
             &["history", "kv", "x", "ok", "read", "x"],
             &["history", "kv", "1", "done", "read", "x"],
             &["always", "m"],
+            &["stop-faults"],
+            &["stop-faults", "-1"],
+            &["stop-faults", "nan"],
+            &["stop-faults", "1e15"],
         ] {
             assert_eq!(dispatch(words), None, "{words:?}");
         }
