@@ -23,9 +23,12 @@ const PROPERTY: &str = "all evidence is read";
 /// A JSON object that has been incomplete for this long is considered stalled rather than still
 /// being written.
 const STALLED_NS: u64 = 100_000_000;
-/// The message that Antithesis's Go SDK logs when it fails to truncate its output pipe. It discards
-/// all its output afterwards.
-const GO_SDK_GAVE_UP: &str = "Failed to truncate file at /run/chaosrun/";
+/// What Antithesis's SDKs log when they cannot open, truncate or chmod their output, with the language.
+/// They discard all messages afterwards.
+const SDK_COMPLAINTS: [(&str, &str); 2] = [
+    ("[* antithesis-sdk-go *] Failed to ", "Go"),
+    ("[* antithesis-sdk-cpp *] Failed to ", "C++"),
+];
 /// The limit on incomplete objects tracked per node. Guests choose the names of their sources.
 const MAX_PARTIAL: usize = 1024;
 /// The limit on unchecked histories that notes name.
@@ -124,10 +127,14 @@ impl LostEvidence {
 
     /// Counts a console line that reports a loss, or that is too long to be matched as a whole.
     pub fn console_line(&mut self, node: usize, line: &ConsoleLine<'_>) {
-        if line.ended && line.text.contains(GO_SDK_GAVE_UP) {
-            let cause =
-                "Antithesis's Go SDK cannot write to a pipe, and discards all its assertions";
-            self.add(node, 1, cause);
+        for (complaint, language) in SDK_COMPLAINTS {
+            if line.ended && line.text.contains(complaint) {
+                let cause = format!(
+                    "Antithesis's {language} SDK cannot use its output file, and discards all its \
+                     assertions; on `tiny` kernels that file is a pipe"
+                );
+                self.add(node, 1, &cause);
+            }
         }
         let Some(bytes) = self.nodes[node].line_bytes.as_mut().filter(|_| line.ended) else {
             return;
@@ -309,8 +316,18 @@ mod tests {
 
     #[test]
     fn an_sdk_that_gives_up_on_the_pipe_is_a_loss() {
-        let log =
-            "Failed to truncate file at /run/chaosrun/app.output/sdk.jsonl: invalid argument\n";
-        assert!(loss_reason("assertions", log).unwrap().contains("Go SDK"));
+        for (sdk, action, name) in [
+            ("go", "truncate file at", "Go SDK"),
+            ("go", "open path", "Go SDK"),
+            ("cpp", "set permissions for path", "C++ SDK"),
+        ] {
+            let log =
+                format!("[* antithesis-sdk-{sdk} *] Failed to {action} /run/chaosrun/sdk.jsonl\n");
+            assert!(loss_reason("assertions", &log).unwrap().contains(name));
+        }
+        assert_eq!(
+            loss_reason("assertions", "Failed to open path /etc/app\n"),
+            None
+        );
     }
 }
