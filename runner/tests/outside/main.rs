@@ -6,6 +6,7 @@
 //! cargo test --workspace --release --test outside -- --ignored
 //! ```
 
+mod antithesis;
 mod archive;
 mod browser;
 mod dashboard;

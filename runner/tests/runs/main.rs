@@ -5,6 +5,7 @@
 //! All modules share one test target, so that only one binary is linked. Kernels and guests come
 //! from chaosrun's cache.
 
+mod antithesis;
 mod checkers;
 mod coverage;
 mod cpu_models;
