@@ -7,7 +7,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use chaosrun_protocol::InitReport;
-use chaosrun_protocol::control::{Command, MAX_LINE, RESEED_LINE};
+use chaosrun_protocol::control::{Action, Command, MAX_LINE, RESEED_LINE};
 
 use crate::{file_damage, identity, report, sys};
 
@@ -67,6 +67,21 @@ impl ControlChannel {
             }
         }
         commands
+    }
+
+    /// Blocks until the host runs the built-in program `name`, and returns its arguments.
+    pub fn wait_for(&mut self, name: &str) -> Vec<String> {
+        while let Some(file) = self.fd() {
+            sys::wait_readable(&[file], None);
+            for command in self.read() {
+                if let Action::Run { program, args, .. } = command.action
+                    && program == name
+                {
+                    return args;
+                }
+            }
+        }
+        Vec::new()
     }
 
     /// Reads the pending commands without blocking. Malformed lines are reported to the host here.

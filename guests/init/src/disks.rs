@@ -3,14 +3,16 @@
 
 use std::fs;
 use std::io::{self, Read};
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::{MetadataExt, symlink};
 use std::path::Path;
 use std::process::Command;
 
-use chaosrun_protocol::node::{Mount, Workload};
+use chaosrun_protocol::node::{Mount, NodeConfig, Workload};
+use chaosrun_protocol::setup::NodeSetup;
 
 use crate::service::ENVIRONMENT;
-use crate::{journal, mounts, report, superblock, sys};
+use crate::{journal, mounts, report, superblock, sys, volumes};
 
 const DIRECTORY: &str = "/dev/disk/by-id";
 
@@ -33,21 +35,83 @@ pub fn link_all() {
     }
 }
 
-/// Mounts the disks and returns whether all succeeded. Empty file systems are given to `owner`, a
-/// user and group ID.
-pub fn mount_all(mounts: &[Mount], owner: Option<(u32, u32)>) -> bool {
+enum MountSource<'a> {
+    Disk(&'a Mount),
+    Tmpfs(&'a str),
+    Volume(&'a (String, bool)),
+}
+
+/// Mounts the disks, shared volumes and tmpfs, outermost first, and returns whether all succeeded.
+pub fn mount_all(config: &NodeConfig, setup: &NodeSetup) -> bool {
+    if let Some(nic) = config.nics.last().filter(|_| !setup.volumes.is_empty())
+        && report::attempt("reach the shared volumes", volumes::connect(nic.address)).is_none()
+    {
+        return false;
+    }
+    let mut all = Vec::from_iter(
+        config
+            .mounts
+            .iter()
+            .map(|disk| (&disk.path, MountSource::Disk(disk))),
+    );
+    all.extend(
+        setup
+            .tmpfs
+            .iter()
+            .map(|(path, options)| (path, MountSource::Tmpfs(options))),
+    );
+    all.extend(
+        setup
+            .volumes
+            .iter()
+            .map(|(path, volume)| (path, MountSource::Volume(volume))),
+    );
+    all.sort_by_key(|(path, _)| Path::new(path).components().count());
+    let owner = owner(&config.workloads);
     let mut good = true;
-    for mount in mounts {
-        if mounts::has_entries(&mount.path) {
-            let Mount { disk, path, .. } = mount;
-            eprintln!(
-                "init: warning: the disk {disk} hides the files that the guest has in {path}"
-            );
-        }
-        let what = format_args!("mount the disk {} at {}", mount.disk, mount.path);
-        good &= report::attempt(what, self::mount(mount, owner)).is_some();
+    for (path, source) in all {
+        let (what, result) = match source {
+            MountSource::Disk(disk) if setup.container.is_some() => (
+                format!("the disk {}", disk.disk),
+                mount_as_volume(disk, owner),
+            ),
+            MountSource::Disk(disk) => {
+                let what = format!("the disk {}", disk.disk);
+                if mounts::has_entries(path) {
+                    eprintln!("init: warning: {what} hides the files that the guest has in {path}");
+                }
+                (what, mount(disk, owner))
+            }
+            MountSource::Tmpfs(options) => {
+                ("a tmpfs".to_owned(), mounts::mount_tmpfs(path, options))
+            }
+            MountSource::Volume((name, read_only)) => (
+                format!("the volume {name}"),
+                volumes::mount(name, path, *read_only, &config.hostname),
+            ),
+        };
+        good &= report::attempt(format_args!("mount {what} at {path}"), result).is_some();
     }
     good
+}
+
+/// Mounts a disk as Docker mounts a volume: an empty one gets the files that it hides, and nothing else.
+fn mount_as_volume(disk: &Mount, owner: Option<(u32, u32)>) -> io::Result<()> {
+    let (path, hidden) = (Path::new(&disk.path), fs::File::open(&disk.path));
+    mount(disk, owner)?;
+    if disk.read_only || !is_empty(path)? {
+        return Ok(());
+    }
+    // An empty ext4 without this directory has been in use.
+    let is_new = fs::remove_dir(path.join("lost+found")).is_ok() || disk.make;
+    if let (true, Ok(hidden)) = (is_new, hidden) {
+        mounts::copy_directory(
+            Path::new(&format!("/proc/self/fd/{}", hidden.as_raw_fd())),
+            path,
+        )?;
+    }
+    sys::sync();
+    Ok(())
 }
 
 /// Mounts a disk, formatting it first if requested and blank, and repairing torn ext4 metadata.
@@ -102,12 +166,16 @@ fn mkfs(device: &str, filesystem: &str) -> io::Result<()> {
 
 /// Whether a file system's root belongs to root and contains at most `lost+found`.
 fn is_new(path: &Path) -> io::Result<bool> {
+    Ok(fs::metadata(path)?.uid() == 0 && is_empty(path)?)
+}
+
+fn is_empty(path: &Path) -> io::Result<bool> {
     let own = |entry: io::Result<fs::DirEntry>| entry.is_ok_and(|e| e.file_name() == "lost+found");
-    Ok(fs::metadata(path)?.uid() == 0 && fs::read_dir(path)?.all(own))
+    Ok(fs::read_dir(path)?.all(own))
 }
 
 /// The owner for new file systems: the user of the node's services, if all that name one agree.
-pub fn owner(workloads: &[Workload]) -> Option<(u32, u32)> {
+fn owner(workloads: &[Workload]) -> Option<(u32, u32)> {
     let mut users = workloads.iter().filter_map(|workload| workload.user);
     let first = users.next()?;
     users.all(|user| user == first).then_some(first)

@@ -9,15 +9,17 @@ use chaosrun_protocol::node::File;
 
 use crate::{report, sys};
 
-/// A file on the overlay disk that records that the files have been written.
+/// A file on the overlay disk that names the upgrade whose files have been written.
 const MARKER: &str = "files";
 
 /// Writes the files. With a persistent root, whose overlay disk is mounted at `overlay`, files on
 /// the root file system are written only at the first boot, so that programs' changes to them
-/// survive.
-pub fn write_all(files: &[File], overlay: Option<&Path>) {
+/// survive. Booting another `upgrade` writes them again.
+pub fn write_all(files: &[File], overlay: Option<&Path>, upgrade: &str) {
     let marker = overlay.map(|overlay| overlay.join(MARKER));
-    let already_written = marker.as_ref().is_some_and(|marker| marker.exists());
+    let already_written = marker
+        .as_ref()
+        .is_some_and(|marker| fs::read(marker).is_ok_and(|name| name == upgrade.as_bytes()));
     for file in files {
         if !already_written || !is_on_root(Path::new(&file.path)) {
             report::attempt(format_args!("write {}", file.path), write(file));
@@ -26,7 +28,10 @@ pub fn write_all(files: &[File], overlay: Option<&Path>) {
     if let Some(marker) = marker.filter(|_| !already_written) {
         // A crash must not leave the marker without the files.
         sys::sync();
-        report::attempt("create the marker for written files", fs::write(marker, ""));
+        report::attempt(
+            "create the marker for written files",
+            fs::write(marker, upgrade),
+        );
     }
 }
 

@@ -1,8 +1,9 @@
 //! The SDK's JSON lines interface, for programs that use an Antithesis SDK or no SDK at all.
 //!
-//! Each service has a named pipe, whose path is in its environment. Input that cannot be decoded is
-//! reported to the host, because it may have been a violated assertion.
+//! Each service has a named pipe and an output [file](files), whose paths are in its environment. Input
+//! that cannot be decoded is reported to the host, because it may have been a violated assertion.
 
+mod files;
 mod frame;
 mod repair;
 #[cfg(test)]
@@ -11,25 +12,26 @@ mod tests;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read};
 use std::os::fd::{AsRawFd, RawFd};
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt, symlink};
 use std::path::Path;
 
 use chaosrun_protocol::input::InputStatus;
+use chaosrun_protocol::node::Workload;
 use chaosrun_protocol::port::MARKER;
+use chaosrun_protocol::setup::STOP_FAULTS;
 use chaosrun_protocol::{Kind, Message};
 use chaosrun_sdk::__private::{messages, send};
 
-use crate::sys;
+use crate::{report, sys};
 use frame::{Framer, JsonFrame};
 use repair::repair;
 
-/// The variables that name the pipe. The first is Antithesis's.
-const VARIABLES: [&str; 2] = ["ANTITHESIS_SDK_LOCAL_OUTPUT", "CHAOSRUN_SDK_LOCAL_OUTPUT"];
+pub use files::OutputFiles;
 
-/// The variable that names the pipe's directory, for programs that follow Antithesis's format without an SDK.
-const DIRECTORY_VARIABLE: &str = "ANTITHESIS_OUTPUT_DIR";
-/// The pipe's name in that directory.
+/// The name of the output file in a service's directory.
 const FILE_NAME: &str = "sdk.jsonl";
+/// The output file of programs that have lost their environment. It belongs to the first service.
+const DEFAULT_FILE: &str = "/run/chaosrun/sdk.jsonl";
 
 /// The largest capacity of a pipe unless root raises `fs.pipe-max-size`, in bytes. Reading this
 /// much drains a pipe, and the bound keeps an endless writer from starving init's other work.
@@ -39,7 +41,8 @@ pub const PIPE_CAPACITY: usize = 1 << 20;
 #[derive(Debug)]
 pub struct JsonLinesPipe {
     directory: String,
-    path: String,
+    /// The ID of the output file. Without one, that is a link to the pipe.
+    file: Option<u64>,
     pipe: File,
     decoder: JsonLinesDecoder,
 }
@@ -52,23 +55,40 @@ impl JsonLinesPipe {
     pub fn open(workload: &str) -> io::Result<Self> {
         let directory = Path::new(MARKER).parent().unwrap_or(Path::new("/run"));
         let directory = format!("{}/{workload}.output", directory.display());
-        let path = format!("{directory}/{FILE_NAME}");
         let decoder = JsonLinesDecoder::new(workload);
-        let pipe = open_pipe(&directory, Path::new(&path)).inspect_err(|error| {
+        let (pipe, file) = create(&directory).inspect_err(|error| {
             send(decoder.unreadable(1, format!("its pipe could not be created: {error}")));
         })?;
         Ok(Self {
             directory,
-            path,
+            file,
             pipe,
             decoder,
         })
     }
 
-    /// The environment variables through which programs find the pipe.
-    pub fn variables(&self) -> impl Iterator<Item = (&str, &str)> {
-        let paths = VARIABLES.into_iter().map(|name| (name, &*self.path));
-        paths.chain([(DIRECTORY_VARIABLE, &*self.directory)])
+    /// The environment variables through which programs find the pipe and the file.
+    pub fn variables(&self) -> [(&str, String); 4] {
+        let directory = &self.directory;
+        [
+            ("CHAOSRUN_SDK_LOCAL_OUTPUT", format!("{directory}/pipe")),
+            (
+                "ANTITHESIS_SDK_LOCAL_OUTPUT",
+                format!("{directory}/{FILE_NAME}"),
+            ),
+            ("ANTITHESIS_OUTPUT_DIR", directory.clone()),
+            ("ANTITHESIS_STOP_FAULTS", STOP_FAULTS.to_owned()),
+        ]
+    }
+
+    /// Whether this is the ID of the service's output file.
+    pub fn has_file(&self, id: u64) -> bool {
+        self.file == Some(id)
+    }
+
+    /// Decodes data that was written to the output file.
+    pub fn push(&mut self, data: &[u8]) -> Vec<Message> {
+        self.decoder.push(data)
     }
 
     /// The descriptor to poll for input.
@@ -99,7 +119,45 @@ impl Drop for JsonLinesPipe {
     fn drop(&mut self) {
         // Clean up, because a run may have thousands of one-shot commands.
         let _ = fs::remove_dir_all(&self.directory);
+        // A daemon that the command started in a container may still open the file.
+        if self.file.is_some() {
+            let _ = symlink(".", &self.directory);
+        }
     }
+}
+
+/// Reports the assertions in Antithesis's catalog directory, if the node has one.
+pub fn report_catalog(workloads: &[Workload], upgrade: &str) {
+    let Some(first) = workloads.first() else {
+        return;
+    };
+    // Scanning jars is slow, so a node with a persistent root does it only once.
+    let marker = format!("/.chaosrun/catalog-{upgrade}");
+    if Path::new("/opt/antithesis/catalog").exists() && !Path::new(&marker).exists() {
+        let mut command = std::process::Command::new("/usr/bin/chaosrun-guest");
+        if !command
+            .arg("catalog")
+            .envs(&first.env)
+            .status()
+            .is_ok_and(|status| status.success())
+        {
+            let reason = "the assertion catalog could not be read".to_owned();
+            report::send_for(0, JsonLinesDecoder::new(&first.name).unreadable(1, reason));
+        }
+        let _ = fs::write(marker, "");
+    }
+}
+
+/// Creates a service's pipe and output file.
+fn create(directory: &str) -> io::Result<(File, Option<u64>)> {
+    let pipe = open_pipe(directory, &Path::new(directory).join("pipe"))?;
+    let path = format!("{directory}/{FILE_NAME}");
+    let file = files::create(&path)?;
+    if file.is_none() {
+        symlink("pipe", &path)?;
+    }
+    let _ = symlink(&path, DEFAULT_FILE);
+    Ok((pipe, file))
 }
 
 fn open_pipe(directory: &str, path: &Path) -> io::Result<File> {

@@ -8,6 +8,7 @@
 
 mod clock;
 mod collect;
+mod container;
 mod control;
 mod debugger;
 mod devices;
@@ -32,11 +33,13 @@ mod process_tree;
 mod report;
 mod root;
 mod service;
+mod setup;
 mod subreaper;
 mod superblock;
 mod supervisor;
 mod sys;
 mod tmpfiles;
+mod volumes;
 
 use std::path::Path;
 
@@ -57,9 +60,14 @@ fn main() {
         eprintln!("chaosrun-init must run as PID 1 of a chaosrun guest");
         std::process::exit(2);
     }
+    boot()
+}
+
+fn boot() -> ! {
     mounts::mount_all();
     report::open();
     modules::load_all();
+    let output_files = json_lines::OutputFiles::mount();
     report::stage("modules");
     // Everything before this point is identical for nodes with the same image, and is in the boot
     // snapshot.
@@ -70,37 +78,61 @@ fn main() {
     }
     devices::probe_all();
     disks::link_all();
-    let overlay = root::take_overlay_disk(&mut config.mounts);
-    let has_root = config.root.as_ref().is_none_or(|disk| {
-        let what = format_args!("mount the root file system on the disk {disk}");
-        report::attempt(what, root::enter(disk, overlay.as_ref())).is_some()
+    let mut control = control::ControlChannel::open();
+    let mut setup = setup::take(&mut config);
+    let upgrade = setup::choose_upgrade(&mut setup, &mut control).map(|(name, other)| {
+        config = other;
+        setup = setup::take(&mut config);
+        name
     });
+    let overlay = root::take_overlay_disk(&mut config.mounts);
+    let layers = root::RootLayers {
+        disk: config.root.as_deref(),
+        upgrade: upgrade.as_deref(),
+        persistent: overlay.as_ref(),
+        scratch: setup.scratch.as_ref(),
+    };
+    let has_root = report::attempt("mount the root file system", layers.enter()).is_some();
     report::stage("disks");
     network::bring_up(&config);
     report::stage("network");
-    let control = control::ControlChannel::open();
     let all = config.mounts.iter().chain(&overlay).cloned();
     let disks = disk_full::DiskFiller::new(all.collect());
     let expected = !config.workloads.is_empty();
-    let workloads = if has_root && disks::mount_all(&config.mounts, disks::owner(&config.workloads))
-    {
+    let workloads = if has_root && disks::mount_all(&config, &setup) {
         config.workloads
     } else {
         // A program that finds its data missing would recreate it, and hide the cause.
         report::error("no program is started, because a disk could not be mounted".to_owned());
         Vec::new()
     };
+    if !setup.volume_clients.is_empty() {
+        report::attempt(
+            "serve the shared volumes",
+            volumes::serve(&setup.volume_clients),
+        );
+    }
+    // NFS identifies a client by its host name when it connects, and only the node's name is unique.
+    if let Some(hostname) = &setup.hostname {
+        report::attempt("set the host name", sys::set_hostname(hostname));
+    }
+    if setup.container.is_some() {
+        container::prepare_node(setup.hostname.as_ref().unwrap_or(&config.hostname));
+    }
     tmpfiles::create_all();
     files::write_all(
         &config.files,
         overlay.as_ref().map(|_| Path::new(root::WRITTEN)),
+        upgrade.as_deref().unwrap_or_default(),
     );
     let names = report::attempt("start the DNS server", dns::DnsServer::open(config.hosts));
+    json_lines::report_catalog(&workloads, upgrade.as_deref().unwrap_or_default());
     report::stage("mounted");
     // Set the clock as late as possible, so that the earlier steps do not depend on the date.
     let mut clock = clock::RealtimeClock::default();
     clock.set();
-    supervisor::Supervisor::new(workloads, expected, control, clock)
+    supervisor::Supervisor::new(workloads, expected, control, clock, setup)
+        .with_output_files(output_files)
         .with_disks(disks)
         .with_dns(names.flatten())
         .run();

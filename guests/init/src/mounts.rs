@@ -117,8 +117,39 @@ pub fn share_tmp() -> io::Result<()> {
     fs::set_permissions(TMP, fs::Permissions::from_mode(MODE))
 }
 
-/// Copies the files, directories and links that `to` lacks, with their owners and modes.
-pub fn copy_missing(from: &Path, to: &Path) -> io::Result<()> {
+/// Mounts a tmpfs with Docker's options, which mix mount flags with those of the file system.
+pub fn mount_tmpfs(at: &str, options: &str) -> io::Result<()> {
+    let (mut flags, mut data) = (0, Vec::new());
+    for option in options.split(',') {
+        match option {
+            "ro" => flags |= libc::MS_RDONLY,
+            "noexec" => flags |= libc::MS_NOEXEC,
+            "nosuid" => flags |= libc::MS_NOSUID,
+            "nodev" => flags |= libc::MS_NODEV,
+            "noatime" => flags |= libc::MS_NOATIME,
+            "" | "rw" | "exec" | "suid" | "dev" | "relatime" | "defaults" => {}
+            _ => data.push(option),
+        }
+    }
+    fs::create_dir_all(at)?;
+    // A second tmpfs would hide the SDK's files.
+    if fs::canonicalize(at)? == Path::new(RUN) {
+        return fs::set_permissions(RUN, fs::Permissions::from_mode(0o1777));
+    }
+    sys::mount_with("tmpfs", at, "tmpfs", flags, &data.join(","))
+}
+
+/// Gives `to` the content and mode of the directory `from`, and its owner unless that is root.
+pub fn copy_directory(from: &Path, to: &Path) -> io::Result<()> {
+    let metadata = fs::metadata(from)?;
+    let unless_root = |id| Some(id).filter(|id| *id != 0);
+    std::os::unix::fs::chown(to, unless_root(metadata.uid()), unless_root(metadata.gid()))?;
+    fs::set_permissions(to, metadata.permissions())?;
+    copy_missing(from, to)
+}
+
+/// Copies the files, directories and links that `to` lacks, with their owners, modes and times.
+fn copy_missing(from: &Path, to: &Path) -> io::Result<()> {
     for entry in fs::read_dir(from)? {
         let entry = entry?;
         let (source, target, metadata) =
@@ -138,6 +169,7 @@ pub fn copy_missing(from: &Path, to: &Path) -> io::Result<()> {
         lchown(&target, Some(metadata.uid()), Some(metadata.gid()))?;
         if !metadata.is_symlink() {
             fs::set_permissions(&target, metadata.permissions())?;
+            fs::File::open(&target)?.set_modified(metadata.modified()?)?;
         }
     }
     Ok(())

@@ -26,7 +26,7 @@ pub fn bring_up(config: &NodeConfig) {
             format_args!("bring up the interface {}", nic.mac),
             bring_up_nic(nic),
         );
-        if let Some(name) = name.filter(|_| index == 0) {
+        if let Some(name) = name.filter(|_| index == 0 && !nic.address.is_link_local()) {
             let added = add_default_route(&name, gateway(nic, &config.hosts));
             report::attempt("add the default route", added);
         }

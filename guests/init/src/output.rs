@@ -2,6 +2,7 @@
 
 use std::io::{self, PipeReader, Read, Write};
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
+use std::os::unix::fs::PermissionsExt;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use crate::json_lines::PIPE_CAPACITY;
@@ -41,6 +42,8 @@ impl ConsoleOutput {
         let (pipe, writer) = io::pipe()?;
         let file = std::fs::File::from(OwnedFd::from(pipe.try_clone()?));
         sys::make_nonblocking(&file)?;
+        // Programs of any user open it again as `/dev/stdout`.
+        file.set_permissions(std::fs::Permissions::from_mode(0o666))?;
         let output = Self {
             pipe,
             number: OUTPUTS.fetch_add(1, Ordering::Relaxed) + 1,

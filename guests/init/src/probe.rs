@@ -3,7 +3,6 @@
 
 use std::fs;
 use std::io;
-use std::process::{Command, Stdio};
 
 use chaosrun_protocol::node::Ready;
 
@@ -24,29 +23,41 @@ pub struct ReadinessPoller {
     /// The command and its first spawn error, until that has been reported.
     first_error: Option<(String, io::Error)>,
     has_failed: bool,
+    timeout_ns: Option<u64>,
+    started_ns: u64,
 }
 
 impl ReadinessPoller {
     /// Creates a probe that is due immediately. Returns `None` for `Ready::Notify`, which needs no
     /// polling.
-    pub fn new(condition: Ready) -> Option<Self> {
+    pub fn new(condition: Ready, timeout_ns: Option<u64>) -> Option<Self> {
         (condition != Ready::Notify).then_some(Self {
             condition,
             next_ns: 0,
             child: None,
             first_error: None,
             has_failed: false,
+            timeout_ns,
+            started_ns: 0,
         })
     }
 
-    /// When the next poll is due, or `None` while the command is running.
+    /// When the next poll is due, or the running command times out.
     pub fn due(&self) -> Option<u64> {
-        self.child.is_none().then_some(self.next_ns)
+        match self.child {
+            Some(_) => Some(self.started_ns.saturating_add(self.timeout_ns?)),
+            None => Some(self.next_ns),
+        }
     }
 
-    /// Polls once, and returns whether the service is ready. `command` creates a command with the
+    /// Polls once, and returns whether the service is ready. `spawn` starts a command with the
     /// service's user and environment.
-    pub fn poll(&mut self, now_ns: u64, command: impl FnOnce(&str) -> Command) -> bool {
+    pub fn poll(
+        &mut self,
+        now_ns: u64,
+        spawn: impl FnOnce(&str, &[String]) -> io::Result<libc::pid_t>,
+    ) -> bool {
+        self.kill_command();
         let (port, words) = match &self.condition {
             Ready::Port(port) => (Some(*port), None),
             Ready::Command(words) => (None, Some(words)),
@@ -61,14 +72,10 @@ impl ReadinessPoller {
             return true;
         };
         self.next_ns = now_ns.saturating_add(COMMAND_INTERVAL_NS);
-        let mut command = command(program);
-        command
-            .args(args)
-            .stdout(Stdio::null())
-            .stderr(Stdio::null());
+        self.started_ns = now_ns;
         // Keep retrying: the service may create the command's executable later.
-        match command.spawn() {
-            Ok(child) => self.child = Some(child.id() as libc::pid_t),
+        match spawn(program, args) {
+            Ok(child) => self.child = Some(child),
             Err(_) if self.has_failed => {}
             Err(error) => {
                 (self.has_failed, self.first_error) = (true, Some((program.clone(), error)))
@@ -88,16 +95,22 @@ impl ReadinessPoller {
         let own = self.child == Some(child);
         if own {
             self.child = None;
+            // A slow command must leave half of the time to the service.
+            self.next_ns = self.next_ns.max(2 * sys::now_ns() - self.started_ns);
         }
         own && end == ExitReason::Code(0)
+    }
+
+    fn kill_command(&mut self) {
+        if let Some(pid) = self.child.take() {
+            let _ = sys::signal(-pid, libc::SIGKILL);
+        }
     }
 }
 
 impl Drop for ReadinessPoller {
     fn drop(&mut self) {
-        if let Some(pid) = self.child {
-            let _ = sys::signal(pid, libc::SIGKILL);
-        }
+        self.kill_command();
     }
 }
 
@@ -128,14 +141,14 @@ mod tests {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
         let condition = Ready::PortThenCommand(port, vec!["true".to_owned()]);
-        let mut probe = ReadinessPoller::new(condition).unwrap();
-        assert!(!probe.poll(0, |program| Command::new(program)));
+        let mut probe = ReadinessPoller::new(condition, None).unwrap();
+        assert!(!probe.poll(0, |_, _| Ok(i32::MAX)));
         let child = probe.child.expect("the command runs");
         assert!(!probe.on_child_exit(child, ExitReason::Code(1)) && probe.child.is_none());
         // Use port 0, which never has a listener. Another test could take any other port.
         let condition = Ready::PortThenCommand(0, vec!["true".to_owned()]);
-        let mut probe = ReadinessPoller::new(condition).unwrap();
-        assert!(!probe.poll(0, |_| unreachable!("nothing listens")));
+        let mut probe = ReadinessPoller::new(condition, None).unwrap();
+        assert!(!probe.poll(0, |_, _| unreachable!("nothing listens")));
         assert_eq!(probe.due(), Some(PORT_INTERVAL_NS));
     }
 

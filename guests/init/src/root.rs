@@ -3,11 +3,12 @@
 //! lost at a restart, or on one of the node's own disks.
 
 use std::fs;
-use std::io;
+use std::io::{self, Read};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use chaosrun_protocol::node::{ADDED, Mount};
+use chaosrun_protocol::setup::UPGRADES;
 
 use crate::{disks, mounts, report, sys};
 
@@ -28,41 +29,85 @@ pub fn take_overlay_disk(mounts: &mut Vec<Mount>) -> Option<Mount> {
     })
 }
 
-/// Switches to the root file system on `disk`, and moves the virtual file systems into it. Writes
-/// go to the disk `overlay`, or else to memory.
-pub fn enter(disk: &str, overlay: Option<&Mount>) -> io::Result<()> {
-    let device = disks::device(disk).ok_or(io::ErrorKind::InvalidInput)?;
-    for path in [ADDED, DISK, WRITTEN, NEW_ROOT] {
-        fs::create_dir_all(path)?;
-    }
-    sys::mount_disk(&device, DISK, "squashfs", true)?;
-    match overlay {
-        Some(mount) => disks::mount(mount, None)?,
-        None => sys::mount("tmpfs", WRITTEN, "mode=755")?,
-    }
-    let (upper, work) = (format!("{WRITTEN}/upper"), format!("{WRITTEN}/work"));
-    for path in [&upper, &work] {
-        fs::create_dir_all(path)?;
-        fs::set_permissions(path, fs::Permissions::from_mode(0o755))?;
-    }
-    let layers = format!("lowerdir={ADDED}:{DISK},upperdir={upper},workdir={work}");
-    sys::mount("overlay", NEW_ROOT, &layers)?;
-    let run = format!("{NEW_ROOT}{}", mounts::RUN);
-    if mounts::has_entries(&run) {
-        let copied = mounts::copy_missing(Path::new(&run), Path::new(mounts::RUN));
-        report::attempt("copy the guest's files in /run", copied);
-    }
-    let tmp_is_on_root =
-        overlay.is_some() || mounts::has_entries(format!("{NEW_ROOT}{}", mounts::TMP));
-    let moved = mounts::outermost().filter(|path| !(tmp_is_on_root && *path == mounts::TMP));
-    for path in moved.chain(overlay.map(|_| WRITTEN)) {
-        let target = format!("{NEW_ROOT}{path}");
-        if !Path::new(&target).is_dir() {
-            fs::create_dir_all(&target)?;
+/// The parts of a node's root file system.
+pub struct RootLayers<'a> {
+    /// The read-only disk.
+    pub disk: Option<&'a str>,
+    /// The guest whose files replace those of the original one.
+    pub upgrade: Option<&'a str>,
+    /// The disk for writes, if they survive a restart.
+    pub persistent: Option<&'a Mount>,
+    /// The disk for writes otherwise. Without either, they go to memory.
+    pub scratch: Option<&'a Mount>,
+}
+
+impl RootLayers<'_> {
+    /// Switches to the root file system, unless that is the initrd, and moves the virtual file systems
+    /// into it.
+    pub fn enter(&self) -> io::Result<()> {
+        if self.disk.is_none() && self.upgrade.is_none() {
+            return Ok(());
         }
-        sys::move_mount(path, &target)?;
+        let added = self
+            .upgrade
+            .map_or(ADDED.to_owned(), |name| format!("{UPGRADES}/{name}"));
+        for path in [&added, DISK, WRITTEN, NEW_ROOT] {
+            fs::create_dir_all(path)?;
+        }
+        match self.disk {
+            Some(disk) => self.mount_overlay(disk, &added)?,
+            None => sys::mount_with(&added, NEW_ROOT, "", libc::MS_BIND, "")?,
+        }
+        let run = format!("{NEW_ROOT}{}", mounts::RUN);
+        if fs::symlink_metadata(&run).is_ok_and(|run| run.is_dir()) {
+            let copied = mounts::copy_directory(Path::new(&run), Path::new(mounts::RUN));
+            report::attempt("copy the guest's files in /run", copied);
+        }
+        let tmp_is_on_root = self.persistent.or(self.scratch).is_some()
+            || mounts::has_entries(format!("{NEW_ROOT}{}", mounts::TMP))
+            || mounts::has_entries(mounts::TMP);
+        let moved = mounts::outermost().filter(|path| !(tmp_is_on_root && *path == mounts::TMP));
+        for path in moved.chain(self.persistent.map(|_| WRITTEN)) {
+            let target = format!("{NEW_ROOT}{path}");
+            if !Path::new(&target).is_dir() {
+                fs::create_dir_all(&target)?;
+            }
+            sys::move_mount(path, &target)?;
+        }
+        sys::change_root(NEW_ROOT)?;
+        report::attempt("make /tmp writable", mounts::share_tmp());
+        Ok(())
     }
-    sys::change_root(NEW_ROOT)?;
-    report::attempt("make /tmp writable", mounts::share_tmp());
-    Ok(())
+
+    fn mount_overlay(&self, disk: &str, added: &str) -> io::Result<()> {
+        let device = disks::device(disk).ok_or(io::ErrorKind::InvalidInput)?;
+        let mut magic = [0; 4];
+        fs::File::open(&device)?.read_exact(&mut magic)?;
+        let kind = if magic == *b"hsqs" {
+            "squashfs"
+        } else {
+            "erofs"
+        };
+        sys::mount_disk(&device, DISK, kind, true)?;
+        match self.persistent.or(self.scratch) {
+            Some(mount) => disks::mount(
+                &Mount {
+                    path: WRITTEN.to_owned(),
+                    ..mount.clone()
+                },
+                None,
+            )?,
+            None => sys::mount("tmpfs", WRITTEN, "mode=755")?,
+        }
+        let (upper, work) = (format!("{WRITTEN}/upper"), format!("{WRITTEN}/work"));
+        for path in [&upper, &work] {
+            if self.persistent.is_none() && Path::new(path).exists() {
+                fs::remove_dir_all(path)?;
+            }
+            fs::create_dir_all(path)?;
+            fs::set_permissions(path, fs::Permissions::from_mode(0o755))?;
+        }
+        let layers = format!("lowerdir={added}:{DISK},upperdir={upper},workdir={work}");
+        sys::mount("overlay", NEW_ROOT, &layers)
+    }
 }

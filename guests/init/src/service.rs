@@ -1,23 +1,20 @@
 //! A supervised program: starting it, restarting it by its policy, and applying process faults to
 //! it. The protocol calls its configuration a `Workload`.
 
-use std::collections::BTreeSet;
-use std::fs;
-use std::io;
-use std::os::fd::RawFd;
-use std::os::unix::process::CommandExt;
-use std::path::Path;
-use std::process::{Command, Stdio};
+mod spawn;
 
-use chaosrun_protocol::node::{self, Ready, Restart};
-use chaosrun_protocol::port::COVERAGE_PORT;
-use chaosrun_protocol::port::MARKER;
+use std::collections::BTreeSet;
+use std::os::fd::RawFd;
+use std::rc::Rc;
+
+use chaosrun_protocol::node::{self, Restart};
+use chaosrun_protocol::setup::{BY_PROBE, NodeSetup};
 use chaosrun_protocol::{InitReport, Message};
 
+use crate::container::{self, ContainerRole};
 use crate::json_lines::JsonLinesPipe;
-use crate::kcov;
 use crate::launch::Launcher;
-use crate::notify::{self, NotifySocket};
+use crate::notify::NotifySocket;
 use crate::output::ConsoleOutput;
 use crate::probe::ReadinessPoller;
 use crate::process_tree::{self, PASSES, StopProgress, StoppedProcess};
@@ -82,6 +79,9 @@ struct PauseState {
 #[derive(Debug)]
 pub struct Service {
     config: node::Workload,
+    setup: Rc<NodeSetup>,
+    role: Option<ContainerRole>,
+    has_failed: bool,
     state: ServiceState,
     attempt: u32,
     short_runs: u32,
@@ -111,13 +111,20 @@ pub struct Service {
 
 impl Service {
     /// Creates a service that starts as soon as its dependencies are ready.
-    pub fn new(config: node::Workload, shares_console: bool) -> Self {
+    pub fn new(config: node::Workload, shares_console: bool, setup: &Rc<NodeSetup>) -> Self {
+        let container = setup
+            .container
+            .as_ref()
+            .filter(|container| container.process == config.name);
         Self {
+            role: container.map(|_| ContainerRole::EntryPoint),
+            setup: Rc::clone(setup),
+            has_failed: false,
             lines: None,
             probe: None,
             notify: None,
             was_ready: false,
-            awaits_dependencies: !config.needs.is_empty(),
+            awaits_dependencies: setup.awaits_start || !config.needs.is_empty(),
             config,
             state: ServiceState::Waiting { at_ns: 0 },
             attempt: 0,
@@ -134,10 +141,17 @@ impl Service {
     }
 
     /// Creates a one-shot command for the host command with this ID.
-    pub fn one_shot(config: node::Workload, number: u64) -> Self {
+    pub fn one_shot(
+        config: node::Workload,
+        number: u64,
+        setup: &Rc<NodeSetup>,
+        role: Option<ContainerRole>,
+    ) -> Self {
         Self {
             command_id: Some(number),
-            ..Self::new(config, true)
+            role,
+            awaits_dependencies: false,
+            ..Self::new(config, true, setup)
         }
     }
 
@@ -215,19 +229,26 @@ impl Service {
         self.kill_request != KillRequest::None
     }
 
-    /// Forwards its pending JSON lines to the host.
-    pub fn forward_lines(&mut self) {
-        let pid = match self.state {
-            ServiceState::Running { pid, .. } => pid,
-            _ => 0,
-        };
-        for message in self
-            .lines
-            .as_mut()
-            .map(JsonLinesPipe::read)
-            .unwrap_or_default()
-        {
-            report::send_for(pid, message);
+    /// The PID of the main process, while it is running.
+    pub fn pid(&self) -> Option<libc::pid_t> {
+        match self.state {
+            ServiceState::Running { pid, .. } => Some(pid),
+            _ => None,
+        }
+    }
+
+    /// Whether the last process failed to start or exited with an error by itself.
+    pub fn has_failed(&self) -> bool {
+        self.has_failed
+    }
+
+    /// Forwards its pending JSON lines to the host, and then `data` from its output file.
+    pub fn forward_lines(&mut self, data: &[u8]) {
+        let pid = self.pid().unwrap_or(0);
+        if let Some(lines) = &mut self.lines {
+            for message in lines.read().into_iter().chain(lines.push(data)) {
+                report::send_for(pid, message);
+            }
         }
     }
 
@@ -255,7 +276,7 @@ impl Service {
     fn poll_readiness(&mut self, now_ns: u64) {
         let is_due = |probe: &mut ReadinessPoller| probe.due().is_some_and(|at| at <= now_ns);
         if let Some(mut probe) = self.probe.take_if(is_due) {
-            let ready = probe.poll(now_ns, |program| self.command(program));
+            let ready = probe.poll(now_ns, |program, args| self.spawn_probe(program, args));
             if let Some((program, error)) = probe.take_first_error() {
                 let reason = Launcher::of(&self.config).explain(&program, &error);
                 eprintln!(
@@ -278,7 +299,7 @@ impl Service {
             report::send_for(
                 pid,
                 Message::SetupComplete {
-                    details: "{}".into(),
+                    details: format!("{{\"{BY_PROBE}\":true}}"),
                 },
             );
         }
@@ -316,12 +337,18 @@ impl Service {
                     pid,
                     since_ns: now_ns,
                 };
-                self.probe = self.config.ready.clone().and_then(ReadinessPoller::new);
+                let timeout = self.setup.probe_timeouts.get(&process).copied();
+                self.probe = self
+                    .config
+                    .ready
+                    .clone()
+                    .and_then(|ready| ReadinessPoller::new(ready, timeout));
                 report::send(InitReport::ProcessStarted {
                     process,
                     pid: pid as u32,
                     attempt: self.attempt,
                 });
+                self.report_if_ready(self.setup.ready_when_started.contains(&self.config.name));
             }
             Err(error) => {
                 let program = &self.config.program;
@@ -330,89 +357,6 @@ impl Service {
                 report::send(InitReport::ProcessNotStarted { process, reason });
                 self.schedule_restart(ExitReason::Code(127), 0, now_ns);
             }
-        }
-    }
-
-    fn spawn(&mut self) -> io::Result<libc::pid_t> {
-        // Without the SDK's ports, the lines could not be forwarded.
-        if self.lines.is_none() && Path::new(MARKER).exists() {
-            // Several one-shot commands may have the same name.
-            let number = self.command_id.map(|number| format!(".{number}"));
-            let name = self.name().to_owned() + &number.unwrap_or_default();
-            self.lines =
-                report::attempt("create the pipe for JSON lines", JsonLinesPipe::open(&name));
-        }
-        self.make_directory()?;
-        let launcher = Launcher::of(&self.config);
-        if let Some(warning) = launcher.check(&self.config.program, &self.config.args)? {
-            eprintln!("init: warning: {warning}");
-        }
-        // Discard the notifications of the previous process.
-        self.notify = None;
-        if self.config.ready == Some(Ready::Notify) {
-            self.notify = Some(NotifySocket::open(self.name())?);
-        }
-        let config = &self.config;
-        let mut command = self.command(&config.program);
-        command.envs(
-            self.notify
-                .as_ref()
-                .map(|notify| (notify::VARIABLE, notify.address())),
-        );
-        command.args(&config.args);
-        let mut output = None;
-        if self.shares_console {
-            let (ours, writer) = ConsoleOutput::new(&config.name)?;
-            command.stdout(writer.try_clone()?).stderr(writer);
-            output = Some(ours);
-        }
-        // SAFETY: the function only makes async-signal-safe system calls.
-        unsafe { command.pre_exec(sys::become_session_leader) };
-        let is_covered = config.covered;
-        let (subreaper, pid) = Subreaper::start(move || {
-            if is_covered && let Err(error) = sys::open_ports(COVERAGE_PORT.into(), 1) {
-                eprintln!("init: `covered` needs a kernel with CONFIG_X86_IOPL_IOPERM: {error}");
-            }
-            if kcov::is_available()
-                && let Err(error) = kcov::trace(&mut command)
-            {
-                eprintln!("init: can't trace the kernel: {error}");
-            }
-            Ok(command.spawn()?.id() as libc::pid_t)
-        })?;
-        self.outputs.extend(output);
-        self.subreaper = Some(subreaper);
-        Ok(pid)
-    }
-
-    /// A command with the service's user, environment and working directory.
-    fn command(&self, program: &str) -> Command {
-        let config = &self.config;
-        let mut command = Command::new(program);
-        command.env_clear().envs(ENVIRONMENT);
-        if let Some(lines) = &self.lines {
-            command.envs(lines.variables());
-        }
-        command.envs(&config.env).stdin(Stdio::null());
-        command.current_dir(config.directory.as_deref().unwrap_or("/"));
-        if let Some((user, group)) = config.user {
-            command.uid(user).gid(group);
-        }
-        command
-    }
-
-    /// Creates the working directory if it does not exist.
-    fn make_directory(&self) -> io::Result<()> {
-        let Some(path) = self.config.directory.as_deref().map(Path::new) else {
-            return Ok(());
-        };
-        if path.exists() {
-            return Ok(());
-        }
-        fs::create_dir_all(path)?;
-        match self.config.user {
-            Some((user, group)) => std::os::unix::fs::chown(path, Some(user), Some(group)),
-            None => Ok(()),
         }
     }
 
@@ -442,7 +386,14 @@ impl Service {
         let ServiceState::Running { pid, since_ns } = self.state else {
             return;
         };
+        if end == ExitReason::Signal(libc::SIGKILL)
+            && matches!(self.role, Some(ContainerRole::Exec(Some(pid))) if container::has_stopped(pid))
+        {
+            self.kill_request = KillRequest::Kill;
+        }
         let asked = self.kill_request != KillRequest::None;
+        let is_job = self.setup.ready_when_completed.contains(&self.config.name);
+        self.report_if_ready(is_job && !asked && end == ExitReason::Code(0));
         self.schedule_restart(end, now_ns.saturating_sub(since_ns), now_ns);
         if self.state != ServiceState::Ended {
             // Kill the descendants before a restart, or the new process would find its ports in
@@ -465,6 +416,7 @@ impl Service {
 
     fn schedule_restart(&mut self, end: ExitReason, uptime_ns: u64, now_ns: u64) {
         self.probe = None;
+        self.has_failed = end != ExitReason::Code(0) && !self.was_killed();
         self.short_runs = if uptime_ns < SHORT_RUN_NS && self.kill_request == KillRequest::None {
             self.short_runs.saturating_add(1)
         } else {
@@ -543,13 +495,23 @@ impl Service {
     /// Kills the process tree, if it is alive, and schedules a restart. `grace` is a signal to send
     /// to the main process first, and the time in nanoseconds that it gets to exit by itself.
     pub fn restart(&mut self, asked: KillRequest, grace: Option<(i32, u64)>, now_ns: u64) {
-        if self.command_id.is_some() {
+        let container = self
+            .setup
+            .container
+            .as_ref()
+            .filter(|_| self.role.is_some());
+        let default = container
+            .and_then(|container| container.stop_signal)
+            .unwrap_or(libc::SIGTERM);
+        // Restarting a job that has done its work would repeat that work.
+        let is_job = self.setup.ready_when_completed.contains(&self.config.name);
+        if self.command_id.is_some() || is_job && self.was_ready {
             let _ = self.kill(asked, now_ns);
             return;
         }
         if let ServiceState::Running { pid, .. } = self.state
             && let Some((signal, grace_ns)) = grace
-            && sys::signal(pid, signal).is_ok()
+            && sys::signal(pid, if signal == 0 { default } else { signal }).is_ok()
         {
             self.kill_request = asked;
             self.grace_deadline = Some(now_ns.saturating_add(grace_ns));

@@ -5,15 +5,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::Read;
 use std::os::fd::{AsRawFd, RawFd};
+use std::rc::Rc;
 
 use chaosrun_protocol::InitReport;
 use chaosrun_protocol::control::{Action, Command};
 use chaosrun_protocol::node;
+use chaosrun_protocol::setup::{NodeSetup, START_PROGRAMS, SYNC_DISKS};
 
 use crate::clock::RealtimeClock;
+use crate::container::ContainerRole;
 use crate::control::ControlChannel;
 use crate::disk_full::DiskFiller;
 use crate::dns::DnsServer;
+use crate::json_lines::OutputFiles;
 use crate::memory::MemoryHolder;
 use crate::output::ConsoleOutput;
 use crate::service::{KillRequest, Service};
@@ -33,6 +37,11 @@ pub struct Supervisor {
     /// Whether the configuration has services, even if none could be started.
     expects_services: bool,
     reported_nothing_left: bool,
+    setup: Rc<NodeSetup>,
+    output_files: Option<OutputFiles>,
+    awaits_start: bool,
+    /// The container's entry point, and how many `post_start` commands have been started for it.
+    hooks: (Option<libc::pid_t>, usize),
 }
 
 /// The polling interval for exited children if the SIGCHLD signalfd is unavailable.
@@ -46,11 +55,13 @@ impl Supervisor {
         expected: bool,
         control: ControlChannel,
         clock: RealtimeClock,
+        setup: NodeSetup,
     ) -> Self {
+        let setup = Rc::new(setup);
         let shares_console = workloads.len() > 1;
         let workloads: Vec<_> = workloads
             .into_iter()
-            .map(|workload| Service::new(workload, shares_console))
+            .map(|workload| Service::new(workload, shares_console, &setup))
             .collect();
         Self {
             // A node without services never reports that they have ended.
@@ -63,6 +74,10 @@ impl Supervisor {
             disks: DiskFiller::new(Vec::new()),
             clock,
             dns: None,
+            output_files: None,
+            awaits_start: setup.awaits_start,
+            hooks: (None, 0),
+            setup,
             children: report::attempt("watch processes", sys::watch_children()),
         }
     }
@@ -76,6 +91,12 @@ impl Supervisor {
     /// Sets the DNS server whose queries the loop answers.
     pub fn with_dns(mut self, names: Option<DnsServer>) -> Self {
         self.dns = names;
+        self
+    }
+
+    /// Sets the server of the output files, whose requests the loop answers.
+    pub fn with_output_files(mut self, files: Option<OutputFiles>) -> Self {
+        self.output_files = files;
         self
     }
 
@@ -112,14 +133,86 @@ impl Supervisor {
         loop {
             let ready = self.ready();
             for workload in &mut self.services {
-                workload.update_dependencies(&ready);
+                if !self.awaits_start {
+                    workload.update_dependencies(&ready);
+                }
                 workload.run_due(sys::now_ns());
             }
             // A service that has just become ready may unblock others.
-            if ready == self.ready() {
+            if !self.queue_hook() && ready == self.ready() {
                 break;
             }
         }
+    }
+
+    /// The PID of the container's entry point, while it is running.
+    fn entry_point(&self) -> Option<libc::pid_t> {
+        let name = &self.setup.container.as_ref()?.process;
+        self.services
+            .iter()
+            .find(|service| service.name() == name)?
+            .pid()
+    }
+
+    /// Adds the container's next `post_start` command, and returns whether one was due.
+    fn queue_hook(&mut self) -> bool {
+        let Some(container) = &self.setup.container else {
+            return false;
+        };
+        let (pid, hooks) = (self.entry_point(), &container.post_start);
+        if self.hooks.0 != pid {
+            self.hooks = (pid, 0);
+        }
+        let previous = self
+            .hooks
+            .1
+            .checked_sub(1)
+            .and_then(|index| hooks.get(index));
+        match previous.and_then(|hook| {
+            self.services
+                .iter()
+                .rfind(|service| service.name() == hook.name)
+        }) {
+            Some(hook) if !hook.has_ended() => return false,
+            Some(hook) if hook.has_failed() => {
+                self.hooks.1 = usize::MAX;
+                report::send(InitReport::ProcessNotStarted {
+                    process: container.process.clone(),
+                    reason: format!("its post-start command `{}` failed", hook.config().program),
+                });
+            }
+            _ => {}
+        }
+        let (Some(hook), Some(number)) = (hooks.get(self.hooks.1), pid) else {
+            return false;
+        };
+        self.hooks.1 += 1;
+        let role = Some(ContainerRole::Exec(pid));
+        self.services.push(Service::one_shot(
+            hook.clone(),
+            number as u64,
+            &self.setup,
+            role,
+        ));
+        true
+    }
+
+    /// Answers a request for an output file. Writes to that of an ended command go to the first service.
+    fn serve_output_file(&mut self) {
+        let on_write = |id, data: &[u8]| {
+            let owns =
+                |service: &mut Service| service.lines().is_some_and(|lines| lines.has_file(id));
+            let owner = self.services.iter_mut().position(owns);
+            let owner = owner.or_else(|| {
+                self.services
+                    .iter()
+                    .position(|first| first.lines_fd().is_some())
+            });
+            if let Some(owner) = owner {
+                self.services[owner].forward_lines(data);
+            }
+        };
+        self.output_files.take_if(|files| !files.answer(on_write));
     }
 
     /// The names of the services that have been ready.
@@ -146,6 +239,7 @@ impl Supervisor {
         let children = self.children.as_ref().map(AsRawFd::as_raw_fd);
         let mut files: Vec<RawFd> = children.into_iter().chain(self.control.fd()).collect();
         files.extend(self.dns.as_ref().map(DnsServer::fd));
+        files.extend(self.output_files.as_ref().map(OutputFiles::fd));
         files.extend(self.holders.iter().filter_map(MemoryHolder::pending_fd));
         files.extend(self.services.iter().filter_map(Service::subreaper_fd));
         files.extend(self.services.iter().filter_map(Service::lines_fd));
@@ -161,6 +255,14 @@ impl Supervisor {
         if let Some(names) = self.dns.as_ref().filter(|names| is_ready(names.fd())) {
             names.answer();
         }
+        if self
+            .output_files
+            .as_ref()
+            .map(OutputFiles::fd)
+            .is_some_and(is_ready)
+        {
+            self.serve_output_file();
+        }
         for holder in &mut self.holders {
             if holder.pending_fd().is_some_and(is_ready) {
                 holder.report_result();
@@ -174,7 +276,7 @@ impl Supervisor {
                 false => !is_ready(output.fd()) || output.forward(),
             });
             if has_event || workload.lines_fd().is_some_and(is_ready) {
-                workload.forward_lines();
+                workload.forward_lines(&[]);
             }
             if workload.notify_fd().is_some_and(is_ready) {
                 workload.on_notify();
@@ -303,35 +405,62 @@ impl Supervisor {
             Action::Run { args, .. } if file_damage::is_requested(command) => {
                 file_damage::apply(args).map(|()| true)
             }
+            Action::Run { program, .. } if program == START_PROGRAMS => {
+                self.awaits_start = false;
+                Ok(true)
+            }
+            Action::Run { program, .. } if program == SYNC_DISKS => {
+                sys::sync();
+                Ok(true)
+            }
             Action::Run {
                 process,
                 program,
                 args,
                 like,
-            } => {
-                let like = like.as_ref().map(|name| {
-                    let mut workloads = self.services.iter();
-                    let found = workloads.find(|workload| workload.name() == name);
-                    found.ok_or(format!("there is no process named {name:?}"))
-                });
-                let like = like.transpose()?.map(Service::config);
-                let workload = node::Workload {
-                    name: process.clone(),
-                    program: program.clone(),
-                    args: args.clone(),
-                    env: like.map_or_else(BTreeMap::new, |like| like.env.clone()),
-                    directory: like.and_then(|like| like.directory.clone()),
-                    user: like.and_then(|like| like.user),
-                    restart: node::Restart::Never,
-                    ready: None,
-                    needs: Vec::new(),
-                    covered: false,
-                };
-                self.services.push(Service::one_shot(workload, id));
-                Ok(true)
-            }
+            } => self
+                .run_command(id, process, program, args, like.as_deref())
+                .map(|()| true),
             Action::DisksFull { disks } => self.disks.fill(disks).map(|()| true),
         }
+    }
+
+    /// Adds a one-shot command, which runs in the container if the service `like` belongs to it.
+    fn run_command(
+        &mut self,
+        id: u64,
+        name: &str,
+        program: &str,
+        args: &[String],
+        like: Option<&str>,
+    ) -> Result<(), String> {
+        let container = self.setup.container.as_ref();
+        let suffix = container.and_then(|container| like?.strip_prefix(&container.process));
+        let role =
+            matches!(suffix, Some("" | "-tests")).then(|| ContainerRole::Exec(self.entry_point()));
+        let like = like.map(|name| {
+            let found = self
+                .services
+                .iter()
+                .find(|workload| workload.name() == name);
+            found.ok_or(format!("there is no process named {name:?}"))
+        });
+        let like = like.transpose()?.map(Service::config);
+        let workload = node::Workload {
+            name: name.to_owned(),
+            program: program.to_owned(),
+            args: args.to_vec(),
+            env: like.map_or_else(BTreeMap::new, |like| like.env.clone()),
+            directory: like.and_then(|like| like.directory.clone()),
+            user: like.and_then(|like| like.user),
+            restart: node::Restart::Never,
+            ready: None,
+            needs: Vec::new(),
+            covered: false,
+        };
+        self.services
+            .push(Service::one_shot(workload, id, &self.setup, role));
+        Ok(())
     }
 
     /// Applies `action` to the named service, or to all. Succeeds if it succeeds for at least one.

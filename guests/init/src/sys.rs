@@ -11,7 +11,7 @@ use std::path::Path;
 use std::ptr;
 
 /// Converts a negative return value to the error in `errno`.
-fn check(result: libc::c_int) -> io::Result<libc::c_int> {
+pub fn check(result: libc::c_int) -> io::Result<libc::c_int> {
     if result < 0 {
         Err(io::Error::last_os_error())
     } else {
@@ -29,56 +29,52 @@ pub fn pid() -> libc::pid_t {
     unsafe { libc::getpid() }
 }
 
-/// Mounts a file system that has no device.
-pub fn mount(kind: &str, at: &str, data: &str) -> io::Result<()> {
-    let (kind, at, data) = (c_string(kind)?, c_string(at)?, c_string(data)?);
+/// Calls mount(2).
+pub fn mount_with(
+    source: &str,
+    at: &str,
+    kind: &str,
+    flags: libc::c_ulong,
+    data: &str,
+) -> io::Result<()> {
+    let (source, at, kind, data) = (
+        c_string(source)?,
+        c_string(at)?,
+        c_string(kind)?,
+        c_string(data)?,
+    );
     // SAFETY: all pointers are NUL-terminated strings that outlive the call.
     check(unsafe {
         libc::mount(
-            kind.as_ptr(),
+            source.as_ptr(),
             at.as_ptr(),
             kind.as_ptr(),
-            0,
+            flags,
             data.as_ptr().cast(),
         )
     })?;
     Ok(())
 }
 
+/// Mounts a file system that has no device.
+pub fn mount(kind: &str, at: &str, data: &str) -> io::Result<()> {
+    mount_with(kind, at, kind, 0, data)
+}
+
 /// Mounts the file system of a disk.
 pub fn mount_disk(device: &str, at: &str, kind: &str, read_only: bool) -> io::Result<()> {
-    let (device, at, kind) = (c_string(device)?, c_string(at)?, c_string(kind)?);
-    let flags = if read_only { libc::MS_RDONLY } else { 0 };
-    // SAFETY: the pointers are NUL-terminated strings that outlive the call, and the data may be
-    // null.
-    check(unsafe {
-        libc::mount(
-            device.as_ptr(),
-            at.as_ptr(),
-            kind.as_ptr(),
-            flags,
-            std::ptr::null(),
-        )
-    })?;
-    Ok(())
+    mount_with(
+        device,
+        at,
+        kind,
+        if read_only { libc::MS_RDONLY } else { 0 },
+        "",
+    )
 }
 
 /// Moves a mount and the mounts below it.
 pub fn move_mount(from: &str, to: &str) -> io::Result<()> {
-    let (from, to) = (c_string(from)?, c_string(to)?);
-    let nothing = std::ptr::null();
-    // SAFETY: both paths are NUL-terminated and outlive the call. `MS_MOVE` ignores the null
-    // pointers.
-    check(unsafe {
-        libc::mount(
-            from.as_ptr(),
-            to.as_ptr(),
-            nothing,
-            libc::MS_MOVE,
-            nothing.cast(),
-        )
-    })?;
-    Ok(())
+    mount_with(from, to, "", libc::MS_MOVE, "")
 }
 
 /// Makes a mount the root of this process and its future children, as `switch_root` does. The
@@ -152,6 +148,8 @@ pub fn take_console() -> io::Result<()> {
         .read(true)
         .write(true)
         .open("/dev/console")?;
+    // Programs of any user open it again as `/dev/stdout`.
+    console.set_permissions(fs::Permissions::from_mode(0o666))?;
     for standard in 0..3 {
         // SAFETY: the console is open, and no Rust object owns the standard descriptors.
         check(unsafe { libc::dup2(console.as_raw_fd(), standard) })?;

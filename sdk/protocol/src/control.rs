@@ -67,7 +67,7 @@ pub enum Action {
         /// How long the program has to exit after `signal`, before it gets SIGKILL.
         #[serde(default)]
         grace_ns: u64,
-        /// The signal that asks the program to exit. It is not sent if `grace_ns` is 0.
+        /// The signal that asks the program to exit. 0 is its stop signal. Unused if `grace_ns` is 0.
         #[serde(default)]
         signal: i32,
     },

@@ -33,6 +33,7 @@ pub mod message;
 pub mod node;
 pub mod port;
 pub mod report;
+pub mod setup;
 
 pub use message::{
     Assertion, DecodeError, Envelope, HIGHEST, Kind, LOWEST, Message, OpKind, Operation, Site,

@@ -1,0 +1,79 @@
+//! Node settings beyond [`NodeConfig`]: containers, shared volumes, start order and upgrades.
+//!
+//! They travel as one of the configuration's files, because that type cannot gain fields.
+
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::net::Ipv4Addr;
+
+use serde::{Deserialize, Serialize};
+
+use crate::node::{Mount, NodeConfig, Workload};
+
+/// The path of the configuration's file that holds a [`NodeSetup`] as JSON. Init does not write it.
+pub const SETUP_PATH: &str = "/.chaosrun/setup.json";
+/// The guest directory with the files of each guest that the node can be upgraded to.
+pub const UPGRADES: &str = "/.chaosrun/upgrades";
+/// The boot stage at which a node with upgrades waits for [`BOOT_GUEST`].
+pub const CHOOSING_STAGE: &str = "choosing";
+/// A built-in `program` of [`Run`](crate::control::Action::Run) whose argument names the guest to boot.
+pub const BOOT_GUEST: &str = "chaosrun:boot";
+/// A built-in `program` that ends the wait of [`NodeSetup::awaits_start`].
+pub const START_PROGRAMS: &str = "chaosrun:start";
+/// A built-in `program` that flushes all file systems.
+pub const SYNC_DISKS: &str = "chaosrun:sync";
+/// A key in the details of the `SetupComplete` messages that init sends for a readiness probe.
+pub const BY_PROBE: &str = "chaosrun_probe";
+/// The program that `ANTITHESIS_STOP_FAULTS` names.
+pub const STOP_FAULTS: &str = "/.chaosrun/bin/stop-faults";
+/// The address of the node that stores shared volumes.
+pub const VOLUME_SERVER: Ipv4Addr = Ipv4Addr::new(169, 254, 128, 1);
+/// The guest directory that has all shared volumes, on their server and on its clients.
+pub const VOLUMES: &str = "/.chaosrun/volumes";
+
+/// The additional settings of one node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct NodeSetup {
+    /// The host name, if it is not the node's name.
+    pub hostname: Option<String>,
+    /// The workload that runs as a container.
+    pub container: Option<ContainerSetup>,
+    /// A disk for writes to the root file system, which is emptied at each boot.
+    pub scratch: Option<Mount>,
+    /// The workloads that are ready once they have started.
+    pub ready_when_started: Vec<String>,
+    /// The workloads that are ready once they have exited with code 0.
+    pub ready_when_completed: Vec<String>,
+    /// The time limit of each workload's probe command, in nanoseconds.
+    pub probe_timeouts: BTreeMap<String, u64>,
+    /// Whether the workloads wait for [`START_PROGRAMS`].
+    pub awaits_start: bool,
+    /// The mount options of each tmpfs, by mount point.
+    pub tmpfs: BTreeMap<String, String>,
+    /// For each mount point, a path below [`VOLUMES`] and whether it is read-only.
+    pub volumes: BTreeMap<String, (String, bool)>,
+    /// The addresses to which this node serves [`VOLUMES`].
+    pub volume_clients: Vec<Ipv4Addr>,
+    /// The configuration that replaces this one for each guest in [`UPGRADES`].
+    pub upgrades: BTreeMap<String, NodeConfig>,
+}
+
+/// The settings of a workload that gets namespaces and a cgroup of its own.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ContainerSetup {
+    /// The workload's name.
+    pub process: String,
+    /// The supplementary group IDs.
+    pub groups: Vec<u32>,
+    /// Whether PID 1 is a process that reaps orphans and forwards signals, instead of the program.
+    pub init: bool,
+    /// The signal for a restart that names none.
+    pub stop_signal: Option<i32>,
+    /// Commands that run in the container, one after the other, each time it has started.
+    pub post_start: Vec<Workload>,
+}
