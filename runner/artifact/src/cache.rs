@@ -292,7 +292,7 @@ impl ArtifactCache {
         // Remove the index first, so that an interrupted clean leaves only unreferenced files.
         for part in [
             "index", "known", "objects", "trees", "boots", "ready", "machines", "tmp", "apt",
-            "build", "logs",
+            "build", "logs", "images",
         ] {
             let path = self.root.join(part);
             freed += size_of(&path, &mut seen);

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use chaosrun_language::plan::artifacts::{
-    ArtifactLookupError, ArtifactResolver, CargoPackage, unbuilt_kernel,
+    ArtifactLookupError, ArtifactResolver, CargoPackage, ImageRequest, ResolvedImage,
+    unbuilt_kernel,
 };
 use chaosrun_language::plan::model::Artifact;
 
@@ -56,6 +57,10 @@ impl ArtifactResolver for HostFiles {
             blake3: hash.to_hex().to_string(),
             size_bytes,
         })
+    }
+
+    fn image(&self, request: &ImageRequest<'_>) -> Result<ResolvedImage, ArtifactLookupError> {
+        crate::container::resolve(self, request)
     }
 
     fn disk(&self, path: &Path) -> Result<Artifact, ArtifactLookupError> {
@@ -116,7 +121,7 @@ impl ArtifactResolver for HostFiles {
 
 impl HostFiles {
     /// Hashes the entries of a directory tree that `wanted` accepts.
-    fn tree_of(
+    pub(crate) fn tree_of(
         &self,
         path: &Path,
         wanted: &dyn Fn(&Path) -> bool,

@@ -51,6 +51,7 @@ mod container;
 mod debian;
 mod disk_cache;
 pub mod disk_image;
+mod erofs;
 mod error;
 mod filesystem;
 mod generated;

@@ -87,7 +87,7 @@ pub(super) fn write(tree: &Initrd, path: &Path) -> Result<(), ArtifactError> {
 }
 
 /// Linux's on-disk encoding of a device number.
-fn device(major: u32, minor: u32) -> u32 {
+pub(super) fn device(major: u32, minor: u32) -> u32 {
     minor & 0xff | major << 8 | (minor & !0xff) << 12
 }
 
@@ -137,7 +137,7 @@ pub(super) fn read(path: &Path, wanted: impl Fn(&[u8]) -> bool) -> Result<Initrd
 }
 
 /// The reverse of [`device`].
-fn split_device(device: u32) -> (u32, u32) {
+pub(super) fn split_device(device: u32) -> (u32, u32) {
     (device >> 8 & 0xfff, device & 0xff | device >> 12 & !0xff)
 }
 

@@ -140,8 +140,16 @@ impl<'a> ComposeStack<'a> {
                 cx.undefined(span, "service", name, self.node_names.keys().copied());
                 continue;
             };
+            // Docker checks health at intervals, and so usually misses a server that an entry point runs
+            // briefly during its set-up, as PostgreSQL's does. chaosrun sees that one at once.
+            let delay =
+                (condition(entry) == "healthy").then(|| Declaration::text("delay", span, "5s"));
             let condition = Declaration::text("condition", span, condition(entry));
-            out.push(Declaration::text("depends-on", span, node).with([condition]));
+            out.push(
+                Declaration::text("depends-on", span, node)
+                    .with([condition])
+                    .with(delay),
+            );
         }
         out
     }

@@ -27,10 +27,12 @@ impl Campaign {
 }
 
 /// The current text of a scenario file that a recording names. A recording can name any path, so only files
-/// with a scenario extension are opened, and the text is only ever compared.
+/// named like scenarios or env files are opened, and the text is only ever compared.
 pub(super) fn current_text(dir: &Path, name: &str) -> Option<String> {
     let path = resolve_path(dir, name);
-    let current = source::ScenarioSyntax::of_path(&path).map(|_| source::read(&path, name, None));
+    let is_source =
+        source::is_loadable(&path) || path.file_name()?.to_string_lossy().contains("env");
+    let current = is_source.then(|| source::read_text(&path, name, None));
     Some(current?.ok()?.text.to_string())
 }
 

@@ -105,7 +105,7 @@ fn is_skipped(dir: &Path) -> bool {
 /// Whether a file is a scenario, valid or not. Many tools use TOML, so a well-formed TOML file
 /// counts only if it has a top-level scenario key.
 pub(crate) fn is_scenario(path: &Path, no_build: bool) -> bool {
-    const SCENARIO_KEYS: [&str; 4] = ["schema", "node", "run", "include"];
+    const SCENARIO_KEYS: [&str; 5] = ["compose", "schema", "node", "run", "include"];
     match ScenarioSyntax::of_path(path) {
         Some(ScenarioSyntax::Kdl) => true,
         // The link may point to a file that must not be read. The loader checks that.

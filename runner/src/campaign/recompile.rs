@@ -14,7 +14,7 @@ use super::edits::current_text;
 use super::error::{CampaignError, Classify, ErrorClass};
 use super::output::{OutputManifest, writing};
 use super::scenario::SelectedScenario;
-use crate::plan::artifacts::{ArtifactLookupError, CargoPackage};
+use crate::plan::artifacts::{ArtifactLookupError, CargoPackage, ImageRequest, ResolvedImage};
 use crate::plan::model::{Artifact, DiskSource};
 use crate::plan::{ArtifactResolver, CompiledPlan, NameOnlyResolver, compile_all};
 use crate::recording::resolve_path;
@@ -49,13 +49,15 @@ pub(super) fn compile_derived(
         node.kernel.clone_from(&own.kernel);
         node.files.clone_from(&own.files);
         node.disks.clone_from(&own.disks);
+        // A Compose file takes variables from the environment, which may have changed.
+        node.workloads.clone_from(&own.workloads);
     }
     compiled.origins.files.clone_from(&original.origins.files);
     Some(compiled)
 }
 
 /// Resolves artifacts from the original plan instead of from host files. Only the sizes of disk
-/// images affect the rest of a plan.
+/// images and the facts of container images affect the rest of a plan.
 struct RecordedArtifacts<'a>(&'a CompiledPlan);
 
 impl ArtifactResolver for RecordedArtifacts<'_> {
@@ -75,6 +77,17 @@ impl ArtifactResolver for RecordedArtifacts<'_> {
         };
         let image = images.max_by_key(common_suffix).cloned();
         image.map_or_else(|| NameOnlyResolver.file(path), Ok)
+    }
+
+    fn image(&self, request: &ImageRequest<'_>) -> Result<ResolvedImage, ArtifactLookupError> {
+        let guest = self.0.plan.guests.get(request.guest);
+        let facts = guest
+            .map(|guest| guest.container.facts.clone())
+            .unwrap_or_default();
+        Ok(ResolvedImage {
+            facts,
+            ..NameOnlyResolver.image(request)?
+        })
     }
 
     fn kernel(&self, name: &str) -> Result<Artifact, ArtifactLookupError> {

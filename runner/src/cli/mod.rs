@@ -34,6 +34,7 @@ mod fmt;
 mod guest;
 mod help;
 mod history;
+mod import;
 mod interrupt;
 mod list;
 mod logging;
@@ -64,7 +65,7 @@ mod whatif;
 pub use exit::{Exit, Failure, OrExit};
 
 use crate::crash_report;
-use crate::scenario::source::ScenarioSyntax;
+use crate::scenario::source::is_loadable;
 use stdio::print;
 
 /// The version. Release packages set `CHAOSRUN_COMMIT` at build time to append their commit.
@@ -89,6 +90,7 @@ struct Cli {
 #[derive(Debug, Subcommand)]
 enum CliCommand {
     New(new::NewArgs),
+    Import(import::ImportArgs),
     Run(run::RunArgs),
     Explore(explore::ExploreArgs),
     Resume(resume::ResumeArgs),
@@ -125,6 +127,7 @@ impl CliCommand {
     fn run(self) -> Result<Exit, Failure> {
         match self {
             Self::New(args) => args.run(),
+            Self::Import(args) => args.run(),
             Self::Run(args) => args.run(),
             Self::Explore(args) => args.run(),
             Self::Resume(args) => args.run(),
@@ -245,7 +248,7 @@ fn terminal_width() -> Option<usize> {
 fn with_implied_run(mut args: Vec<OsString>) -> Vec<OsString> {
     let first = args.iter().skip(1).find(|word| !is_global_flag(word));
     let is_scenario = first.is_some_and(|first| {
-        ScenarioSyntax::of_path(Path::new(first)).is_some()
+        is_loadable(Path::new(first))
             || (files::is_directory(Path::new(first)) && !is_subcommand(first))
     });
     if is_scenario {

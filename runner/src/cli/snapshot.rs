@@ -16,7 +16,7 @@ use crate::campaign::{BootMode, CampaignOptions, SnapshotOutcome};
 use crate::filter::SelectionArgs;
 use crate::outcome::time::human_duration;
 use crate::recording::MachineSnapshot;
-use crate::scenario::source::ScenarioSyntax;
+use crate::scenario::source::is_loadable;
 
 /// Save a run to a snapshot file, which `chaosrun run --from` resumes.
 #[derive(Debug, clap::Args)]
@@ -105,7 +105,7 @@ impl SnapshotArgs {
 impl TakeArgs {
     fn run(self) -> Result<Exit, Failure> {
         let path = self.scenario.clone();
-        let is_scenario = ScenarioSyntax::of_path(&path).is_some();
+        let is_scenario = is_loadable(&path);
         if !is_scenario && !files::is_directory(&path) {
             return self.take_machine();
         }

@@ -15,7 +15,7 @@ use crate::boot::{self, KernelRun, MachineEnd, MachineLimits};
 use crate::campaign::{BootMode, CampaignOptions, SeedChoice, Verification, VerifyOptions};
 use crate::filter::SelectionArgs;
 use crate::plan::artifacts::KERNELS;
-use crate::scenario::source::ScenarioSyntax;
+use crate::scenario::source::is_loadable;
 use crate::scenario::vocab::NEWEST_MODEL;
 
 /// Check that a scenario or a kernel runs deterministically.
@@ -102,7 +102,7 @@ pub(super) fn check_options(command: &mut Command, given: &ArgMatches) -> Result
 /// kernel name takes precedence over a directory with that name.
 fn is_scenario(file: &Path) -> bool {
     let kernel = file.to_str().is_some_and(|name| KERNELS.contains(&name));
-    ScenarioSyntax::of_path(file).is_some() || (!kernel && is_directory(file))
+    is_loadable(file) || (!kernel && is_directory(file))
 }
 
 impl VerifyArgs {

@@ -9,6 +9,7 @@
 mod antithesis;
 mod archive;
 mod browser;
+mod compose;
 mod dashboard;
 mod mirror;
 mod pages;

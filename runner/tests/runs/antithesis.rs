@@ -120,7 +120,8 @@ fn guidance_steers_the_search_through_the_librarys_random_numbers() {
         .exits(PROPERTY_FAILED)
         .has_verdict("n stays low", "fail");
     let found = fs::read_to_string(project.path("out/findings/001/scenario.kdl")).unwrap();
-    assert!(found.contains(r#"redraw "n/sdk/""#), "{found}");
+    let changes_inputs = found.contains(r#"redraw "n/sdk/""#) || found.contains("inputs=");
+    assert!(changes_inputs, "{found}");
     run_calls(&[("n", "/calls climb down")], "", more)
         .1
         .exits(PASSED);

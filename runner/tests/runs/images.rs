@@ -43,7 +43,13 @@ int main(int count, char **words) {
 "#;
 
 /// Appends an entry to a tar layer. `owner` is the uid and gid.
-fn entry(layer: &mut Builder<Vec<u8>>, path: &str, mode: u32, owner: (u64, u64), content: &[u8]) {
+pub fn entry(
+    layer: &mut Builder<Vec<u8>>,
+    path: &str,
+    mode: u32,
+    owner: (u64, u64),
+    content: &[u8],
+) {
     let mut header = Header::new_gnu();
     if path.ends_with('/') {
         header.set_entry_type(tar::EntryType::Directory);

@@ -7,6 +7,7 @@
 
 mod antithesis;
 mod checkers;
+mod containers;
 mod coverage;
 mod cpu_models;
 mod debugging;

@@ -31,7 +31,21 @@ pub const EXCEPTIONS: &[Allowed] = &[
         paths: &["language/src/plan/model.rs"],
         why: "the key takes effect through the nodes' addresses, which are derived from it",
     },
+    image_fact("ImageFacts.volumes"),
+    image_fact("ImageFacts.health_command"),
+    image_fact("ImageFacts.health_timeout_ns"),
+    image_fact("ImageFacts.has_tests"),
+    image_fact("ImageFacts.is_for_antithesis"),
 ];
+
+const fn image_fact(what: &'static str) -> Allowed {
+    Allowed {
+        rule: "plan_fields",
+        what,
+        paths: &["language/src/plan/container.rs"],
+        why: "no key sets it; lowering reads it to compile a finding without the image",
+    }
+}
 
 const fn up_from_cpu(what: &'static str) -> Allowed {
     Allowed {

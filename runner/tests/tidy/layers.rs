@@ -5,6 +5,8 @@
 /// programs, and use the last entry.
 pub const PACKAGES: &[(&str, &[&str])] = &[
     ("chaosrun-chance", &[]),
+    ("chaosrun-compose", &[]),
+    ("chaosrun-registry", &[]),
     ("chaosrun-x86", &[]),
     ("chaosrun-cpu-vendor", &[]),
     ("chaosrun-protocol", &[]),
@@ -14,7 +16,7 @@ pub const PACKAGES: &[(&str, &[&str])] = &[
     ),
     (
         "chaosrun-language",
-        &["chaosrun-chance", "chaosrun-protocol"],
+        &["chaosrun-chance", "chaosrun-compose", "chaosrun-protocol"],
     ),
     (
         "chaosrun-judge",
@@ -23,6 +25,7 @@ pub const PACKAGES: &[(&str, &[&str])] = &[
     (
         "chaosrun-artifact",
         &[
+            "chaosrun-registry",
             "chaosrun-judge",
             "chaosrun-language",
             "chaosrun-vmm",

@@ -96,7 +96,7 @@ impl HttpClient {
 /// Stops a statically linked chaosrun from loading the host's NSS modules, which are built for
 /// another C library.
 #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
-fn use_built_in_resolvers() {
+pub(crate) fn use_built_in_resolvers() {
     use std::ffi::{c_char, c_int};
     unsafe extern "C" {
         fn __nss_configure_lookup(database: *const c_char, services: *const c_char) -> c_int;

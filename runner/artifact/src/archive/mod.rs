@@ -8,7 +8,7 @@
 mod apt;
 mod catalog;
 pub(super) mod deb;
-mod http;
+pub(crate) mod http;
 mod index;
 mod keys;
 mod mirror;

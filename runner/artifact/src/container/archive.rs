@@ -1,8 +1,9 @@
-//! Random access to the members of a tar archive by name.
+//! Random access to the members of a tar archive or directory by name.
 
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{BufReader, Read, Seek, SeekFrom, Take};
+use std::path::{Path, PathBuf};
 
 use serde::de::DeserializeOwned;
 
@@ -13,18 +14,24 @@ const TEXT_BYTES_MAX: u64 = 16 << 20;
 const LINK_DEPTH_MAX: usize = 8;
 
 /// A member's position in the archive, or its link target.
-enum TarMember {
+pub(super) enum TarMember {
     Content { offset: u64, length: u64 },
     Link(String),
 }
 
-/// An open tar archive with an index of its members.
-pub(super) struct TarIndex {
-    file: File,
-    members: BTreeMap<String, TarMember>,
+/// The files of an image: a tar archive with an index of its members, or an unpacked one.
+pub(super) enum ImageFiles {
+    Archive(File, BTreeMap<String, TarMember>),
+    Directory(PathBuf),
 }
 
-impl TarIndex {
+/// The path of a regular file below `directory`. Links may not lead out of it.
+fn file_in(directory: &Path, name: &str) -> Option<PathBuf> {
+    let path = directory.join(normalize(name)).canonicalize().ok()?;
+    (path.starts_with(directory.canonicalize().ok()?) && path.is_file()).then_some(path)
+}
+
+impl ImageFiles {
     /// Indexes the members without reading their contents.
     pub(super) fn new(file: File) -> Result<Self, String> {
         let mut members = BTreeMap::new();
@@ -51,29 +58,49 @@ impl TarIndex {
             };
             members.insert(normalize(&name), member);
         }
-        Ok(Self { file, members })
+        Ok(Self::Archive(file, members))
     }
 
     /// Whether there is a member of this name.
     pub(super) fn has(&self, name: &str) -> bool {
-        self.members.contains_key(&normalize(name))
+        self.open(name).is_ok()
     }
 
-    /// The content of a member.
-    pub(super) fn member(&self, name: &str) -> Result<BufReader<Take<&File>>, String> {
+    /// The content of a member. If its name is a SHA-256 digest, that is verified.
+    pub(super) fn member(&self, name: &str) -> Result<BufReader<Take<File>>, String> {
+        let digest = name
+            .strip_prefix("blobs/sha256/")
+            .or(name.strip_suffix(".json"));
+        if let Some(digest) = digest.filter(|digest| digest.len() == 64) {
+            super::DigestReader::new(self.open(name)?).verify(digest, name)?;
+        }
+        self.open(name)
+    }
+
+    fn open(&self, name: &str) -> Result<BufReader<Take<File>>, String> {
+        let missing = || format!("the archive refers to `{name}`, which is missing");
+        let (file, members) = match self {
+            Self::Archive(file, members) => (file, members),
+            Self::Directory(directory) => {
+                let file = File::open(file_in(directory, name).ok_or_else(missing)?);
+                return Ok(BufReader::new(
+                    file.map_err(|e| e.to_string())?.take(u64::MAX),
+                ));
+            }
+        };
         let mut wanted = normalize(name);
         for _ in 0..LINK_DEPTH_MAX {
-            match self.members.get(&wanted) {
+            match members.get(&wanted) {
                 Some(TarMember::Link(target)) => wanted.clone_from(target),
                 Some(&TarMember::Content { offset, length }) => {
-                    let mut file = &self.file;
+                    let mut file = file.try_clone().map_err(|e| e.to_string())?;
                     (file.seek(SeekFrom::Start(offset))).map_err(|e| e.to_string())?;
                     return Ok(BufReader::new(file.take(length)));
                 }
                 None => break,
             }
         }
-        Err(format!("the archive refers to `{name}`, which is missing"))
+        Err(missing())
     }
 
     /// Reads a small member into memory.

@@ -1,5 +1,6 @@
 //! Application of a container image's layers to a file system, including whiteouts.
 
+use std::collections::BTreeMap;
 use std::io::Read;
 
 use tar::EntryType;
@@ -51,8 +52,36 @@ pub(super) fn apply(root: &mut Initrd, layer: impl Read) -> Result<(), String> {
         let number = |id: std::io::Result<u64>| id.ok().and_then(|id| u32::try_from(id).ok());
         let owner = (number(header.uid()), number(header.gid()));
         root.set_owner(&path, (owner.0.unwrap_or(0), owner.1.unwrap_or(0)));
+        if let Some(inode) = root.get_mut(&path) {
+            inode.mtime = header.mtime().unwrap_or(0);
+            inode.xattrs = xattrs(&mut entry)?;
+        }
     }
     Ok(())
+}
+
+/// An entry's extended attributes, within Linux's limits.
+fn xattrs(entry: &mut tar::Entry<'_, impl Read>) -> Result<BTreeMap<Vec<u8>, Vec<u8>>, String> {
+    let (mut all, mut bytes) = (BTreeMap::new(), 0);
+    for record in entry
+        .pax_extensions()
+        .map_err(damaged)?
+        .into_iter()
+        .flatten()
+        .flatten()
+    {
+        if let Some(name) = record.key_bytes().strip_prefix(b"SCHILY.xattr.") {
+            bytes += name.len() + record.value_bytes().len();
+            if name.len() > 255 || bytes >= 64 << 10 {
+                return Err(
+                    "a file's extended attributes exceed 64 KiB, or 255 bytes for a name"
+                        .to_owned(),
+                );
+            }
+            all.insert(name.to_vec(), record.value_bytes().to_vec());
+        }
+    }
+    Ok(all)
 }
 
 fn damaged(error: std::io::Error) -> String {

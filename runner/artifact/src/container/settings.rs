@@ -2,7 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use chaosrun_language::plan::container::{ImageFacts, TESTS_DIRECTORY, signal_number};
+use chaosrun_protocol::control::Role;
 use serde::{Deserialize, Serialize};
+
+use crate::initrd::Initrd;
 
 /// An image's defaults for starting its program. The scenario can override them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -17,6 +21,9 @@ pub(crate) struct ContainerSettings {
     pub(crate) user: String,
     /// The working directory. Empty for `/`.
     pub(crate) directory: String,
+    /// The number of its `StopSignal`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) stop_signal: Option<i32>,
 }
 
 /// The fields of an image configuration that chaosrun uses (image specification, "Image
@@ -37,6 +44,55 @@ struct OciExecConfig {
     env: Option<Vec<String>>,
     user: Option<String>,
     working_dir: Option<String>,
+    stop_signal: Option<String>,
+}
+
+/// Docker's default time limit for a health check.
+const HEALTH_TIMEOUT_NS: u64 = 30_000_000_000;
+
+/// The facts of an image with this configuration and file system.
+pub(super) fn facts(config: &[u8], root: &Initrd) -> ImageFacts {
+    let json: serde_json::Value = serde_json::from_slice(config).unwrap_or_default();
+    let (config, words) = (&json["config"], |list| {
+        Vec::<String>::deserialize(list).ok()
+    });
+    let health = &config["Healthcheck"];
+    let shell = words(&config["Shell"]).unwrap_or_else(|| vec!["/bin/sh".into(), "-c".into()]);
+    let health_command = match words(&health["Test"]).unwrap_or_default().split_first() {
+        Some((kind, rest)) if kind == "CMD" => rest.to_vec(),
+        Some((kind, rest)) if kind == "CMD-SHELL" => [&shell, rest].concat(),
+        _ => Vec::new(),
+    };
+    let timeout = health["Timeout"]
+        .as_u64()
+        .filter(|ns| *ns > 0)
+        .unwrap_or(HEALTH_TIMEOUT_NS);
+    // Only a parent's links are resolved.
+    let tests = root.resolve(&format!("{TESTS_DIRECTORY}/*"));
+    let mut below = root
+        .entries()
+        .filter_map(|(path, _)| path.strip_prefix(tests.trim_end_matches('*').as_bytes()));
+    let volumes = config["Volumes"]
+        .as_object()
+        .into_iter()
+        .flatten()
+        .map(|(path, _)| path.trim_matches('/'));
+    ImageFacts {
+        volumes: volumes
+            .filter(|path| !["", "run", "var/run"].contains(path))
+            .map(|path| format!("/{path}"))
+            .collect(),
+        health_timeout_ns: (!health_command.is_empty()).then_some(timeout),
+        health_command,
+        has_tests: below.any(|path| {
+            String::from_utf8_lossy(path)
+                .split('/')
+                .any(|name| Role::of(name).is_some())
+        }),
+        is_for_antithesis: ["/opt/antithesis", "/usr/lib/libvoidstar.so"]
+            .iter()
+            .any(|path| root.contains(root.resolve(path))),
+    }
 }
 
 impl ContainerSettings {
@@ -61,6 +117,7 @@ impl ContainerSettings {
             env: (found.env.into_iter().flatten())
                 .filter_map(variable)
                 .collect(),
+            stop_signal: found.stop_signal.as_deref().and_then(signal_number),
             user: found.user.unwrap_or_default(),
             directory: found.working_dir.unwrap_or_default(),
         })

@@ -95,7 +95,7 @@ fn read_bytes(bytes: &[u8]) -> Result<Initrd, ArtifactError> {
     let dir = tempfile::tempdir().unwrap();
     let path: PathBuf = dir.path().join("app.tar");
     std::fs::write(&path, bytes).unwrap();
-    read(&path, dir.path())
+    read(&path, dir.path(), None, true)
 }
 
 fn error_message(bytes: &[u8]) -> String {
@@ -192,6 +192,52 @@ fn the_layout_of_the_open_container_initiative_is_read() {
     assert_eq!(paths(&read_bytes(&archive(&members)).unwrap()), ["a"]);
     let without = archive(&members[..5]);
     assert!(error_message(&without).contains("`blobs/sha256/layer`, which is missing"));
+}
+
+#[test]
+fn xz_and_bzip2_archives_are_read() {
+    let plain = docker(&[layer(&[Put("a", "a")])]);
+    let (mut xz, mut bz) = (Vec::new(), Vec::new());
+    std::io::copy(&mut liblzma::read::XzEncoder::new(&plain[..], 1), &mut xz).unwrap();
+    std::io::copy(
+        &mut bzip2::read::BzEncoder::new(&plain[..], bzip2::Compression::fast()),
+        &mut bz,
+    )
+    .unwrap();
+    for bytes in [xz, bz] {
+        assert_eq!(paths(&read_bytes(&bytes).unwrap()), ["a"]);
+    }
+}
+
+#[test]
+fn a_tag_selects_from_an_unpacked_archive_and_digests_are_verified() {
+    let blob = format!("blobs/sha256/{}", "0".repeat(64));
+    let image =
+        |config, tag, layer| json!({"Config": config, "RepoTags": [tag], "Layers": [layer]});
+    let manifest = json!([
+        image("1", "shop/app:1", "layer"),
+        image("2", "shop/app:2", blob.as_str())
+    ]);
+    let files = layer(&[Put("a", "a")]);
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::create_dir_all(dir.path().join("blobs/sha256")).unwrap();
+    for (name, bytes) in [
+        ("manifest.json", manifest.to_string().into_bytes()),
+        ("1", configuration()),
+        ("2", configuration()),
+        ("layer", files.clone()),
+        (&blob, files),
+    ] {
+        std::fs::write(dir.path().join(name), bytes).unwrap();
+    }
+    let open = |tag| read(dir.path(), dir.path(), tag, true).map_err(|error| error.to_string());
+    assert_eq!(paths(&open(Some("app:1")).unwrap()), ["a"]);
+    assert!(open(Some("app:2")).unwrap_err().contains("its digest is"));
+    assert!(
+        open(None)
+            .unwrap_err()
+            .contains("`image-tag`: shop/app:1, shop/app:2")
+    );
 }
 
 #[test]

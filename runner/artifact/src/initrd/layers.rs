@@ -42,12 +42,15 @@ impl Initrd {
 
     /// Sets the user and group IDs of the entry at `path`, if it exists.
     pub(crate) fn set_owner(&mut self, path: impl AsRef<[u8]>, owner: (u32, u32)) {
-        let number = CleanPath::new(path.as_ref())
-            .ok()
-            .and_then(|path| self.entries.get(&path).copied());
-        if let Some(inode) = number.and_then(|number| self.inodes.get_mut(&number)) {
+        if let Some(inode) = self.get_mut(path.as_ref()) {
             inode.owner = owner;
         }
+    }
+
+    /// The inode at `path`, for changing its attributes.
+    pub(crate) fn get_mut(&mut self, path: &[u8]) -> Option<&mut Inode> {
+        self.inodes
+            .get_mut(self.entries.get(&CleanPath::new(path).ok()?)?)
     }
 
     /// All entries, sorted bytewise by path.

@@ -73,7 +73,10 @@ pub(crate) struct Inode {
     /// The user and group IDs.
     pub(crate) owner: (u32, u32),
     pub(crate) node: FsNode,
-    names: u32,
+    pub(crate) names: u32,
+    /// The modification time in Unix seconds. Only EROFS stores it and the extended attributes.
+    pub(crate) mtime: u64,
+    pub(crate) xattrs: BTreeMap<Vec<u8>, Vec<u8>>,
 }
 
 /// An inode number within an [`Initrd`].
@@ -305,12 +308,7 @@ impl Initrd {
     fn put_new(&mut self, path: CleanPath, mode: u32, node: FsNode) -> Result<(), InitrdError> {
         let number = self.next;
         self.next += 1;
-        let inode = Inode {
-            mode,
-            owner: (0, 0),
-            node,
-            names: 0,
-        };
+        let inode = Inode::new(mode, node);
         let length = inode.length();
         self.inodes.insert(number, inode);
         self.put(path, number, length)
@@ -363,6 +361,17 @@ impl Initrd {
 }
 
 impl Inode {
+    pub(crate) fn new(mode: u32, node: FsNode) -> Self {
+        Self {
+            mode,
+            owner: (0, 0),
+            node,
+            names: 0,
+            mtime: MTIME.into(),
+            xattrs: BTreeMap::new(),
+        }
+    }
+
     /// The size of the content in the archive, in bytes.
     fn length(&self) -> u64 {
         match &self.node {

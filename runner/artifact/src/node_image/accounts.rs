@@ -100,6 +100,22 @@ pub(super) fn image_user(root: &Initrd, user: &str) -> Option<(UserIds, String)>
     Some(((own.0, group), home))
 }
 
+/// The groups in `/etc/group` that list the user with this ID as a member.
+pub(super) fn image_groups(root: &Initrd, user: u32) -> Vec<u32> {
+    let users = read(root);
+    let group = |line: &str| {
+        let mut fields = line.split(':');
+        let (id, mut members) = (fields.nth(2)?.parse().ok()?, fields.next()?.split(','));
+        members
+            .any(|name| users.get(name).is_some_and(|ids| ids.0 == user))
+            .then_some(id)
+    };
+    whole_lines(root, GROUPS)
+        .lines()
+        .filter_map(group)
+        .collect()
+}
+
 /// The users in the file system's `/etc/passwd`.
 fn read(root: &Initrd) -> BTreeMap<String, UserIds> {
     let text = String::from_utf8_lossy(root.content(USERS).unwrap_or_default()).into_owned();

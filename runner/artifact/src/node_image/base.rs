@@ -1,5 +1,5 @@
 //! A node's base file system: the guest's directory, packages or container image. It goes into the
-//! initrd, or onto a read-only squashfs disk that nodes share.
+//! initrd, or onto a read-only disk that nodes share.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use crate::disk_image::DiskFile;
 use crate::error::ArtifactError;
 use crate::initrd::Initrd;
 use crate::source::BuildContext;
-use crate::{build_step, packages, squashfs};
+use crate::{build_step, erofs, packages, squashfs};
 use chaosrun_language::plan::kernel::KernelName;
 use chaosrun_language::plan::model::{
     AddedFile, Artifact, BuildStep, DiskSpec, FileContent, GuestSource, GuestSpec, NodeSpec,
@@ -41,8 +41,8 @@ pub(super) enum RootSource<'a> {
     Tree(&'a Artifact),
     /// A tree of packages.
     Packages(&'a [String], &'a Artifact),
-    /// A container image.
-    Image(&'a Artifact),
+    /// A container image, and its tag in the archive.
+    Image(&'a Artifact, Option<&'a str>),
     /// No root file system: the node has only standalone programs.
     Nothing,
 }
@@ -54,7 +54,9 @@ pub(super) fn root_source<'a>(guests: &[(&str, &'a GuestSpec)]) -> RootSource<'a
         GuestSource::Initrd { file } => Some(RootSource::Initrd(file)),
         GuestSource::Directory { tree } => Some(RootSource::Tree(tree)),
         GuestSource::Packages { packages, tree } => Some(RootSource::Packages(packages, tree)),
-        GuestSource::Image { file } => Some(RootSource::Image(file)),
+        GuestSource::Image { file } => {
+            Some(RootSource::Image(file, guest.container.tag.as_deref()))
+        }
         GuestSource::Crate { .. } | GuestSource::Binary { .. } | GuestSource::Workload { .. } => {
             None
         }
@@ -75,6 +77,8 @@ pub(super) struct BaseFilesystem {
     pub disk: Option<Arc<DiskFile>>,
     /// The start-up settings, if the tree is a container image.
     pub settings: Option<ContainerSettings>,
+    /// Whether init hides the `/init` of a root disk. Images with s6-overlay need their own.
+    pub links_init: bool,
 }
 
 /// A directory or large file that the scenario adds to the base file system.
@@ -90,6 +94,16 @@ pub(super) struct AddedTree<'a> {
 /// Whether an added file exceeds [`LARGE_FILE`].
 pub(super) fn is_large(file: &Artifact) -> bool {
     matches!(file, Artifact::Content { size_bytes, .. } if *size_bytes > LARGE_FILE)
+}
+
+impl NodeKernel {
+    /// Whether the kernel is known to have all of these drivers.
+    pub(super) fn has_modules(&self, names: &[&str]) -> Result<bool, ArtifactError> {
+        self.kernel
+            .modules
+            .as_ref()
+            .map_or(Ok(false), |tree| Ok(ModuleIndex::open(tree)?.has(names)))
+    }
 }
 
 impl ImageBuilder<'_> {
@@ -121,7 +135,11 @@ impl ImageBuilder<'_> {
             };
             found.push(AddedTree {
                 at: &file.path,
-                hash,
+                hash: if file.replace {
+                    hash + " replacing"
+                } else {
+                    hash
+                },
                 bytes,
                 file,
             });
@@ -153,14 +171,16 @@ impl ImageBuilder<'_> {
             RootSource::Initrd(_) => return Ok(BaseFilesystem::default()),
             RootSource::Nothing if !on_disk => return Ok(BaseFilesystem::default()),
             RootSource::Nothing => String::new(),
-            RootSource::Tree(artifact) | RootSource::Image(artifact) => artifact.hash().to_owned(),
+            RootSource::Tree(artifact) | RootSource::Image(artifact, _) => {
+                artifact.hash().to_owned()
+            }
             RootSource::Packages(names, artifact) => {
                 packages::wanted(self.store, names, artifact)?.hash
             }
         };
-        // Flattening a container image is slow, so it is cached as squashfs even if it goes into
+        // Flattening a container image is slow, so it is cached as a disk even if it goes into
         // the initrd.
-        if !on_disk && !matches!(whole, RootSource::Image(_)) {
+        if !on_disk && !matches!(whole, RootSource::Image(..)) {
             return Ok(BaseFilesystem {
                 tree: self.content(whole, self.store.root(), Initrd::new())?,
                 ..BaseFilesystem::default()
@@ -174,23 +194,25 @@ impl ImageBuilder<'_> {
                 .to_hex()
                 .to_string();
         }
-        let file = self.squashfs(&hash, &|context| {
+        let mut is_erofs = false;
+        if let (RootSource::Image(_, tag), true) = (whole, self.has_containers()) {
+            is_erofs = !on_disk || kernel.has_modules(&["erofs"])?;
+            hash = blake3::hash(format!("{hash} container 1 {tag:?} {is_erofs}").as_bytes())
+                .to_string();
+        }
+        let file = self.root_disk(&hash, is_erofs, &|context| {
             let mut tree = self.content(whole, context.scratch, Initrd::for_disk())?;
-            for AddedTree { at, file, .. } in added {
-                let place = tree.resolve(at);
-                if let FileContent::Artifact(artifact) = &file.content {
-                    tree.file(&place, file.mode, self.contents.read(artifact, "a file")?)?;
-                } else {
-                    tree.graft(&place, &self.directory(&file.content, Initrd::for_disk())?)?;
-                }
-            }
+            self.add_trees(&mut tree, added)?;
             Ok(tree)
         })?;
         let needed = |path: &[u8]| {
             let some = ["etc/passwd", "etc/group", container::SETTINGS];
             !on_disk || some.iter().any(|some| some.as_bytes() == path)
         };
-        let mut tree = squashfs::read(&file, needed)?;
+        let mut tree = match is_erofs {
+            true => erofs::read(&file, needed).map_err(ArtifactError::io("read", &file))?,
+            false => squashfs::read(&file, needed)?,
+        };
         let disk = match on_disk {
             true => {
                 tree.start_overlay();
@@ -202,10 +224,26 @@ impl ImageBuilder<'_> {
         let settings = tree.content(container::SETTINGS);
         let settings = settings.and_then(|text| serde_json::from_slice(text).ok());
         Ok(BaseFilesystem {
-            settings: settings.filter(|_| matches!(whole, RootSource::Image(_))),
+            links_init: !(is_erofs && tree.contains("init")),
+            settings: settings.filter(|_| matches!(whole, RootSource::Image(..))),
             tree,
             disk,
         })
+    }
+
+    fn add_trees(&self, tree: &mut Initrd, added: &[AddedTree<'_>]) -> Result<(), ArtifactError> {
+        for AddedTree { at, file, .. } in added {
+            let place = tree.resolve(at);
+            if let FileContent::Artifact(artifact) = &file.content {
+                tree.file(&place, file.mode, self.contents.read(artifact, "a file")?)?;
+            } else {
+                if file.replace {
+                    tree.remove_older(place.as_bytes(), tree.mark(), true);
+                }
+                tree.graft(&place, &self.directory(&file.content, Initrd::for_disk())?)?;
+            }
+        }
+        Ok(())
     }
 
     /// Reads an added directory into the empty `tree`.
@@ -234,9 +272,9 @@ impl ImageBuilder<'_> {
     ) -> Result<Initrd, ArtifactError> {
         let path = match whole {
             RootSource::Nothing | RootSource::Initrd(_) => return Ok(tree),
-            RootSource::Image(artifact) => {
+            RootSource::Image(artifact, tag) => {
                 let path = self.contents.verified_path(artifact, "a container image")?;
-                return container::read(&path, scratch);
+                return container::read(&path, scratch, *tag, self.has_containers());
             }
             RootSource::Tree(artifact) => self.contents.tree(artifact)?,
             RootSource::Packages(names, artifact) => {
@@ -262,7 +300,7 @@ impl ImageBuilder<'_> {
         let own = match whole {
             RootSource::Initrd(_) => return Ok(false),
             RootSource::Nothing => 0,
-            RootSource::Image(_) => u64::MAX,
+            RootSource::Image(..) => u64::MAX,
             RootSource::Tree(Artifact::Content { size_bytes, .. }) => *size_bytes,
             RootSource::Tree(Artifact::Recipe { .. }) => 0,
             RootSource::Packages(names, artifact) => {
@@ -271,10 +309,7 @@ impl ImageBuilder<'_> {
         };
         let added = added.iter().map(|added| added.bytes);
         let bytes = added.fold(own, u64::saturating_add);
-        let able = match &kernel.kernel.modules {
-            Some(tree) => ModuleIndex::open(tree)?.has(&DRIVERS),
-            None => false,
-        };
+        let able = kernel.has_modules(&DRIVERS)?;
         let is_kept = node.disks.iter().any(DiskSpec::is_root_overlay);
         match if is_kept { RootStorage::Disk } else { root } {
             RootStorage::Memory => Ok(false),
@@ -288,17 +323,22 @@ impl ImageBuilder<'_> {
         }
     }
 
-    /// The path of the cached squashfs image for the tree with this hash, built on a cache miss.
-    fn squashfs(
+    /// The path of the cached disk image for the tree with this hash, built on a cache miss.
+    fn root_disk(
         &self,
         hash: &str,
+        is_erofs: bool,
         tree: &dyn Fn(&BuildContext<'_>) -> Result<Initrd, ArtifactError>,
     ) -> Result<PathBuf, ArtifactError> {
         let recipe = blake3::hash(format!("squashfs 2 {hash}").as_bytes());
         let make = |context: &BuildContext<'_>| {
             let step = (context.progress).spinner("building a root disk");
             let file = context.scratch.join("image");
-            squashfs::write(&tree(context)?, &file)?;
+            match is_erofs {
+                true => erofs::write(&tree(context)?, &file)
+                    .map_err(ArtifactError::io("write", &file))?,
+                false => squashfs::write(&tree(context)?, &file)?,
+            }
             drop(step);
             Ok(ProducedArtifact {
                 file,

@@ -18,20 +18,23 @@ pub(super) fn boot_archive(
     node: &NodeSpec,
     kernel: &KernelArtifact,
     init: &[u8],
+    modules: &[&str],
 ) -> Result<Initrd, ArtifactError> {
     let on_disk = base.disk.is_some();
     let (mut first, over) = match on_disk {
         true => (Initrd::new(), Some(base.tree)),
         false => (base.tree, None),
     };
-    add_modules(&mut first, node, kernel, on_disk)?;
+    add_modules(&mut first, node, kernel, on_disk, modules)?;
     first.console()?;
     first.file("init", 0o755, init)?;
     if let Some(over) = over {
         first.graft(chaosrun_protocol::node::ADDED, &over)?;
         // In model 1, `chaosrun-guest` is a link to init, which therefore must be visible in the new root.
         let init = format!("{}/init", chaosrun_protocol::node::ADDED);
-        first.link(&init, "init")?;
+        if base.links_init {
+            first.link(&init, "init")?;
+        }
     }
     Ok(first)
 }
@@ -42,6 +45,7 @@ fn add_modules(
     node: &NodeSpec,
     kernel: &KernelArtifact,
     on_disk: bool,
+    more: &[&str],
 ) -> Result<(), ArtifactError> {
     let Some(tree) = &kernel.modules else {
         return Ok(());
@@ -60,6 +64,7 @@ fn add_modules(
     let of_modules = filesystems.filter(|filesystem| filesystem.package().is_some());
     wanted.extend(of_modules.map(|filesystem| filesystem.name()));
     wanted.extend(node.kernel.modules.iter().map(String::as_str));
+    wanted.extend(more);
     let mut order = String::new();
     for KernelModule { name, content } in ModuleIndex::open(tree)?.in_order(&wanted)? {
         let path = format!("/.chaosrun/modules/{name}.ko");

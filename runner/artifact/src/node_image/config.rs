@@ -76,10 +76,14 @@ pub(super) fn node_config(
     });
     guest::NodeConfig {
         hostname: node.name.clone(),
-        hosts: hosts(plan),
+        hosts: hosts(
+            plan,
+            node,
+            programs.values().any(|start| start.container.is_some()),
+        ),
         nics: nics.collect(),
         root: on_disk.then(|| super::ROOT_DISK.to_owned()),
-        mounts: mounts(node),
+        mounts: node.disks.iter().filter_map(mount).collect(),
         files: files(plan, node, &words),
         workloads: workloads.collect(),
     }
@@ -93,8 +97,8 @@ fn processes(
     start: &LaunchSpec,
     words: &Placeholders<'_>,
 ) -> [Option<guest::Workload>; 2] {
-    let name = &workload.guest;
-    let fill = |text: &String| words.fill(text, Some(name));
+    let name = &words.process_name(&workload.guest).to_owned();
+    let fill = |text: &String| words.fill(text, Some(&workload.guest));
     let mut command: Vec<String> = match start.from_scenario {
         true => start.command.iter().map(fill).collect(),
         false => start.command.clone(),
@@ -121,16 +125,17 @@ fn processes(
     };
     let has_program = !command.is_empty();
     let program = has_program.then(|| guest::Workload {
-        ready: guest.ready.as_ref().map(|ready| {
+        ready: guest.ready.as_ref().and_then(|ready| {
             let filled = |command: &[String]| command.iter().map(fill).collect();
-            match ready {
+            Some(match ready {
+                ReadinessProbe::Started | ReadinessProbe::Completed => return None,
                 ReadinessProbe::Port(port) => guest::Ready::Port(*port),
                 ReadinessProbe::Command(command) => guest::Ready::Command(filled(command)),
                 ReadinessProbe::Notify => guest::Ready::Notify,
                 ReadinessProbe::PortThenCommand(port, command) => {
                     guest::Ready::PortThenCommand(*port, filled(command))
                 }
-            }
+            })
         }),
         ..process(name.clone(), command)
     });
@@ -155,18 +160,37 @@ fn processes(
 struct Placeholders<'a> {
     cast: PlaceholderExpander<'a>,
     node: usize,
+    plan: &'a Plan,
 }
 
 impl<'a> Placeholders<'a> {
     fn of(plan: &'a Plan, node: &NodeSpec) -> Self {
         let same = |other: &NodeSpec| other.name == node.name;
         Self {
-            cast: PlaceholderExpander::new(&plan.nodes),
+            cast: PlaceholderExpander::new(plan.selectable_nodes()),
+            plan,
             node: plan.nodes.iter().position(same).unwrap_or(0),
         }
     }
 
-    fn fill(&self, text: &str, guest: Option<&str>) -> String {
+    /// The name of a guest's process. An upgrade keeps that of the guest that it replaces.
+    fn process_name(&self, guest: &'a str) -> &'a str {
+        let node = &self.plan.nodes[self.node];
+        let is_upgrade = node.upgrades.iter().any(|process| process.guest == guest);
+        node.workloads
+            .first()
+            .filter(|_| is_upgrade)
+            .map_or(guest, |first| &first.guest)
+    }
+
+    fn fill(&self, text: &str, guest: Option<&'a str>) -> String {
+        if guest
+            .and_then(|name| self.plan.guests.get(name))
+            .is_some_and(|guest| guest.literal)
+        {
+            return text.to_owned();
+        }
+        let guest = guest.map(|guest| self.process_name(guest));
         // The scenario compiler has already rejected unknown placeholders.
         let filled = self.cast.expand(text, self.node, guest);
         filled.unwrap_or_else(|_| text.to_owned())
@@ -215,31 +239,46 @@ fn workload_file(plan: &Plan, process: &ProcessSpec) -> Option<guest::File> {
     })
 }
 
-fn mounts(node: &NodeSpec) -> Vec<guest::Mount> {
-    let mount = |disk: &DiskSpec| {
-        Some(guest::Mount {
-            disk: disk.name.clone(),
-            path: disk.mount.clone()?,
-            filesystem: disk.filesystem().name().to_owned(),
-            make: disk.filesystem().package().is_some(),
-            read_only: disk.read_only,
-        })
-    };
-    node.disks.iter().filter_map(mount).collect()
+pub(super) fn mount(disk: &DiskSpec) -> Option<guest::Mount> {
+    Some(guest::Mount {
+        disk: disk.name.clone(),
+        path: disk.mount.clone()?,
+        filesystem: disk.filesystem().name().to_owned(),
+        make: disk.filesystem().package().is_some(),
+        read_only: disk.read_only,
+    })
 }
 
 /// The host names of the cluster. A node's first address has the node's name, and each further
 /// address has the network's name appended, as in `n1.backup`.
-fn hosts(plan: &Plan) -> Vec<guest::Host> {
+/// As under Docker, a container gets the address on a network that it shares with the node.
+fn hosts(plan: &Plan, viewer: &NodeSpec, is_container: bool) -> Vec<guest::Host> {
     let mut hosts = Vec::new();
-    for node in &plan.nodes {
-        for (index, nic) in node.nics.iter().enumerate() {
-            let name = match index {
-                0 => node.name.clone(),
-                _ => format!("{}.{}", node.name, nic.network),
-            };
+    for node in plan.selectable_nodes() {
+        let nics = &node.nics[..node
+            .nics
+            .len()
+            .saturating_sub(usize::from(!node.volumes.is_empty()))];
+        let shared = nics.iter().position(|nic| {
+            is_container && viewer.nics.iter().any(|own| own.network == nic.network)
+        });
+        for (index, nic) in nics.iter().enumerate() {
+            let mut names = Vec::new();
+            if index == shared.unwrap_or(0) {
+                for name in node
+                    .hostname
+                    .iter()
+                    .chain([&node.name])
+                    .chain(&node.aliases)
+                {
+                    if !names.contains(name) {
+                        names.push(name.clone());
+                    }
+                }
+            }
+            names.extend((index > 0).then(|| format!("{}.{}", node.name, nic.network)));
             if let Ok(address) = nic.address.parse::<Ipv4Addr>() {
-                hosts.push(guest::Host { name, address });
+                hosts.extend(names.into_iter().map(|name| guest::Host { name, address }));
             }
         }
     }

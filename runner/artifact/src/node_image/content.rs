@@ -94,6 +94,9 @@ impl<'a> VerifiedContents<'a> {
         what: &str,
     ) -> Result<PathBuf, ArtifactError> {
         let path = self.path(artifact, what)?;
+        if path.is_dir() {
+            return self.tree(artifact);
+        }
         let (hash, _) = hash_file(&path).map_err(ArtifactError::io("read", &path))?;
         if hash.to_hex().as_str() != artifact.hash() {
             return Err(ArtifactError::Changed { path });

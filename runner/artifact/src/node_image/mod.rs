@@ -20,6 +20,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
 
+use chaosrun_protocol::setup::UPGRADES;
 use chaosrun_vmm::disk::DiskBacking;
 use chaosrun_vmm::model::MachineModel;
 
@@ -37,6 +38,7 @@ use chaosrun_language::plan::model::{
     NodeSpec, Plan, RootStorage,
 };
 use chaosrun_language::plan::placeholder;
+use chaosrun_language::plan::user::GuestUser;
 
 mod accounts;
 mod base;
@@ -45,6 +47,7 @@ mod config;
 mod content;
 mod image;
 mod modules;
+mod setup;
 mod start;
 mod symbols;
 
@@ -113,10 +116,16 @@ struct SharedInitrd {
     hash: blake3::Hash,
     /// The estimated size after unpacking, in bytes.
     unpacked: u64,
-    /// The root disk, if there is one.
-    root: Option<Arc<DiskFile>>,
     /// Whether the init is chaosrun's, which requests its configuration from the machine.
     requests_identity: bool,
+    /// The contents for the original guests, and then for each upgrade.
+    versions: Vec<NodeContents>,
+}
+
+/// What a node runs with one choice of guests.
+struct NodeContents {
+    /// The root disk, if there is one.
+    root: Option<Arc<DiskFile>>,
     /// The command that init starts for each guest.
     programs: BTreeMap<String, LaunchSpec>,
 }
@@ -143,7 +152,7 @@ impl<'a> ImageBuilder<'a> {
     pub fn node(&mut self, node: &NodeSpec) -> Result<NodeImage, ArtifactError> {
         let kernel = self.kernel(node)?;
         let shared = self.shared(node, &kernel)?;
-        let config = config::node_config(self.plan, node, &shared.programs, shared.root.is_some());
+        let config = setup::node_config(self.plan, node, &shared.versions, 0);
         let (archive, hash, identity) = if shared.requests_identity {
             let archive = Arc::clone(&shared.archive);
             let config = config.to_json().into_bytes();
@@ -166,13 +175,22 @@ impl<'a> ImageBuilder<'a> {
             .map(|disk| self.disk(disk))
             .collect::<Result<Vec<_>, _>>()?;
         // The root disk comes last, so it does not change the other disks' names in `/dev`.
-        disks.extend(shared.root.as_ref().map(|file| DiskImage {
-            name: ROOT_DISK.to_owned(),
-            size_bytes: file.len(),
-            content: DiskContent::File(Arc::clone(file)),
-            read_only: true,
-            writeback: false,
-        }));
+        disks.extend(
+            setup::root_disks(&shared.versions).map(|(name, file)| DiskImage {
+                name,
+                size_bytes: file.len(),
+                content: DiskContent::File(Arc::clone(file)),
+                read_only: true,
+                writeback: false,
+            }),
+        );
+        if shared
+            .versions
+            .iter()
+            .any(|contents| contents.needs_scratch_disk(node))
+        {
+            disks.push(self.disk(&setup::scratch_disk())?);
+        }
         Ok(NodeImage {
             node: node.name.clone(),
             kernel: Arc::clone(&kernel.bytes),
@@ -248,13 +266,18 @@ impl<'a> ImageBuilder<'a> {
             guests,
             devices,
             &node.files,
+            &node.upgrades,
+            (
+                node.volumes.is_empty(),
+                setup::serves_volumes(self.plan, node),
+            ),
         ))
         .unwrap_or_default();
         if let Some(shared) = self.shared.get(&key) {
             return Ok(Arc::clone(shared));
         }
         let shared = Arc::new(self.make_shared(node, kernel)?);
-        let (bytes, root_disk) = (shared.archive.len(), shared.root.is_some());
+        let (bytes, root_disk) = (shared.archive.len(), shared.versions[0].root.is_some());
         tracing::debug!(node = %node.name, bytes, root_disk, "built initrd");
         self.shared.insert(key, Arc::clone(&shared));
         Ok(shared)
@@ -265,13 +288,7 @@ impl<'a> ImageBuilder<'a> {
         node: &NodeSpec,
         kernel: &NodeKernel,
     ) -> Result<SharedInitrd, ArtifactError> {
-        let plan = self.plan;
-        let guests: Vec<(&str, &GuestSpec)> = node
-            .workloads
-            .iter()
-            .filter_map(|w| Some((w.guest.as_str(), plan.guests.get(&w.guest)?)))
-            .collect();
-        let whole = root_source(&guests);
+        let whole = root_source(&self.guests(node));
         let mut archives: Vec<Arc<[u8]>> = Vec::new();
         if let Some(initrd) = &node.kernel.initrd {
             archives.push(self.contents.file(initrd, "an initial RAM disk")?);
@@ -279,6 +296,59 @@ impl<'a> ImageBuilder<'a> {
         if let RootSource::Initrd(file) = whole {
             archives.push(self.contents.file(file, "an initial RAM disk")?);
         }
+        let init = |this: &Self| init::for_model(this.store, &init::INIT_PROGRAM, this.plan.model);
+        let (base, contents) = self.filesystem(node, kernel)?;
+        let (mut versions, mut upgrades) = (vec![contents], Vec::new());
+        for other in setup::upgraded(node) {
+            let (base, contents) = self.filesystem(&other, kernel)?;
+            upgrades.push((
+                format!("{UPGRADES}/{}", other.workloads[0].guest),
+                base.tree,
+            ));
+            versions.push(contents);
+        }
+        let asks = !matches!(whole, RootSource::Initrd(_));
+        let mut first = match asks {
+            true => {
+                let modules = self.more_modules(node, kernel, &versions)?;
+                boot_archive(base, node, &kernel.kernel, &init(self)?, &modules)?
+            }
+            false => base.tree,
+        };
+        for (at, tree) in upgrades {
+            first.graft(&at, &tree)?;
+            if !tree.contains("init") {
+                first.link(format!("{at}/init"), "init")?;
+            }
+        }
+        let others: usize = archives.iter().map(|archive| archive.len()).sum();
+        archives.push(first.build(Compression::None)?.into());
+        let archive: Arc<[u8]> = concatenated(&archives).into();
+        Ok(SharedInitrd {
+            hash: blake3::hash(&archive),
+            archive,
+            unpacked: first.unpacked_size() + others as u64,
+            requests_identity: asks,
+            versions,
+        })
+    }
+
+    fn guests(&self, node: &NodeSpec) -> Vec<(&'a str, &'a GuestSpec)> {
+        let found = node
+            .workloads
+            .iter()
+            .filter_map(|process| self.plan.guests.get_key_value(&process.guest));
+        found.map(|(name, guest)| (name.as_str(), guest)).collect()
+    }
+
+    /// Assembles the file system for a node's guests.
+    fn filesystem(
+        &mut self,
+        node: &NodeSpec,
+        kernel: &NodeKernel,
+    ) -> Result<(BaseFilesystem, NodeContents), ArtifactError> {
+        let guests = self.guests(node);
+        let whole = root_source(&guests);
         let choice = guests
             .iter()
             .find(|(_, guest)| guest.program.is_root_filesystem());
@@ -289,15 +359,22 @@ impl<'a> ImageBuilder<'a> {
         let mut base = self.base(node, &whole, &added, choice, kernel)?;
         let has_shell = matches!(
             whole,
-            RootSource::Tree(_) | RootSource::Packages(..) | RootSource::Image(_)
+            RootSource::Tree(_) | RootSource::Packages(..) | RootSource::Image(..)
         );
         if has_shell {
             self.add_guest_tool(&mut base.tree)?;
             self.add_sdk_helpers(&mut base.tree)?;
         }
+        if matches!(whole, RootSource::Image(..)) && self.has_containers() {
+            // As under Docker, these never come from the machine that built the image.
+            base.tree
+                .file("etc/hosts", 0o644, "127.0.0.1 localhost\n")?;
+            base.tree.file("etc/resolv.conf", 0o644, "")?;
+        }
         let users: BTreeSet<&str> = guests
             .iter()
             .filter_map(|(_, g)| g.user.as_deref())
+            .filter(|user| GuestUser::parse(user).is_some())
             .collect();
         let users = match users.is_empty() && !matches!(whole, RootSource::Packages(..)) {
             true => BTreeMap::new(),
@@ -314,35 +391,18 @@ impl<'a> ImageBuilder<'a> {
         for file in &node.files {
             self.add_file(&mut base, file)?;
         }
-        let asks = !matches!(whole, RootSource::Initrd(_));
-        let disk = base.disk.clone();
-        let first = match asks {
-            true => boot_archive(
-                base,
-                node,
-                &kernel.kernel,
-                &init::for_model(self.store, &init::INIT_PROGRAM, plan.model)?,
-            )?,
-            false => base.tree,
-        };
-        let others: usize = archives.iter().map(|archive| archive.len()).sum();
-        archives.push(first.build(Compression::None)?.into());
-        let archive: Arc<[u8]> = concatenated(&archives).into();
-        Ok(SharedInitrd {
-            hash: blake3::hash(&archive),
-            archive,
-            unpacked: first.unpacked_size() + others as u64,
-            root: disk,
-            requests_identity: asks,
-            programs,
-        })
+        if has_shell && self.has_containers() {
+            self.add_antithesis_files(&mut base.tree)?;
+        }
+        let root = base.disk.clone();
+        Ok((base, NodeContents { root, programs }))
     }
 
     fn add_guest_tool(&self, root: &mut Initrd) -> Result<(), ArtifactError> {
         let model = self.plan.model;
         if MachineModel::try_from(model).is_ok_and(MachineModel::has_separate_guest_tool) {
             let tool = init::for_model(self.store, &init::GUEST_TOOL, model)?;
-            Ok(root.file(GUEST_TOOL_PATH, 0o755, tool)?)
+            Ok(root.file(root.resolve(GUEST_TOOL_PATH), 0o755, tool)?)
         } else {
             Ok(root.symlink(GUEST_TOOL_PATH, "/init")?)
         }
@@ -404,7 +464,11 @@ impl<'a> ImageBuilder<'a> {
             }
             GuestSource::Image { .. } => {
                 let settings = base.settings.clone().unwrap_or_default();
-                Some(LaunchSpec::of_image(name, guest, &settings, root)?)
+                let mut start = LaunchSpec::of_image(name, guest, &settings, root)?;
+                if self.has_containers() {
+                    start.contain(name, guest, &settings, root)?;
+                }
+                Some(start)
             }
             GuestSource::Initrd { .. } => None,
         };
@@ -439,6 +503,9 @@ impl<'a> ImageBuilder<'a> {
             }
             FileContent::Tree(_) | FileContent::Made(_) if base.disk.is_some() => {}
             FileContent::Tree(_) | FileContent::Made(_) => {
+                if file.replace {
+                    root.remove_older(path.as_bytes(), root.mark(), true);
+                }
                 root.graft(&path, &self.directory(&file.content, Initrd::new())?)?;
             }
         }
@@ -548,6 +615,7 @@ fn binary((name, guest): &(&str, &GuestSpec)) -> Option<AddedFile> {
     Some(AddedFile {
         path: program_path(name),
         mode: 0o755,
+        replace: false,
         content: FileContent::Artifact(file.clone()),
     })
 }

@@ -23,6 +23,8 @@ pub(super) struct LaunchSpec {
     pub directory: Option<String>,
     /// The user and group to run as. `None` is root.
     pub user: Option<UserIds>,
+    /// The settings of its container, if it runs in one.
+    pub container: Option<chaosrun_protocol::setup::ContainerSetup>,
 }
 
 impl LaunchSpec {
@@ -95,6 +97,9 @@ mod tests {
             size_bytes: 0,
         };
         let guest = GuestSpec {
+            ready_timeout_ns: None,
+            literal: false,
+            container: Default::default(),
             program: GuestSource::Image { file },
             command: words(command),
             args: words(args),

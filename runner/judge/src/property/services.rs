@@ -19,10 +19,14 @@ const KIND: PropertyKind = PropertyKind::Liveness;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ServiceHealth {
     NotStarted,
-    Starting { pid: u32 },
+    Starting {
+        pid: u32,
+    },
     Ready,
     Exited(ProcessExitStatus),
     StoppedByFault,
+    /// A job that has done its work.
+    Completed,
 }
 
 #[derive(Debug, Clone)]
@@ -30,6 +34,8 @@ pub(super) struct ServicesChecker {
     name: String,
     /// The services of each node.
     services: BTreeMap<String, BTreeMap<String, ServiceHealth>>,
+    /// The guests that may exit with code 0.
+    jobs: BTreeSet<String>,
     active_faults: BTreeSet<u64>,
     /// When the scenario started or the last fault ended.
     healed_ns: u64,
@@ -57,6 +63,12 @@ impl ServicesChecker {
         Self {
             name: name.to_owned(),
             services: services.collect(),
+            jobs: plan
+                .guests
+                .keys()
+                .filter(|name| plan.guests[*name].may_complete())
+                .cloned()
+                .collect(),
             active_faults: BTreeSet::new(),
             healed_ns: 0,
             starts: 0,
@@ -67,7 +79,9 @@ impl ServicesChecker {
     fn first_problem(&self) -> Option<String> {
         self.services.iter().find_map(|(node, services)| {
             services.iter().find_map(|(service, health)| match health {
-                ServiceHealth::Ready | ServiceHealth::StoppedByFault => None,
+                ServiceHealth::Ready | ServiceHealth::Completed | ServiceHealth::StoppedByFault => {
+                    None
+                }
                 ServiceHealth::NotStarted => {
                     let cause = self
                         .init_errors
@@ -93,6 +107,7 @@ fn next_health(
     observation: &Observation<'_>,
 ) -> Option<ServiceHealth> {
     Some(match &observation.kind {
+        ObservationKind::Node(_) if health == ServiceHealth::Completed => return None,
         ObservationKind::Node(NodeChange::Crashed) => ServiceHealth::StoppedByFault,
         ObservationKind::Node(NodeChange::Restarted | NodeChange::Reset | NodeChange::Exited) => {
             ServiceHealth::NotStarted
@@ -154,7 +169,13 @@ impl Checker for ServicesChecker {
         for (service, health) in services.into_iter().flatten() {
             if let Some(next) = next_health(service, *health, observation) {
                 self.starts += u64::from(next == ServiceHealth::Ready);
-                *health = next;
+                let is_done = next == ServiceHealth::Exited(ProcessExitStatus::Code(0))
+                    && self.jobs.contains(service);
+                *health = if is_done {
+                    ServiceHealth::Completed
+                } else {
+                    next
+                };
             }
         }
     }

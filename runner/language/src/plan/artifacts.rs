@@ -1,7 +1,9 @@
 //! The interface through which plan compilation gets the hashes of files, kernels and packages.
 
-use std::path::Path;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 
+use super::container::ImageFacts;
 use super::kernel::DebianKernel;
 use super::model::Artifact;
 
@@ -30,6 +32,68 @@ pub struct CargoPackage {
     pub source: Artifact,
 }
 
+/// The container image that a guest names.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct ImageRequest<'a> {
+    /// The guest's name.
+    pub guest: &'a str,
+    /// The archive, OCI layout or build context.
+    pub path: PathBuf,
+    /// How to get the image.
+    pub origin: ImageOrigin<'a>,
+    /// The image to take from an archive that has several.
+    pub tag: Option<&'a str>,
+    /// Whether the machine model uses [`ResolvedImage::facts`].
+    pub wants_facts: bool,
+}
+
+/// Where a container image comes from.
+#[derive(Debug, Clone)]
+#[allow(
+    missing_docs,
+    reason = "the fields repeat the documented keys of the language"
+)]
+pub enum ImageOrigin<'a> {
+    /// An archive or an OCI layout on the host.
+    File,
+    /// A registry or a local container engine.
+    Registry {
+        reference: &'a str,
+        pull: ImagePull,
+        lock_file: PathBuf,
+    },
+    /// A build by a local container engine.
+    Build {
+        dockerfile: Option<PathBuf>,
+        target: Option<&'a str>,
+        args: BTreeMap<String, String>,
+    },
+}
+
+/// When an image that is not pinned is pulled from its registry.
+#[derive(Debug, Clone, Copy, serde::Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum ImagePull {
+    /// If no local container engine has it.
+    Missing,
+    /// In any case.
+    Always,
+    /// In no case.
+    Never,
+}
+
+/// A container image that is on the host.
+#[derive(Debug, Clone)]
+pub struct ResolvedImage {
+    /// Its hash.
+    pub file: Artifact,
+    /// Its archive or OCI layout.
+    pub path: PathBuf,
+    /// Its properties, as far as they are known.
+    pub facts: ImageFacts,
+}
+
 /// Resolves the paths and names in a scenario to hashed artifacts. Tests use [`NameOnlyResolver`],
 /// which needs no files.
 pub trait ArtifactResolver {
@@ -44,6 +108,18 @@ pub trait ArtifactResolver {
     /// # Errors
     /// The file can't be read.
     fn file(&self, path: &Path) -> Result<Artifact, ArtifactLookupError>;
+
+    /// Finds, pulls or builds a container image.
+    ///
+    /// # Errors
+    /// The image is not available. Lines after the first of the message are shown as help.
+    fn image(&self, request: &ImageRequest<'_>) -> Result<ResolvedImage, ArtifactLookupError> {
+        Ok(ResolvedImage {
+            file: self.file(&request.path)?,
+            path: request.path.clone(),
+            facts: ImageFacts::default(),
+        })
+    }
 
     /// Hashes a disk image, which may be far larger than other files.
     ///

@@ -33,6 +33,10 @@ pub(super) const fn is_default_date(date_ns: &i64) -> bool {
     *date_ns == DEFAULT_DATE_NS
 }
 
+pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
 pub(super) const fn overtake() -> bool {
     true
 }

@@ -90,6 +90,22 @@ pub struct DiskSpec {
 pub const ROOT: &str = "/";
 
 impl DiskSpec {
+    /// An empty ext4 with default settings, mounted at `mount`.
+    #[must_use]
+    pub fn ext4(name: &str, size_bytes: u64, mount: &str) -> Self {
+        Self {
+            name: name.to_owned(),
+            size_bytes,
+            source: DiskSource::Formatted {
+                filesystem: Filesystem::Ext4,
+            },
+            read_only: false,
+            writeback: true,
+            latency_ns: default_latency_ns(),
+            mount: Some(mount.to_owned()),
+        }
+    }
+
     /// Whether the disk persists the node's writes to its root file system.
     #[must_use]
     pub fn is_root_overlay(&self) -> bool {

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::container::ContainerSpec;
 use super::model::{AddedFile, Artifact};
 use super::workload::WorkloadSpec;
 
@@ -139,6 +140,26 @@ pub struct GuestSpec {
     /// Whether `cpu` coverage is restricted to this guest and the others that set this flag.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub covered: bool,
+    /// The time limit of each run of the probe's command.
+    #[serde(default, skip_serializing_if = "super::compat::is_default")]
+    pub ready_timeout_ns: Option<u64>,
+    /// Whether placeholders in the guest's texts are left as they are.
+    #[serde(default, skip_serializing_if = "super::compat::is_default")]
+    pub literal: bool,
+    /// The settings of a container image.
+    #[serde(default, skip_serializing_if = "super::compat::is_default")]
+    pub container: ContainerSpec,
+}
+
+impl GuestSpec {
+    /// Whether an exit with code 0 means that the program has done its work and must not run again.
+    #[must_use]
+    pub fn may_complete(&self) -> bool {
+        matches!(
+            self.ready,
+            Some(ReadinessProbe::Started | ReadinessProbe::Completed)
+        ) && self.restart != RestartPolicy::Always
+    }
 }
 
 /// How init detects that a guest is ready.
@@ -154,6 +175,10 @@ pub enum ReadinessProbe {
     PortThenCommand(u16, Vec<String>),
     /// The program sends `READY=1` to `NOTIFY_SOCKET`, as it would under systemd.
     Notify,
+    /// The program has started.
+    Started,
+    /// The program has exited with code 0.
+    Completed,
 }
 
 /// Whether init restarts a program that exits.

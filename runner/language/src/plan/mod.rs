@@ -4,6 +4,7 @@
 pub mod artifacts;
 pub mod canonical;
 mod compat;
+pub mod container;
 pub mod disk;
 mod explore;
 pub mod fault;

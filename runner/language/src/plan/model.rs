@@ -12,6 +12,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::compat;
+use super::container::{NodeDependency, SharedMount, VOLUME_NODE};
 use super::fault::FaultPlan;
 use super::kernel::{DebianKernel, KernelName};
 use super::property::{PropertyCheck, PropertySpec};
@@ -75,6 +76,35 @@ pub struct Plan {
 }
 
 impl Plan {
+    /// The nodes, without the one that stores shared volumes.
+    #[must_use]
+    pub fn selectable_nodes(&self) -> &[NodeSpec] {
+        let is_added = self
+            .nodes
+            .last()
+            .is_some_and(|node| node.name == VOLUME_NODE)
+            && self.nodes.iter().any(|node| !node.volumes.is_empty());
+        &self.nodes[..self.nodes.len() - usize::from(is_added)]
+    }
+
+    /// Whether a node's programs wait for the host at each boot: for other nodes, or because they may have
+    /// completed before.
+    #[must_use]
+    pub fn awaits_start(&self, node: &NodeSpec) -> bool {
+        let mut guests = node
+            .workloads
+            .iter()
+            .filter_map(|process| self.guests.get(&process.guest));
+        !node.depends_on.is_empty() || guests.any(GuestSpec::may_complete)
+    }
+
+    /// The networks, without the one for shared volumes.
+    #[must_use]
+    pub fn selectable_networks(&self) -> &[NetworkSpec] {
+        let added = self.nodes.len() - self.selectable_nodes().len();
+        &self.networks[..self.networks.len().saturating_sub(added)]
+    }
+
     /// Whether the scenario's `service-checks` are enabled.
     #[must_use]
     pub fn has_service_checks(&self) -> bool {
@@ -153,6 +183,9 @@ pub struct AddedFile {
     pub content: FileContent,
     /// The permission bits. Files inside a directory keep their own.
     pub mode: u32,
+    /// Whether a directory replaces the one at its path, instead of being merged into it.
+    #[serde(default, skip_serializing_if = "super::compat::is_default")]
+    pub replace: bool,
 }
 
 /// The source of an added file's content.
@@ -351,6 +384,24 @@ pub struct NodeSpec {
     pub roles: Vec<String>,
     /// The console settings.
     pub console: ConsoleSpec,
+    /// The host name, if it is not the node's name.
+    #[serde(default, skip_serializing_if = "super::compat::is_default")]
+    pub hostname: Option<String>,
+    /// Further names that resolve to the node.
+    #[serde(default, skip_serializing_if = "super::compat::is_default")]
+    pub aliases: Vec<String>,
+    /// What the programs wait for before their first start.
+    #[serde(default, skip_serializing_if = "super::compat::is_default")]
+    pub depends_on: Vec<NodeDependency>,
+    /// The shared volumes to mount.
+    #[serde(default, skip_serializing_if = "super::compat::is_default")]
+    pub volumes: Vec<SharedMount>,
+    /// The mount options of each tmpfs, by mount point.
+    #[serde(default, skip_serializing_if = "super::compat::is_default")]
+    pub tmpfs: BTreeMap<String, String>,
+    /// The processes that a restart may put in place of the first one, whose name they keep.
+    #[serde(default, skip_serializing_if = "super::compat::is_default")]
+    pub upgrades: Vec<ProcessSpec>,
 }
 
 /// A rate: `count` events per `per_ns` nanoseconds.
@@ -524,6 +575,9 @@ pub struct ReadySpec {
     /// The boot seed, used until all nodes are ready. If absent, the run's seed is used.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seed: Option<u64>,
+    /// Whether the cluster is ready at the first `setup_complete` of any program, and not before.
+    #[serde(default, skip_serializing_if = "super::compat::is_default")]
+    pub first_setup: bool,
 }
 
 /// The duration, seeds and limits of a run, and any overrides of its random choices.

@@ -147,6 +147,7 @@ fn section(out: &mut String, title: &str, lines: impl Iterator<Item = String>) {
 
 fn ready(plan: &Plan) -> &'static str {
     match plan.ready.signal {
+        _ if plan.ready.first_setup => "on the first setup_complete",
         ReadySignal::SetupComplete => "on setup_complete",
         ReadySignal::Console { .. } => "on a console match",
         ReadySignal::Event { .. } => "on an SDK event",

@@ -29,6 +29,10 @@ pub enum HostAccess {
     /// A file or directory outside the scenario's directory is read. Symbolic links in the path are
     /// resolved.
     Read(PathBuf),
+    /// A container image is taken from a registry, with the user's credentials, or from a local engine.
+    Pull(String),
+    /// A container engine builds an image from this directory.
+    BuildImage(PathBuf),
 }
 
 impl fmt::Display for HostAccess {
@@ -38,6 +42,8 @@ impl fmt::Display for HostAccess {
         match self {
             Self::Command(command) => write!(f, "runs the command {command:?}"),
             Self::Crate(path) => write!(f, "builds the crate {path:?} with cargo"),
+            Self::Pull(image) => write!(f, "pulls the image {image:?}"),
+            Self::BuildImage(path) => write!(f, "builds an image from {path:?}"),
             Self::Read(path) => write!(f, "reads {path:?} from outside its directory"),
         }
     }
@@ -75,6 +81,13 @@ pub fn host_access(loaded: &LoadedFile) -> Vec<Spanned<HostAccess>> {
     for scenario in &loaded.scenarios {
         finder.block(&scenario.body);
     }
+    // Compose files read further files, such as their `env_file`.
+    let outside = loaded
+        .included()
+        .filter_map(|path| finder.dir.resolve_if_outside(path));
+    for target in outside.collect::<Vec<_>>() {
+        finder.add(HostAccess::Read(target), Span::default());
+    }
     let found = finder.found.into_iter();
     let mut found: Vec<_> = found.map(|(what, span)| Spanned::new(what, span)).collect();
     found.sort_by_key(|access| access.span);
@@ -98,13 +111,13 @@ impl AccessFinder<'_> {
                 // Matrix settings are visited in the variants that use them.
                 FieldValue::Block(_) if field.key.name == "matrix" => {}
                 FieldValue::Block(inner) => self.block(inner),
-                FieldValue::Text(text) => self.value(field, text),
+                FieldValue::Text(text) => self.value(block.section.name, field, text),
                 _ => {}
             }
         }
     }
 
-    fn value(&mut self, field: &BlockField, text: &str) {
+    fn value(&mut self, section: &str, field: &BlockField, text: &str) {
         let (key, span) = (field.key, field.value.span);
         if key.name == "build" {
             self.add(HostAccess::Command(text.to_owned()), span);
@@ -114,8 +127,13 @@ impl AccessFinder<'_> {
         let is_path = is_adapter || matches!(key.kind, ValueType::Path);
         if is_path && self.visited.insert((span, key.name)) {
             let path = self.sources.resolve(text, span);
-            if key.name == "crate" {
-                self.add(HostAccess::Crate(real_path(&path)), span);
+            match (section, key.name, registry_reference(text, &path)) {
+                (_, "crate", _) => self.add(HostAccess::Crate(real_path(&path)), span),
+                (_, "context", _) => self.add(HostAccess::BuildImage(real_path(&path)), span),
+                ("guest", "image", Some(image)) => {
+                    self.add(HostAccess::Pull(image.to_owned()), span)
+                }
+                _ => {}
             }
             if let Some(target) = self.dir.resolve_if_outside(&path) {
                 self.add(HostAccess::Read(target), span);
@@ -126,6 +144,18 @@ impl AccessFinder<'_> {
     fn add(&mut self, access: HostAccess, span: Span) {
         self.found.entry(access).or_insert(span);
     }
+}
+
+/// The reference that an `image` key holds, such as `postgres:16`, unless it names the file at `path`.
+pub(crate) fn registry_reference<'a>(text: &'a str, path: &Path) -> Option<&'a str> {
+    let archives = [".tar", ".tgz", ".gz", ".zst", ".xz", ".bz2"];
+    let is_reference = text.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && text
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || "._-/:@".contains(c))
+        && !archives.iter().any(|end| text.ends_with(end));
+    text.strip_prefix("docker://")
+        .or_else(|| (is_reference && !path.exists()).then_some(text))
 }
 
 /// The resolved directory of a scenario's main file.

@@ -302,6 +302,7 @@ pub const GUEST_SOURCE_KEYS: &[&str] = &[
     "directory",
     "packages",
     "image",
+    "build-image",
 ];
 const CRATE_ONLY_KEYS: &[&str] = &["bin", "features", "sancov"];
 
@@ -374,6 +375,8 @@ fn identity(block: &ScenarioBlock) -> Option<&str> {
     match block.section.name {
         "node.guest" => block.text("name"),
         "file" => block.text("path"),
+        "depends-on" => block.text("node"),
+        "volume" | "tmpfs" => block.text("mount"),
         _ => None,
     }
 }

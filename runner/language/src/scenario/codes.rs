@@ -232,6 +232,13 @@ TOO_MANY_INCLUDES = "scenario::too_many_includes", "too many files are included"
 "Includes are limited to 16 levels and 256 files in total, so that loading always ends \
  quickly. Combine some of the files.";
 
+COMPOSE = "scenario::compose", "a Compose file is invalid, or has a key that chaosrun does not simulate",
+"An error means that the file is not valid, or that the services could not work as it describes. A \
+ warning names a key that has no effect here, and says what is different as a result.
+
+`chaosrun import FILE` prints the scenario that the file becomes. An override file with `!reset` removes a \
+ key without editing the original.";
+
 HOST_ACCESS = "scenario::host_access", "`--no-build` forbids the scenario's access to the host",
 "A scenario's `build` commands and crates run code on the host with your permissions, and its \
  paths can name any of your files. `--no-build` rejects a scenario that has a `build` command, a \

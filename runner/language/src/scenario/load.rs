@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use super::access::{HostAccess, ScenarioDir, host_access};
-use super::block::{FieldValue, ScenarioBlock, merge};
+use super::block::{BlockField, FieldValue, ScenarioBlock, merge};
 use super::codes;
+use super::compose::ComposeLoader;
 use super::diag::{Diag, Diags};
-use super::source::{ScenarioSyntax, SourceFile, SourceMap, Span, Spanned, read};
+use super::source::{self, ScenarioSyntax, SourceFile, SourceMap, Span, Spanned, is_compose};
 use super::suggest::did_you_mean;
 use super::tree::{RawValue, TreeEntry};
 use super::validate::BlockValidator;
@@ -81,6 +82,31 @@ pub fn load_confined(path: &Path, may_be_fragment: bool) -> LoadedFile {
         loaded.scenarios.clear();
     }
     loaded
+}
+
+fn read(path: &Path, name: &str, at: Option<Span>) -> Result<SourceFile, Box<Diag>> {
+    match is_compose(path) {
+        true => source::read_text(path, name, at),
+        false => source::read(path, name, at),
+    }
+}
+
+/// The `restart` faults below `block` that name a guest, as `preload` blocks.
+fn preloads(block: &ScenarioBlock) -> Vec<BlockField> {
+    let key = ROOT
+        .key("preload", false)
+        .expect("the vocabulary has the key");
+    let of_field = |field: &BlockField| match &field.value.value {
+        FieldValue::Block(inner) if field.key.name == "restart" && inner.has("guest") => {
+            vec![BlockField {
+                key,
+                ..field.clone()
+            }]
+        }
+        FieldValue::Block(inner) => preloads(inner),
+        _ => Vec::new(),
+    };
+    block.fields.iter().flat_map(of_field).collect()
 }
 
 fn load_as(path: &Path, may_be_fragment: bool, confined_to: Option<ScenarioDir>) -> LoadedFile {
@@ -199,8 +225,10 @@ impl ScenarioLoader {
             .canonicalize()
             .unwrap_or_else(|_| source.path.clone());
         let (language, text) = (source.language, source.text.clone());
+        let is_compose = is_compose(&source.path);
         let file = self.sources.add(source);
         let block = match language {
+            _ if is_compose => self.compose().standalone(file)?,
             ScenarioSyntax::Kdl => {
                 let mut entries = kdl::parse(&text, file, &mut self.diags);
                 kdl::check_quotes(&text, &mut entries, &mut self.diags);
@@ -240,6 +268,10 @@ impl ScenarioLoader {
             });
         }
         self.stack.pop();
+        if let Some(compose) = block.block("compose") {
+            let services = self.compose().services(compose)?;
+            base = Some(base.map_or(services.clone(), |base| merge(&services, &base)));
+        }
         Some(match base {
             Some(mut base) => {
                 // `name` and `schema` are never inherited.
@@ -249,6 +281,14 @@ impl ScenarioLoader {
             }
             None => block,
         })
+    }
+
+    fn compose(&mut self) -> ComposeLoader<'_> {
+        ComposeLoader {
+            sources: &mut self.sources,
+            diags: &mut self.diags,
+            confined_to: self.confined_to.as_ref(),
+        }
     }
 
     fn include(
@@ -340,6 +380,10 @@ impl ScenarioLoader {
         }
         let without = include.texts("without");
         let left_out = |name: &str| without.iter().any(|one| one.value == name);
+        // The nodes must boot the same images with any subset of the faults, or findings would not reproduce.
+        let dropped = file.block("faults").filter(|_| left_out("faults"));
+        let preloads = dropped.map(|faults| preloads(faults));
+        file.fields.extend(preloads.unwrap_or_default());
         file.fields.retain(|field| !left_out(field.key.name));
         Some(file)
     }

@@ -10,6 +10,7 @@ pub mod access;
 pub mod annotation;
 pub mod block;
 pub mod codes;
+mod compose;
 mod date;
 pub mod diag;
 pub mod fuzz;

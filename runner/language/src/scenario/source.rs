@@ -184,6 +184,34 @@ impl SourceMap {
 /// Returns a diagnostic if the file can't be read, has an unknown extension, or breaks one of these
 /// rules.
 pub fn read(path: &Path, name: &str, at: Option<Span>) -> Result<SourceFile, Box<Diag>> {
+    if ScenarioSyntax::of_path(path).is_some() {
+        return read_text(path, name, at);
+    }
+    let diag = Diag::error(
+        codes::UNKNOWN_LANGUAGE,
+        format!("`{name}` is neither a .kdl nor a .toml file"),
+    );
+    let help = "the extension selects the syntax; rename the file to end in `.kdl` or `.toml`";
+    Err(Box::new(diag.label_opt(at, "included here").help(help)))
+}
+
+/// Whether a path has the extension of a Compose file.
+pub(super) fn is_compose(path: &Path) -> bool {
+    path.extension()
+        .is_some_and(|end| end.eq_ignore_ascii_case("yaml") || end.eq_ignore_ascii_case("yml"))
+}
+
+/// Whether a path has the extension of a scenario or a Compose file.
+#[must_use]
+pub fn is_loadable(path: &Path) -> bool {
+    ScenarioSyntax::of_path(path).is_some() || is_compose(path)
+}
+
+/// Like [`read`], for a file with any extension.
+///
+/// # Errors
+/// See [`read`].
+pub fn read_text(path: &Path, name: &str, at: Option<Span>) -> Result<SourceFile, Box<Diag>> {
     let fail = |code, message: String, help: String| {
         Box::new(
             Diag::error(code, message)
@@ -191,13 +219,7 @@ pub fn read(path: &Path, name: &str, at: Option<Span>) -> Result<SourceFile, Box
                 .help(help),
         )
     };
-    let Some(language) = ScenarioSyntax::of_path(path) else {
-        return Err(fail(
-            codes::UNKNOWN_LANGUAGE,
-            format!("`{name}` is neither a .kdl nor a .toml file"),
-            "the extension selects the syntax; rename the file to end in `.kdl` or `.toml`".into(),
-        ));
-    };
+    let language = ScenarioSyntax::of_path(path).unwrap_or(ScenarioSyntax::Kdl);
     let bytes = read_bytes(path, name, &fail)?;
     if bytes.starts_with(b"\xff\xfe") || bytes.starts_with(b"\xfe\xff") {
         return Err(fail(

@@ -183,7 +183,7 @@ fn diagnostics_match_their_snapshots() {
 
 #[test]
 fn every_code_has_a_fixture() {
-    // These codes need special files, which the `bad_input` and `access` tests create.
+    // These codes need special files, which the `bad_input`, `access` and `keys` tests create.
     let elsewhere = [
         "unreadable",
         "unknown_language",
@@ -192,6 +192,7 @@ fn every_code_has_a_fixture() {
         "too_large",
         "too_many_includes",
         "host_access",
+        "compose",
     ];
     let named: BTreeSet<String> = fixtures()
         .iter()
@@ -209,11 +210,6 @@ fn every_code_has_a_fixture() {
 #[test]
 fn a_missing_file_gets_advice_that_fits_its_path() {
     for (guest, advice) in [
-        (
-            r#"image="example.org/team/db:16""#,
-            "docker save example.org/team/db:16 -o",
-        ),
-        (r#"image="docker://db""#, "docker save db -o"),
         (r#"image="db.tar.gz""#, "paths are relative"),
         (r#"image="db; true""#, "paths are relative"),
         (r#"binary="db""#, "paths are relative"),

@@ -14,6 +14,12 @@ use chaosrun_language::scenario::source::{ScenarioSyntax, Span, Spanned};
 use chaosrun_language::scenario::vocab::{KeyDef, SectionDef, ValueType};
 use chaosrun_language::scenario::{load, load_text};
 
+use chaosrun_language::plan::artifacts::{
+    ArtifactLookupError, ArtifactResolver, CargoPackage, ImageRequest, ResolvedImage,
+};
+use chaosrun_language::plan::model::Artifact;
+use std::path::Path;
+
 use super::json;
 use super::reference::{examples, examples_dir, sections};
 
@@ -36,10 +42,38 @@ const MORE: &str = r#"scenario more schema=1 {
 /// String values to try, in addition to the names that a scenario defines.
 const TEXTS: [&str; 7] = ["all", "n1", "n2", "debian", "description", "kill", "pause"];
 
+/// Gives each request its own image, which has a volume and a health check.
+struct ImageResolver;
+
+impl ArtifactResolver for ImageResolver {
+    fn image(&self, request: &ImageRequest<'_>) -> Result<ResolvedImage, ArtifactLookupError> {
+        let mut image = NameOnlyResolver.image(request)?;
+        image.file = self.file(Path::new(&format!("{request:?}")))?;
+        (image.facts.volumes, image.facts.health_command) =
+            (vec!["/v".into()], vec!["true".into()]);
+        Ok(image)
+    }
+    fn kernel(&self, it: &str) -> Result<Artifact, ArtifactLookupError> {
+        NameOnlyResolver.kernel(it)
+    }
+    fn file(&self, it: &Path) -> Result<Artifact, ArtifactLookupError> {
+        NameOnlyResolver.file(it)
+    }
+    fn tree(&self, it: &Path) -> Result<Artifact, ArtifactLookupError> {
+        NameOnlyResolver.tree(it)
+    }
+    fn packages(&self, it: &[String]) -> Result<Artifact, ArtifactLookupError> {
+        NameOnlyResolver.packages(it)
+    }
+    fn package(&self, it: &Path) -> Result<CargoPackage, ArtifactLookupError> {
+        NameOnlyResolver.package(it)
+    }
+}
+
 /// Returns the JSON of a scenario's plans, or `None` if it is invalid.
 fn plans_of(text: &str) -> Option<String> {
     let mut loaded = load_text(text, ScenarioSyntax::Kdl, "x.kdl", &examples_dir());
-    let plans = compile_all(&mut loaded, &NameOnlyResolver);
+    let plans = compile_all(&mut loaded, &ImageResolver);
     (!plans.is_empty()).then(|| json(&plans))
 }
 
@@ -51,7 +85,7 @@ fn plans(root: &ScenarioBlock) -> Option<String> {
 fn documents() -> Vec<ScenarioBlock> {
     let own = examples()
         .into_iter()
-        .filter(|(name, _)| !name.starts_with("include"));
+        .filter(|(name, _)| !name.starts_with("include") && name != "compose");
     let own = own.map(|(name, _)| load(&examples_dir().join(format!("{name}.kdl"))));
     let more = load_text(MORE, ScenarioSyntax::Kdl, "more.kdl", &examples_dir());
     own.chain([more])
@@ -169,6 +203,9 @@ fn is_exempt(section: &SectionDef, key: &KeyDef) -> bool {
         ("scenario", "schema") => true,
         // These have their own tests below.
         ("scenario", "include") | ("include", _) | ("guest.ready", "notify") => true,
+        ("scenario", "compose") | ("compose", _) => true,
+        // These are the selectors of `restart`.
+        ("preload", name) => !["target", "guest"].contains(&name),
         // These share the keys of `node`, of `scenario` and of `at`.
         ("template" | "variant", _) => true,
         ("every" | "between" | "before" | "after", _) => is_fault,
@@ -232,6 +269,10 @@ fn every_word_of_a_key_gives_a_plan_of_its_own() {
                     continue;
                 };
                 valid.insert((section, key, word));
+                // These stand for one of the other words, depending on the images.
+                if word == "auto" && ["signal", "on"].contains(&key) {
+                    continue;
+                }
                 let same = seen.insert(plan, word);
                 assert_eq!(
                     same, None,
@@ -250,6 +291,32 @@ fn every_word_of_a_key_gives_a_plan_of_its_own() {
         }
     }
     assert!(untested.is_empty(), "no example is valid with {untested:?}");
+}
+
+#[test]
+fn every_key_of_compose_changes_the_plan() {
+    let plan = |path, key| {
+        plans_of(&format!(
+            r#"scenario s schema=1 {{ compose "parts/{path}" {{ {key} }} }}"#
+        ))
+    };
+    let keys = [
+        "",
+        r#"override "parts/test.yaml""#,
+        "profile load",
+        r#"env-file "parts/test.env""#,
+    ];
+    assert_eq!(
+        BTreeSet::from(keys.map(|key| plan("stack.yaml", key).unwrap())).len(),
+        keys.len()
+    );
+    // Its service has no image.
+    let invalid = load(&examples_dir().join("parts/test.yaml"));
+    assert!(
+        invalid
+            .diags
+            .any(|diag| diag.code.id.ends_with("::compose"))
+    );
 }
 
 #[test]

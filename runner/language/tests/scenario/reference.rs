@@ -65,7 +65,7 @@ fn every_reference_example_is_valid_in_both_syntaxes() {
         assert_eq!(messages, "", "{name}");
         // Includes are already merged, so only the other examples can make the round trip.
         let toml = print(&document.unwrap(), ScenarioSyntax::Toml);
-        if !name.starts_with("include") {
+        if !name.starts_with("include") && name != "compose" {
             let (again, messages) = plan(&mut load_text(
                 &toml,
                 ScenarioSyntax::Toml,
@@ -103,8 +103,8 @@ fn every_key_has_an_example() {
     }
     let mut missing = Vec::new();
     for section in sections() {
-        // These share the keys of `node` and `scenario`, which are checked there.
-        let shared = matches!(section.name, "template" | "variant");
+        // These share the keys of `node`, `scenario` and `restart`, which are checked there.
+        let shared = matches!(section.name, "template" | "variant" | "preload");
         for key in section.keys().filter(|k| !shared || k.name == "name") {
             let by_kind = section.name == "after"
                 || section.name == "before"

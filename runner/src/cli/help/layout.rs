@@ -4,7 +4,10 @@
 
 /// The headings of `chaosrun --help`, with their commands in order.
 pub(super) const GROUPS: &[(&str, &[&str])] = &[
-    ("Write scenarios", &["new", "check", "fmt", "list", "plan"]),
+    (
+        "Write scenarios",
+        &["new", "import", "check", "fmt", "list", "plan"],
+    ),
     (
         "Run and search",
         &["run", "explore", "resume", "dashboard", "verify"],

@@ -23,9 +23,10 @@ use super::monitor::evidence::LostEvidence;
 use super::monitor::lifecycle::LifecycleTracker;
 use super::monitor::rate_limit::TokenBucket;
 use super::monitor::readiness::ReadinessMonitor;
+use super::monitor::start_order::StartOrder;
 use super::monitor::startup::StartupMonitor;
 use super::observed::{LogPatterns, ObservedState};
-use super::outcome::{RunEndReason, RunOutcome};
+use super::outcome::{FailedToStart, RunEndReason, RunOutcome};
 use super::peaks::PeakTracker;
 use crate::outcome::event::InjectedFault;
 use crate::plan::Plan;
@@ -45,6 +46,7 @@ pub(super) struct RunController<'a> {
     checkers: Checkers,
     readiness: ReadinessMonitor,
     startup: StartupMonitor,
+    start_order: StartOrder<'a>,
     recorder: EventRecorder,
     faults: FaultLog,
     /// The limit on each node's SDK messages.
@@ -108,6 +110,7 @@ impl<'a> RunController<'a> {
             checkers: Checkers::new(plan),
             readiness: ReadinessMonitor::new(plan),
             startup: StartupMonitor::new(plan),
+            start_order: StartOrder::default(),
             recorder: EventRecorder::new(nodes),
             faults: FaultLog::default(),
             rate_limits: vec![TokenBucket::default(); nodes],
@@ -231,6 +234,11 @@ impl<'a> RunController<'a> {
         let deadlines = deadlines
             .into_iter()
             .flatten()
+            .chain(
+                self.start_order
+                    .start_times(self.plan)
+                    .map(|(_, time)| time),
+            )
             .chain(reboots)
             .chain(idle_flushes);
         deadlines.filter(|time| *time > self.now_ns).min()
@@ -263,10 +271,11 @@ impl<'a> RunController<'a> {
         for node in self.readiness.on_time(self.now_ns) {
             self.emit_node_change(self.now_ns, node, NodeChange::Ready);
         }
-        let all = self.ready_ns.is_none() && self.readiness.unready_nodes().is_empty();
+        let all = self.ready_ns.is_none() && self.readiness.is_ready();
         if all {
             tracing::debug!(at_ns = self.now_ns, "all nodes are ready");
             self.ready_ns = Some(self.now_ns);
+            self.injector.sync_containers();
             let kind = ObservationKind::Phase(RunPhase::Ready);
             self.emit(self.now_ns, None, None, kind);
         }
@@ -277,17 +286,21 @@ impl<'a> RunController<'a> {
     pub fn becomes_ready(&self) -> bool {
         let mut readiness = self.readiness.clone();
         readiness.on_time(self.now_ns);
-        self.ready_ns.is_none() && readiness.unready_nodes().is_empty()
+        self.ready_ns.is_none() && readiness.is_ready()
     }
 
     /// Advances the fault injector, and returns the commands that the world must execute now, in
     /// order.
     pub fn due_commands(&mut self) -> Vec<WorldCommand> {
         let mut commands = self.due_reboots();
-        if self.ready_ns.is_some() {
-            let actions = self.injector.advance(self.since_ready());
-            commands.extend(self.apply_actions(actions));
+        for node in self.start_order.take_due(self.plan, self.now_ns) {
+            self.injector.start_programs(node);
         }
+        let actions = match self.ready_ns {
+            Some(_) => self.injector.advance(self.since_ready()),
+            None => self.injector.take_startup_actions(),
+        };
+        commands.extend(self.apply_actions(actions));
         commands
     }
 
@@ -320,6 +333,15 @@ impl<'a> RunController<'a> {
         }
         (self.now_ns >= self.end_ns()).then(|| match self.ready_ns {
             Some(_) => RunEndReason::Complete,
+            None if self.readiness.unready_nodes().is_empty() => {
+                let why = "all nodes are up, but no program has called `setup_complete`; \
+                           call it, or set `ready on=\"all-nodes\"`";
+                RunEndReason::NeverReady(vec![FailedToStart {
+                    node: 0,
+                    at_ns: self.now_ns,
+                    why: why.to_owned(),
+                }])
+            }
             None => RunEndReason::NotReady(self.readiness.unready_nodes()),
         })
     }

@@ -3,6 +3,7 @@
 
 use chaosrun_protocol::control::{TestCommands, TestListing};
 use chaosrun_protocol::input::InputStatus;
+use chaosrun_protocol::setup::{BY_PROBE, CHOOSING_STAGE};
 use chaosrun_vmm::machine::{MachineEvent, MachineStop};
 use chaosrun_vmm::world::{WorldEvent, WorldEventKind};
 use serde::Deserialize;
@@ -182,7 +183,10 @@ impl RunController<'_> {
                 self.on_activity(time, Some(node), name);
             }
             let became_ready = match &kind {
-                ObservationKind::Setup { .. } => {
+                ObservationKind::Setup { details } => {
+                    if details.get(BY_PROBE).is_none() {
+                        self.readiness.on_program_setup();
+                    }
                     self.readiness.on_setup_complete(node, pid.unwrap_or(0))
                 }
                 ObservationKind::Event { name, details } => {
@@ -196,6 +200,10 @@ impl RunController<'_> {
                         let since = time.saturating_sub(ready);
                         self.injector
                             .observe(since, node, GuestActivity::Event(name));
+                    }
+                    if name == "chaosrun.stop-faults" {
+                        self.injector
+                            .stop_faults(self.since_ready(), details["ns"].as_u64().unwrap_or(0));
                     }
                     self.readiness.on_event(node, name)
                 }
@@ -233,6 +241,9 @@ impl RunController<'_> {
         match report {
             InitObservation::Stage(name) if name == "mounted" => {
                 self.injector.on_disks_mounted(node)
+            }
+            InitObservation::Stage(name) if name == CHOOSING_STAGE => {
+                self.injector.choose_guest(node)
             }
             // From this stage on, init accepts requests.
             InitObservation::Stage(name) if name == "workloads" => {
@@ -317,6 +328,8 @@ impl RunController<'_> {
             if let ObservationKind::Publish { key, value } = &observation.kind {
                 self.set_value(time, node, key, ObservedValue::of(value));
             }
+            self.start_order
+                .observe(self.plan, time, node, &observation.kind);
             self.observed_state.observe(node, &observation.kind);
         }
         if self.keeps_logs {

@@ -84,11 +84,11 @@ impl FaultInjector<'_> {
         }
         self.victim = None;
         for network in plan
-            .networks
+            .selectable_networks()
             .iter()
             .filter(|it| it.shape.latency_ns == DEFAULT_NETWORK_LATENCY_NS)
         {
-            let is_whole = network.members.len() == plan.nodes.len();
+            let is_whole = network.members.len() == plan.selectable_nodes().len();
             if is_whole && self.stream(ENVIRONMENT).below(2) == 0 {
                 let by_ns = log_uniform_over(self.stream(ENVIRONMENT), 200, 25_000) * US;
                 let to = FaultTarget {

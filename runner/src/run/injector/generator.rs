@@ -42,10 +42,14 @@ impl FaultInjector<'_> {
     pub(super) fn is_possible(&self, kind: FaultKind) -> bool {
         match kind.family() {
             Family::Network => {
-                let mut networks = self.plan.networks.iter();
+                let mut networks = self.plan.selectable_networks().iter();
                 networks.any(|network| network.members.len() > 1)
             }
-            Family::Disk => self.plan.nodes.iter().any(|node| !node.disks.is_empty()),
+            Family::Disk => self
+                .plan
+                .selectable_nodes()
+                .iter()
+                .any(|node| !node.disks.is_empty()),
             Family::Node
             | Family::Process
             | Family::Clock
@@ -73,8 +77,15 @@ impl FaultInjector<'_> {
             ..generator.target.clone()
         };
         let plan = self.plan;
-        let networks = plan.networks.iter().map(|network| network.name.clone());
-        let memory = plan.nodes.iter().map(|node| node.memory_bytes).min();
+        let networks = plan
+            .selectable_networks()
+            .iter()
+            .map(|network| network.name.clone());
+        let memory = plan
+            .selectable_nodes()
+            .iter()
+            .map(|node| node.memory_bytes)
+            .min();
         // A partition needs at least two nodes.
         let among = match self.node_set(&all.from).len() {
             0 | 1 => "all".to_owned(),

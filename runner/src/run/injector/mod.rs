@@ -19,6 +19,7 @@ mod budget;
 mod calls;
 mod commands;
 mod composer;
+mod containers;
 mod date;
 mod details;
 mod disk_full;
@@ -205,6 +206,8 @@ pub struct FaultInjector<'p> {
     init_faults: BTreeMap<u64, InitFault>,
     /// A message for each fault that could not be undone.
     unhealed: Vec<String>,
+    /// The end of the time without faults that a guest has asked for.
+    stopped_until: u64,
 }
 
 impl<'p> FaultInjector<'p> {
@@ -252,6 +255,7 @@ impl<'p> FaultInjector<'p> {
             pending_requests: BTreeMap::new(),
             init_faults: BTreeMap::new(),
             unhealed: Vec::new(),
+            stopped_until: 0,
         };
         injector.schedule_all();
         injector.arm_ambush(0);
@@ -403,6 +407,7 @@ impl<'p> FaultInjector<'p> {
                 node,
                 period_ns,
             } => self.inject_spurious_timer(at, id, node, period_ns),
+            ScheduledEvent::HealAll => self.heal_all(at),
             ScheduledEvent::Retry => self.retry_waiting(at),
         }
     }
@@ -538,12 +543,7 @@ impl<'p> FaultInjector<'p> {
             let fault = self.fault(trigger, index);
             self.record_skipped(&fault.name, &fault.action);
         }
-        for id in self.active.keys().copied().collect::<Vec<u64>>() {
-            self.end_fault(at, id);
-        }
-        for node in self.nodes.down() {
-            self.start_node(node);
-        }
+        self.heal_all(at);
         self.ambush = AmbushState::default();
         self.sequence = SequenceState::default();
         self.disarm_traps(|_| true);
@@ -551,6 +551,15 @@ impl<'p> FaultInjector<'p> {
         self.actions.push(FaultAction::Quiet);
         self.signal_workloads("quiet");
         self.end_test();
+    }
+
+    fn heal_all(&mut self, at: u64) {
+        for id in self.active.keys().copied().collect::<Vec<u64>>() {
+            self.end_fault(at, id);
+        }
+        for node in self.nodes.down() {
+            self.start_node(node);
+        }
     }
 
     /// Panics if any fault is still in effect. Liveness is checked from here on, so a leftover

@@ -6,6 +6,11 @@ use chaosrun_vmm::model::MachineModel;
 use super::FaultInjector;
 
 impl FaultInjector<'_> {
+    /// Whether init runs containers, and takes requests before the cluster is ready.
+    pub(super) fn has_containers(&self) -> bool {
+        crate::run::model(self.plan).is_ok_and(|model| model != MachineModel::V1)
+    }
+
     /// Whether a test waits until every guest has listed its commands, faults wait until `first_` has
     /// finished, and `finally_` does not run once a driver has been killed.
     pub(super) fn protects_test_commands(&self) -> bool {

@@ -16,6 +16,8 @@ pub(super) struct NodeFaultState {
     pub ended: bool,
     /// How often the node has been restarted.
     pub boot: u64,
+    /// The guest that the last upgrade has chosen.
+    pub guest: Option<String>,
     /// The IDs of the faults that pause the node.
     pub pauses: BTreeSet<u64>,
     /// The remaining fraction of the node's speed, by fault ID.

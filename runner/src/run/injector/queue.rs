@@ -47,6 +47,8 @@ pub(super) enum ScheduledEvent {
     },
     /// Retries the waiting faults, for example because the budget's gap has ended.
     Retry,
+    /// Ends all faults and restarts the killed nodes, at the request of a guest.
+    HealAll,
 }
 
 /// Scheduled events in time order. Events with equal times keep their insertion order.

@@ -25,7 +25,7 @@ impl FaultInjector<'_> {
                     like: None,
                 };
                 // The workloads' node comes last.
-                self.send_to_init(plan.nodes.len() - 1, action);
+                self.send_to_init(plan.selectable_nodes().len() - 1, action);
             }
         }
     }

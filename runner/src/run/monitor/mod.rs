@@ -5,4 +5,5 @@ pub(super) mod evidence;
 pub(super) mod lifecycle;
 pub(super) mod rate_limit;
 pub(super) mod readiness;
+pub(super) mod start_order;
 pub(super) mod startup;

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use crate::plan::Plan;
 use crate::plan::model::ReadySignal;
+use crate::plan::workload::SYSTEM_NODES;
 use crate::property::checker::ConsoleLine;
 use crate::property::pattern::ConsoleMatcher;
 
@@ -15,6 +16,10 @@ pub(crate) struct ReadinessMonitor {
     /// The console pattern, if that is the ready signal.
     pattern: Option<ConsoleMatcher>,
     nodes: Vec<NodeReadiness>,
+    /// With `first-setup`, whether a program has completed its set-up.
+    first_setup: Option<bool>,
+    /// The node of the workloads, which must be ready even then.
+    workload_node: Option<usize>,
 }
 
 #[derive(Debug, Clone)]
@@ -43,6 +48,8 @@ impl ReadinessMonitor {
             signal,
             pattern,
             nodes: nodes.collect(),
+            first_setup: plan.ready.first_setup.then_some(false),
+            workload_node: plan.node_sets.get(SYSTEM_NODES).map(Vec::len),
         }
     }
 
@@ -94,6 +101,24 @@ impl ReadinessMonitor {
         match self.signal {
             ReadySignal::After { after_ns } => Some(after_ns),
             _ => None,
+        }
+    }
+
+    /// Handles a `setup_complete` that comes from a program, not from a probe.
+    pub fn on_program_setup(&mut self) {
+        self.first_setup = self.first_setup.map(|_| true);
+    }
+
+    /// Whether the cluster is ready.
+    pub fn is_ready(&self) -> bool {
+        match self.first_setup {
+            Some(seen) => {
+                seen && self
+                    .workload_node
+                    .and_then(|node| self.nodes.get(node))
+                    .is_none_or(|node| node.ready)
+            }
+            None => self.nodes.iter().all(|node| node.ready),
         }
     }
 

@@ -71,8 +71,12 @@ pub enum NodeAction {
         target: FaultTarget,
         restart_after: Option<DurationRange>,
     },
-    /// Starts stopped nodes and resets running ones.
-    Restart { target: FaultTarget },
+    /// Starts stopped nodes and resets running ones. `guest` replaces their first guest from then on.
+    Restart {
+        target: FaultTarget,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        guest: Option<String>,
+    },
     /// Freezes nodes.
     Pause { target: FaultTarget },
     /// Resumes paused nodes.
@@ -103,7 +107,13 @@ impl NodeAction {
                 target,
                 restart_after,
             },
-            NodeKind::Restart => Self::Restart { target },
+            NodeKind::Restart => Self::Restart {
+                guest: match block.spanned_text("guest") {
+                    Some(guest) => Some(lower.upgrade(guest, &target.from)?),
+                    None => None,
+                },
+                target,
+            },
             NodeKind::Pause => Self::Pause { target },
             NodeKind::Resume => Self::Resume { target },
             NodeKind::PowerLoss => Self::PowerLoss {
@@ -151,7 +161,7 @@ impl NodeAction {
     pub const fn target(&self) -> &FaultTarget {
         match self {
             Self::Kill { target, .. }
-            | Self::Restart { target }
+            | Self::Restart { target, .. }
             | Self::Pause { target }
             | Self::Resume { target }
             | Self::PowerLoss { target, .. }

@@ -35,7 +35,7 @@ pub enum ProcessAction {
         process: Option<String>,
         #[serde(default)]
         grace_ns: u64,
-        /// The name of the signal, without the `SIG` prefix.
+        /// The name of the signal, without the `SIG` prefix, or `auto` for the program's stop signal.
         #[serde(default = "crate::plan::compat::signal")]
         signal: String,
     },
@@ -77,7 +77,11 @@ impl ProcessAction {
                 target,
                 process,
                 grace_ns: block.amount("grace").unwrap_or(0),
-                signal: block.text("signal").unwrap_or("TERM").to_owned(),
+                signal: block
+                    .text("signal")
+                    .filter(|name| *name != "auto" || lower.has_containers())
+                    .unwrap_or("TERM")
+                    .to_owned(),
             },
             ProcessKind::Exec => Self::Exec {
                 command: lower.command(block, process.as_deref())?,

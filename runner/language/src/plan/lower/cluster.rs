@@ -8,7 +8,7 @@ use serde::Deserialize;
 
 use super::enums::choice;
 use super::{Lowerer, NodeSymbol, clip, sorted};
-use crate::plan::guest::GuestSource;
+use crate::plan::guest::{GuestSource, GuestSpec};
 use crate::plan::kernel::{DebianKernel, KernelName};
 use crate::plan::model::{
     ClockSpec, ConsoleSpec, CpuLevel, DEFAULT_DATE_NS, EngineSetting, InterleaveSpec, KernelSpec,
@@ -128,7 +128,8 @@ impl Lowerer<'_> {
                 return out;
             }
             let (first_pending, before) = (self.pending_texts.len(), out.len());
-            let first = self.node(&joined, body, default_kernel.as_ref());
+            let mut first = self.node(&joined, body, default_kernel.as_ref());
+            self.add_volumes(&joined, &mut first);
             for node_name in names {
                 if let Some(index) = self.node_index.get(&node_name) {
                     let earlier = self.nodes[*index].span;
@@ -140,6 +141,7 @@ impl Lowerer<'_> {
                     ..first.clone()
                 };
                 self.register_node(&node, name.span);
+                self.node_blocks.push(Arc::clone(&joined));
                 out.push(node);
             }
             self.set_pending_nodes(first_pending, &(before..out.len()));
@@ -254,15 +256,8 @@ impl Lowerer<'_> {
         let disks = self.disks(block, kernel.name);
         self.check_device_count(block);
         let memory_bytes = self.memory(block);
-        let console = block.block("console").cloned();
         let clock = block.block("clock").cloned();
         let clock_value = |key: &str| clock.as_ref().and_then(|c| c.int(key)).unwrap_or(0);
-        let console = console.unwrap_or_else(|| {
-            Arc::new(ScenarioBlock::empty(
-                &crate::scenario::vocab::CONSOLE,
-                block.span,
-            ))
-        });
         let workloads = self.processes(block);
         self.check_mounts(block, &disks, &workloads, kernel.name);
         let engine = choice(block, "engine")
@@ -309,14 +304,13 @@ impl Lowerer<'_> {
             },
             tags: sorted(block.texts("tag")),
             roles: sorted(block.texts("role")),
-            console: ConsoleSpec {
-                capture: console.bool("capture"),
-                limit_bytes: console.amount("limit").unwrap_or(0),
-                loglevel: console
-                    .unsigned("loglevel")
-                    .and_then(|n| u8::try_from(n).ok())
-                    .unwrap_or(4),
-            },
+            console: console(block),
+            hostname: self.host_names(block, "hostname", 64).pop(),
+            aliases: self.host_names(block, "alias", 253),
+            depends_on: Vec::new(),
+            volumes: Vec::new(),
+            tmpfs: BTreeMap::new(),
+            upgrades: Vec::new(),
         }
     }
 
@@ -418,7 +412,6 @@ impl Lowerer<'_> {
     }
 
     fn processes(&mut self, block: &ScenarioBlock) -> Vec<ProcessSpec> {
-        let node_env = block.map("env");
         self.defer_texts(block, &[], &["env"]);
         let uses: Vec<_> = block.blocks("guest").cloned().collect();
         let mut out: Vec<ProcessSpec> = Vec::new();
@@ -438,11 +431,7 @@ impl Lowerer<'_> {
             };
             let all = guest.needs.iter().cloned();
             needs.extend(all.map(|need| (name.value.to_owned(), need, name.span)));
-            let mut env = guest.env.clone();
-            env.extend(node_env.iter().map(|(k, v)| (k.value.clone(), v.clone())));
-            env.extend(guest_use.map("env").into_iter().map(|(k, v)| (k.value, v)));
-            let mut args = guest.args.clone();
-            args.extend(guest_use.texts("args").into_iter().map(|t| t.value));
+            let process = process_spec(name.value, guest, block, guest_use);
             let is_packages = matches!(guest.program, GuestSource::Packages { .. });
             if guest.program.is_root_filesystem()
                 && let Some((others, first)) = root_guest.replace((is_packages, name.span))
@@ -482,7 +471,7 @@ impl Lowerer<'_> {
             let first_pending = self.pending_texts.len();
             self.defer_texts(guest_use, &["args"], &["env"]);
             self.set_pending_guest(first_pending, &guest);
-            out.push(ProcessSpec { guest, args, env });
+            out.push(process);
         }
         self.check_needs(&out, needs);
         out
@@ -552,6 +541,37 @@ impl Lowerer<'_> {
         let known: Vec<&str> = known.iter().map(String::as_str).collect();
         let defined = self.networks.values().min().copied();
         self.report_undefined("network", name, span, &known, defined);
+    }
+}
+
+/// The process of `guest` on a `node`, which lists it in the block `guest_use`.
+pub(super) fn process_spec(
+    name: &str,
+    guest: &GuestSpec,
+    node: &ScenarioBlock,
+    guest_use: &ScenarioBlock,
+) -> ProcessSpec {
+    let (mut args, mut env) = (guest.args.clone(), guest.env.clone());
+    args.extend(guest_use.texts("args").into_iter().map(|text| text.value));
+    let overrides = node.map("env").into_iter().chain(guest_use.map("env"));
+    env.extend(overrides.map(|(name, value)| (name.value, value)));
+    ProcessSpec {
+        guest: name.to_owned(),
+        args,
+        env,
+    }
+}
+
+fn console(node: &ScenarioBlock) -> ConsoleSpec {
+    let empty = ScenarioBlock::empty(&crate::scenario::vocab::CONSOLE, node.span);
+    let block = node.block("console").map_or(&empty, Arc::as_ref);
+    ConsoleSpec {
+        capture: block.bool("capture"),
+        limit_bytes: block.amount("limit").unwrap_or(0),
+        loglevel: block
+            .unsigned("loglevel")
+            .and_then(|n| u8::try_from(n).ok())
+            .unwrap_or(4),
     }
 }
 

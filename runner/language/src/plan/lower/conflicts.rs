@@ -240,7 +240,7 @@ fn target(fault: &FaultSpec) -> Option<&FaultTarget> {
         NodeAction::Kill { target, .. }
         | NodeAction::PowerLoss { target, .. }
         | NodeAction::Pause { target }
-        | NodeAction::Restart { target }
+        | NodeAction::Restart { target, .. }
         | NodeAction::Resume { target } => Some(target),
         NodeAction::Throttle { .. } => None,
     }

@@ -22,7 +22,6 @@ pub(super) type HashResult = Result<(String, Artifact), ArtifactLookupError>;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum PathKind {
     File,
-    ContainerImage,
     Disk,
     Tree,
     /// The input directory of a `build` command.
@@ -63,7 +62,7 @@ impl Lowerer<'_> {
                     format!("`{key}`: can't use `{}`: {why}", clip(text.value)),
                 )
                 .label(text.span, "this path");
-                self.push(diag.help(path_help(kind, text.value)));
+                self.push(diag.help(path_help(text.value)));
                 None
             }
         }
@@ -78,7 +77,7 @@ impl Lowerer<'_> {
             PathKind::Tree => self.files.tree(path),
             PathKind::Sources => self.files.sources(path),
             PathKind::Disk => self.files.disk(path),
-            PathKind::File | PathKind::ContainerImage => self.files.file(path),
+            PathKind::File => self.files.file(path),
         };
         Ok((String::new(), artifact?))
     }
@@ -325,6 +324,7 @@ impl Lowerer<'_> {
                 path: path.value.to_owned(),
                 content,
                 mode,
+                replace: block.bool("replace"),
             }),
             Ok(mode) if mode <= 0o7777 => None,
             _ => {
@@ -375,31 +375,12 @@ impl Lowerer<'_> {
 }
 
 /// Returns the help text for a path that can't be used.
-fn path_help(kind: PathKind, path: &str) -> String {
-    match image_reference(path) {
-        Some(reference) if kind == PathKind::ContainerImage => format!(
-            "run `docker save {reference} -o image.tar` and write `image=\"image.tar\"`; \
-             `image` names a file, and chaosrun does not pull from registries"
-        ),
-        _ if path.starts_with('~') || path.contains('$') => {
-            "`~` and variables are not expanded; paths are relative to the file that contains them"
-                .into()
-        }
-        _ if path.contains('\\') => "separate path components with `/`, not `\\`".into(),
-        _ => "paths are relative to the file that contains them".into(),
+pub(super) fn path_help(path: &str) -> &'static str {
+    if path.starts_with('~') || path.contains('$') {
+        "`~` and variables are not expanded; paths are relative to the file that contains them"
+    } else if path.contains('\\') {
+        "separate path components with `/`, not `\\`"
+    } else {
+        "paths are relative to the file that contains them"
     }
-}
-
-/// Returns the registry reference that `path` resembles, such as `postgres:16`. The result is safe
-/// to show in a shell command.
-fn image_reference(path: &str) -> Option<&str> {
-    let name = path.strip_prefix("docker://").unwrap_or(path);
-    let archives = [".tar", ".tgz", ".gz", ".zst", ".xz", ".bz2"];
-    let is_reference = name.len() <= 255
-        && name.starts_with(|c: char| c.is_ascii_alphanumeric())
-        && name
-            .chars()
-            .all(|c| c.is_ascii_alphanumeric() || "._-/:@".contains(c))
-        && !archives.iter().any(|end| name.ends_with(end));
-    is_reference.then_some(name)
 }

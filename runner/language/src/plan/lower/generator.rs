@@ -93,9 +93,12 @@ impl Lowerer<'_> {
                 );
                 continue;
             }
-            let Some(target) = self.target_of(random, "target") else {
+            let Some(mut target) = self.target_of(random, "target") else {
                 continue;
             };
+            if random.bool("spare-tests") {
+                target.from = self.without_test_nodes(target.from);
+            }
             let name = random.text("name").map_or_else(
                 || {
                     format!(

@@ -4,7 +4,8 @@ use serde::Deserialize;
 
 use super::enums::{choice, variant};
 use super::files::PathKind;
-use super::{Lowerer, clip, sorted};
+use super::{Lowerer, clip, image, sorted};
+use crate::plan::container::ContainerSpec;
 use crate::plan::entry_problem;
 use crate::plan::model::{
     AddedFile, Artifact, GuestSource, GuestSpec, ReadinessProbe, RestartPolicy,
@@ -14,6 +15,7 @@ use crate::scenario::block::{GUEST_SOURCE_KEYS, ScenarioBlock};
 use crate::scenario::codes;
 use crate::scenario::diag::Diag;
 use crate::scenario::source::Spanned;
+use crate::scenario::vocab::IMAGE_KEYS;
 
 /// One variant for each of the [`GUEST_SOURCE_KEYS`].
 #[derive(Deserialize)]
@@ -25,6 +27,7 @@ enum GuestSourceKind {
     Directory,
     Packages,
     Image,
+    BuildImage,
 }
 
 impl Lowerer<'_> {
@@ -39,7 +42,8 @@ impl Lowerer<'_> {
                 continue;
             }
             let first_pending = self.pending_texts.len();
-            let Some(program) = self.program(&block, name) else {
+            let mut container = ContainerSpec::default();
+            let Some(program) = self.program(&block, name, &mut container) else {
                 // Register the name despite the error, so that references to the guest cause no
                 // further errors.
                 let program = GuestSource::Binary {
@@ -58,13 +62,23 @@ impl Lowerer<'_> {
             self.defer_texts(&block, &["command", "args"], &["env"]);
             let mut guest = guest(&block, program, files);
             guest.ready = self.guest_ready(&block);
+            guest.container = container;
+            image::apply_facts(&mut guest, &block, body);
+            if guest.literal {
+                self.pending_texts.truncate(first_pending);
+            }
             self.check_user_and_paths(&block);
             self.set_pending_guest(first_pending, &name.value);
             self.guests.insert(name.value.clone(), (guest, name.span));
         }
     }
 
-    fn program(&mut self, block: &ScenarioBlock, name: &Spanned<String>) -> Option<GuestSource> {
+    fn program(
+        &mut self,
+        block: &ScenarioBlock,
+        name: &Spanned<String>,
+        container: &mut ContainerSpec,
+    ) -> Option<GuestSource> {
         let written: Vec<&str> = GUEST_SOURCE_KEYS
             .iter()
             .copied()
@@ -113,9 +127,9 @@ impl Lowerer<'_> {
             GuestSourceKind::Initrd => GuestSource::Initrd {
                 file: artifact(PathKind::File)?,
             },
-            GuestSourceKind::Image => GuestSource::Image {
-                file: artifact(PathKind::ContainerImage)?,
-            },
+            GuestSourceKind::Image | GuestSourceKind::BuildImage => {
+                self.image(block, &name.value, container)?
+            }
             GuestSourceKind::Directory => GuestSource::Directory {
                 tree: artifact(PathKind::Tree)?,
             },
@@ -138,7 +152,10 @@ impl Lowerer<'_> {
 
     /// Reports keys that do not apply to a guest with the source `kind`.
     fn reject_inapplicable_keys(&mut self, block: &ScenarioBlock, kind: &str) {
-        let trees: &[&str] = &["directory", "packages", "image"];
+        let trees: &[&str] = &["directory", "packages", "image", "build-image"];
+        let of_images = IMAGE_KEYS
+            .iter()
+            .map(|key| (key.name, "images", &trees[2..]));
         for (key, of, others) in [
             ("bin", "crates", &["crate"][..]),
             ("features", "crates", &["crate"]),
@@ -146,7 +163,10 @@ impl Lowerer<'_> {
             ("without", "packages", &["packages"]),
             ("root", "directories, packages and images", trees),
             ("tests", "directories, packages and images", trees),
-        ] {
+        ]
+        .into_iter()
+        .chain(of_images)
+        {
             if !others.contains(&kind) && block.has(key) {
                 let title = format!("`{key}` applies only to {of}");
                 self.push(
@@ -202,6 +222,9 @@ impl Lowerer<'_> {
     fn check_user_and_paths(&mut self, block: &ScenarioBlock) {
         if let Some(user) = block.spanned_text("user")
             && GuestUser::parse(user.value).is_none()
+            // Docker has more forms, which are checked against the image.
+            && (crate::plan::compat::is_first_model(&self.model)
+                || !block.has("image") && !block.has("build-image"))
         {
             let title = format!("`{}` is not a valid user", clip(user.value));
             let diag = Diag::error(codes::BAD_VALUE, title).label(user.span, "invalid user");
@@ -241,6 +264,9 @@ impl Lowerer<'_> {
     fn guest_ready(&mut self, block: &ScenarioBlock) -> Option<ReadinessProbe> {
         let ready = block.block("ready").cloned()?;
         self.defer_texts(&ready, &["command"], &[]);
+        if ready.has("timeout") {
+            self.require_second_model("timeout", ready.span_of("timeout"));
+        }
         let command = ready.texts("command").into_iter().map(|text| text.value);
         let command: Vec<String> = command.collect();
         let port = ready
@@ -262,6 +288,13 @@ impl Lowerer<'_> {
             (Some(port), true) => Some(ReadinessProbe::Port(port)),
             (None, false) => Some(ReadinessProbe::Command(command)),
             (Some(port), false) => Some(ReadinessProbe::PortThenCommand(port, command)),
+            (None, true) if ready.has("state") => {
+                self.require_second_model("state", ready.span_of("state"))?;
+                Some(match ready.text("state") {
+                    Some("completed") => ReadinessProbe::Completed,
+                    _ => ReadinessProbe::Started,
+                })
+            }
             (None, true) => {
                 let title = "the guest's `ready` block has no probe";
                 let diag = Diag::error(codes::MISSING_SOURCE, title)
@@ -299,6 +332,11 @@ pub(super) fn guest(
         needs: texts("needs"),
         tests: written("tests"),
         collect: texts("collect"),
+        ready_timeout_ns: block
+            .block("ready")
+            .and_then(|ready| ready.amount("timeout")),
+        literal: block.has("placeholders") && !block.bool("placeholders"),
+        container: ContainerSpec::default(),
         covered: block.bool("covered"),
         root: choice(block, "root").unwrap_or_default(),
     }

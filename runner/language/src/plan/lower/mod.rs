@@ -11,6 +11,7 @@ mod fault_target;
 mod files;
 mod generator;
 mod guest;
+mod image;
 mod line_endings;
 mod link;
 mod merged_packages;
@@ -21,6 +22,8 @@ mod placeholder;
 mod property;
 mod run;
 mod selector;
+mod stack;
+mod volumes;
 mod workload;
 
 pub use run::default_explore;
@@ -28,9 +31,10 @@ pub use run::default_explore;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use super::artifacts::ArtifactResolver;
-use super::model::{FORMAT, GuestSpec, Plan};
+use super::model::{FORMAT, GuestSpec, Plan, ProcessSpec};
 use super::{CompiledPlan, PlanOrigins, ScenarioLocation, compat};
 use crate::scenario::Scenario;
 use crate::scenario::block::ScenarioBlock;
@@ -67,6 +71,12 @@ pub(super) struct Lowerer<'a> {
     /// The node sets created so far, each with its members in node order.
     sets: BTreeMap<String, Vec<usize>>,
     guests: BTreeMap<String, (GuestSpec, Span)>,
+    /// The block of each node that the scenario defines, with its templates.
+    node_blocks: Vec<Arc<ScenarioBlock>>,
+    /// The size of the disks for each guest's image volumes.
+    image_volumes: BTreeMap<String, u64>,
+    /// The processes that nodes can be upgraded to, by node index and guest.
+    upgrades: BTreeMap<(usize, String), ProcessSpec>,
     crate_dirs: BTreeMap<String, PathBuf>,
     networks: BTreeMap<String, Span>,
     used: BTreeSet<(&'static str, String)>,
@@ -94,7 +104,7 @@ pub(super) fn lower(
     workload::add_default_network(&mut body);
     let body = &*body;
     let text = |source: &SourceFile| (source.name.clone(), source.text.to_string());
-    let mut ctx = Lowerer {
+    let ctx = Lowerer {
         sources,
         files,
         diags,
@@ -109,6 +119,9 @@ pub(super) fn lower(
         roles: BTreeMap::new(),
         sets: BTreeMap::new(),
         guests: BTreeMap::new(),
+        node_blocks: Vec::new(),
+        image_volumes: BTreeMap::new(),
+        upgrades: BTreeMap::new(),
         crate_dirs: BTreeMap::new(),
         networks: BTreeMap::new(),
         used: BTreeSet::new(),
@@ -117,13 +130,18 @@ pub(super) fn lower(
         suite: None,
         model,
     };
+    lower_body(ctx, scenario, body)
+}
+
+fn lower_body(mut ctx: Lowerer<'_>, scenario: &Scenario, body: &ScenarioBlock) -> CompiledPlan {
     ctx.suite(body);
     ctx.guests(body);
     ctx.network_names(body);
     let mut nodes = ctx.nodes(body);
+    ctx.dependencies(&mut nodes);
     let workloads = ctx.place_workloads(body, &mut nodes);
     ctx.merge_packages(&nodes);
-    let networks = ctx.networks(body, &mut nodes);
+    let mut networks = ctx.networks(body, &mut nodes);
     let finish = |workload| ctx.finish_workload(workload, &mut nodes);
     let implied = workloads.into_iter().flat_map(finish).collect();
     let ready = ctx.ready(body);
@@ -132,10 +150,12 @@ pub(super) fn lower(
     let properties = ctx.properties(body, run.duration_ns, &faults, implied);
     let explore = ctx.explore(body);
     ctx.check_placeholders(&nodes);
+    ctx.add_upgrades(body, &mut nodes);
+    ctx.add_volume_node(body, &mut nodes, &mut networks);
     ctx.warn_unused(body);
     let plan = Plan {
         format: FORMAT,
-        model,
+        model: ctx.model,
         name: scenario.name.value.clone(),
         variant: scenario.variant.clone(),
         description: body.text("description").unwrap_or_default().to_owned(),

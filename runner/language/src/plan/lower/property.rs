@@ -107,6 +107,10 @@ impl Lowerer<'_> {
                 (PropertySpec { name, check }, Some(inner.span)),
             );
         }
+        if !block.has("assertions") {
+            let implied = self.antithesis_assertions(body, &time);
+            out.extend(implied.map(|property| (property.name.clone(), (property, None))));
+        }
         self.add_built_in_checks(block, &mut out);
         if !block.has("exit") {
             self.add_exit_checks(&mut out);
@@ -116,6 +120,25 @@ impl Lowerer<'_> {
             self.add_service_checks(&mut out);
         }
         out.into_values().map(|(p, _)| p).collect()
+    }
+
+    /// The `assertions` property of a Compose project for Antithesis, where unreached assertions fail too.
+    fn antithesis_assertions(
+        &mut self,
+        body: &ScenarioBlock,
+        time: &RunTiming,
+    ) -> Option<PropertySpec> {
+        body.block("ready")
+            .filter(|ready| ready.text("on") == Some("auto"))?;
+        self.guests
+            .values()
+            .find(|(guest, _)| guest.container.facts.is_for_antithesis)?;
+        let name = "assertions".to_owned();
+        let vocab::ValueType::Block(section) = vocab::PROPERTIES.key(&name, false)?.kind else {
+            return None;
+        };
+        let (_, check) = self.property(&name, &ScenarioBlock::empty(section, body.span), time)?;
+        Some(PropertySpec { name, check })
     }
 
     fn add_service_checks(&self, out: &mut BTreeMap<String, (PropertySpec, Option<Span>)>) {

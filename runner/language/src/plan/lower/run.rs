@@ -61,7 +61,18 @@ impl Lowerer<'_> {
         } else {
             ReadySignal::SetupComplete
         };
+        let first_setup = match block.text("on") {
+            Some("first-setup") => self
+                .require_second_model("on", block.span_of("on"))
+                .is_some(),
+            Some("auto") => self
+                .guests
+                .values()
+                .any(|(guest, _)| guest.container.facts.is_for_antithesis),
+            _ => false,
+        };
         ReadySpec {
+            first_setup,
             within_ns,
             signal,
             seed: block.unsigned("seed"),

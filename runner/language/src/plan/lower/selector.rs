@@ -163,6 +163,21 @@ impl Lowerer<'_> {
         Some(set)
     }
 
+    /// Narrows a set to the nodes without test commands, if it has any.
+    pub(super) fn without_test_nodes(&mut self, set: String) -> String {
+        let mut members = self.members(&set).to_vec();
+        members.retain(|node| {
+            self.nodes[*node]
+                .guests
+                .iter()
+                .all(|guest| self.guests[guest].0.tests.is_none())
+        });
+        match members.is_empty() {
+            true => set,
+            false => self.intern_set(format!("{set} without tests"), || members),
+        }
+    }
+
     fn intersect(&mut self, a: &str, b: &str) -> String {
         if a == "all" {
             return b.to_owned();

@@ -1,5 +1,6 @@
 //! The vocabulary of the cluster: the keys of kernels, guests, nodes, disks and templates.
 
+use super::container::{CONDITIONS, IMAGE_KEYS, STACK_KEYS};
 use super::{KeyDef, NameKind, SectionDef, ValueType, key};
 
 /// The `kernel` block.
@@ -94,6 +95,12 @@ pub static FILE: SectionDef = SectionDef {
             "The permissions in octal: `755`, `0o755` or `\"0755\"`. The default is 0755 for \
              a file that is executable on the host, and 0644 otherwise.",
         ),
+        key(
+            "replace",
+            ValueType::Bool,
+            "Whether a directory hides the one at its path, like a bind mount.",
+        )
+        .default("false"),
     ]],
 };
 
@@ -123,6 +130,17 @@ pub static GUEST_READY: SectionDef = SectionDef {
              systemd. This can't be combined with `port` or `command`.",
         )
         .default("false"),
+        key(
+            "state",
+            CONDITIONS,
+            "Without another probe: ready when the program has `started`, has `completed` with exit code 0, \
+             or is `healthy` by its image's health check (started, if there is none).",
+        ),
+        key(
+            "timeout",
+            ValueType::Duration,
+            "The time after which a run of `command` is killed and counts as failed.",
+        ),
     ]],
 };
 
@@ -134,137 +152,146 @@ pub static GUEST: SectionDef = SectionDef {
      becomes the root file system, Debian packages, or a container image.",
     args: &["name"],
     variadic: false,
-    groups: &[&[
-        key(
-            "name",
-            ValueType::Name(NameKind::Definition),
-            "The guest's name.",
-        ),
-        key(
-            "crate",
-            ValueType::Path,
-            "A directory with a Cargo.toml. chaosrun builds it as a static binary.",
-        ),
-        key(
-            "bin",
-            ValueType::Text,
-            "The crate's binary target. The default is its only binary, its `default-run`, \
+    groups: &[
+        &[
+            key(
+                "name",
+                ValueType::Name(NameKind::Definition),
+                "The guest's name.",
+            ),
+            key(
+                "crate",
+                ValueType::Path,
+                "A directory with a Cargo.toml. chaosrun builds it as a static binary.",
+            ),
+            key(
+                "bin",
+                ValueType::Text,
+                "The crate's binary target. The default is its only binary, its `default-run`, \
              or the binary named after the package.",
-        ),
-        key("features", ValueType::Texts, "Cargo features to enable.").many(),
-        key(
-            "covered",
-            ValueType::Bool,
-            "Restricts `cpu` [coverage](EXPLORING.md#coverage) to the guests that set this \
+            ),
+            key("features", ValueType::Texts, "Cargo features to enable.").many(),
+            key(
+                "covered",
+                ValueType::Bool,
+                "Restricts `cpu` [coverage](EXPLORING.md#coverage) to the guests that set this \
              key, and to their child processes.",
-        )
-        .default("false"),
-        key(
-            "sancov",
-            ValueType::Bool,
-            "Whether to build the crate with SanitizerCoverage, to guide a \
+            )
+            .default("false"),
+            key(
+                "sancov",
+                ValueType::Bool,
+                "Whether to build the crate with SanitizerCoverage, to guide a \
              [search](EXPLORING.md#coverage).",
-        )
-        .default("false"),
-        key("binary", ValueType::Path, "A static executable."),
-        key(
-            "initrd",
-            ValueType::Path,
-            "A complete initial RAM disk, whose own /init is started unchanged.",
-        ),
-        key(
-            "directory",
-            ValueType::Path,
-            "A directory tree that becomes the root file system.",
-        ),
-        key(
-            "packages",
-            ValueType::Texts,
-            "Debian packages, optionally with a version (`redis-server=5:7.0.15-1`). They \
+            )
+            .default("false"),
+            key("binary", ValueType::Path, "A static executable."),
+            key(
+                "initrd",
+                ValueType::Path,
+                "A complete initial RAM disk, whose own /init is started unchanged.",
+            ),
+            key(
+                "directory",
+                ValueType::Path,
+                "A directory tree that becomes the root file system.",
+            ),
+            key(
+                "packages",
+                ValueType::Texts,
+                "Debian packages, optionally with a version (`redis-server=5:7.0.15-1`). They \
              and their dependencies become the root file system, with busybox for a shell and \
              common commands. They are only unpacked: maintainer scripts do not run.",
-        ),
-        key(
-            "without",
-            ValueType::Texts,
-            "Packages to exclude even though others depend on them, along with the \
+            ),
+            key(
+                "without",
+                ValueType::Texts,
+                "Packages to exclude even though others depend on them, along with the \
              dependencies that only they need. Absolute paths exclude files and directories.",
-        ),
-        key(
-            "image",
-            ValueType::Path,
-            "An x86-64 container image, as written by `docker save app -o app.tar`, \
-             optionally compressed. `command`, `args`, `env`, `user` and `cwd` override its \
+            ),
+            key(
+                "image",
+                ValueType::Path,
+                "An x86-64 [container image](CONTAINERS.md): an archive, an OCI layout, or a reference such \
+             as `postgres:16`. `command`, `args`, `env`, `user` and `cwd` override its \
              entry point, arguments, environment, user and working directory.",
-        ),
-        key(
-            "root",
-            ValueType::Choice(&["auto", "memory", "disk"]),
-            "Where nodes store the directory, packages or image. A `disk` is shared by all \
-             nodes and uses none of their memory; their writes stay in memory and are lost on \
+            ),
+            key(
+                "root",
+                ValueType::Choice(&["auto", "memory", "disk"]),
+                "Where nodes store the directory, packages or image. A `disk` is shared by all \
+             nodes and uses none of their memory; their writes are lost on \
              restart. `auto` uses a disk for images and for trees above 64 MiB, if the kernel \
              is a Debian kernel.",
-        )
-        .default("auto"),
-        key(
-            "command",
-            ValueType::Texts,
-            "The program to start inside the tree, with its arguments. A name without a \
+            )
+            .default("auto"),
+            key(
+                "command",
+                ValueType::Texts,
+                "The program to start inside the tree, with its arguments. A name without a \
              slash is looked up in `/usr/bin` and the other standard directories.",
-        ),
-        key(
-            "args",
-            ValueType::Texts,
-            "The program's arguments. [Placeholders](#names-and-addresses) are expanded \
+            ),
+            key(
+                "args",
+                ValueType::Texts,
+                "The program's arguments. [Placeholders](#names-and-addresses) are expanded \
              here, in `command`, in `env` and in inline file contents.",
-        ),
-        key("env", ValueType::Map, "Environment variables.").many(),
-        key("file", ValueType::Block(&FILE), "A file to add.").many(),
-        key(
-            "user",
-            ValueType::Text,
-            "The user to run as: a name, which is created on the node if necessary, or user \
+            ),
+            key("env", ValueType::Map, "Environment variables.").many(),
+            key("file", ValueType::Block(&FILE), "A file to add.").many(),
+            key(
+                "user",
+                ValueType::Text,
+                "The user to run as: a name, which is created on the node if necessary, or user \
              and group IDs such as `1000:1000`.",
-        )
-        .default("root"),
-        key(
-            "cwd",
-            ValueType::Text,
-            "The working directory. If it does not exist, it is created and owned by the user.",
-        )
-        .default("/"),
-        key(
-            "ready",
-            ValueType::Block(&GUEST_READY),
-            "The readiness probe, for a guest that does not call `setup_complete`.",
-        ),
-        key(
-            "needs",
-            ValueType::Names(NameKind::Process),
-            "Guests on the same node that must be ready before this one starts. Each of them \
+            )
+            .default("root"),
+            key(
+                "cwd",
+                ValueType::Text,
+                "The working directory. If it does not exist, it is created and owned by the user.",
+            )
+            .default("/"),
+            key(
+                "ready",
+                ValueType::Block(&GUEST_READY),
+                "The readiness probe, for a guest that does not call `setup_complete`.",
+            ),
+            key(
+                "needs",
+                ValueType::Names(NameKind::Process),
+                "Guests on the same node that must be ready before this one starts. Each of them \
              needs a `ready` probe.",
-        ),
-        key(
-            "tests",
-            ValueType::Text,
-            "A directory in the tree that contains test commands, such as \
+            ),
+            key(
+                "tests",
+                ValueType::Text,
+                "A directory in the tree that contains test commands, such as \
              `/opt/antithesis/test/v1`. Once all nodes are ready, they run alongside the \
              program in an order that the seed determines, and must exit with code 0. See the \
              [naming rules](SERVICES.md#test-commands).",
-        ),
-        key(
-            "collect",
-            ValueType::Texts,
-            "Files, directories or glob patterns such as `/var/log/*.log` to copy from the \
+            ),
+            key(
+                "collect",
+                ValueType::Texts,
+                "Files, directories or glob patterns such as `/var/log/*.log` to copy from the \
              nodes at the end of the run into the `files` directory next to the reports.",
-        ),
-        key(
-            "restart",
-            ValueType::Choice(&["never", "on-failure", "always"]),
-            "Whether init restarts the program when it exits.",
-        )
-        .default("never"),
-    ]],
+            ),
+            key(
+                "restart",
+                ValueType::Choice(&["never", "on-failure", "always"]),
+                "Whether init restarts the program when it exits.",
+            )
+            .default("never"),
+            key(
+                "placeholders",
+                ValueType::Bool,
+                "Whether placeholders in the guest's texts are expanded.",
+            )
+            .default("true"),
+        ],
+        IMAGE_KEYS,
+    ],
 };
 
 /// The `guest` block of a node.
@@ -601,6 +628,7 @@ pub static TEMPLATE: SectionDef = SectionDef {
             "The template's name.",
         )],
         MACHINE,
+        STACK_KEYS,
     ],
 };
 
@@ -626,5 +654,6 @@ pub static NODE: SectionDef = SectionDef {
             ),
         ],
         MACHINE,
+        STACK_KEYS,
     ],
 };

@@ -257,6 +257,12 @@ pub static RANDOM: SectionDef = SectionDef {
         )
         .default("all"),
         key(
+            "spare-tests",
+            ValueType::Bool,
+            "Whether to leave out the nodes that have test commands, unless all targets do.",
+        )
+        .default("false"),
+        key(
             "start",
             ValueType::Duration,
             "The time at which the generator starts.",

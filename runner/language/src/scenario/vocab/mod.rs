@@ -5,6 +5,7 @@
 //! `docs/SCENARIOS.md`, the schemas and the tests' random scenarios are all derived from it.
 
 mod cluster;
+mod container;
 mod fault;
 mod kinds;
 mod network;
@@ -15,6 +16,7 @@ mod workload;
 pub use cluster::{
     CLOCK, CONSOLE, DISK, FILE, GUEST, GUEST_USE, INTERLEAVE, KERNEL, NIC, NODE, TEMPLATE,
 };
+pub(crate) use container::{IMAGE_KEYS, STACK_KEYS};
 pub use fault::{AFTER, AT, BETWEEN, BUDGET, EVERY, FAULTS, RANDOM};
 pub use kinds::{
     ClockKind, DiskKind, Family, FaultKind, InterruptKind, KINDS, MemoryKind, NetworkKind,

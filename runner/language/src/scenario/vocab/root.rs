@@ -80,6 +80,7 @@ const BODY: &[KeyDef] = &[
         "Operations to send to the servers and check.",
     )
     .many(),
+    key("preload", ValueType::Block(&super::kinds::PRELOAD), "A guest that nodes can be upgraded to.").many(),
     key(
         "leave-out",
         ValueType::Texts,
@@ -137,6 +138,11 @@ pub static ROOT: SectionDef = SectionDef {
                 "Another file to inherit settings from. This file's own settings take precedence.",
             )
             .many(),
+            key(
+                "compose",
+                ValueType::Block(&super::container::COMPOSE),
+                "A Compose file whose services become nodes.",
+            ),
             key(
                 "matrix",
                 ValueType::Block(&MATRIX),
@@ -218,6 +224,14 @@ pub static READY: SectionDef = SectionDef {
             ValueType::Duration,
             "Ready this long after power-on, for guests that give no signal.",
         ),
+        key(
+            "on",
+            ValueType::Choice(&["all-nodes", "first-setup", "auto"]),
+            "Whether the cluster is ready when all nodes are, or at the first \
+             `setup_complete` of any program. `auto` is the latter if an image was made for \
+             [Antithesis](ANTITHESIS.md), and then also adds the `assertions` property.",
+        )
+        .default("all-nodes"),
         key(
             "seed",
             ValueType::Int(0, i64::MAX),

@@ -205,7 +205,7 @@ impl FaultInjector<'_> {
         let from = self.pick_targets(name, &frames.from, |_, _| true)?;
         let to = self.pick_targets(name, &frames.to, |_, _| true)?;
         details.extend(self.network_detail(&frames.networks));
-        if to.len() < self.plan.nodes.len() {
+        if to.len() < self.plan.selectable_nodes().len() {
             let names: Vec<&str> = to
                 .iter()
                 .map(|node| self.plan.nodes[*node].name.as_str())
@@ -233,7 +233,7 @@ impl FaultInjector<'_> {
         let [one] = networks else {
             return None;
         };
-        (self.plan.networks.len() > 1).then(|| ("network", one.as_str().into()))
+        (self.plan.selectable_networks().len() > 1).then(|| ("network", one.as_str().into()))
     }
 
     /// Resolves the sides of a partition. With `isolate`, the last side holds the remaining nodes.

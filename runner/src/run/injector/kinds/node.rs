@@ -26,6 +26,7 @@ pub(in crate::run::injector) enum NodeEffect {
     /// Starts the node if it is down, and resets it if it is running.
     Reset {
         node: usize,
+        guest: Option<String>,
     },
     Pause {
         node: usize,
@@ -55,7 +56,10 @@ pub(super) fn draw(kind: NodeKind, draw: &mut DrawContext<'_>) -> Option<NodeAct
             target,
             restart_after,
         },
-        NodeKind::Restart => NodeAction::Restart { target },
+        NodeKind::Restart => NodeAction::Restart {
+            target,
+            guest: None,
+        },
         NodeKind::Pause => NodeAction::Pause { target },
         NodeKind::Resume => return None,
         NodeKind::PowerLoss => NodeAction::PowerLoss {
@@ -101,10 +105,12 @@ fn details(action: &NodeAction) -> Vec<FaultDetail> {
                 .collect()
         }
         NodeAction::Throttle { to, .. } => vec![("to", ratio(*to).into())],
-        NodeAction::Kill { .. }
-        | NodeAction::Restart { .. }
-        | NodeAction::Pause { .. }
-        | NodeAction::Resume { .. } => Vec::new(),
+        NodeAction::Restart { guest, .. } => {
+            Vec::from_iter(guest.clone().map(|guest| ("guest", guest.into())))
+        }
+        NodeAction::Kill { .. } | NodeAction::Pause { .. } | NodeAction::Resume { .. } => {
+            Vec::new()
+        }
     }
 }
 
@@ -146,7 +152,10 @@ impl FaultInjector<'_> {
                 keep: *keep,
                 restart_after,
             },
-            NodeAction::Restart { .. } => NodeEffect::Reset { node },
+            NodeAction::Restart { guest, .. } => NodeEffect::Reset {
+                node,
+                guest: guest.clone(),
+            },
             NodeAction::Pause { .. } => NodeEffect::Pause { node },
             NodeAction::Resume { .. } => NodeEffect::Resume { node },
             NodeAction::Throttle { to, .. } => NodeEffect::Throttle { node, to: *to },
@@ -176,7 +185,10 @@ impl FaultInjector<'_> {
                 self.take_down(at, node, torn, restart_after);
                 None
             }
-            NodeEffect::Reset { node } => {
+            NodeEffect::Reset { node, guest } => {
+                if guest.is_some() {
+                    self.nodes.get_mut(node).guest = guest;
+                }
                 // A reset is not a power loss: the disks keep their unflushed writes.
                 self.forget_pauses(node);
                 self.start_node(node);

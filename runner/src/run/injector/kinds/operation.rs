@@ -130,7 +130,8 @@ impl FaultInjector<'_> {
             .node_set(&filter.to)
             .into_iter()
             .map(|node| &self.plan.nodes[node]);
-        let to = (filter.to != "all").then(|| {
+        // Connections to shared volumes are never affected.
+        let to = (filter.to != "all" || receivers.len() < self.plan.nodes.len()).then(|| {
             let names = Vec::from_iter(receivers.clone().map(|node| node.name.as_str()));
             prepared.details.push(("to", names.join(",").into()));
             receivers

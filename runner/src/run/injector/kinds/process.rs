@@ -133,6 +133,7 @@ fn guest_action(
             grace_ns: *grace_ns,
             // Signal numbers of Linux on x86-64; see signal(7).
             signal: match signal.as_str() {
+                "auto" => 0,
                 "HUP" => 1,
                 "INT" => 2,
                 "QUIT" => 3,

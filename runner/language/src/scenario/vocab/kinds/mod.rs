@@ -141,6 +141,8 @@ mod node;
 mod operation;
 mod process;
 
+pub(super) use node::PRELOAD;
+
 pub use clock::ClockKind;
 pub use disk::DiskKind;
 pub use interrupt::InterruptKind;

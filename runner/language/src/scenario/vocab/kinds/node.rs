@@ -1,6 +1,7 @@
 //! The vocabulary of node faults, which affect a whole machine.
 
 use super::{COMMON, LASTING, TARGET, ValueType, key};
+use crate::scenario::vocab::{NameKind, SectionDef};
 
 fault!(
     KILL,
@@ -26,8 +27,29 @@ fault!(
     &["target"],
     true,
     "Starts nodes that are down, and resets nodes that are running.",
-    [TARGET, COMMON]
+    [
+        TARGET,
+        &[key(
+            "guest",
+            ValueType::Name(NameKind::Guest),
+            "A guest that replaces the nodes' first guest from now on: an [upgrade](CONTAINERS.md#upgrades) \
+             or a downgrade."
+        )],
+        COMMON
+    ]
 );
+
+pub(crate) static PRELOAD: SectionDef = SectionDef {
+    name: "preload",
+    doc: "Puts a guest on nodes for a `restart` that names it. Such a fault implies this block; write it to \
+     keep the nodes' images the same with and without the fault.",
+    args: &["target"],
+    variadic: true,
+    groups: &[
+        TARGET,
+        &[key("guest", ValueType::Name(NameKind::Guest), "The guest.").required()],
+    ],
+};
 
 fault!(
     PAUSE,

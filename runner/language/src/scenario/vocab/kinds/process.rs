@@ -55,10 +55,10 @@ fault!(
             .default("0"),
             key(
                 "signal",
-                ValueType::Choice(&["TERM", "INT", "QUIT", "HUP"]),
-                "The signal that asks the program to exit.",
+                ValueType::Choice(&["auto", "TERM", "INT", "QUIT", "HUP"]),
+                "The signal that asks the program to exit. `auto` is an image's stop signal, or else TERM.",
             )
-            .default("TERM")
+            .default("auto")
         ],
         COMMON
     ]

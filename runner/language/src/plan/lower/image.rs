@@ -1,0 +1,204 @@
+//! Lowering of guests that are container images.
+
+use std::path::Path;
+
+use super::enums::variant;
+use super::{Lowerer, clip};
+use crate::plan::artifacts::{ArtifactLookupError, ImageOrigin, ImageRequest};
+use crate::plan::compat;
+use crate::plan::container::{ContainerSpec, PostStartCommand, TESTS_DIRECTORY, signal_number};
+use crate::plan::model::{GuestSource, GuestSpec, ReadinessProbe};
+use crate::scenario::access::registry_reference;
+use crate::scenario::block::ScenarioBlock;
+use crate::scenario::codes;
+use crate::scenario::diag::Diag;
+use crate::scenario::source::Spanned;
+use crate::scenario::vocab::IMAGE_KEYS;
+
+/// The file that pins images, next to the file that names them.
+const LOCK_FILE: &str = "chaosrun.lock";
+
+fn texts(block: &ScenarioBlock, key: &str) -> Vec<String> {
+    block
+        .texts(key)
+        .into_iter()
+        .map(|text| text.value)
+        .collect()
+}
+
+impl Lowerer<'_> {
+    /// Finds, pulls or builds a guest's image, and fills in `container`.
+    pub(super) fn image(
+        &mut self,
+        block: &ScenarioBlock,
+        guest: &str,
+        container: &mut ContainerSpec,
+    ) -> Option<GuestSource> {
+        for key in IMAGE_KEYS.iter().filter(|key| block.has(key.name)) {
+            self.require_second_model(key.name, block.span_of(key.name))?;
+        }
+        let build = block.block("build-image");
+        let text = build.map_or(block.spanned_text("image"), |build| {
+            build.spanned_text("context")
+        })?;
+        let path = self.sources.resolve(text.value, text.span);
+        let origin = self.image_origin(block, text, &path)?;
+        let (tag, wants_facts) = (
+            block.text("image-tag"),
+            !compat::is_first_model(&self.model),
+        );
+        let request = ImageRequest {
+            guest,
+            path,
+            origin,
+            tag,
+            wants_facts,
+        };
+        let image = self
+            .files
+            .image(&request)
+            .map_err(|problem| {
+                let (code, why) = match &problem {
+                    ArtifactLookupError::Missing(why) => (codes::MISSING_FILE, why),
+                    ArtifactLookupError::Wrong(why) => (codes::BAD_FILE, why),
+                };
+                let (why, help) = why
+                    .split_once('\n')
+                    .unwrap_or((why, super::files::path_help(text.value)));
+                let diag = Diag::error(
+                    code,
+                    format!("`image`: can't use `{}`: {why}", clip(text.value)),
+                );
+                self.push(diag.label(text.span, "this image").help(help));
+            })
+            .ok()?;
+        self.origins
+            .files
+            .insert(image.file.hash().to_owned(), image.path);
+        self.image_volumes.extend(
+            block
+                .amount("image-volumes")
+                .map(|size| (guest.to_owned(), size)),
+        );
+        let hooks = block.blocks("post-start").map(|hook| PostStartCommand {
+            command: texts(hook, "command"),
+            user: hook.text("user").map(str::to_owned),
+            cwd: hook.text("cwd").map(str::to_owned),
+            env: hook
+                .map("env")
+                .into_iter()
+                .map(|(name, value)| (name.value, value))
+                .collect(),
+        });
+        *container = ContainerSpec {
+            tag: tag.map(str::to_owned),
+            groups: texts(block, "groups"),
+            init: block.bool("init"),
+            stop_signal: self.stop_signal(block),
+            post_start: hooks.collect(),
+            facts: image.facts,
+        };
+        if wants_facts && block.blocks("file").any(|file| self.adds_tests(file)) {
+            (container.facts.has_tests, container.facts.is_for_antithesis) = (true, true);
+        }
+        Some(GuestSource::Image { file: image.file })
+    }
+
+    fn image_origin<'b>(
+        &self,
+        block: &'b ScenarioBlock,
+        text: Spanned<&'b str>,
+        path: &Path,
+    ) -> Option<ImageOrigin<'b>> {
+        let build = block.block("build-image");
+        let origin = match (build, registry_reference(text.value, path)) {
+            (Some(build), _) => ImageOrigin::Build {
+                dockerfile: build
+                    .spanned_text("dockerfile")
+                    .map(|file| self.sources.resolve(file.value, file.span)),
+                target: build.text("target"),
+                args: build
+                    .map("arg")
+                    .into_iter()
+                    .map(|(name, value)| (name.value, value))
+                    .collect(),
+            },
+            (None, Some(reference)) => ImageOrigin::Registry {
+                reference,
+                pull: variant(block.text("pull")?),
+                lock_file: self.sources.resolve(LOCK_FILE, text.span),
+            },
+            (None, None) => ImageOrigin::File,
+        };
+        Some(origin)
+    }
+
+    /// Whether a `file` block puts something into the directory of test commands.
+    fn adds_tests(&self, file: &ScenarioBlock) -> bool {
+        let path = Path::new(file.text("path").unwrap_or_default());
+        let below = Path::new(TESTS_DIRECTORY)
+            .strip_prefix(path)
+            .ok()
+            .zip(file.spanned_text("from"));
+        path.starts_with(TESTS_DIRECTORY)
+            || below.is_some_and(|(rest, from)| {
+                self.sources
+                    .resolve(from.value, from.span)
+                    .join(rest)
+                    .is_dir()
+            })
+    }
+
+    fn stop_signal(&mut self, block: &ScenarioBlock) -> Option<i32> {
+        let name = block.spanned_text("stop-signal")?;
+        signal_number(name.value).or_else(|| {
+            let diag = Diag::error(
+                codes::BAD_VALUE,
+                format!("`{}` is not a signal", clip(name.value)),
+            );
+            self.push(
+                diag.label(name.span, "unknown signal")
+                    .help("e.g. `stop-signal \"SIGQUIT\"`"),
+            );
+            None
+        })
+    }
+
+    /// Whether any guest runs as a container, and so may have a stop signal.
+    pub(in crate::plan) fn has_containers(&self) -> bool {
+        !compat::is_first_model(&self.model)
+            && self
+                .guests
+                .values()
+                .any(|(guest, _)| matches!(guest.program, GuestSource::Image { .. }))
+    }
+}
+
+/// Uses an image's test commands and health check, unless the scenario `body` or the guest's `block` has
+/// its own.
+pub(super) fn apply_facts(guest: &mut GuestSpec, block: &ScenarioBlock, body: &ScenarioBlock) {
+    let facts = &guest.container.facts;
+    if facts.has_tests {
+        guest
+            .tests
+            .get_or_insert_with(|| TESTS_DIRECTORY.to_owned());
+    }
+    let has_signal = |ready: &ScenarioBlock| {
+        ["console", "event", "after"]
+            .iter()
+            .any(|key| ready.has(key))
+    };
+    let wants_health = match block.block("ready") {
+        Some(ready) => {
+            guest.ready == Some(ReadinessProbe::Started) && ready.text("state") == Some("healthy")
+        }
+        // The health check is for the image's own program.
+        None => {
+            !block.has("command") && !body.block("ready").is_some_and(|ready| has_signal(ready))
+        }
+    };
+    if wants_health && !facts.health_command.is_empty() {
+        guest.ready = Some(ReadinessProbe::Command(facts.health_command.clone()));
+        guest.ready_timeout_ns = guest.ready_timeout_ns.or(facts.health_timeout_ns);
+    }
+}

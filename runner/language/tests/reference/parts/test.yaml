@@ -1,0 +1,3 @@
+services:
+  db:
+    user: postgres

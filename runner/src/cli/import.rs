@@ -1,0 +1,62 @@
+//! `chaosrun import FILE`: prints the scenario that a Compose file becomes.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use super::diagnostics::MessageArgs;
+use super::{Exit, Failure, files, print};
+use crate::campaign::CheckedFile;
+use crate::scenario::block::{FieldValue, ScenarioBlock};
+use crate::scenario::source::{ScenarioSyntax, SourceMap};
+use crate::scenario::vocab::ValueType;
+use crate::scenario::{self, load, load_confined};
+
+/// Print the scenario that is equivalent to a Compose file.
+///
+/// Its paths are relative to the current directory, and it contains the values of variables.
+#[derive(Debug, clap::Args)]
+pub(super) struct ImportArgs {
+    /// A Compose file, or a scenario that has a `compose` block.
+    file: PathBuf,
+    #[command(flatten)]
+    messages: MessageArgs,
+}
+
+impl ImportArgs {
+    pub(super) fn run(self) -> Result<Exit, Failure> {
+        let loaded = match files::no_build() {
+            true => load_confined(&self.file, false),
+            false => load(&self.file),
+        };
+        let root = loaded.root.filter(|_| !loaded.diags.has_errors());
+        let checked =
+            CheckedFile::unplanned(&self.file, loaded.sources, loaded.diags.into_sorted());
+        if self.messages.show(&checked).is_err() {
+            return Ok(Exit::Internal);
+        }
+        let Some(mut root) = root else {
+            return Ok(Exit::InvalidScenario);
+        };
+        root.fields
+            .retain(|field| !matches!(field.key.name, "compose" | "include"));
+        resolve_paths(&mut root, &checked.sources);
+        print(&scenario::print::print(&root, ScenarioSyntax::Kdl));
+        Ok(Exit::Passed)
+    }
+}
+
+fn resolve_paths(block: &mut ScenarioBlock, sources: &SourceMap) {
+    for field in &mut block.fields {
+        match &mut field.value.value {
+            FieldValue::Block(inner) => resolve_paths(Arc::make_mut(inner), sources),
+            FieldValue::Text(text) if matches!(field.key.kind, ValueType::Path) => {
+                let path = sources.resolve(text, field.value.span);
+                // Otherwise it names an image in a registry.
+                if field.key.name != "image" || path.exists() {
+                    *text = path.display().to_string();
+                }
+            }
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! The injector's part in running containers: requests to a booting init, and pauses that guests ask for.
+
+use chaosrun_protocol::control::Action;
+use chaosrun_protocol::setup::{BOOT_GUEST, START_PROGRAMS, SYNC_DISKS};
+
+use super::queue::ScheduledEvent;
+use super::{FaultAction, FaultInjector};
+use crate::plan::model::{DiskSpec, GuestSource};
+
+impl FaultInjector<'_> {
+    fn run_built_in(&mut self, node: usize, program: &str, args: Vec<String>) {
+        let (process, program) = (String::new(), program.to_owned());
+        self.send_to_init(
+            node,
+            Action::Run {
+                process,
+                program,
+                args,
+                like: None,
+            },
+        );
+    }
+
+    /// Tells a node's init which of its guests to boot.
+    pub(crate) fn choose_guest(&mut self, node: usize) {
+        let guest = self.nodes.get_mut(node).guest.clone();
+        self.run_built_in(node, BOOT_GUEST, Vec::from_iter(guest));
+    }
+
+    /// Lets a waiting node start its programs.
+    pub(crate) fn start_programs(&mut self, node: usize) {
+        self.run_built_in(node, START_PROGRAMS, Vec::new());
+    }
+
+    /// Takes the requests to init that are pending before the cluster is ready.
+    pub(crate) fn take_startup_actions(&mut self) -> Vec<FaultAction> {
+        let is_request = |action: &mut FaultAction| matches!(action, FaultAction::World(_));
+        match self.has_containers() {
+            true => self.actions.extract_if(.., is_request).collect(),
+            false => Vec::new(),
+        }
+    }
+
+    /// Flushes the disks of containers with a persistent root. Entry points do not flush the files that they
+    /// generate, because real crashes do not come seconds after the installation.
+    pub(crate) fn sync_containers(&mut self) {
+        let plan = self.plan;
+        for (index, node) in plan.nodes.iter().enumerate() {
+            let mut guests = node
+                .workloads
+                .iter()
+                .filter_map(|process| plan.guests.get(&process.guest));
+            if self.has_containers()
+                && node.disks.iter().any(DiskSpec::is_root_overlay)
+                && guests.any(|guest| matches!(guest.program, GuestSource::Image { .. }))
+                && self.nodes.accepts_requests(index)
+            {
+                self.run_built_in(index, SYNC_DISKS, Vec::new());
+            }
+        }
+    }
+
+    /// Handles `ANTITHESIS_STOP_FAULTS`: heals the cluster, and starts no fault for `duration_ns`.
+    pub(crate) fn stop_faults(&mut self, now: u64, duration_ns: u64) {
+        if self.has_containers() && duration_ns > 0 {
+            self.stopped_until = self.stopped_until.max(now.saturating_add(duration_ns));
+            self.queue.add(now, ScheduledEvent::HealAll);
+            self.queue.add(self.stopped_until, ScheduledEvent::Retry);
+        }
+    }
+}
