@@ -84,11 +84,20 @@ fn every_key_that_names_a_host_file_is_listed_if_it_leads_outside() {
             "{form}"
         );
         assert_eq!(
-            project.access(&form.replace("PATH", "\"sub/x\"")),
+            project.access(&form.replace("PATH", "\"./sub/x\"")),
             [],
             "{form}"
         );
     }
+}
+
+#[test]
+fn pulls_and_image_builds_are_listed() {
+    let project = LinkedProject::new();
+    let pull = HostAccess::Pull("db:16".into());
+    assert_eq!(project.access("guest g image=db:16"), [pull]);
+    let build = HostAccess::BuildImage(project.outer.join("project/sub"));
+    assert_eq!(project.access("guest g { build-image sub }"), [build]);
 }
 
 #[test]

@@ -88,7 +88,7 @@ fn unusable_files_get_specific_errors() {
         assert!(code_of(&file("empty")).starts_with("chaosrun::scenario::"));
     }
     std::fs::write(at("a.yaml"), "").unwrap();
-    expect(&at("a.yaml"), codes::UNKNOWN_LANGUAGE);
+    expect(&at("a.yaml"), codes::COMPOSE);
     expect(Path::new("/dev/zero"), codes::UNKNOWN_LANGUAGE);
     std::os::unix::fs::symlink("/dev/zero", at("zero.kdl")).unwrap();
     expect(&at("zero.kdl"), codes::UNREADABLE);

@@ -9,7 +9,7 @@ use chaosrun_language::scenario::{LoadedFile, load_text};
 
 fn load(body: &str) -> LoadedFile {
     let text = format!(
-        "scenario s schema=1 {{\nguest db image=db {{ ready port=1 }}\n\
+        "scenario s schema=1 {{\nguest db image=db.tar {{ ready port=1 }}\n\
          node n replicas=3 {{ guest db }}\n{body}\n}}"
     );
     load_text(&text, ScenarioSyntax::Kdl, "s.kdl", Path::new(""))

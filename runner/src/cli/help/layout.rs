@@ -192,6 +192,7 @@ const LAYOUTS: &[(&str, &[Section], &str)] = &[
         "",
     ),
     ("fmt", &[(MAIN, "check message-format color")], "no-build"),
+    ("import", &[(MAIN, "no-build message-format color")], ""),
     (
         "list",
         &[(MAIN, "filterset partition message-format no-build")],

@@ -108,7 +108,6 @@ fn reworded_arguments_exist() {
 fn options_without_effect_are_accepted_but_not_listed() {
     for (path, arguments) in [
         ("new", "demo --no-build"),
-        ("import", "compose.yaml --no-build"),
         ("dlog dump", "log --no-build"),
         ("explore", "a.kdl --allow-nondeterminism"),
         (
