@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use chaosrun_language::plan::kernel::KernelName;
 use chaosrun_language::plan::model::{DiskSpec, NodeSpec};
 
 use super::base::{self, BaseFilesystem};
@@ -96,7 +97,12 @@ pub(super) fn check_memory(
     initrd_bytes: u64,
     unpacked: u64,
 ) -> Result<(), ArtifactError> {
-    let taken = KERNEL_BYTES.saturating_add(initrd_bytes);
+    let kernel_bytes = match node.kernel.name {
+        // About 15 MiB, and 64 bytes for each page of memory.
+        KernelName::Tiny => KERNEL_BYTES.min((16 << 20) + node.memory_bytes / 64),
+        _ => KERNEL_BYTES,
+    };
+    let taken = kernel_bytes.saturating_add(initrd_bytes);
     let room = node.memory_bytes.saturating_sub(taken) / 2;
     // A kernel configured for small machines uses less than `KERNEL_BYTES`.
     let is_small = initrd_bytes <= node.memory_bytes / 5 && unpacked <= KERNEL_BYTES / 2;
