@@ -18,7 +18,11 @@ ELSEWHERE = ["outside", "lines"]
 SUITES = {"kdl_agrees": "CHAOSRUN_KDL_SUITE", "toml_agrees": "CHAOSRUN_TOML_SUITE"}
 
 # Tests that need programs, by a part of their name; each program with its Debian package.
-PROGRAMS = {"test/nix/": {"nix": "nix-bin", "cpio": "cpio"}, "bugs_and_puzzles": {"go": "golang-go"}}
+PROGRAMS = {
+    "test/nix/": {"nix": "nix-bin", "cpio": "cpio"},
+    "bugs_and_puzzles": {"go": "golang-go"},
+    "chaosrun_registry": {name: name for name in ["docker-registry", "buildah", "skopeo", "umoci"]},
+}
 
 # Tests whose servers come from conda-forge.
 CONDA = ["/conda::", "services_are_the_same"]
@@ -30,6 +34,8 @@ def test(part: str, selection: list[str], name: str) -> None:
             skip(f"{variable} is not set")
     if any(key in part for key in CONDA) and not shutil.which("micromamba"):
         skip("micromamba is not installed")
+    if "as_in_docker_compose" in part and not shutil.which("docker-compose"):
+        skip("docker-compose from conda-forge is not installed")
     for key, programs in PROGRAMS.items():
         for program, package in programs.items() if key in part else []:
             install(program, package)
