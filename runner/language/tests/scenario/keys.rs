@@ -294,6 +294,23 @@ fn every_word_of_a_key_gives_a_plan_of_its_own() {
 }
 
 #[test]
+fn an_upgrade_cannot_add_test_commands_and_nodes_cannot_wait_in_a_cycle() {
+    let is_valid = |guest, node| {
+        let text = format!(
+            r#"scenario s schema=1 {{
+                guest v1 directory=a; guest v2 directory=b {{ {guest} }}
+                node a {{ guest v1; depends-on b }}; node b {{ guest v1; {node} }}
+                faults {{ at "1s" {{ restart a guest=v2 }} }}
+            }}"#
+        );
+        plans_of(&text).is_some()
+    };
+    assert!(is_valid("", ""));
+    assert!(!is_valid(r#"tests "/t""#, ""));
+    assert!(!is_valid("", "depends-on a"));
+}
+
+#[test]
 fn every_key_of_compose_changes_the_plan() {
     let plan = |path, key| {
         plans_of(&format!(

@@ -117,6 +117,8 @@ impl Lowerer<'_> {
                 && sources().skip(1).any(GuestSource::is_root_filesystem)
             {
                 Some("another of its guests also has a root file system")
+            } else if new.tests.is_some() != self.guests[&node.guests[0]].0.tests.is_some() {
+                Some("only one of the two guests has test commands")
             } else {
                 None
             };
