@@ -1,8 +1,11 @@
 //! The live dashboard of a search or sweep, in a browser.
 
+use std::fs;
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
 use std::thread::JoinHandle;
+
+use serde_json::{Value, json};
 
 use crate::browser::Browser;
 
@@ -134,4 +137,74 @@ fn runs_with_many_seeds_are_shown_as_they_end() {
     assert!(interrupted.unwrap().success());
     let status = runs.0.wait().unwrap();
     assert!(status.code().is_some(), "{status}: {:?}", rest.join());
+}
+
+/// The status of 1,000 workers, of which the last is excluded and has markup in its name.
+fn large_fleet(connected: bool) -> Value {
+    let worker = |number: u32| {
+        json!({
+            "name": format!("host-{number}"), "slots": 2, "running": 2, "completed": number,
+            "live": true, "excluded": null, "unchecked": 3,
+        })
+    };
+    let mut workers: Vec<_> = (1..=1000).map(worker).collect();
+    workers[999]["name"] = json!("z<img src=x>");
+    workers[999]["excluded"] = json!("its hashes differ");
+    json!({
+        "connected": connected, "queued": 5, "running": 1998, "completed": 500_500, "reissued": 7,
+        "audited": 9, "jobs_per_minute": 6000, "workers": workers,
+    })
+}
+
+#[test]
+#[ignore = "needs Chromium"]
+fn a_thousand_workers_are_shown_with_the_excluded_first() {
+    let dir = tempfile::tempdir().unwrap();
+    let write = |name: &str, value: Value| {
+        // Renamed into place, so that the dashboard never reads half a file.
+        let partial = dir.path().join("partial");
+        fs::write(&partial, format!("{value}\n")).unwrap();
+        fs::rename(partial, dir.path().join(name)).unwrap();
+    };
+    let header = json!({ "name": "sweep", "file": "sweep.kdl", "runs": 10 });
+    write("progress.jsonl", header);
+    write("workers.json", large_fleet(true));
+    let mut dashboard = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
+    dashboard.args(["dashboard", "--listen", "127.0.0.1:0"]);
+    let (_dashboard, url, _) = started(dashboard.arg(dir.path()));
+    let mut browser = Browser::new(390, 800);
+    browser.open(&url);
+    let shows =
+        |text: &str| format!("document.querySelector('#workers')?.innerText.includes('{text}')");
+    browser.wait(&shows("999 with 1,998 slots, 1 excluded"));
+    browser.wait(&shows("6,000 jobs per minute"));
+    browser.wait(&shows("its hashes differ"));
+    let names = "return [...document.querySelectorAll('#workers td:first-child')]
+        .filter((cell) => cell.offsetParent).map((cell) => cell.textContent)";
+    assert_eq!(browser.run(names)[0], "z<img src=x>");
+    assert_eq!(browser.run(&format!("{names}.length")), 12);
+    let fits = "return document.querySelector('#workers table').offsetWidth <= innerWidth";
+    assert_eq!(browser.run(fits), true);
+    browser.screenshot("dashboard-workers");
+    browser.run("document.querySelector('#workers .more').click()");
+    assert_eq!(browser.run(&format!("{names}.length")), 1000);
+
+    // The filter and its focus survive an update.
+    browser.run(
+        "const filter = document.querySelector('#workers input');
+        filter.focus();
+        filter.value = 'host-777';
+        filter.dispatchEvent(new Event('input'))",
+    );
+    write("workers.json", large_fleet(false));
+    browser.wait(&shows("reconnecting"));
+    assert_eq!(browser.run(names), json!(["host-777"]));
+    assert_eq!(browser.run("return document.activeElement.type"), "search");
+
+    fs::write(dir.path().join("report.html"), "").unwrap();
+    browser.wait(&shows("1,000 took part"));
+    for stale in ["reconnecting", "per minute", "busy"] {
+        assert_eq!(browser.run(&format!("return {}", shows(stale))), false);
+    }
+    assert_eq!(browser.errors(&url), [""; 0]);
 }

@@ -6,6 +6,8 @@ const trouble = document.getElementById('trouble');
 let last = null;
 /** The parts of the page by name: each element, and the data of which it was made. */
 const parts = new Map();
+// Placeholders fix the order, since workers can appear before the first results.
+for (const name of ['summary', 'findings', 'runs', 'run', 'workers', 'exploration', 'assertions']) put(name, null, () => null);
 
 /** Asks for news, again if the connection is lost. */
 function follow() {
@@ -21,6 +23,7 @@ function follow() {
 }
 
 function show(news) {
+  put('workers', { fleet: news.fleet, ended: news.ended }, workersSection);
   if (news.runs) return showRuns(news);
   const { exploration, findings } = news;
   const verdict = findings.length ? 'fail' : 'inconclusive';
@@ -28,15 +31,17 @@ function show(news) {
   const going = news.ended ? 'finished' : 'running';
   document.getElementById('verdict').replaceChildren(badge(verdict, findings.length ? 'failed' : going));
   const found = findings.length ? `${counted(findings.length, 'property', 'properties')} violated` : 'No violations so far';
-  const begins = news.ended ? 'The report is ready' : 'Waiting for the nodes to become ready';
+  const waiting = news.fleet ? 'Waiting for the first results' : 'Waiting for the nodes to become ready';
+  const begins = news.ended ? 'The report is ready' : waiting;
   document.getElementById('headline').textContent = exploration ? found : begins;
   document.title = `${findings.length ? '✗' : '…'} ${news.name || 'chaosrun'}`;
   if (!exploration) {
     // A single run has no news but its report.
-    if (news.ended) main.replaceChildren(h('p', {}, 'The run has finished: ', h('a', { href: 'files/report.html' }, 'report.html')));
+    if (news.ended) put('summary', 'ended', () => h('p', {}, 'The run has finished: ', h('a', { href: 'files/report.html' }, 'report.html')));
     return;
   }
-  put('summary', news, summaryOf);
+  // An update of the workers alone must not restart the measurement of the speed.
+  put('summary', { ...news, fleet: null }, summaryOf);
   put('findings', findings, findingsOf);
   put('exploration', exploration, explorationOf);
   put('assertions', news.assertions, assertionsOf);
@@ -97,11 +102,12 @@ function replace(before, after) {
 }
 
 /** What is searched, and how far it came. */
-function summaryOf({ name, file, rounds, ended, exploration }) {
+function summaryOf({ name, file, rounds, islands, ended, exploration }) {
   return h('section', { className: 'summary', 'aria-label': 'Summary' },
     h('p', { className: 'tested' }, h('b', {}, name), ` ${file}`),
     facts([
       ['Rounds', `${count(exploration.rounds.length)} of ${count(rounds)}`],
+      ['Islands', islands ? count(islands) : null],
       ['Branches', `${count(exploration.branches)}${speed(exploration.branches, ended)}`],
       ['Report', ended ? h('a', { href: 'files/report.html' }, 'report.html') : 'available when the search has finished'],
     ]));
@@ -126,7 +132,7 @@ function findingsOf(findings) {
       { title: 'Property', kind: 'name', value: (row) => row.property },
       numbers('Time', 'at_ns', (ns) => moment(ns)),
       numbers('First in round', 'round'),
-      { title: 'Strategy', value: (row) => ARMS[row.arm] || row.arm },
+      { title: 'Strategy', kind: 'less', value: (row) => ARMS[row.arm] || row.arm },
     ],
     detail: findingTold,
     open: (row) => row === findings[0],

@@ -17,6 +17,7 @@ const SCRIPT: &str = concat!(
     include_str!("cycle.js"),
     include_str!("findings.js"),
     include_str!("explored.js"),
+    include_str!("workers.js"),
     include_str!("live.js"),
 );
 
