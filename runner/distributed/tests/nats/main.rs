@@ -1,0 +1,16 @@
+//! Coordinators and workers against a real server on loopback.
+//!
+//! These tests need `nats-server` and `openssl`:
+//! `cargo test -p chaosrun-distributed --test nats -- --ignored`.
+
+#![allow(
+    clippy::disallowed_methods,
+    reason = "deadlines turn hangs into failures"
+)]
+
+mod connecting;
+mod jobs;
+mod recovery;
+mod server;
+mod storage;
+mod support;
