@@ -23,6 +23,8 @@ pub(crate) struct CoordinatorState {
     pub scheduler: FleetScheduler,
     pub artifacts: BTreeMap<ArtifactId, ArtifactUpload>,
     pub started: Instant,
+    /// Connections on which JetStream stalled since the last report.
+    pub stalls: u32,
 }
 
 #[derive(Clone)]
@@ -100,6 +102,7 @@ impl Coordinator {
             scheduler: FleetScheduler::new(options.lease, options.audit_percent),
             artifacts: BTreeMap::new(),
             started: Instant::now(),
+            stalls: 0,
         };
         EndpointThread::start(
             "nats-campaign",

@@ -25,7 +25,7 @@ pub struct ServerOptions {
 impl ServerOptions {
     /// The URL without secrets. A mistyped password may contain anything, even a comma, so all that precedes
     /// the last `@` is dropped.
-    pub fn redacted_url(&self) -> String {
+    pub(crate) fn redacted_url(&self) -> String {
         let Some((_, hosts)) = self.url.rsplit_once('@') else {
             return self.url.clone();
         };

@@ -61,6 +61,8 @@ pub(crate) struct KnownCampaign {
     pub announcement: CampaignAnnouncement,
     pub heard: Instant,
     pub last_busy: Instant,
+    /// How often JetStream stalled since the last release.
+    pub stalls: u32,
     pub held: BTreeMap<u64, HeldAttempt>,
     /// The latest attempts that are over. A release can overtake its assignment.
     pub released: BTreeSet<u64>,

@@ -174,6 +174,11 @@ fn explain(error: &ConnectError, server: &ServerOptions) -> DistributedError {
     let detail = printable(&source.map_or_else(|| error.to_string(), ToString::to_string));
     // What follows the semicolon is advice for programmers who use the library.
     let detail = detail.split("; tls_").next().unwrap_or_default();
+    let detail = if detail.ends_with("does not offer it") {
+        "the server does not offer TLS"
+    } else {
+        detail
+    };
     let inner = source.and_then(|source| source.downcast_ref::<io::Error>()?.get_ref());
     let is_tls = inner.is_some_and(|inner| inner.is::<async_nats::rustls::Error>())
         || detail.contains("certificate");
@@ -195,6 +200,16 @@ fn explain(error: &ConnectError, server: &ServerOptions) -> DistributedError {
         }
         _ if detail.contains("invalid server operation") || detail.contains("expected INFO") => {
             DistributedError::Unreachable(format!("{url}: what listens there does not speak NATS"))
+        }
+        // The reset can overtake the alert with which a server rejects a client.
+        _ if (server.tls_ca.is_some() || url.starts_with("tls:"))
+            && ["broken pipe", "reset by peer"]
+                .iter()
+                .any(|words| detail.to_lowercase().contains(words)) =>
+        {
+            DistributedError::Tls(format!(
+                "{url} hung up; it may require a valid client certificate"
+            ))
         }
         ConnectErrorKind::TimedOut => DistributedError::Unreachable(format!("{url}: no answer")),
         _ => DistributedError::Unreachable(format!("{url}: {detail}")),

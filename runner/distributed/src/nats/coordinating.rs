@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 
 use super::PATIENCE;
 use super::layout::{self, CampaignLink, RESULTS};
-use super::link::{NatsLink, NatsResult, only_fatal, optional};
+use super::link::{NatsFault, NatsLink, NatsResult, only_fatal, optional};
 use crate::background::EndpointShared;
 use crate::coordinator::CoordinatorState;
 use crate::scheduler::{FleetScheduler, OutgoingAttempt};
@@ -57,11 +57,12 @@ pub async fn serve(shared: &Arc<EndpointShared<CoordinatorState>>, link: &NatsLi
         }
         std::future::pending().await
     };
-    tokio::select! {
+    let result = tokio::select! {
         result = connection.run() => result,
         result = answer_pings => result,
         () = shared.stopped() => Ok(()),
-    }
+    };
+    result.map_err(|fault| fault.count_stall(&mut shared.lock().stalls))
 }
 
 pub async fn close(shared: &EndpointShared<CoordinatorState>, link: &NatsLink) -> NatsResult {
@@ -70,7 +71,11 @@ pub async fn close(shared: &EndpointShared<CoordinatorState>, link: &NatsLink) -
 
 impl CoordinatorConnection<'_> {
     async fn run(&self) -> NatsResult {
-        let results = self.set_up().await?;
+        let results = self.set_up().await.map_err(|fault| match fault {
+            // The handshake has just succeeded. With a full disk, nats-server 2.9 then blocks the connection.
+            NatsFault::TimedOut => NatsFault::Stalled,
+            fault => fault,
+        })?;
         let signals = self
             .campaign
             .link
@@ -96,9 +101,13 @@ impl CoordinatorConnection<'_> {
         let link = self.campaign.link.with_lease(self.lease.max(PATIENCE));
         let campaign = CampaignLink::new(&link, self.campaign.id);
         let is_first = !self.shared.ever_connected.load(Ordering::SeqCst);
-        link.with_lease(PATIENCE)
-            .check_jetstream(&self.shared.server, is_first)
-            .await?;
+        link.with_lease(if is_first {
+            PATIENCE
+        } else {
+            self.lease.max(PATIENCE)
+        })
+        .check_jetstream(&self.shared.server, is_first)
+        .await?;
         if is_first {
             // A killed predecessor may still occupy the store and the workers.
             only_fatal(layout::sweep(&link, Some(campaign.id)).await)?;
@@ -287,6 +296,7 @@ impl CoordinatorConnection<'_> {
 
     /// Passes a report to the scheduler, and returns its attempt.
     async fn accept(&self, report: AttemptReport) -> NatsResult<u64> {
+        self.shared.lock().stalls = 0;
         let outcome = match report.outcome {
             AttemptOutcome::Completed(data) => {
                 let is_stored = matches!(data, JobData::Stored(_));

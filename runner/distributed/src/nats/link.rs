@@ -8,13 +8,18 @@ use std::time::Duration;
 use async_nats::jetstream::ErrorCode;
 use async_nats::{Client, Message, RequestErrorKind, Subscriber};
 use bytes::Bytes;
+use futures_util::StreamExt;
 use serde::Serialize;
 use serde_json::{Value, json};
+use tokio::time::{sleep, timeout};
 
 use crate::{DistributedError, ServerOptions, wire};
 
 /// Even with a short lease, a loaded server gets this long to answer.
 pub const MIN_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// This many [`NatsFault::Stalled`] without a finished job in between count as a full store.
+const MAX_STALLS: u32 = 3;
 
 #[derive(Debug, thiserror::Error)]
 pub enum NatsFault {
@@ -23,8 +28,26 @@ pub enum NatsFault {
     /// Nobody listens on the subject, or a stream, consumer or message is gone or corrupt.
     #[error("the campaign's data is gone")]
     Missing,
+    /// The connection works, but a request got no reply. Servers do not report a full disk in any other way.
+    #[error("the server answers but JetStream does not, so its disk is probably full or stuck")]
+    Stalled,
+    #[error("no answer")]
+    TimedOut,
     #[error("{0}")]
     Transient(String),
+}
+
+impl NatsFault {
+    /// Makes a stall fatal if it is one too many.
+    pub fn count_stall(self, stalls: &mut u32) -> Self {
+        if matches!(self, Self::Stalled) {
+            *stalls += 1;
+            if *stalls >= MAX_STALLS {
+                return DistributedError::StoreFull(self.to_string()).into();
+            }
+        }
+        self
+    }
 }
 
 pub type NatsResult<T = ()> = Result<T, NatsFault>;
@@ -68,9 +91,9 @@ impl NatsLink {
     }
 
     async fn in_time<T>(&self, future: impl Future<Output = T>) -> NatsResult<T> {
-        tokio::time::timeout(self.timeout, future)
+        timeout(self.timeout, future)
             .await
-            .map_err(|_| transient("no answer"))
+            .map_err(|_| NatsFault::TimedOut)
     }
 
     pub async fn subscribe(&self, subject: impl Into<String>) -> NatsResult<Subscriber> {
@@ -103,9 +126,30 @@ impl NatsLink {
             })
     }
 
+    /// A round trip that does not involve JetStream.
+    async fn echo(&self) -> NatsResult {
+        let inbox = self.client.new_inbox();
+        let mut echoes = self.subscribe(&inbox).await?;
+        self.send(inbox, &()).await?;
+        echoes.next().await.map(drop).ok_or(NatsFault::Missing)
+    }
+
     /// Publishes to a stream or to JetStream's API, and returns the reply.
     pub async fn store(&self, subject: String, payload: Bytes) -> NatsResult<Value> {
-        let reply = self.request(subject, payload).await?;
+        let mut is_reachable = false;
+        let probe = async {
+            sleep(self.timeout / 2).await;
+            is_reachable = matches!(timeout(self.timeout / 8, self.echo()).await, Ok(Ok(())));
+            std::future::pending().await
+        };
+        let reply = tokio::select! {
+            reply = self.request(subject, payload) => reply,
+            never = probe => never,
+        };
+        let reply = match reply {
+            Err(NatsFault::TimedOut) if is_reachable => return Err(NatsFault::Stalled),
+            reply => reply?,
+        };
         let reply: Value = serde_json::from_slice(&reply.payload).map_err(transient)?;
         match reply.get("error") {
             Some(error) => Err(classify(error)),

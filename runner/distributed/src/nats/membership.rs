@@ -52,13 +52,18 @@ impl CampaignMembership {
     pub async fn run(self) -> NatsResult {
         let mut failures = 0_u64;
         loop {
-            match self.take_part().await {
-                Ok(()) => return only_fatal(leave(&self.shared, &self.campaign).await),
-                Err(NatsFault::Fatal(DistributedError::StoreFull(detail))) => {
+            let ended = self.take_part().await;
+            match self.with_campaign(|known| {
+                ended
+                    .err()
+                    .map(|fault| fault.count_stall(&mut known.stalls))
+            }) {
+                None => return only_fatal(leave(&self.shared, &self.campaign).await),
+                Some(NatsFault::Fatal(DistributedError::StoreFull(detail))) => {
                     // This ends the campaign, but not the worker.
                     only_fatal(self.signal(WorkerSignal::StoreFull(detail)).await)?;
                 }
-                Err(NatsFault::Transient(why)) => {
+                Some(NatsFault::Transient(why)) => {
                     failures += 1;
                     if failures == u64::from(TICKS) {
                         (self.shared.note)(&format!(
@@ -66,7 +71,8 @@ impl CampaignMembership {
                         ));
                     }
                 }
-                failed => only_fatal(failed)?,
+                Some(fatal @ NatsFault::Fatal(_)) => return Err(fatal),
+                Some(NatsFault::Missing | NatsFault::Stalled | NatsFault::TimedOut) => {}
             }
             sleep(self.lease / TICKS).await;
         }
@@ -168,6 +174,7 @@ impl CampaignMembership {
         match wire::decode(order) {
             Some(WorkerOrder::Release(attempts)) => self.with_campaign(|known| {
                 known.last_busy = Instant::now();
+                known.stalls = 0;
                 for attempt in attempts {
                     known.held.remove(&attempt);
                     known.released.insert(attempt);

@@ -98,12 +98,10 @@ fn run<T>(
                 ));
                 (delay, refusal_noted) = (Duration::from_millis(50), false);
             }
-            Ok(_) | Err(DistributedError::Unreachable(_)) => {}
-            Err(error) => {
-                if !std::mem::replace(&mut refusal_noted, true) {
-                    (shared.note)(&format!("{error}; still trying"));
-                }
-            }
+            Ok(None) | Err(DistributedError::Unreachable(_)) => {}
+            _ if std::mem::replace(&mut refusal_noted, true) => {}
+            Ok(Some(why)) => (shared.note)(&format!("cannot resume yet ({why}); still trying")),
+            Err(error) => (shared.note)(&format!("{error}; still trying")),
         }
     }
 }

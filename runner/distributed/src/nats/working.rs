@@ -173,6 +173,7 @@ impl WorkerConnection<'_> {
                 announcement,
                 heard: now,
                 last_busy: now,
+                stalls: 0,
                 held: BTreeMap::new(),
                 released: BTreeSet::new(),
                 wake: Arc::default(),

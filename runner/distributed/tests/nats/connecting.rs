@@ -276,7 +276,11 @@ fn tls_and_mutual_tls() {
         "tls",
         "not valid for",
     );
-    assert_refused(&options(&NatsProcess::start(JETSTREAM), &["ca"]), "tls", "");
+    assert_refused(
+        &options(&NatsProcess::start(JETSTREAM), &["ca"]),
+        "tls",
+        "does not offer TLS",
+    );
     let server = start("server", true);
     assert_works(&options(&server, &["ca", "client", "client.key"]));
     assert_refused(&options(&server, &["ca"]), "tls", "ertificate");

@@ -143,3 +143,40 @@ fn an_artifact_is_a_standard_object_and_is_uploaded_again_if_corrupt() {
     campaign.run(&[10]);
     assert_eq!(campaign.coordinator.status().reissued, 1);
 }
+
+/// A server with a full disk stops acknowledging writes. The stream option `no_ack` imitates that.
+fn write_without_acknowledgement(by_worker: bool) {
+    let server = NatsProcess::start(JETSTREAM);
+    let campaign = NatsCampaign::start(&server.url(), 2 * SHORT);
+    let worker = worker(&server.url(), "w");
+    campaign.submit(b"");
+    let lease = take(&worker);
+    let stream = format!("OBJ_chaosrun_{}", server.campaign_id());
+    let mut config = server.request(&format!("$JS.API.STREAM.INFO.{stream}"), "")["config"].take();
+    config["no_ack"] = true.into();
+    server.request(
+        &format!("$JS.API.STREAM.UPDATE.{stream}"),
+        config.to_string(),
+    );
+    if by_worker {
+        lease.complete(noise(600_000));
+    } else {
+        lease.complete(Vec::new());
+        campaign.event();
+        campaign.submit(&noise(600_000));
+    }
+    assert_error(
+        campaign.coordinator.poll(DEADLINE),
+        "store_full",
+        "disk is probably full",
+    );
+}
+
+#[test]
+#[ignore = "needs nats-server"]
+fn unacknowledged_writes_are_reported_as_a_full_disk() {
+    std::thread::scope(|scope| {
+        scope.spawn(|| write_without_acknowledgement(true));
+        write_without_acknowledgement(false);
+    });
+}
