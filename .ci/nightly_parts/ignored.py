@@ -12,7 +12,7 @@ from .common import install, output, run, skip
 BUILD = ["cargo", "test", "--workspace", "--release"]
 
 # Targets whose ignored tests run elsewhere: in .ci/run, and as the child processes of other tests.
-ELSEWHERE = ["outside", "lines"]
+ELSEWHERE = ["outside", "nats", "lines"]
 
 # Tests that read a test suite of another project, by the variable that names its folder.
 SUITES = {"kdl_agrees": "CHAOSRUN_KDL_SUITE", "toml_agrees": "CHAOSRUN_TOML_SUITE"}
@@ -20,6 +20,7 @@ SUITES = {"kdl_agrees": "CHAOSRUN_KDL_SUITE", "toml_agrees": "CHAOSRUN_TOML_SUIT
 # Tests that need programs, by a part of their name; each program with its Debian package.
 PROGRAMS = {
     "test/nix/": {"nix": "nix-bin", "cpio": "cpio"},
+    "chaosrun_distributed": {"nats-server": "nats-server"},
     "bugs_and_puzzles": {"go": "golang-go"},
     "chaosrun_registry": {name: name for name in ["docker-registry", "buildah", "skopeo", "umoci"]},
 }
