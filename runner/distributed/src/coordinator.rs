@@ -33,7 +33,6 @@ pub(crate) struct ArtifactUpload {
     pub number: u64,
     /// Set by the first job that needs the artifact.
     pub object: Arc<OnceCell<BucketObject>>,
-    references: usize,
 }
 
 impl CoordinatorState {
@@ -130,18 +129,9 @@ impl Coordinator {
             bytes: bytes.into(),
             number: state.scheduler.next_number(),
             object: Arc::default(),
-            references: 0,
         };
-        state.artifacts.entry(id).or_insert(upload).references += 1;
+        state.artifacts.entry(id).or_insert(upload);
         id
-    }
-
-    /// Undoes one [`Self::add_artifact`]. Jobs whose artifact is gone end in [`JobEvent::RunLocally`].
-    pub fn remove_artifact(&self, id: ArtifactId) {
-        self.0.shared.lock().artifacts.retain(|key, upload| {
-            upload.references -= usize::from(*key == id);
-            upload.references > 0
-        });
     }
 
     /// Queues a job and returns its number.

@@ -177,7 +177,7 @@ fn a_thousand_workers_are_shown_with_the_excluded_first() {
     let shows =
         |text: &str| format!("document.querySelector('#workers')?.innerText.includes('{text}')");
     browser.wait(&shows("999 with 1,998 slots, 1 excluded"));
-    browser.wait(&shows("6,000 jobs per minute"));
+    browser.wait(&shows("6,000 jobs in the last minute"));
     browser.wait(&shows("its hashes differ"));
     let names = "return [...document.querySelectorAll('#workers td:first-child')]
         .filter((cell) => cell.offsetParent).map((cell) => cell.textContent)";
@@ -203,7 +203,7 @@ fn a_thousand_workers_are_shown_with_the_excluded_first() {
 
     fs::write(dir.path().join("report.html"), "").unwrap();
     browser.wait(&shows("1,000 took part"));
-    for stale in ["reconnecting", "per minute", "busy"] {
+    for stale in ["reconnecting", "in the last minute", "busy"] {
         assert_eq!(browser.run(&format!("return {}", shows(stale))), false);
     }
     assert_eq!(browser.errors(&url), [""; 0]);

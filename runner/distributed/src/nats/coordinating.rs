@@ -235,19 +235,9 @@ impl CoordinatorConnection<'_> {
 
     async fn send_attempt(&self, outgoing: OutgoingAttempt) -> NatsResult {
         let attempt = outgoing.attempt;
-        let Some(upload) = self
-            .shared
-            .lock()
-            .artifacts
-            .get(&outgoing.artifact)
-            .cloned()
-        else {
-            self.shared
-                .schedule(|scheduler| scheduler.unsendable(attempt));
-            return Ok(());
-        };
+        let upload = self.shared.lock().artifacts[&outgoing.artifact].clone();
         let put = || async {
-            // The store may only have room once the previous artifact is gone.
+            // The store may only have room once an interrupted upload is gone.
             self.campaign
                 .collect_garbage(|owner| self.shared.lock().needs(owner))
                 .await?;

@@ -149,13 +149,6 @@ impl FleetScheduler {
         }
     }
 
-    /// Gives up on a job whose artifact was removed.
-    pub fn unsendable(&mut self, attempt: u64) {
-        if let Some(attempt) = self.attempts.get(&attempt) {
-            self.run_locally(attempt.job);
-        }
-    }
-
     /// Renews all leases, and resends what the old work queue may not have delivered.
     pub fn reconnected(&mut self) {
         self.fleet
@@ -244,7 +237,7 @@ impl FleetScheduler {
         if std::mem::take(&mut self.fleet.members[worker].lease_expired) {
             let note = format!(
                 "a lease of {:?} expired although worker {} is alive; \
-                 use a longer lease if the network or the server is slow",
+                 if it was not cut off, use a longer `--lease`",
                 self.lease,
                 self.fleet.name(worker)
             );

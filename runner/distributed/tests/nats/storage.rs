@@ -39,10 +39,8 @@ fn a_campaign_moves_far_more_data_than_the_store_holds() {
     let campaign = NatsCampaign::start(&server.url(), 5 * SHORT);
     let _worker = echo(worker(&server.url(), "w"));
     campaign.run(&[400_000, 600_000].repeat(40));
-    campaign.coordinator.remove_artifact(campaign.artifact);
-    until(|| server.usage("storage") < 1000);
-    let job = campaign.submit(b"");
-    assert_eq!(campaign.event(), JobEvent::RunLocally { job });
+    // Only the artifact of 50,000 bytes stays.
+    until(|| server.usage("storage") < 52_000);
 }
 
 #[test]

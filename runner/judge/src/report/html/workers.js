@@ -51,7 +51,7 @@ function workersSection({ fleet, ended }) {
     h('p', { className: 'callout', hidden: ended || !warning }, warning),
     facts([
       ['Workers', excluded ? `${present}, ${count(excluded)} excluded` : present],
-      ['Throughput', ended ? null : `${counted(fleet.jobs_per_minute, 'job')} per minute`],
+      ['Throughput', ended ? null : `${counted(fleet.jobs_per_minute, 'job')} in the last minute`],
       ['Jobs running', ended ? null : count(fleet.running)],
       ['Jobs queued', ended ? null : count(fleet.queued)],
       ['Jobs completed', count(fleet.completed)],
