@@ -50,7 +50,7 @@ pub struct CheckResult {
     /// [`super::tally::ReachabilityTally`] resolves the final verdict.
     pub unreached: bool,
     /// The history that was checked, unless it was empty or incomplete.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub history: Option<RecordedHistory>,
 }
 

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
+
 use super::check_result::CheckResult;
 use super::exit::loses_memory;
 use super::json::ExactJson;
@@ -22,7 +24,7 @@ pub const MAX_BYTES: usize = 256 << 20;
 const MAX_SHOWN_BYTES: usize = 200;
 
 /// The time of an invocation or completion.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct StepTime {
     /// Virtual time in nanoseconds.
     pub time_ns: u64,
@@ -31,7 +33,7 @@ pub struct StepTime {
 }
 
 /// The outcome of a client operation.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OperationOutcome {
     /// The operation took effect.
     Ok,
@@ -43,7 +45,7 @@ pub enum OperationOutcome {
 }
 
 /// A client operation: an invocation and, if known, its completion.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ClientOperation {
     /// The node that the client ran on; empty if the history is from a file.
     pub node: String,
@@ -122,7 +124,7 @@ pub fn abbreviate(value: &ExactJson) -> String {
 }
 
 /// A whole history, which runs write to their output directory.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct RecordedHistory {
     /// The name under which clients recorded it.
