@@ -397,6 +397,7 @@ impl BlockValidator<'_> {
             Some(help) => diag.help(help),
             None => match unknown_key_hint(section, &entry.key, self.language) {
                 Some(help) => diag.help(help),
+                None if keys().next().is_none() => diag.help("it takes no keys"),
                 None => diag.help(format!(
                     "expected {}; keys that begin with `x-` are ignored",
                     one_of(keys())
