@@ -159,4 +159,35 @@ pub struct ExploreSpec {
     pub minimize: bool,
     /// The limit on the search's wall-clock time on the host.
     pub wall_limit_ns: u64,
+    /// How the search is divided into islands.
+    #[serde(default, skip_serializing_if = "IslandSpec::is_default")]
+    pub islands: IslandSpec,
+}
+
+/// The division of a search into islands, which advance in epochs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Islands")]
+pub struct IslandSpec {
+    /// The number of islands. With one, the search has no epochs.
+    pub count: u64,
+    /// The length of an epoch, in guest instructions.
+    pub epoch_instructions: u64,
+    /// Whether islands adopt snapshots that other islands have found.
+    pub exchange: bool,
+}
+
+impl Default for IslandSpec {
+    fn default() -> Self {
+        Self {
+            count: 1,
+            epoch_instructions: 4_000_000_000,
+            exchange: true,
+        }
+    }
+}
+
+impl IslandSpec {
+    fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
 }

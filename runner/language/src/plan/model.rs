@@ -19,7 +19,8 @@ use super::property::{PropertyCheck, PropertySpec};
 
 pub use super::disk::{DiskSource, DiskSpec, Filesystem};
 pub use super::explore::{
-    CoverageSource, ExploreMode, ExploreSpec, GoalDirection, SearchGoal, SearchTechnique,
+    CoverageSource, ExploreMode, ExploreSpec, GoalDirection, IslandSpec, SearchGoal,
+    SearchTechnique,
 };
 pub use super::guest::{GuestSource, GuestSpec, ReadinessProbe, RestartPolicy, RootStorage};
 

@@ -8,8 +8,8 @@ use super::enums::{choice, variant};
 use crate::plan::compat;
 use crate::plan::model::{
     CoverageSource, DecisionSpec, ExploreMode, ExploreSpec, ForkSpec, GoalDirection,
-    InterleaveSpec, NodeSpec, ReadySignal, ReadySpec, RedrawSpec, RunSpec, SearchGoal, ShardBy,
-    ShardSpec,
+    InterleaveSpec, IslandSpec, NodeSpec, ReadySignal, ReadySpec, RedrawSpec, RunSpec, SearchGoal,
+    ShardBy, ShardSpec,
 };
 use crate::scenario::block::{FieldValue, ScenarioBlock};
 use crate::scenario::codes;
@@ -287,6 +287,11 @@ fn explore_settings(block: &ScenarioBlock) -> ExploreSpec {
         checkpoint_every_ns: block.amount("checkpoint-every").unwrap_or(0),
         stop_after: block.unsigned("stop-after").unwrap_or(0),
         minimize: block.bool("minimize"),
+        islands: IslandSpec {
+            count: block.unsigned("islands").unwrap_or(1),
+            epoch_instructions: block.unsigned("epoch-instructions").unwrap_or(1),
+            exchange: block.bool("exchange"),
+        },
         wall_limit_ns: block.amount("wall-limit").unwrap_or(0),
     }
 }

@@ -503,6 +503,25 @@ pub static EXPLORE: SectionDef = SectionDef {
         )
         .default("8"),
         key(
+            "islands",
+            ValueType::Int(1, 16_384),
+            "The number of [islands](DISTRIBUTED.md#islands), which search in parallel. With more than \
+             one, a round is one epoch of every island.",
+        )
+        .default("1"),
+        key(
+            "epoch-instructions",
+            ValueType::Int(1, i64::MAX),
+            "The guest instructions that an island executes in one epoch.",
+        )
+        .default("4000000000"),
+        key(
+            "exchange",
+            ValueType::Bool,
+            "Whether islands adopt snapshots that other islands have found.",
+        )
+        .default("true"),
+        key(
             "depth",
             ValueType::Int(1, 65_536),
             "The maximum number of forks on the path to a branch.",
