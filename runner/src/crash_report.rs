@@ -51,10 +51,24 @@ fn context() -> MutexGuard<'static, Option<CrashContext>> {
     CONTEXT.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+/// Hides what precedes the host in a URL, because users paste crash reports into public trackers.
+fn without_credentials(word: &str) -> String {
+    let parts = word
+        .split_once("://")
+        .and_then(|(scheme, rest)| Some((scheme, rest.rsplit_once('@')?.1)));
+    parts.map_or_else(
+        || word.to_owned(),
+        |(scheme, host)| format!("{scheme}://***@{host}"),
+    )
+}
+
 /// Installs the panic hook and the handler for allocation failures. `command` is the command line,
 /// `print` prints a message, and `exit` ends the process after a panic that cannot unwind.
 pub fn install(command: &[OsString], print: fn(&str), exit: fn() -> !) {
-    let words: Vec<_> = command.iter().map(|word| word.to_string_lossy()).collect();
+    let words: Vec<_> = command
+        .iter()
+        .map(|word| without_credentials(&word.to_string_lossy()))
+        .collect();
     *context() = Some(CrashContext {
         command: words.join(" "),
         print,

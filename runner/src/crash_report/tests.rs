@@ -178,3 +178,12 @@ fn a_refused_allocation_or_thread_is_the_fault_of_the_host() {
         );
     }
 }
+
+#[test]
+fn passwords_in_urls_are_hidden() {
+    assert_eq!(
+        without_credentials("--on=nats://me:p@ss@queue:4222"),
+        "--on=nats://***@queue:4222"
+    );
+    assert_eq!(without_credentials("a@b.kdl"), "a@b.kdl");
+}
