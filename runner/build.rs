@@ -1,4 +1,4 @@
-//! Records the commit that is being built, and a hash of the code that drives a simulation.
+//! Records the commit that is being built, and hashes of the code that determines results.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::{Path, PathBuf};
@@ -11,6 +11,7 @@ const PROGRAM: &[&str] = &[
     "runner/artifact/src",
     "runner/judge/src",
     "runner/language/src",
+    "sdk/protocol/src",
     "vmm/src",
     "vmm/chance/src",
     "vmm/x86/src",
@@ -32,6 +33,11 @@ fn main() {
         hash_tree(&package.join(part), &mut hasher);
     }
     println!("cargo::rustc-env=CHAOSRUN_DRIVING={:016x}", hasher.finish());
+    // Workers and shards must also agree on the checkers and the search.
+    for part in PROGRAM {
+        hash_tree(&root.join(part), &mut hasher);
+    }
+    println!("cargo::rustc-env=CHAOSRUN_PROGRAM={:016x}", hasher.finish());
 }
 
 /// Hashes the contents of a file, or of all files below a directory in the order of their names.

@@ -19,3 +19,10 @@ pub(super) fn unix_ms() -> u64 {
         u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
     })
 }
+
+/// Today's date in UTC, such as `2027-01-31`.
+pub(super) fn utc_date() -> String {
+    chrono::DateTime::<chrono::Utc>::from(SystemTime::now())
+        .date_naive()
+        .to_string()
+}

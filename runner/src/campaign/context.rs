@@ -11,6 +11,7 @@ use chaosrun_vmm::world::BootCache;
 
 use super::error::{CampaignError, Classify, ErrorClass};
 use super::event::CampaignEvent;
+use super::remote::RemoteOptions;
 use crate::artifact::{ArtifactProgress, ArtifactStore, BootSnapshotStore};
 use crate::filter::SelectionArgs;
 
@@ -50,6 +51,8 @@ pub struct CampaignOptions {
     pub selection: SelectionArgs,
     /// How artifact downloads and builds are shown on stderr; by default not at all.
     pub artifact_progress: ArtifactProgress,
+    /// The server whose workers run the simulations; by default they run here. Does not affect results.
+    pub remote: Option<RemoteOptions>,
     /// Whether KVM is probed before use. Probes re-execute the current program, which must be `chaosrun`.
     /// Without them, `engine "auto"` selects the exact engine.
     pub(crate) probe_kvm: bool,
@@ -66,6 +69,7 @@ impl Default for CampaignOptions {
             no_build: false,
             selection: SelectionArgs::default(),
             artifact_progress: ArtifactProgress::Silent,
+            remote: None,
             probe_kvm: false,
             exit_when_out_of_memory: None,
         }

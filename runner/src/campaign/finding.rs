@@ -13,6 +13,7 @@ use super::output::finding_dirs::FindingDirs;
 use super::output::{OutputDir, SCENARIO, writing};
 use super::recompile::compile_derived;
 use super::scenario::SelectedScenario;
+use super::site::JobSite;
 use super::sweep::{ReplayMode, Sweep};
 use crate::artifact::node_image::{NodeImage, node_images};
 use crate::explore::minimize::Minimized;
@@ -95,7 +96,10 @@ impl FindingCandidate<'_> {
         let out_dir = dirs
             .replace(self.number, &text)
             .classify(ErrorClass::Host)?;
-        self.run_in(&out_dir, (&text, seed), minimized, false)
+        let report = self.run_in(&out_dir, (&text, seed), minimized, false)?;
+        // Reopening sorts the manifest, whose order would otherwise show whether the search was resumed.
+        let _ = dirs.create(self.number);
+        Ok(report)
     }
 
     /// Like [`Self::report`], for use during a search: unminimized, without progress events, and with report
@@ -128,59 +132,13 @@ impl FindingCandidate<'_> {
     fn run_in(
         &self,
         out_dir: &OutputDir,
-        (text, seed): (&str, u64),
+        scenario: (&str, u64),
         minimized: Option<&Minimized>,
         quiet: bool,
     ) -> Result<RunReport, CampaignError> {
-        let file = out_dir
-            .write_text(SCENARIO, text)
-            .classify(ErrorClass::Host)?;
-        let compiled = compile_derived(&self.sweep.selected.compiled, out_dir.path(), text)
-            .ok_or_else(|| ScenarioEdited(self.sweep.selected.file.clone()))
-            .classify(ErrorClass::InvalidScenario)?;
-        let selected = SelectedScenario {
-            file,
-            hash: blake3::hash(text.as_bytes()).to_hex().to_string(),
-            compiled,
-            recorded: None,
-        };
-        let images = self.images(&selected.compiled)?;
-        let own_bundler = ImageBundler::new(self.sweep.campaign, &selected, &images);
-        let has_all_nodes = images.len() == self.sweep.images.len();
-        let sweep = Sweep {
-            selected: &selected,
-            images: &images,
-            bundler: if has_all_nodes {
-                self.sweep.bundler
-            } else {
-                &own_bundler
-            },
-            out_dir,
-            seeds: vec![seed],
-            other_runs: ReachabilityTally::default(),
-            record: true,
-            replays: ReplayMode::None,
-            quiet,
-            // Otherwise Ctrl-C would turn the failure into an inconclusive run without a recording.
-            interruptible: false,
-            ..*self.sweep
-        };
-        let mut report = sweep.reports()?.pop().expect("a run has a report");
+        let mut report = self.sweep.run_derived(out_dir, scenario, quiet)?;
         self.annotate(&mut report, minimized);
         Ok(report)
-    }
-
-    /// The images for one of the finding's scenarios. An image lists the other nodes, so all images
-    /// are rebuilt if a node has been removed.
-    pub fn images(&self, compiled: &CompiledPlan) -> Result<Vec<NodeImage>, CampaignError> {
-        if compiled.plan.nodes.len() == self.sweep.images.len() {
-            return Ok(self.sweep.images.to_vec());
-        }
-        let store = match self.sweep.selected.recorded {
-            Some(_) => self.sweep.campaign.store_for_stored_plans()?,
-            None => self.sweep.campaign.store()?,
-        };
-        node_images(&store, &compiled.plan, &compiled.origins).classify(ErrorClass::Host)
     }
 
     /// The scenario for `reproducer`, as a file in `dir`.
@@ -269,6 +227,67 @@ impl FindingCandidate<'_> {
             ),
         });
         *report = report.clone().finish();
+    }
+}
+
+impl Sweep<'_> {
+    /// Writes a scenario that includes this one to `out_dir`, and runs it there with the given seed.
+    pub fn run_derived(
+        &self,
+        out_dir: &OutputDir,
+        (text, seed): (&str, u64),
+        quiet: bool,
+    ) -> Result<RunReport, CampaignError> {
+        let file = out_dir
+            .write_text(SCENARIO, text)
+            .classify(ErrorClass::Host)?;
+        let compiled = compile_derived(&self.selected.compiled, out_dir.path(), text)
+            .ok_or_else(|| ScenarioEdited(self.selected.file.clone()))
+            .classify(ErrorClass::InvalidScenario)?;
+        let selected = SelectedScenario {
+            file,
+            hash: blake3::hash(text.as_bytes()).to_hex().to_string(),
+            compiled,
+            recorded: None,
+        };
+        let images = self.derived_images(&selected.compiled)?;
+        let own_bundler = ImageBundler::new(self.campaign, &selected, &images);
+        let has_all_nodes = images.len() == self.images.len();
+        let sweep = Sweep {
+            selected: &selected,
+            images: &images,
+            bundler: if has_all_nodes {
+                self.bundler
+            } else {
+                &own_bundler
+            },
+            out_dir,
+            seeds: vec![seed],
+            other_runs: ReachabilityTally::default(),
+            record: true,
+            replays: ReplayMode::None,
+            quiet,
+            // Otherwise Ctrl-C would turn the failure into an inconclusive run without a recording.
+            interruptible: false,
+            site: JobSite::Local,
+            from: None,
+            known: None,
+            ..*self
+        };
+        Ok(sweep.reports()?.pop().expect("a run has a report"))
+    }
+
+    /// The images for a derived scenario. An image lists the other nodes, so all images
+    /// are rebuilt if a node has been removed.
+    pub fn derived_images(&self, compiled: &CompiledPlan) -> Result<Vec<NodeImage>, CampaignError> {
+        if compiled.plan.nodes.len() == self.images.len() {
+            return Ok(self.images.to_vec());
+        }
+        let store = match self.selected.recorded {
+            Some(_) => self.campaign.store_for_stored_plans()?,
+            None => self.campaign.store()?,
+        };
+        node_images(&store, &compiled.plan, &compiled.origins).classify(ErrorClass::Host)
     }
 }
 

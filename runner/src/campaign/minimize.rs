@@ -16,8 +16,10 @@ use super::load::SeedChoice;
 use super::output::OutputDir;
 use super::output::finding_dirs::FindingDirs;
 use super::recompile;
+use super::remote::WorkerFleet;
 use super::run::{RunOptions, RunResults};
 use super::scenario::SelectedScenario;
+use super::site::JobSite;
 use super::sweep::Sweep;
 use crate::outcome::model::RunReport;
 use crate::plan::PlanOrigins;
@@ -108,7 +110,9 @@ impl Campaign {
         let boots = self.boot_cache()?;
         let bundler = ImageBundler::new(self, &scenario, &images[0]);
         let ready = self.ready_cache()?;
+        let fleet = WorkerFleet::connect(self, scenario.plan(), &images[0], Some(&out_dir))?;
         let sweep = Sweep {
+            site: fleet.as_ref().map_or(JobSite::Local, JobSite::Workers),
             ready: ready.as_ref().map(|ready| ready as _),
             ..self.sweep(&options, &bundler, &out_dir, &boots)?
         };

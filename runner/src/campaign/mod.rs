@@ -9,6 +9,7 @@
 //! | run each seed and write reports | [`Campaign::run`] |
 //! | search for failures | [`Campaign::search`], [`Campaign::resume`] |
 //! | reduce a failure to the faults that it needs | [`Campaign::minimize`] |
+//! | use many machines | [`CampaignOptions::remote`], [`Campaign::work`], [`Campaign::merge`] |
 //! | check determinism | [`Campaign::verify`] |
 //! | replay a recording | [`Campaign::open_recording`], [`OpenRecording::reproduce`] |
 //! | check a fix against recorded faults | [`Campaign::run_current`] |
@@ -28,35 +29,45 @@ pub(crate) mod error;
 mod event;
 pub(crate) mod files;
 mod finding;
+mod findings_store;
 pub(crate) mod host;
 pub(crate) mod inputs;
+mod json_file;
+mod known;
 mod load;
+mod merge;
 mod minimize;
 mod monitor;
 pub(crate) mod output;
 mod ready_cache;
 mod recompile;
 pub(crate) mod recording;
+mod remote;
 mod repeats;
 pub mod report;
 mod run;
 mod scenario;
 mod search;
 mod search_event;
+mod shard;
+mod site;
 pub(crate) mod snapshot;
 mod spanned_error;
 mod sweep;
 mod verify;
 pub mod whatif;
 
+pub use chaosrun_distributed::ServerOptions;
 pub use check::CheckedFile;
 pub use context::{BootMode, Campaign, CampaignOptions};
 pub use error::{CampaignError, ErrorClass};
 pub use event::CampaignEvent;
+pub use findings_store::{FindingStatus, FindingsStore, StoredFinding};
 pub use load::SeedChoice;
 pub use minimize::MinimizeOptions;
 pub use output::OutputError;
 pub use recording::{OpenRecording, Reproduction};
+pub use remote::{RemoteOptions, WorkOptions};
 pub use run::{RunOptions, RunResults};
 pub use scenario::SelectedScenario;
 pub use search::{ResumeOptions, SearchOptions};

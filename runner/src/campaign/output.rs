@@ -3,6 +3,7 @@
 
 mod adopt;
 pub(crate) mod finding_dirs;
+pub(super) mod job_files;
 mod manifest;
 mod run_files;
 
@@ -141,6 +142,7 @@ impl OutputDir {
         out_dir.ensure_free(DOCUMENTS.iter().chain(RUN_FILES))?;
         // If this run is killed, an old report must not be mistaken for its result.
         out_dir.remove(DOCUMENTS)?;
+        out_dir.remove(&[crate::dashboard::WORKERS_FILE])?;
         Ok(out_dir)
     }
 
@@ -214,7 +216,7 @@ impl OutputDir {
         self.remove_where(|name| names.contains(&name))
     }
 
-    fn remove_where(&self, unwanted: impl Fn(&str) -> bool) -> Result<(), OutputError> {
+    pub fn remove_where(&self, unwanted: impl Fn(&str) -> bool) -> Result<(), OutputError> {
         writing(&self.dir, || self.manifest.remove(unwanted))
     }
 

@@ -472,10 +472,8 @@ fn nodes(plan: &Plan, outcome: &RunOutcome) -> Vec<NodeSummary> {
     plan.nodes.iter().enumerate().map(of).collect()
 }
 
-/// Builds the report of a run that produced no outcome.
-#[must_use]
-pub fn error_report(plan: &Plan, context: &ReportContext, error: &TaskError) -> RunReport {
-    let mut report = RunReport::new(RunInfo {
+pub(super) fn empty_report(plan: &Plan, context: &ReportContext) -> RunReport {
+    RunReport::new(RunInfo {
         scenario: plan.name.clone(),
         variant: (!plan.variant.is_empty()).then(|| plan.variant.clone()),
         scenario_file: context.scenario_file.clone(),
@@ -486,7 +484,13 @@ pub fn error_report(plan: &Plan, context: &ReportContext, error: &TaskError) -> 
         command: context.command.clone(),
         wall: context.wall,
         ..RunInfo::default()
-    });
+    })
+}
+
+/// Builds the report of a run that produced no outcome.
+#[must_use]
+pub fn error_report(plan: &Plan, context: &ReportContext, error: &TaskError) -> RunReport {
+    let mut report = empty_report(plan, context);
     let engine = error.engine();
     if let Some(EngineError::NotDeterministic { .. }) = engine {
         report.properties.push(not_deterministic(error.to_string()));

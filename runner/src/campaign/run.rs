@@ -9,10 +9,16 @@ use super::bundler::ImageBundler;
 use super::context::Campaign;
 use super::error::{CampaignError, Classify, ErrorClass};
 use super::event::CampaignEvent;
+use super::findings_store::FindingsStore;
+use super::known::KnownFindings;
 use super::load::SeedChoice;
+use super::merge::ShardSet;
 use super::output::finding_dirs::FindingDirs;
 use super::output::{OutputDir, OutputError, RECORDING_FILE};
+use super::remote::{WorkerFleet, mark_suspects};
 use super::scenario::SelectedScenario;
+use super::shard::ShardWriter;
+use super::site::JobSite;
 use super::sweep::{ReplayMode, Sweep, SweepResult, mark_interrupted};
 use crate::explore::checkpoint::SearchCheckpoint;
 use crate::outcome::model::{ReportDocument, ReportExitStatus, RunReport};
@@ -39,6 +45,8 @@ pub struct RunOptions {
     /// The host time for searching and minimizing each scenario. When it is up, the smallest reproducers
     /// so far are reported.
     pub time_budget: Option<std::time::Duration>,
+    /// A store whose reproducers run first, whose suppressions apply, and which receives new findings.
+    pub findings: Option<FindingsStore>,
 }
 
 /// The reports of a sweep, a search or a minimization.
@@ -82,6 +90,8 @@ pub(super) enum StartPoint<'a> {
     Snapshot(&'a SnapshotFile),
     /// A search resumes from its checkpoint.
     Search(&'a SearchCheckpoint),
+    /// Each scenario has already run, as these shards.
+    Merge(&'a [ShardSet]),
 }
 
 impl Campaign {
@@ -127,6 +137,10 @@ impl Campaign {
                 .map_or_else(|| OutputDir::create(&dirs[index]), Ok);
             let out_dir = out_dir.classify(ErrorClass::Host)?;
             let bundler = ImageBundler::new(self, scenario, images);
+            let options = &match start {
+                StartPoint::Merge(sets) => sets[index].options(options),
+                _ => options.clone(),
+            };
             let sweep = Sweep {
                 ready: ready.as_ref().map(|ready| ready as _),
                 ..self.sweep(options, &bundler, &out_dir, &boots)?
@@ -135,7 +149,7 @@ impl Campaign {
                 // All of its seeds belong to other CI partitions.
                 continue;
             }
-            let result = self.run_scenario(sweep, options, start)?;
+            let result = self.run_scenario(sweep, options, start, (index, scenarios.len()))?;
             let failed = result.reports.iter().any(|report| report.totals.failed > 0);
             reports.extend(result.reports);
             unwritten = unwritten.or(result.unwritten);
@@ -151,26 +165,56 @@ impl Campaign {
             }
             break;
         }
+        if reports.is_empty()
+            && unwritten.is_none()
+            && self.options().selection.shard(0, 1).is_some()
+        {
+            self.note("this shard has no seed to run; `merge` still needs its directory");
+            return Err(CampaignError::nothing_selected());
+        }
         Ok(RunResults::new(reports, dirs, unwritten))
     }
 
     /// Runs one scenario, as a search if it asks for one and as a sweep otherwise.
     fn run_scenario<'a>(
         &self,
-        mut sweep: Sweep<'a>,
+        sweep: Sweep<'a>,
         options: &RunOptions,
         start: StartPoint<'a>,
+        (index, count): (usize, usize),
     ) -> Result<SweepResult, CampaignError> {
-        let mut resumed = None;
+        let (mut sweep, mut resumed) = (sweep, None);
+        let mut shard = self.options().selection.shard(index, count);
         match start {
             StartPoint::PowerOn => {}
             StartPoint::Snapshot(snapshot) => sweep.from = Some(snapshot),
-            StartPoint::Search(checkpoint) => resumed = Some(checkpoint),
+            StartPoint::Search(checkpoint) => {
+                resumed = Some(checkpoint);
+                shard = checkpoint
+                    .search
+                    .as_ref()
+                    .map_or(shard, |search| search.islands?.shard);
+            }
+            StartPoint::Merge(sets) => {
+                sets[index].prepare(&mut sweep);
+                (sweep.site, shard) = (JobSite::Merge(&sets[index]), None);
+            }
         }
         let plan = sweep.selected.plan();
         // A seed range or a snapshot asks for exactly those runs.
         let may_search = !matches!(options.seeds, SeedChoice::Many(_)) && sweep.from.is_none();
         let explore = plan.explore.as_ref().filter(|_| may_search);
+        let shard = shard
+            .map(|id| ShardWriter::create(&mut sweep, id, explore, resumed.is_some()))
+            .transpose()?;
+        let fleet = WorkerFleet::connect(self, plan, sweep.images, Some(sweep.out_dir))?;
+        if let JobSite::Local = sweep.site {
+            let site = shard
+                .as_ref()
+                .map(JobSite::Shard)
+                .or(fleet.as_ref().map(JobSite::Workers));
+            sweep.site = site.unwrap_or(JobSite::Local);
+        }
         let (dir, seeds, is_search) = (sweep.out_dir.path(), &sweep.seeds[..], explore.is_some());
         tracing::info!(
             scenario = plan.name,
@@ -185,13 +229,28 @@ impl Campaign {
             seeds,
             is_search,
         });
-        if let Some(explore) = explore {
-            return super::search::run(&sweep, explore, resumed, options.discard_findings);
-        }
-        if options.discard_findings {
-            FindingDirs::for_new_search(self, sweep.out_dir, true).classify(ErrorClass::Host)?;
-        }
-        sweep.run()
+        let known = options
+            .findings
+            .as_ref()
+            .map(|store| KnownFindings::retry(store, &sweep))
+            .transpose()?;
+        sweep.known = known.as_ref();
+        let result = match explore {
+            Some(explore) => {
+                super::search::run(&sweep, explore, resumed, options.discard_findings)?
+            }
+            None => {
+                if options.discard_findings {
+                    FindingDirs::for_new_search(self, sweep.out_dir, true)
+                        .classify(ErrorClass::Host)?;
+                }
+                SweepResult {
+                    reports: sweep.reports_past_suppressed()?,
+                    ..SweepResult::default()
+                }
+            }
+        };
+        Ok(conclude(&sweep, result))
     }
 
     /// Sets up the sweep of the bundler's scenario. It starts at power-on, without the ready cache.
@@ -220,6 +279,9 @@ impl Campaign {
             replays: options.replay,
             quiet: false,
             interruptible: true,
+            site: JobSite::Local,
+            is_partial: false,
+            known: None,
             deadline: options
                 .time_budget
                 .and_then(|budget| super::clock::now().checked_add(budget)),
@@ -249,9 +311,40 @@ impl Campaign {
             .remove(&[RECORDING_FILE])
             .classify(ErrorClass::Host)?;
         let bundler = ImageBundler::new(self, scenario, &images[0]);
-        self.sweep(&options, &bundler, &out_dir, &boots)?.run()?;
+        let reports = self
+            .sweep(&options, &bundler, &out_dir, &boots)?
+            .reports()?;
+        // The caller needs only the recording.
+        let _ = out_dir.write_documents(&reports);
         Ok(dir)
     }
+}
+
+/// Completes the reports of a scenario, and writes them.
+fn conclude(sweep: &Sweep<'_>, mut result: SweepResult) -> SweepResult {
+    let SweepResult {
+        reports,
+        unwritten,
+        suspects,
+    } = &mut result;
+    if let Some(known) = sweep.known {
+        known.settle(sweep, reports);
+    }
+    match sweep.site {
+        JobSite::Local => {}
+        JobSite::Workers(fleet) => suspects.extend(fleet.suspects()),
+        JobSite::Shard(shard) => *unwritten = unwritten.take().or(shard.finish(reports).err()),
+        JobSite::Merge(shards) => shards.finish(sweep, reports),
+    }
+    if let Some(first) = reports.first_mut().filter(|_| !suspects.is_empty()) {
+        mark_suspects(first, suspects);
+    }
+    if !reports.is_empty() {
+        *unwritten = unwritten
+            .take()
+            .or(sweep.out_dir.write_documents(reports).err());
+    }
+    result
 }
 
 #[derive(Debug, thiserror::Error, miette::Diagnostic)]

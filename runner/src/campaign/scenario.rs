@@ -12,6 +12,7 @@ use crate::plan::{CompiledPlan, Plan, PlanOrigins};
 use crate::recording::{Recording, SnapshotFile};
 
 /// A compiled scenario, or one variant of a scenario's matrix.
+#[derive(Clone)]
 pub struct SelectedScenario {
     /// The scenario's file, as given.
     pub(crate) file: PathBuf,

@@ -5,11 +5,13 @@
 //! rules, the checkpoint, the output directory and progress events.
 
 mod inconclusive;
+mod islands;
 mod reporter;
 mod resume;
 mod session;
 
 pub use resume::ResumeOptions;
+pub(super) use resume::start_snapshot;
 
 use miette::Diagnostic;
 use thiserror::Error;
@@ -22,9 +24,12 @@ use super::load::SeedChoice;
 use super::output::finding_dirs::FindingDirs;
 use super::run::{RunOptions, RunResults};
 use super::scenario::SelectedScenario;
+use super::site::JobSite;
 use super::sweep::{Sweep, SweepResult, mark_interrupted};
+use crate::executor::TaskError;
 use crate::explore::UNLIMITED_ROUNDS;
 use crate::explore::checkpoint::{self, SearchCheckpoint};
+use crate::explore::islands::MAX_ISLANDS;
 use crate::explore::search::Search;
 use crate::explore::strategy::Strategy;
 use crate::explore::summary::summary;
@@ -44,6 +49,12 @@ pub struct SearchOptions {
     pub rounds: Option<u64>,
     /// The number of branches in a round, from 1 to 65,536.
     pub branches: Option<u64>,
+    /// The number of islands, from 1 to 16,384.
+    pub islands: Option<u64>,
+    /// The guest instructions that an island executes in one epoch.
+    pub epoch_instructions: Option<u64>,
+    /// Whether islands adopt snapshots that other islands have found.
+    pub exchange: Option<bool>,
     /// Which random decisions the search mutates.
     pub mode: Option<ExploreMode>,
     /// The techniques to use.
@@ -64,6 +75,12 @@ impl SearchOptions {
     fn apply(&self, explore: &mut ExploreSpec) {
         explore.rounds = self.rounds.unwrap_or(explore.rounds);
         explore.branches = self.branches.unwrap_or(explore.branches);
+        let islands = &mut explore.islands;
+        islands.count = self.islands.unwrap_or(islands.count);
+        islands.epoch_instructions = self
+            .epoch_instructions
+            .unwrap_or(islands.epoch_instructions);
+        islands.exchange = self.exchange.unwrap_or(islands.exchange);
         explore.mode = self.mode.unwrap_or(explore.mode);
         if let Some(techniques) = &self.techniques {
             explore.techniques.clone_from(techniques);
@@ -97,6 +114,12 @@ enum SearchRefused {
         help("choose a number from 1 to {MAX_BRANCHES}")
     )]
     Branches(u64),
+    #[error("a search cannot have {0} islands")]
+    #[diagnostic(
+        code(chaosrun::explore::failed),
+        help("choose a number from 1 to {MAX_ISLANDS}")
+    )]
+    Islands(u64),
     #[error(
         "cannot search `{scenario}`: it has nodes on KVM, whose runs cannot be forked deterministically"
     )]
@@ -120,6 +143,23 @@ enum SearchRefused {
     },
 }
 
+/// A world failed during a search.
+#[derive(Debug, thiserror::Error, miette::Diagnostic)]
+#[error("the search of `{scenario}` failed")]
+#[diagnostic(code(chaosrun::explore::failed))]
+struct SearchFailed {
+    scenario: String,
+    source: TaskError,
+}
+
+fn failed(sweep: &Sweep<'_>, source: TaskError) -> CampaignError {
+    let scenario = sweep.selected.plan().name.clone();
+    CampaignError::new(
+        ErrorClass::of_task(&source),
+        SearchFailed { scenario, source },
+    )
+}
+
 impl Campaign {
     /// Searches each scenario for runs that violate a property, like `chaosrun explore`.
     ///
@@ -140,6 +180,9 @@ impl Campaign {
         check_single_seed(options)?;
         if let Some(branches) = search.branches.filter(|n| !(1..=MAX_BRANCHES).contains(n)) {
             return Err(SearchRefused::Branches(branches)).classify(ErrorClass::Usage);
+        }
+        if let Some(islands) = search.islands.filter(|n| !(1..=MAX_ISLANDS).contains(n)) {
+            return Err(SearchRefused::Islands(islands)).classify(ErrorClass::Usage);
         }
         for scenario in &mut scenarios {
             search.apply(
@@ -171,6 +214,7 @@ pub(super) fn run(
 ) -> Result<SweepResult, CampaignError> {
     let (campaign, out_dir) = (sweep.campaign, sweep.out_dir);
     let strategies = strategies(sweep, explore)?;
+    note_idle_cores(sweep, explore);
     let dirs = match resumed {
         Some(_) => FindingDirs::open(campaign, out_dir, discard_findings),
         None => FindingDirs::for_new_search(campaign, out_dir, discard_findings),
@@ -189,14 +233,22 @@ pub(super) fn run(
         Some(search) => FindingReporter::new(sweep, &dirs).report_all(search, explore)?,
         None => Vec::new(),
     };
+    // Suppressed findings must not stand in for the scenario's own run, or excuse an incomplete search.
+    let is_suppressed =
+        |report: &mut RunReport| sweep.known.is_some_and(|known| known.is_suppressed(report));
+    let suppressed: Vec<RunReport> = reports.extract_if(.., is_suppressed).collect();
     if reports.is_empty() {
         let tally = search.as_ref().map(|search| search.tally.clone());
         let own_run = Sweep {
             other_runs: tally.unwrap_or_default(),
             seeds: vec![sweep.seeds[0]],
+            site: JobSite::Local,
             ..*sweep
         };
-        reports = own_run.reports()?;
+        reports = own_run.reports_past_suppressed()?;
+        if let Some(known) = sweep.known {
+            reports.iter_mut().for_each(|report| known.suppress(report));
+        }
     }
     let mut unwritten = None;
     if let (Some(search), Some(report)) = (&search, reports.first_mut()) {
@@ -223,9 +275,36 @@ pub(super) fn run(
         let written = out_dir.write_assertions(&Vec::from_iter(&assertions));
         unwritten = unwritten.or(written.err());
     }
-    let written = out_dir.write_documents(&reports);
-    let unwritten = unwritten.or(written.err());
-    Ok(SweepResult { reports, unwritten })
+    reports.extend(suppressed);
+    let suspects = search.map(|search| search.suspects).unwrap_or_default();
+    Ok(SweepResult {
+        reports,
+        unwritten,
+        suspects,
+    })
+}
+
+/// Says so if the plan cannot keep all cores busy. The number of islands affects the result, so it is never
+/// chosen from the host.
+fn note_idle_cores(sweep: &Sweep<'_>, explore: &ExploreSpec) {
+    let (islands, branches, jobs) = (explore.islands.count, explore.branches, sweep.jobs as u64);
+    let shards = sweep
+        .site
+        .shard()
+        .map_or(1, |shard| shard.manifest.id.shards);
+    let usable = islands.div_ceil(shards) * branches;
+    sweep.campaign.note(&match sweep.site {
+        JobSite::Workers(_) if islands == 1 => format!(
+            "without islands, this search keeps at most {branches} cores busy; add `--islands N`, with about \
+             two for each core"
+        ),
+        JobSite::Workers(_) => format!("this search keeps at most {islands} cores busy, one for each island"),
+        JobSite::Local | JobSite::Shard(_) if usable < jobs => format!(
+            "this search keeps at most {usable} of {jobs} cores busy; `--islands {}` would use them all",
+            jobs.saturating_mul(2 * shards).min(MAX_ISLANDS)
+        ),
+        _ => return,
+    });
 }
 
 /// Checks that the plan can be searched, and returns the mutation strategies that apply to it.

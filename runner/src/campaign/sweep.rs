@@ -3,7 +3,8 @@
 //! Each run's files are written as soon as it ends. Reports are built after the last run, because a
 //! `sometimes` property passes if any seed satisfies it.
 
-use std::path::PathBuf;
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
 
 use chaosrun_vmm::engine::EngineOptions;
 use chaosrun_vmm::tape::Tape;
@@ -12,17 +13,21 @@ use chaosrun_vmm::world::BootCache;
 use super::bundler::ImageBundler;
 use super::context::Campaign;
 use super::error::{CampaignError, Classify, ErrorClass};
+use super::known::KnownFindings;
+use super::merge::SavedRuns;
 use super::monitor::{BatchMonitor, MonitorOptions};
 use super::output::{OutputDir, OutputError, WrittenFiles, capture_names};
-use super::report::{ReportContext, build_report, error_report, trim_outcome};
+use super::remote::Dispatcher;
+use super::report::{ReportContext, build_report, empty_report, error_report, trim_outcome};
 use super::scenario::SelectedScenario;
+use super::site::JobSite;
 use super::{recompile, repeats};
 use crate::artifact::node_image::NodeImage;
 use crate::dashboard::runs::{self, SweepEntry, SweepHeader, SweepProgressWriter};
+use crate::executor::{ClusterSpec, RunRange, TaskError};
 use crate::executor::{RunExecutor, RunRequest, execute_runs};
-use crate::executor::{RunRange, RunTask, TaskError};
 use crate::outcome::Verdict;
-use crate::outcome::model::{ErrorCause, HostTiming, RunReport, ToolError};
+use crate::outcome::model::{ErrorCause, HostTiming, RunReport, SkippedProperty, ToolError};
 use crate::outcome::text::shell_line;
 use crate::outcome::time::{counted, human_duration};
 use crate::property::{CheckResult, ReachabilityTally};
@@ -31,7 +36,18 @@ use crate::replay::compare::{ReplayPairs, ReplayResult, keep_reported_links};
 use crate::run::{ReadyCache, RunEndReason, RunOutcome};
 
 /// Which seeds are run twice to verify determinism.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::ValueEnum)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    Default,
+    PartialEq,
+    Eq,
+    clap::ValueEnum,
+    serde::Serialize,
+    serde::Deserialize,
+)]
+#[serde(rename_all = "kebab-case")]
 pub enum ReplayMode {
     /// Skip the determinism check.
     None,
@@ -84,14 +100,22 @@ pub(super) struct Sweep<'a> {
     pub interruptible: bool,
     /// When searching and minimizing must stop.
     pub deadline: Option<std::time::Instant>,
+    pub site: JobSite<'a>,
+    /// Whether results of other shards are missing, which may reach what these runs do not.
+    pub is_partial: bool,
+    /// The findings of earlier campaigns, if there is a store.
+    pub known: Option<&'a KnownFindings<'a>>,
 }
 
 /// The result of running one scenario.
+#[derive(Default)]
 pub(super) struct SweepResult {
     /// One report for each seed that ran.
     pub reports: Vec<RunReport>,
     /// The error from writing the combined reports, if any.
     pub unwritten: Option<OutputError>,
+    /// The excluded workers whose unchecked results were used.
+    pub suspects: BTreeSet<String>,
 }
 
 /// The run of one seed.
@@ -118,16 +142,6 @@ impl Sweep<'_> {
             .is_some_and(|deadline| super::clock::now() >= deadline)
     }
 
-    /// Runs all seeds and writes the reports.
-    ///
-    /// # Errors
-    /// Fails if a run's directory cannot be prepared.
-    pub fn run(&self) -> Result<SweepResult, CampaignError> {
-        let reports = self.reports()?;
-        let unwritten = self.out_dir.write_documents(&reports).err();
-        Ok(SweepResult { reports, unwritten })
-    }
-
     /// Runs all seeds and writes each run's files, but not the combined reports.
     ///
     /// # Errors
@@ -138,16 +152,15 @@ impl Sweep<'_> {
         let mut requests = Vec::new();
         for run in &runs {
             let request = |capture_dir| RunRequest {
-                tape: run.tape.clone(),
                 capture_dir,
+                ..RunRequest::new(run.tape.clone())
             };
             requests.push(request(Some(run.dir.clone())));
             requests.extend(run.replay_task.map(|_| request(None)));
         }
-        let Some(first) = requests.first() else {
+        if requests.is_empty() {
             return Ok(Vec::new());
-        };
-        let mut executor = self.executor(&first.tape);
+        }
         let live_log = match self.quiet || runs.len() == 1 {
             true => None,
             // The live log is optional, so errors are ignored.
@@ -181,8 +194,9 @@ impl Sweep<'_> {
         };
         let seeds: Vec<u64> = requests.iter().map(|request| request.tape.seed()).collect();
         let monitor = BatchMonitor::start(self.campaign, plan, &seeds, options);
-        let mut finished = execute_runs(&mut executor, &requests, &monitor, &reduce);
+        let mut finished = self.execute(&requests, &monitor, &reduce);
         let wall_times = monitor.finish();
+        self.site.check()?;
         merge_verdicts(&runs, &mut finished, self.other_runs.clone());
         let (mut reports, mut digests) = (Vec::new(), Vec::new());
         for run in &runs {
@@ -197,26 +211,56 @@ impl Sweep<'_> {
             }
         }
         repeats::note_repeats(self.campaign, &mut reports, &digests);
-        note_skipped_seeds(&mut reports, runs.len(), self.campaign.is_cancelled());
+        let was_interrupted = self.campaign.is_cancelled() || !self.fail_fast;
+        note_skipped_seeds(&mut reports, runs.len(), was_interrupted);
         Ok(reports)
     }
-    /// The executor of this sweep's runs. Each request replaces `tape` with its own.
-    fn executor<'a>(&'a self, tape: &'a Tape) -> RunExecutor<'a> {
-        let template = RunTask {
+
+    /// This sweep's cluster, with the given tape.
+    pub fn cluster<'a>(&'a self, tape: &'a Tape) -> ClusterSpec<'a> {
+        ClusterSpec {
             plan: self.selected.plan(),
             images: self.images,
             tape,
             engine_options: self.engine_options,
-            captures: None,
             boots: self.boots,
-            jumps: None,
-            leg: match (self.from, self.ready) {
-                (Some(from), _) => RunRange::From(&from.kept),
-                (None, Some(ready)) => RunRange::Ready(ready),
-                (None, None) => RunRange::Whole,
-            },
-        };
-        RunExecutor::new(template, self.jobs)
+            ready: self.ready,
+        }
+    }
+
+    /// The number of worlds to keep in this process. With workers, one settles their disputes.
+    pub fn local_jobs(&self) -> usize {
+        self.site.fleet().map_or(self.jobs, |_| 1)
+    }
+
+    fn execute(
+        &self,
+        requests: &[RunRequest],
+        monitor: &BatchMonitor<'_>,
+        reduce: &(dyn Fn(usize, Result<RunOutcome, TaskError>) -> FinishedRun + Sync),
+    ) -> Vec<Option<FinishedRun>> {
+        let spec = self.cluster(&requests[0].tape);
+        if let JobSite::Merge(shards) = self.site {
+            return execute_runs(&mut SavedRuns(shards, spec.plan), requests, monitor, reduce);
+        }
+        let mut template = spec.run_task();
+        if let Some(from) = self.from {
+            template.leg = RunRange::From(&from.kept);
+        }
+        let mut local = RunExecutor::new(template, self.jobs);
+        let fleet = self.site.fleet().filter(|_| self.from.is_none());
+        let mut executor = Dispatcher::new(fleet, spec, &mut local);
+        execute_runs(&mut executor, requests, monitor, &|task, outcome| {
+            let shard = self.site.shard().zip(outcome.as_ref().ok());
+            let saved =
+                shard.map(|(shard, outcome)| shard.save_run(&requests[task], outcome, spec.plan));
+            let mut finished = reduce(task, outcome);
+            finished
+                .written
+                .failures
+                .extend(saved.and_then(Result::err));
+            finished
+        })
     }
 
     /// Starts the log from which the dashboard shows runs as they finish.
@@ -342,21 +386,42 @@ impl Sweep<'_> {
     }
 
     /// The command line that repeats this run, without the file's other seeds and variants.
-    fn command(&self, run: &SeedRun) -> String {
+    fn command(&self, seed: u64, dir: &Path) -> String {
         if recompile::is_copy(self.bundler.selected) {
-            return shell_line(&["chaosrun", "reproduce", &run.dir.to_string_lossy()]);
+            return shell_line(&["chaosrun", "reproduce", &dir.to_string_lossy()]);
         }
-        let (file, seed) = (
-            self.selected.file.display().to_string(),
-            run.tape.seed().to_string(),
-        );
+        let (file, seed) = (self.selected.file.display().to_string(), seed.to_string());
         let plan = &self.selected.compiled.plan;
         let filterset = format!("scenario(={}[{}])", plan.name, plan.variant);
         let filter: &[&str] = match plan.variant.is_empty() {
             true => &[],
             false => &["-E", &filterset],
         };
-        shell_line(&[&["chaosrun", &file, "--seed", &seed], filter].concat())
+        let store = self
+            .known
+            .and_then(KnownFindings::suppressing_store)
+            .map(Path::to_string_lossy);
+        let store = Vec::from_iter(store.iter().flat_map(|dir| ["--findings", dir]));
+        shell_line(&[&["chaosrun", &file, "--seed", &seed], filter, &store].concat())
+    }
+
+    fn context(&self, seed: u64, dir: &Path) -> ReportContext {
+        ReportContext {
+            scenario_file: self.selected.file.display().to_string(),
+            scenario_hash: self.selected.hash.clone(),
+            seed,
+            command: self.command(seed, dir),
+            wall: HostTiming::default(),
+            replay: Err("the run has no result".to_owned()),
+        }
+    }
+
+    /// The report of a seed that has no result, to which the caller adds the reason.
+    pub fn empty_report(&self, seed: u64) -> RunReport {
+        empty_report(
+            self.selected.plan(),
+            &self.context(seed, self.out_dir.path()),
+        )
     }
 
     /// Builds the report of a run without writing anything.
@@ -369,12 +434,9 @@ impl Sweep<'_> {
     ) -> RunReport {
         let compiled = &self.selected.compiled;
         let context = ReportContext {
-            scenario_file: self.selected.file.display().to_string(),
-            scenario_hash: self.selected.hash.clone(),
-            seed: run.tape.seed(),
-            command: self.command(run),
             wall,
             replay,
+            ..self.context(run.tape.seed(), &run.dir)
         };
         match outcome {
             Ok(outcome) => build_report(&compiled.plan, &compiled.origins, outcome, &context),
@@ -427,11 +489,17 @@ impl Sweep<'_> {
         wall: HostTiming,
     ) -> RunReport {
         let FinishedRun {
-            outcome,
+            mut outcome,
             mut written,
             ..
         } = first;
+        let deferred = outcome
+            .as_mut()
+            .ok()
+            .filter(|_| self.is_partial)
+            .map(take_unreached);
         let mut report = self.build_report(run, &outcome, wall, replay);
+        report.skipped.extend(deferred.into_iter().flatten());
         if let Some(from) = self.from {
             let at = human_duration(from.recording.end_ns);
             let note =
@@ -453,6 +521,19 @@ impl Sweep<'_> {
             }));
         report.finish()
     }
+}
+
+/// Takes out the properties that no run has reached so far.
+fn take_unreached(outcome: &mut RunOutcome) -> Vec<SkippedProperty> {
+    let unreached = outcome.judgements.extract_if(.., |result| {
+        result.unreached && result.verdict != Verdict::Pass
+    });
+    let skipped = unreached.map(|result| SkippedProperty {
+        name: result.name,
+        kind: result.kind,
+        reason: "not reached here; merging all shards decides it".to_owned(),
+    });
+    skipped.collect()
 }
 
 /// Notes in the last report how many seeds were skipped, and why.

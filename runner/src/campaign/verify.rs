@@ -7,9 +7,9 @@ use super::context::Campaign;
 use super::error::{CampaignError, Classify, ErrorClass};
 use super::event::CampaignEvent;
 use super::monitor::{BatchMonitor, MonitorOptions};
+use super::remote::{Dispatcher, WorkerFleet};
 use super::scenario::SelectedScenario;
-use crate::executor::run_batch;
-use crate::executor::{RunRange, RunTask, TaskError};
+use crate::executor::{ClusterSpec, RunExecutor, RunRequest, TaskError, execute_runs};
 use crate::plan::Plan;
 use crate::replay::compare::difference;
 use crate::run::{RunEndReason, RunOutcome};
@@ -82,25 +82,33 @@ impl Campaign {
             let plan = scenario.plan();
             let seed = options.seed.unwrap_or(plan.run.seed_first);
             let tape = crate::run::tape(plan, seed);
-            let task = |run: u32| RunTask {
+            let spec = ClusterSpec {
                 plan,
                 images,
                 tape: &tape,
                 engine_options: self.options().engine,
-                captures: None,
                 boots: &boots,
-                jumps: (options.restore && run > 0).then_some(run.into()),
-                leg: RunRange::Whole,
+                ready: None,
             };
-            let tasks: Vec<RunTask<'_>> = (0..options.runs).map(task).collect();
+            let request = |run: u32| RunRequest {
+                restores: (options.restore && run > 0).then_some(run.into()),
+                ..RunRequest::new(tape.clone())
+            };
+            let requests: Vec<RunRequest> = (0..options.runs).map(request).collect();
+            let fleet = WorkerFleet::connect(self, plan, images, None)?;
+            let mut local = RunExecutor::new(spec.run_task(), self.jobs());
+            let mut executor = Dispatcher::new(fleet.as_ref(), spec, &mut local);
+            // Rejecting a result that differs would hide what this check is for.
+            executor.audit = false;
             let monitor = BatchMonitor::start(
                 self,
                 plan,
-                &vec![seed; tasks.len()],
+                &vec![seed; requests.len()],
                 MonitorOptions::default(),
             );
-            let outcomes = run_batch(&tasks, self.jobs(), &monitor, &|_, outcome| outcome);
+            let outcomes = execute_runs(&mut executor, &requests, &monitor, &|_, outcome| outcome);
             monitor.finish();
+            fleet.iter().try_for_each(WorkerFleet::check)?;
             if self.compare_runs(plan, outcomes)? == Verification::Incomplete {
                 result = Verification::Incomplete;
             }

@@ -24,6 +24,8 @@ use crate::run::{RunEndReason, RunOutcome, RunProgress};
 
 /// The length of a run's progress bar, in steps.
 const BAR_STEPS: u64 = 1000;
+/// The most runs that get a bar at once, so that the total stays on the screen.
+const MAX_BARS: usize = 16;
 
 /// Creates a campaign that prints diagnostics in the default format and starts no dashboard.
 pub(super) fn create(options: CampaignOptions) -> Campaign {
@@ -164,6 +166,9 @@ impl BatchDisplay {
         let Some(screen) = &self.screen else {
             return say(&format!("chaosrun: {} started", self.label(run)));
         };
+        if self.bars.len() >= MAX_BARS {
+            return;
+        }
         let bar = ProgressBar::new(BAR_STEPS);
         let bar = match &self.total {
             Some(total) => screen.insert_before(total, bar),

@@ -23,15 +23,17 @@ macro_rules! codes {
 
 mod artifacts;
 mod commands;
+mod distributed;
 mod recordings;
 mod runs;
 
 /// The codes that do not belong to the scenario language.
-const TABLES: [&[DiagCode]; 4] = [
+const TABLES: [&[DiagCode]; 5] = [
     runs::CODES,
     recordings::CODES,
     artifacts::CODES,
     commands::CODES,
+    distributed::CODES,
 ];
 
 /// Explain a diagnostic code, or list all codes.

@@ -10,6 +10,7 @@ use super::run::CommonRunArgs;
 use super::{Exit, Failure, units};
 use crate::campaign::SearchOptions;
 use crate::explore::UNLIMITED_ROUNDS;
+use crate::explore::islands::MAX_ISLANDS;
 use crate::plan::model::{CoverageSource, ExploreMode, SearchTechnique};
 
 /// Search scenarios for runs that violate a property.
@@ -27,9 +28,18 @@ pub(super) struct ExploreArgs {
     /// Maximum number of rounds.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     rounds: Option<u64>,
-    /// Number of branches in each round, which also limits parallelism.
+    /// Number of branches in each round, which also limits the parallelism of an island.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=65_536))]
     branches: Option<u64>,
+    /// Divide the search into this many islands, about two for each core. A round is then one epoch of each.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=MAX_ISLANDS))]
+    islands: Option<u64>,
+    /// The guest instructions that an island executes in one epoch.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    epoch_instructions: Option<u64>,
+    /// Keep islands from adopting each other's snapshots, as `--partition` requires.
+    #[arg(long)]
+    no_exchange: bool,
     /// Which random decisions the search changes.
     #[arg(long, value_enum, value_name = "MODE")]
     mode: Option<ExploreModeArg>,
@@ -121,6 +131,9 @@ impl ExploreArgs {
                     .collect()
             }),
             branches: self.branches,
+            islands: self.islands,
+            epoch_instructions: self.epoch_instructions,
+            exchange: self.no_exchange.then_some(false),
             mode: self.mode.map(Into::into),
             coverage: self.coverage.map(Into::into),
             seed: self.search_seed,

@@ -30,6 +30,7 @@ mod exit;
 mod explain;
 mod explore;
 mod files;
+mod findings;
 mod fmt;
 mod guest;
 mod help;
@@ -39,6 +40,7 @@ mod interrupt;
 mod list;
 mod logging;
 mod man;
+mod merge;
 mod minimize;
 mod new;
 mod outputs;
@@ -46,6 +48,7 @@ mod pack;
 mod plan;
 mod progress;
 mod recorded;
+mod remote;
 mod replay;
 mod reproduce;
 mod resume;
@@ -61,6 +64,7 @@ mod triage;
 mod units;
 mod verify;
 mod whatif;
+mod worker;
 
 pub use exit::{Exit, Failure, OrExit};
 
@@ -94,6 +98,9 @@ enum CliCommand {
     Run(run::RunArgs),
     Explore(explore::ExploreArgs),
     Resume(resume::ResumeArgs),
+    Worker(worker::WorkerArgs),
+    Merge(merge::MergeArgs),
+    Findings(findings::FindingsArgs),
     Dashboard(dashboard::DashboardArgs),
     Minimize(minimize::MinimizeArgs),
     Check(check::CheckArgs),
@@ -131,6 +138,9 @@ impl CliCommand {
             Self::Run(args) => args.run(),
             Self::Explore(args) => args.run(),
             Self::Resume(args) => args.run(),
+            Self::Worker(args) => args.run(),
+            Self::Merge(args) => args.run(),
+            Self::Findings(args) => args.run(),
             Self::Dashboard(args) => args.run(),
             Self::Minimize(args) => args.run(),
             Self::Check(args) => args.run(),

@@ -9,11 +9,12 @@ use super::diagnostics::MessageArgs;
 use super::engines::EngineArgs;
 use super::outputs::{ReportArgs, style};
 use super::progress::say;
+use super::remote::RemoteArgs;
 use super::seeds::SeedsArg;
 use super::{Exit, Failure, OrExit, print, stdio};
 use crate::campaign::{
-    BootMode, Campaign, CampaignOptions, ReplayMode, RunOptions, RunResults, SeedChoice,
-    SelectedScenario,
+    BootMode, Campaign, CampaignOptions, FindingsStore, ReplayMode, RunOptions, RunResults,
+    SeedChoice, SelectedScenario,
 };
 use crate::filter::SelectionArgs;
 use crate::outcome::model::{ReportDocument, ReportExitStatus};
@@ -28,7 +29,7 @@ pub(super) struct RunArgs {
     files: Vec<PathBuf>,
     /// Resume a snapshot from `chaosrun snapshot take` instead of booting.
     #[arg(long, value_name = "SNAPSHOT",
-          conflicts_with_all = ["files", "seed", "seeds", "filtersets", "partition"])]
+          conflicts_with_all = ["files", "seed", "seeds", "filtersets", "partition", "on", "findings"])]
     from: Option<PathBuf>,
     #[command(flatten)]
     options: CommonRunArgs,
@@ -54,6 +55,9 @@ pub(super) struct CommonRunArgs {
     /// Delete an earlier search's findings from the output directory.
     #[arg(long)]
     discard_findings: bool,
+    /// Try the findings in this store first, and add new ones to it.
+    #[arg(long, value_name = "DIR")]
+    findings: Option<PathBuf>,
     /// Start no more runs after the first failure.
     #[arg(long)]
     fail_fast: bool,
@@ -71,6 +75,8 @@ pub(super) struct CommonRunArgs {
     dashboard: Option<Option<SocketAddr>>,
     #[command(flatten)]
     engine: EngineArgs,
+    #[command(flatten)]
+    remote: RemoteArgs,
     #[command(flatten)]
     outputs: ReportArgs,
     #[command(flatten)]
@@ -102,6 +108,7 @@ impl CommonRunArgs {
             boot: self.boot,
             engine: self.engine.options(),
             selection: self.selection.clone(),
+            remote: self.remote.options(),
             ..CampaignOptions::default()
         };
         super::campaign::create_with(options, self.messages.clone(), self.dashboard)
@@ -116,6 +123,7 @@ impl CommonRunArgs {
             fail_fast: self.fail_fast,
             replay: self.replay,
             record: self.record,
+            findings: self.findings.clone().map(FindingsStore::new),
         }
     }
 

@@ -10,6 +10,7 @@ use clap::{Arg, ArgMatches, Command};
 use super::boot::GuestEndError;
 use super::files::is_directory;
 use super::guest::MachineArgs;
+use super::remote::RemoteArgs;
 use super::{Exit, Failure, campaign, print, units};
 use crate::boot::{self, KernelRun, MachineEnd, MachineLimits};
 use crate::campaign::{BootMode, CampaignOptions, SeedChoice, Verification, VerifyOptions};
@@ -49,10 +50,12 @@ pub(super) struct VerifyArgs {
     restore: bool,
     #[command(flatten)]
     selection: SelectionArgs,
+    #[command(flatten)]
+    remote: RemoteArgs,
 }
 
 /// The options that apply to a scenario. The scenario file sets everything else.
-const SCENARIO_OPTIONS: [&str; 13] = [
+const SCENARIO_OPTIONS: [&str; 20] = [
     "no_build",
     "verbose",
     "kernel",
@@ -66,9 +69,17 @@ const SCENARIO_OPTIONS: [&str; 13] = [
     "restore",
     "filtersets",
     "partition",
+    "on",
+    "lease",
+    "audit",
+    "creds",
+    "tls_ca",
+    "tls_cert",
+    "tls_key",
 ];
 /// The options that do not apply to a kernel.
-const SCENARIO_ONLY_OPTIONS: [&str; 5] = ["jobs", "boot", "restore", "filtersets", "partition"];
+const SCENARIO_ONLY_OPTIONS: [&str; 6] =
+    ["jobs", "boot", "restore", "filtersets", "partition", "on"];
 
 /// Rejects options that would have no effect on the given scenario or kernel.
 ///
@@ -112,6 +123,7 @@ impl VerifyArgs {
             boot: self.boot,
             engine: self.guest.engine_options(),
             selection: self.selection,
+            remote: self.remote.options(),
             ..CampaignOptions::default()
         });
         let file = Path::new(&self.guest.kernel);

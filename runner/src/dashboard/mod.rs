@@ -11,5 +11,8 @@ mod status;
 pub use server::{DashboardError, DashboardServer};
 pub use status::WatchedDir;
 
+/// The file in which a coordinator describes its workers.
+pub(crate) const WORKERS_FILE: &str = "workers.json";
+
 #[doc(hidden)]
 pub use crate::compat::dashboard::*;

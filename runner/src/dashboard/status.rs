@@ -12,6 +12,7 @@ use crate::explore::search::PropertyViolations;
 use crate::explore::summary::summary;
 use crate::outcome::finding::Finding;
 use crate::outcome::text::shell_line;
+use crate::recording::read_bounded;
 use crate::report::html::live;
 
 use super::runs::{self, SweepEntry, SweepHeader};
@@ -20,6 +21,8 @@ use super::runs::{self, SweepEntry, SweepHeader};
 const FINDINGS_MAX: usize = 50;
 /// The maximum size of a finding's file, in bytes. Larger ones are skipped.
 const FINDING_BYTES_MAX: u64 = 1 << 20;
+/// The maximum size of the list of workers, in bytes.
+const WORKERS_BYTES_MAX: u64 = 16 << 20;
 
 /// The output directory of a search or sweep, which the dashboard polls.
 #[derive(Debug, Clone)]
@@ -33,6 +36,7 @@ type FileVersion = Option<(SystemTime, u64)>;
 pub(super) struct DirVersions {
     search: FileVersion,
     runs: FileVersion,
+    workers: FileVersion,
     report: FileVersion,
     findings: Vec<FileVersion>,
 }
@@ -64,6 +68,7 @@ impl WatchedDir {
         DirVersions {
             search: stamp(&self.0.join(checkpoint::FILE_NAME)),
             runs: stamp(&self.0.join(runs::PROGRESS_FILE)),
+            workers: stamp(&self.0.join(super::WORKERS_FILE)),
             report: stamp(&self.0.join("report.html")),
             findings: findings
                 .map(|dir| stamp(&self.0.join(dir).join("findings")))
@@ -105,6 +110,15 @@ impl WatchedDir {
 
     /// The complete current status, in the form that the page's script expects.
     pub(super) fn status(&self) -> Value {
+        let mut status = self.progress();
+        let fleet = read_bounded(&self.0.join(super::WORKERS_FILE), WORKERS_BYTES_MAX).ok();
+        status["fleet"] = fleet
+            .and_then(|json| serde_json::from_slice(&json).ok())
+            .unwrap_or_default();
+        status
+    }
+
+    fn progress(&self) -> Value {
         if let Some((info, ended)) = runs::read(&self.0) {
             return self.sweep_status(&info, &ended);
         }
@@ -144,6 +158,7 @@ impl WatchedDir {
             "name": name,
             "file": saved.file,
             "ended": ended,
+            "islands": search.islands.map(|progress| progress.spec.count),
             "rounds": saved.explore.rounds,
             "findings": search.found.iter().map(finding).collect::<Vec<_>>(),
             "exploration": summary(search, &saved.explore, why),

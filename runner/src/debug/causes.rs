@@ -359,10 +359,7 @@ impl FaultAblation<'_> {
         let request = |faults: [&RecordedFault; N]| {
             let mut tape = self.tape.clone();
             faults.iter().for_each(|fault| fault.suppress(&mut tape));
-            RunRequest {
-                tape,
-                capture_dir: None,
-            }
+            RunRequest::new(tape)
         };
         let requests: Vec<RunRequest> = sets.map(request).collect();
         let (plan, property) = (self.plan, self.property);

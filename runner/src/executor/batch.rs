@@ -110,6 +110,6 @@ pub(super) fn or_no_worker<T, E: From<TaskError>>(response: Option<Result<T, E>>
 }
 
 /// Locks a mutex, ignoring poisoning: a worker's panic is reported as its request's error.
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

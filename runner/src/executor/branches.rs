@@ -25,7 +25,7 @@ type SharedCache<'a> = Mutex<SnapshotCache<Arc<BranchSnapshot<'a>>>>;
 /// Executes [`BranchRequest`]s for one cluster on local threads.
 pub struct BranchExecutor<'a> {
     runners: Vec<BranchRunner<'a>>,
-    cache: SharedCache<'a>,
+    cache: Arc<SharedCache<'a>>,
     root: RootState,
 }
 
@@ -104,9 +104,23 @@ impl<'a> BranchExecutor<'a> {
         );
         Ok(Ok(Self {
             runners,
-            cache: Mutex::new(SnapshotCache::new(Arc::new(snapshot), memory_limit)),
+            cache: Arc::new(Mutex::new(SnapshotCache::new(
+                Arc::new(snapshot),
+                memory_limit,
+            ))),
             root,
         }))
+    }
+
+    /// Divides the workers among at most `parts` executors, which share the snapshot cache.
+    pub(crate) fn split(mut self, parts: usize) -> Vec<Self> {
+        let parts = parts.clamp(1, self.runners.len());
+        let part = |left| Self {
+            runners: self.runners.drain(..self.runners.len() / left).collect(),
+            cache: Arc::clone(&self.cache),
+            root: self.root.clone(),
+        };
+        (1..=parts).rev().map(part).collect()
     }
 
     /// The ready cluster.
@@ -133,6 +147,21 @@ impl Executor<BranchRequest> for BranchExecutor<'_> {
         let mut workers: Vec<_> = workers.collect();
         let threads = workers.len().min(queue.remaining());
         run_workers(&mut workers, threads, queue);
+        apply_hints(&self.cache, queue);
+    }
+}
+
+fn apply_hints(
+    cache: &SharedCache<'_>,
+    queue: &dyn RequestQueue<BranchRequest, Response<BranchRequest>>,
+) {
+    // Hints are taken under the lock, so that they apply in order and before any later insertion.
+    let mut cache = lock(cache);
+    for hint in queue.take_cache_hints() {
+        match hint {
+            CacheHint::Release(ids) => ids.into_iter().for_each(|id| cache.remove(id)),
+            CacheHint::Evict { pinned } => cache.evict(&pinned, resident_bytes()),
+        }
     }
 }
 
@@ -154,7 +183,7 @@ impl Worker<BranchRequest> for BranchWorker<'_, '_> {
         observer: &mut dyn RunObserver,
     ) -> Response<BranchRequest> {
         check_hash(self.root.ready_ns, self.root.state_hash, request.root_hash);
-        self.apply_hints();
+        apply_hints(self.cache, self.queue);
         self.runner.observe_sites(false);
         let mut id = SnapshotId::ROOT;
         let ids = request.path.iter().map(|step| {
@@ -198,17 +227,6 @@ impl Worker<BranchRequest> for BranchWorker<'_, '_> {
 }
 
 impl<'a> BranchWorker<'_, 'a> {
-    fn apply_hints(&self) {
-        // Hints are taken under the lock, so that they apply in order and before any later insertion.
-        let mut cache = lock(self.cache);
-        for hint in self.queue.take_cache_hints() {
-            match hint {
-                CacheHint::Release(ids) => ids.into_iter().for_each(|id| cache.remove(id)),
-                CacheHint::Evict { pinned } => cache.evict(&pinned, resident_bytes()),
-            }
-        }
-    }
-
     fn run_segment(
         &mut self,
         from: &BranchSnapshot<'a>,

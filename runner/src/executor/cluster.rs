@@ -5,7 +5,7 @@ use chaosrun_vmm::tape::Tape;
 use chaosrun_vmm::world::{BootCache, ThreadPool, World, WorldSnapshot};
 
 use super::interface::ExecutorError;
-use super::task::TaskError;
+use super::task::{RunRange, RunTask, TaskError};
 use crate::artifact::node_image::NodeImage;
 use crate::plan::Plan;
 use crate::run::cluster::{self, HostResources};
@@ -31,6 +31,20 @@ pub struct ClusterSpec<'a> {
 }
 
 impl<'a> ClusterSpec<'a> {
+    /// A whole run of the cluster, without packet captures.
+    pub(crate) fn run_task(&self) -> RunTask<'a> {
+        RunTask {
+            plan: self.plan,
+            images: self.images,
+            tape: self.tape,
+            engine_options: self.engine_options,
+            captures: None,
+            boots: self.boots,
+            jumps: None,
+            leg: self.ready.map_or(RunRange::Whole, RunRange::Ready),
+        }
+    }
+
     /// Builds the cluster at power-on.
     pub(super) fn world(&self) -> Result<World, TaskError> {
         Ok(cluster::world(

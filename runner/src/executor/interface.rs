@@ -56,6 +56,14 @@ pub trait RequestQueue<Req, Res>: Sync {
     }
 }
 
+/// The progress to report for a request that is not a single local run, in order to poll for cancellation.
+pub(crate) const NO_PROGRESS: RunProgress = RunProgress {
+    now_ns: 0,
+    ready_ns: None,
+    end_ns: 0,
+    instructions: 0,
+};
+
 /// The reason why an executor did not finish its work.
 #[derive(Debug, thiserror::Error)]
 pub enum ExecutorError {

@@ -29,13 +29,17 @@ mod runs;
 mod snapshot_cache;
 mod task;
 mod trials;
+pub(crate) mod wire;
 
 pub use assertions::AssertionCounts;
 pub use batch::execute_all;
+pub(crate) use batch::lock;
 pub use branches::{BranchExecutor, RootState};
 pub use cluster::ClusterSpec;
+pub(crate) use interface::NO_PROGRESS;
 pub use interface::{Executor, ExecutorError, Request, RequestQueue, Response, StopCheck};
 pub(crate) use ordered::{OrderedQueue, with_ordered_queue};
+pub(crate) use pool::catch_panic;
 pub use request::{BranchRequest, CacheHint, PathStep, Segment, SegmentTape, SnapshotId};
 pub use result::{BranchResult, BranchSummary};
 pub(crate) use runs::execute_runs;

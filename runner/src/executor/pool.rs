@@ -101,7 +101,9 @@ fn work<Req, W: Worker<Req>>(
 
 /// Converts a panic into an error, so that a bug in one run or branch does not discard the results
 /// of the others. After a panic, the state that `attempt` used must not be reused.
-fn catch_panic<T, E: From<TaskError>>(attempt: impl FnOnce() -> Result<T, E>) -> Result<T, E> {
+pub(crate) fn catch_panic<T, E: From<TaskError>>(
+    attempt: impl FnOnce() -> Result<T, E>,
+) -> Result<T, E> {
     std::panic::catch_unwind(std::panic::AssertUnwindSafe(attempt)).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().cloned();
         let text = text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));

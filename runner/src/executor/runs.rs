@@ -29,6 +29,21 @@ pub struct RunRequest {
     pub tape: Tape,
     /// The directory on the executor's host that receives the packet captures, if they are wanted.
     pub capture_dir: Option<PathBuf>,
+    /// Replaces the executor's [`RunTask::jumps`], if set.
+    #[serde(default)]
+    pub restores: Option<u64>,
+}
+
+impl RunRequest {
+    /// A plain run without packet captures.
+    #[must_use]
+    pub const fn new(tape: Tape) -> Self {
+        Self {
+            tape,
+            capture_dir: None,
+            restores: None,
+        }
+    }
 }
 
 impl Request for RunRequest {
@@ -63,6 +78,7 @@ impl Executor<RunRequest> for RunExecutor<'_> {
                 let task = RunTask {
                     tape: &request.tape,
                     captures: request.capture_dir.as_deref(),
+                    jumps: request.restores.or(template.jumps),
                     ..template
                 };
                 run_task(&task, pool, observer)

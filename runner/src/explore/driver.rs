@@ -26,8 +26,19 @@ pub fn drive_search(
     on_round: RoundCallback<'_>,
     stop: StopCheck<'_>,
 ) -> Result<String, TaskError> {
+    drive_until(search, executor, on_round, &|_| false, stop).map(Option::unwrap_or_default)
+}
+
+/// Like [`drive_search`], but returns `None` after the first branch with which `is_done` holds.
+pub(super) fn drive_until(
+    search: &mut Search,
+    executor: &mut dyn Executor<BranchRequest>,
+    on_round: RoundCallback<'_>,
+    is_done: &dyn Fn(&Search) -> bool,
+    stop: StopCheck<'_>,
+) -> Result<Option<String>, TaskError> {
     with_ordered_queue(executor, stop, |queue| {
-        let mut snapshots = SnapshotTracker::new(queue, &search.tree);
+        let mut snapshots = SnapshotTracker::new(queue, search);
         let mut found = None;
         loop {
             for branch in search.planned().range(queue.outstanding()..) {
@@ -37,13 +48,17 @@ pub fn drive_search(
             if has_news || search.is_between_rounds() {
                 snapshots.trim(search);
                 if let Some(reason) = on_round(search) {
-                    return Ok(reason);
+                    return Ok(Some(reason));
                 }
             }
             match queue.next_response() {
                 Ok(result) => admit(search, &result, &mut snapshots),
-                Err(ExecutorError::Stopped(reason)) => return Ok(reason),
+                Err(ExecutorError::Stopped(reason)) => return Ok(Some(reason)),
                 Err(ExecutorError::Failed(error)) => return Err(error),
+            }
+            if is_done(search) {
+                snapshots.trim(search);
+                return Ok(None);
             }
         }
     })
@@ -108,13 +123,14 @@ struct SnapshotTracker<'q, 'a> {
 }
 
 impl<'q, 'a> SnapshotTracker<'q, 'a> {
-    fn new(queue: &'q OrderedQueue<'a, BranchRequest>, tree: &SearchTree) -> Self {
+    fn new(queue: &'q OrderedQueue<'a, BranchRequest>, search: &Search) -> Self {
         let mut tracker = Self {
             queue,
             ids: vec![SnapshotId::ROOT],
-            cached: BTreeSet::new(),
+            // An earlier epoch may have run on the same executor.
+            cached: search.in_use(),
         };
-        tracker.add_new_nodes(tree);
+        tracker.add_new_nodes(&search.tree);
         tracker
     }
 

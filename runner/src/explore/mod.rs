@@ -15,6 +15,7 @@ mod cell;
 pub mod checkpoint;
 pub mod driver;
 mod goal;
+pub(crate) mod islands;
 pub mod minimize;
 pub mod minimize_stats;
 pub mod reproducer;

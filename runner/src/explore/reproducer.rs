@@ -226,6 +226,28 @@ pub fn scenario_text(
         .into_file(comment)
 }
 
+/// Adapts a text from [`scenario_text`] to a file in `dir` that is called `name` and includes `original`.
+/// Returns `None` if it is not such a text.
+pub(crate) fn relocate(text: &str, name: &str, original: &Path, dir: &Path) -> Option<String> {
+    let set_argument = |node: &mut kdl::KdlNode, value: &str| {
+        let text = format!(" {}", crate::kdl_writer::entry_text(None, value));
+        *node.entry_mut(0)? = KdlEntry::parse(&text).ok()?;
+        Some(())
+    };
+    // The language's parser limits nesting, and the library's does not.
+    let mut diags = crate::scenario::diag::Diags::default();
+    crate::scenario::kdl::parse(text, 0, &mut diags);
+    if diags.has_errors() {
+        return None;
+    }
+    let mut document = kdl::KdlDocument::parse(text).ok()?;
+    let scenario = document.get_mut("scenario")?;
+    set_argument(scenario, name)?;
+    let include = scenario.children_mut().as_mut()?.get_mut("include")?;
+    set_argument(include, &relative_path(original, dir).to_string_lossy())?;
+    Some(document.to_string())
+}
+
 fn run_node(run: &RunSpec, reproducer: &Reproducer) -> NodeBuilder {
     let Reproducer {
         faults: _,

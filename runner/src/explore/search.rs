@@ -9,6 +9,7 @@
 
 mod branch;
 mod corpus;
+mod exchange;
 mod inconclusive;
 mod portfolio;
 mod recent;
@@ -22,6 +23,7 @@ use serde::{Deserialize, Serialize};
 
 use super::budget::{BudgetSplit, LONG_BRANCH_FACTOR, RoundSplit};
 use super::goal::TimeLeft;
+use super::islands::IslandProgress;
 use super::strategy::{Strategy, StrategyBandit};
 use super::tree::{ROOT, SearchTree, TreeNodeId};
 use crate::executor::{AssertionCounts, BranchSummary};
@@ -33,6 +35,7 @@ use crate::run::{PeakState, SiteVisit, TapePolicy};
 pub use branch::{PlannedBranch, Witness};
 pub use corpus::Corpus;
 use corpus::Novelty;
+pub(crate) use exchange::{Discoveries, EpochReport};
 pub use inconclusive::InconclusiveBranches;
 pub(crate) use portfolio::Portfolio;
 use recent::RecentBranches;
@@ -59,6 +62,24 @@ pub struct PropertyViolations {
     pub others: Vec<Witness>,
     /// The number of branches that violated it.
     pub branches: u64,
+}
+
+impl PropertyViolations {
+    const fn new(first: Witness) -> Self {
+        Self {
+            first,
+            others: Vec::new(),
+            branches: 0,
+        }
+    }
+
+    /// Whether `witness` belongs in [`Self::others`].
+    fn wants(&self, witness: &Witness) -> bool {
+        let is_related = |known: &Witness| known.forks.first() == witness.forks.first();
+        self.others.len() + 1 < MAX_WITNESSES
+            && !is_related(&self.first)
+            && !self.others.iter().any(is_related)
+    }
 }
 
 /// A run that continues over several rounds whether or not it finds anything new. Many bugs take
@@ -91,6 +112,15 @@ pub struct RoundStats {
     pub instructions: u64,
     /// Virtual time covered by the round's branches, in nanoseconds.
     pub virtual_ns: u64,
+}
+
+impl RoundStats {
+    fn add_novelty(&mut self, novelty: Novelty) {
+        self.new_ways += novelty.edges;
+        self.new_cells += u64::from(novelty.cell);
+        self.new_outcomes += novelty.outcomes;
+        self.fruitful += u64::from(novelty.count() > 0);
+    }
 }
 
 /// The complete, serializable state of a search. Run the [planned](Self::planned) branches and
@@ -132,6 +162,12 @@ pub struct Search {
     #[serde(default)]
     portfolio: Portfolio,
     draws: StreamState,
+    /// Set if this search plans no branches itself, but combines the reports of islands.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) islands: Option<IslandProgress>,
+    /// The workers that gave wrong results after some of theirs had been admitted unchecked.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) suspects: BTreeSet<String>,
 }
 
 impl Search {
@@ -144,12 +180,20 @@ impl Search {
         ready_ns: u64,
         observed: &ObservedState,
     ) -> Self {
-        Self::with_portfolio(settings, Portfolio::default(), tape, ready_ns, observed)
+        Self::with_portfolio(
+            settings,
+            Portfolio::default(),
+            None,
+            tape,
+            ready_ns,
+            observed,
+        )
     }
 
     pub(crate) fn with_portfolio(
         settings: SearchSettings,
         portfolio: Portfolio,
+        islands: Option<IslandProgress>,
         tape: Tape,
         ready_ns: u64,
         observed: &ObservedState,
@@ -174,12 +218,16 @@ impl Search {
             budget: BudgetSplit::default(),
             portfolio,
             draws,
+            islands,
+            suspects: BTreeSet::new(),
         };
-        (0..search.settings.branches).for_each(|_| search.plan());
+        if islands.is_none() {
+            (0..search.settings.branches).for_each(|_| search.plan());
+        }
         search
     }
 
-    /// The branches to run, in order. There are always `settings.branches` of them.
+    /// The branches to run, in order. There are always `settings.branches` of them, or none with islands.
     #[must_use]
     pub fn planned(&self) -> &VecDeque<PlannedBranch> {
         &self.planned
@@ -205,7 +253,7 @@ impl Search {
     pub(super) fn all_rounds(&self) -> impl Iterator<Item = &RoundStats> {
         self.rounds
             .iter()
-            .chain((!self.is_between_rounds()).then_some(&self.round))
+            .chain((self.round != RoundStats::default()).then_some(&self.round))
     }
 
     fn plan(&mut self) {
@@ -260,7 +308,8 @@ impl Search {
     fn fresh_branch(&self, long_run: u64, draws: &mut Stream) -> PlannedBranch {
         let tape = &self.tree.get(ROOT).tape;
         // The very first branch is the scenario's own run, with its seed unchanged.
-        let tape = match self.branches == 0 && self.planned.is_empty() {
+        let is_first = self.branches == 0 && self.planned.is_empty();
+        let tape = match is_first && self.portfolio.sites.island() == 0 {
             true => tape.clone(),
             false => Strategy::Fresh.mutate(tape, draws),
         };
@@ -494,19 +543,11 @@ impl Search {
         round.virtual_ns += summary
             .at_ns
             .saturating_sub(self.tree.get(branch.from).at_ns);
-        round.new_ways += novelty.edges;
-        round.new_cells += u64::from(novelty.cell);
-        round.new_outcomes += novelty.outcomes;
-        round.fruitful += u64::from(novelty.count() > 0);
+        round.add_novelty(novelty);
         round.failed += u64::from(failed);
         self.tally.merge(&summary.tally);
         self.assertions.merge(&summary.assertions);
-        if self.traffic.is_empty() {
-            self.traffic.clone_from(&summary.traffic);
-        } else {
-            let both = self.traffic.iter_mut().zip(&summary.traffic);
-            both.for_each(|(total, added)| total.add(added));
-        }
+        self.add_traffic(&summary.traffic);
         if branch.technique.is_some() {
             return;
         }
@@ -518,6 +559,15 @@ impl Search {
             .record(branch.arm, summary.instructions, novelty.count(), failed);
     }
 
+    fn add_traffic(&mut self, traffic: &[NetworkSummary]) {
+        if self.traffic.is_empty() {
+            self.traffic = traffic.to_vec();
+        } else {
+            let both = self.traffic.iter_mut().zip(traffic);
+            both.for_each(|(total, added)| total.add(added));
+        }
+    }
+
     fn record_failures(&mut self, branch: &PlannedBranch, summary: &BranchSummary) {
         let (tree, round) = (&self.tree, self.rounds.len() as u64 + 1);
         let witness = |at_ns| Witness::from_branch(branch, tree, at_ns, round);
@@ -527,17 +577,9 @@ impl Search {
             let found = self
                 .found
                 .entry(property.clone())
-                .or_insert_with(|| PropertyViolations {
-                    first: witness.clone(),
-                    others: Vec::new(),
-                    branches: 0,
-                });
+                .or_insert_with(|| PropertyViolations::new(witness.clone()));
             found.branches += 1;
-            let is_related = |known: &Witness| known.forks.first() == witness.forks.first();
-            if found.others.len() + 1 < MAX_WITNESSES
-                && !is_related(&found.first)
-                && !found.others.iter().any(is_related)
-            {
+            if found.wants(&witness) {
                 found.others.push(witness);
             }
         }

@@ -176,10 +176,19 @@ pub struct StrategyStats {
 
 impl StrategyStats {
     pub(super) fn add(&mut self, instructions: u64, new: u64, failed: bool) {
-        self.branches += 1;
-        self.instructions += instructions;
-        self.new += new;
-        self.failed += u64::from(failed);
+        self.merge(Self {
+            branches: 1,
+            instructions,
+            new,
+            failed: failed.into(),
+        });
+    }
+
+    pub(super) fn merge(&mut self, other: Self) {
+        self.branches += other.branches;
+        self.instructions += other.instructions;
+        self.new += other.new;
+        self.failed += other.failed;
     }
 }
 
@@ -216,6 +225,19 @@ impl StrategyBandit {
             }
         };
         Some(strategies[weighted_index(strategies.iter().map(weight), draws)?])
+    }
+
+    /// The statistics of the branches since `earlier`.
+    pub(super) fn since(&self, earlier: &Self) -> Self {
+        let mut added = self.clone();
+        for (strategy, stats) in &mut added.0 {
+            let before = earlier.0.get(strategy).copied().unwrap_or_default();
+            stats.branches -= before.branches;
+            stats.instructions -= before.instructions;
+            stats.new -= before.new;
+            stats.failed -= before.failed;
+        }
+        added
     }
 
     /// Adds a finished branch to its strategy's statistics.

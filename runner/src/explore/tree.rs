@@ -43,6 +43,10 @@ pub struct SearchTree {
     state_hashes: BTreeMap<TreeNodeId, u64>,
 }
 
+/// Some nodes of a tree with all their ancestors and their state hashes, for use in another tree.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Subtree(BTreeMap<TreeNodeId, (TreeNode, Option<u64>)>);
+
 impl SearchTree {
     /// Creates a tree that has only its root.
     #[must_use]
@@ -96,6 +100,33 @@ impl SearchTree {
         }
         path.reverse();
         path
+    }
+
+    /// Exports the paths to `ids`.
+    pub(super) fn subtree(&self, ids: impl Iterator<Item = TreeNodeId>) -> Subtree {
+        let mut nodes = BTreeMap::new();
+        for id in ids.flat_map(|id| self.path(id)) {
+            nodes
+                .entry(id)
+                .or_insert_with(|| (self.get(id).clone(), self.state_hash(id)));
+        }
+        Subtree(nodes)
+    }
+
+    /// Adds the missing nodes of the path to `id` in `other`, and returns the ID that it has here.
+    pub(super) fn graft(&mut self, other: &Subtree, id: TreeNodeId) -> TreeNodeId {
+        let path = std::iter::successors(other.0.get(&id), |(node, _)| other.0.get(&node.parent));
+        let path: Vec<_> = path.take(other.0.len()).collect();
+        path.into_iter().rev().fold(ROOT, |parent, (node, hash)| {
+            let is_same = |id: &TreeNodeId| {
+                let own = self.get(*id);
+                own.parent == parent && own.at_ns == node.at_ns && own.tape == node.tape
+            };
+            let known = (parent + 1..self.count()).find(is_same);
+            let id = known.unwrap_or_else(|| self.add(parent, node.tape.clone(), node.at_ns));
+            hash.iter().for_each(|hash| self.set_state_hash(id, *hash));
+            id
+        })
     }
 
     pub(super) fn state_hash(&self, id: TreeNodeId) -> Option<u64> {

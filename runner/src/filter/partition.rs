@@ -44,11 +44,43 @@ impl Partition {
     }
 }
 
+/// The value of `--partition`.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum PartitionArg {
+    /// `KIND:I/N` assigns whole scenarios.
+    Scenarios(Partition),
+    /// `I/N` divides every scenario.
+    Shard { number: u64, shards: u64 },
+}
+
+impl FromStr for PartitionArg {
+    type Err = PartitionError;
+
+    fn from_str(text: &str) -> Result<Self, PartitionError> {
+        match text.contains(':') {
+            true => text.parse().map(Self::Scenarios),
+            false => fraction(text, text).map(|(number, shards)| Self::Shard { number, shards }),
+        }
+    }
+}
+
+/// Parses `numbers`, which is the `I/N` in `text`.
+fn fraction(numbers: &str, text: &str) -> Result<(u64, u64), PartitionError> {
+    let syntax = || PartitionError::Syntax(clipped(text, 60));
+    let (share, shares) = numbers.split_once('/').ok_or_else(syntax)?;
+    let share: u64 = share.trim().parse().map_err(|_| syntax())?;
+    let shares: u64 = shares.trim().parse().map_err(|_| syntax())?;
+    match (1..=shares).contains(&share) {
+        true => Ok((share, shares)),
+        false => Err(PartitionError::Range { share, shares }),
+    }
+}
+
 /// An invalid `--partition` value.
 #[derive(Debug, Clone, PartialEq, Eq, Error, Diagnostic)]
 pub enum PartitionError {
     /// The text is not of the form `KIND:M/N`.
-    #[error("invalid partition `{0}`; expected a form like `hash:1/4` or `slice:1/4`")]
+    #[error("invalid partition `{0}`; expected a form like `1/4`, `hash:1/4` or `slice:1/4`")]
     #[diagnostic(code(chaosrun::partition::syntax))]
     Syntax(String),
     /// The share is zero or greater than the total.
@@ -68,12 +100,7 @@ impl FromStr for Partition {
     fn from_str(text: &str) -> Result<Self, PartitionError> {
         let syntax = || PartitionError::Syntax(clipped(text, 60));
         let (kind, numbers) = text.split_once(':').ok_or_else(syntax)?;
-        let (share, shares) = numbers.split_once('/').ok_or_else(syntax)?;
-        let share: u64 = share.trim().parse().map_err(|_| syntax())?;
-        let shares: u64 = shares.trim().parse().map_err(|_| syntax())?;
-        if share == 0 || share > shares {
-            return Err(PartitionError::Range { share, shares });
-        }
+        let (share, shares) = fraction(numbers, text)?;
         match kind.trim() {
             "hash" => Ok(Self::Hash { share, shares }),
             "slice" | "count" => Ok(Self::Slice { share, shares }),

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use super::error::FilterError;
 use super::expression::{FilterSubject, Filterset};
-use super::partition::Partition;
+use super::partition::{Partition, PartitionArg};
+use super::shard::ShardId;
 use crate::plan::Plan;
 use crate::plan::model::ShardBy;
 
@@ -18,9 +19,12 @@ pub struct SelectionArgs {
     /// parentheses. If the option is repeated, a scenario has to match at least one filterset.
     #[arg(short = 'E', long = "filterset", value_name = "EXPRESSION")]
     filtersets: Vec<String>,
-    /// Select one CI job's share of the scenarios, such as `hash:1/4` or `slice:1/4`.
+    /// Select one CI job's share of the work, such as `1/4`, `hash:1/4` or `slice:1/4`.
+    ///
+    /// `1/4` divides the seeds or islands of every scenario, for `chaosrun merge`. The other forms assign
+    /// whole scenarios.
     #[arg(long, value_name = "SHARE")]
-    partition: Option<Partition>,
+    partition: Option<PartitionArg>,
 }
 
 /// Parsed filtersets and a partition, ready to apply.
@@ -36,8 +40,31 @@ impl SelectionArgs {
     pub const fn new(filtersets: Vec<String>, partition: Option<Partition>) -> Self {
         Self {
             filtersets,
-            partition,
+            partition: match partition {
+                Some(partition) => Some(PartitionArg::Scenarios(partition)),
+                None => None,
+            },
         }
+    }
+
+    fn scenario_partition(&self) -> Option<Partition> {
+        match self.partition? {
+            PartitionArg::Scenarios(partition) => Some(partition),
+            PartitionArg::Shard { .. } => None,
+        }
+    }
+
+    /// This job's part of the scenario at `index` of `count`, with `--partition I/N`.
+    pub(crate) fn shard(&self, index: usize, count: usize) -> Option<ShardId> {
+        let PartitionArg::Shard { number, shards } = self.partition? else {
+            return None;
+        };
+        Some(ShardId {
+            number,
+            shards,
+            scenario: index as u64,
+            scenarios: count as u64,
+        })
     }
 
     /// Whether a filterset or a partition was given.
@@ -49,7 +76,7 @@ impl SelectionArgs {
     /// Whether this job runs `seed` of a scenario whose `shard` block may divide its seeds.
     pub(crate) fn has_seed(&self, plan: &Plan, seed: u64) -> bool {
         let is_divided = plan.shard.count > 1 && plan.shard.by == ShardBy::Seed;
-        let share = self.partition.filter(|_| is_divided);
+        let share = self.scenario_partition().filter(|_| is_divided);
         share.is_none_or(|share| share.has_part(seed % plan.shard.count))
     }
 
@@ -65,7 +92,7 @@ impl SelectionArgs {
             .collect();
         Ok(ScenarioSelector {
             filters: filters?,
-            partition: self.partition,
+            partition: self.scenario_partition(),
         })
     }
 }

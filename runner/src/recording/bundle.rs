@@ -10,13 +10,20 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use chaosrun_vmm::disk::DiskBacking;
+use chaosrun_vmm::envelope::EnvelopeFormat;
 use serde::{Deserialize, Serialize};
 
+use super::file::{RecordingFileError, decode, encode};
 use super::payload::{self, MAX_BLOB_BYTES, PackageDictionary};
 use crate::artifact::node_image::{DiskContent, DiskImage, NodeImage};
 use crate::artifact::provenance::{self, DebugProgram, PinnedPackages, Provenance};
 use crate::artifact::sparse::SparseContent;
 use crate::artifact::{ArtifactError, ArtifactStore};
+
+const PACKED_IMAGES: EnvelopeFormat = EnvelopeFormat {
+    magic: *b"CRIMAGE\n",
+    version: 1,
+};
 
 /// An error while building or opening a bundle.
 #[derive(Debug, thiserror::Error, miette::Diagnostic)]
@@ -289,6 +296,19 @@ impl Bundle {
         (manifest.payload, manifest.payload_bytes) = (hash(&payload), payload.len() as u64);
         let payload = payload.into();
         Ok(Self { manifest, payload })
+    }
+
+    /// Packs `images` for a worker, which fetches and builds nothing.
+    pub fn pack_images(images: &[NodeImage]) -> Result<Vec<u8>, RecordingFileError> {
+        let bundle = Self::build(images, &Provenance::default())?;
+        encode(PACKED_IMAGES, &bundle.manifest, 1, &bundle.payload)
+    }
+
+    /// The inverse of [`Self::pack_images`].
+    pub fn unpack_images(bytes: &[u8]) -> Result<Vec<NodeImage>, RecordingFileError> {
+        let (manifest, payload) = decode(PACKED_IMAGES, PACKED_IMAGES.version, bytes)?;
+        let payload = payload.into();
+        Ok(Self { manifest, payload }.open(None)?.images)
     }
 
     /// The size of the compressed payload, in bytes.

@@ -109,7 +109,7 @@ pub(super) fn decode<T: DeserializeOwned>(
 
 /// Writes a temporary file and renames it to `path`, so that readers see the old or the new content
 /// in full.
-pub(super) fn write_atomically(path: &Path, bytes: &[u8]) -> io::Result<()> {
+pub(crate) fn write_atomically(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty());
     // Temporary files default to mode 0600. Use the umask instead, as the reports do.
     let mut file = tempfile::Builder::new()
@@ -133,7 +133,7 @@ pub fn read(path: &Path) -> Result<Recording, RecordingFileError> {
         Some(shared) => shared.into(),
         None => payload.into(),
     };
-    recording.check_names()?;
+    super::check_names(&recording.plan)?;
     recording.resolve_file_paths();
     Ok(recording)
 }
@@ -154,7 +154,7 @@ pub(super) fn has_magic(kind: EnvelopeFormat, path: &Path) -> io::Result<bool> {
 }
 
 /// Reads a file, and fails if it is larger than the given number of bytes.
-pub(super) fn read_bounded(path: &Path, max: u64) -> Result<Vec<u8>, RecordingFileError> {
+pub(crate) fn read_bounded(path: &Path, max: u64) -> Result<Vec<u8>, RecordingFileError> {
     let file = File::open(path)?;
     if file.metadata()?.len() > max {
         return Err(RecordingFileError::TooLarge { most: max });

@@ -28,6 +28,7 @@ pub use machine::{MachineEventLog, MachineSnapshot, MachineSnapshotError, Machin
 pub use snapshot::SnapshotFile;
 
 pub(crate) use bundle::{Bundle, BundleContents, BundleError};
+pub(crate) use file::{read_bounded, write_atomically};
 pub(crate) use objects::share;
 
 use crate::artifact::node_image::NodeImage;
@@ -46,6 +47,19 @@ pub(crate) fn resolve_path(dir: &Path, name: impl AsRef<Path>) -> PathBuf {
     match !name.exists() && there.exists() {
         true => there,
         false => name.into(),
+    }
+}
+
+/// Rejects node and network names that would escape the output directory. No valid scenario has such names.
+pub(crate) fn check_names(plan: &Plan) -> std::io::Result<()> {
+    let nodes = plan.nodes.iter().map(|node| &node.name);
+    let mut names = nodes.chain(plan.networks.iter().map(|network| &network.name));
+    match names.find(|name| name.contains(['/', '\0']) || name.chars().all(|c| c == '.')) {
+        Some(name) => {
+            let why = format!("{name:?} is not a valid name for a node or network");
+            Err(std::io::Error::new(std::io::ErrorKind::InvalidData, why))
+        }
+        None => Ok(()),
     }
 }
 
@@ -213,20 +227,6 @@ impl Recording {
             verdicts: BTreeMap::new(),
             bundle: None,
             payload: Arc::default(),
-        }
-    }
-
-    /// Rejects node and network names that would escape the output directory. No valid scenario has
-    /// such names.
-    fn check_names(&self) -> Result<(), RecordingFileError> {
-        let nodes = self.plan.nodes.iter().map(|node| &node.name);
-        let mut names = nodes.chain(self.plan.networks.iter().map(|network| &network.name));
-        match names.find(|name| name.contains(['/', '\0']) || name.chars().all(|c| c == '.')) {
-            Some(name) => {
-                let why = format!("{name:?} is not a valid name for a node or network");
-                Err(std::io::Error::new(std::io::ErrorKind::InvalidData, why).into())
-            }
-            None => Ok(()),
         }
     }
 
@@ -400,7 +400,7 @@ pub enum ReproductionResult {
     },
 }
 
-fn image_digest(image: &NodeImage) -> ImageDigest {
+pub(crate) fn image_digest(image: &NodeImage) -> ImageDigest {
     ImageDigest {
         node: image.node.clone(),
         kernel: image.kernel_hash.clone(),

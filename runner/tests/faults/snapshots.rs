@@ -424,10 +424,7 @@ fn trials_and_whole_runs_are_the_same_through_json() {
             jumps: None,
             leg: RunRange::Whole,
         };
-        let run = RunRequest {
-            tape: chaosrun::run::tape(spec.plan, 2),
-            capture_dir: None,
-        };
+        let run = RunRequest::new(chaosrun::run::tape(spec.plan, 2));
         let expected = execute_one(&mut RunExecutor::new(task, 1), &run).unwrap();
         let outcome = execute_one(&mut JsonExecutor(RunExecutor::new(task, 2)), &run).unwrap();
         assert_eq!(format!("{outcome:?}"), format!("{expected:?}"));

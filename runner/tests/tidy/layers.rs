@@ -6,6 +6,7 @@
 pub const PACKAGES: &[(&str, &[&str])] = &[
     ("chaosrun-chance", &[]),
     ("chaosrun-compose", &[]),
+    ("chaosrun-distributed", &[]),
     ("chaosrun-registry", &[]),
     ("chaosrun-x86", &[]),
     ("chaosrun-cpu-vendor", &[]),
@@ -37,6 +38,7 @@ pub const PACKAGES: &[(&str, &[&str])] = &[
         "chaosrun",
         &[
             "chaosrun-artifact",
+            "chaosrun-distributed",
             "chaosrun-judge",
             "chaosrun-language",
             "chaosrun-vmm",

@@ -12,9 +12,10 @@ use crate::campaign::error::Classify;
 use crate::campaign::finding::FindingCandidate;
 use crate::campaign::output::finding_dirs::FindingDirs;
 use crate::campaign::recompile::{compile_derived, is_copy};
+use crate::campaign::remote::Dispatcher;
 use crate::campaign::{Campaign, CampaignError, CampaignEvent, ErrorClass, SearchEvent};
 use crate::executor::{
-    ClusterSpec, ExecutorError, RunExecutor, RunRange, RunRequest, RunTask, TrialExecutor,
+    ClusterSpec, ExecutorError, RunExecutor, RunRequest, TrialBatchResult, TrialExecutor,
     TrialRequest, execute_runs,
 };
 use crate::explore::burst::CrashBurst;
@@ -55,6 +56,7 @@ pub(in crate::campaign) fn minimize_finding(
         dir,
     };
     let mut minimized = minimizer.minimize_faults();
+    finding.sweep.site.check()?;
     if let Some(minimized) = &mut minimized {
         minimizer.remove_nodes(minimized);
     }
@@ -177,19 +179,16 @@ impl FindingMinimizer<'_> {
         };
         let spec = ClusterSpec {
             plan: &first.plan,
-            images: sweep.images,
-            tape: &first.tape,
-            engine_options: sweep.engine_options,
-            boots: sweep.boots,
-            ready: sweep.ready,
+            ..sweep.cluster(&first.tape)
         };
         let campaign = self.campaign;
         let stop = || campaign.is_cancelled().then(|| "interrupted".to_owned());
-        let Ok(executor) = TrialExecutor::new(spec, sweep.jobs, &stop)? else {
+        let Ok(mut local) = TrialExecutor::new(spec, sweep.local_jobs(), &stop)? else {
             self.note_skipped("with `stop-on-failure`, the run ends before the cluster is ready");
             return Ok(None);
         };
-        let mut tester = BudgetedTester::new(self, executor);
+        let mut tester =
+            BudgetedTester::new(self, Dispatcher::new(sweep.site.fleet(), spec, &mut local));
         let mut minimized = minimize(from, tail_ns.is_some(), &mut |batch| {
             tester.test(batch, tail_ns, 1).map(|(outcome, _)| outcome)
         })?;
@@ -311,24 +310,17 @@ impl FindingMinimizer<'_> {
         let sweep = self.finding.sweep;
         let text = self.finding.text(self.dir, candidate, None);
         let compiled = compile_derived(&sweep.selected.compiled, self.dir, &text)?;
-        let (images, mut plan) = (self.finding.images(&compiled).ok()?, compiled.plan);
+        let (images, mut plan) = (sweep.derived_images(&compiled).ok()?, compiled.plan);
         plan.run.stop_on_failure = true;
-        let requests = [RunRequest {
-            tape: crate::run::tape(&plan, candidate.seed),
-            capture_dir: None,
-        }];
-        let template = RunTask {
+        let requests = [RunRequest::new(crate::run::tape(&plan, candidate.seed))];
+        let spec = ClusterSpec {
             plan: &plan,
             images: &images,
-            tape: &requests[0].tape,
-            engine_options: sweep.engine_options,
-            captures: None,
-            boots: sweep.boots,
-            jumps: None,
-            leg: RunRange::Whole,
+            ready: None,
+            ..sweep.cluster(&requests[0].tape)
         };
         let (executor, observer) = (
-            &mut RunExecutor::new(template, sweep.jobs),
+            &mut RunExecutor::new(spec.run_task(), sweep.jobs),
             self.campaign.silent_observer(),
         );
         let outcome = execute_runs(executor, &requests, &observer, &|_, outcome| outcome)
@@ -342,7 +334,7 @@ impl FindingMinimizer<'_> {
 /// is deterministic. It emits the minimizer's progress events during its lifetime.
 struct BudgetedTester<'a> {
     minimizer: &'a FindingMinimizer<'a>,
-    executor: TrialExecutor,
+    executor: Dispatcher<'a, TrialRequest>,
     /// The instruction budget of one stage, which is known after the first run.
     budget: u64,
     spent: u64,
@@ -351,7 +343,7 @@ struct BudgetedTester<'a> {
 }
 
 impl<'a> BudgetedTester<'a> {
-    fn new(minimizer: &'a FindingMinimizer<'a>, executor: TrialExecutor) -> Self {
+    fn new(minimizer: &'a FindingMinimizer<'a>, executor: Dispatcher<'a, TrialRequest>) -> Self {
         let tester = Self {
             minimizer,
             executor,
@@ -392,7 +384,12 @@ impl<'a> BudgetedTester<'a> {
         let trials = Vec::from_iter(batch.iter().map(|one| self.minimizer.trial(one, tail_ns)));
         let stop =
             || (campaign.is_cancelled() || is_out_of_time()).then(|| "interrupted".to_owned());
-        let result = match self.executor.first(&trials, &finding.property, &stop) {
+        let result = match TrialBatchResult::find_first(
+            &mut self.executor,
+            &trials,
+            &finding.property,
+            &stop,
+        ) {
             Err(ExecutorError::Stopped(_)) if is_out_of_time() => {
                 return Ok((BatchOutcome::Unknown, false));
             }

@@ -10,6 +10,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use super::RECORDING_FILE;
+use super::job_files::ISLANDS_DIR;
 use super::{DOCUMENTS, OutputDir, OutputError, OutputManifest, SCENARIO, SEARCH_FILES};
 use super::{adopt, manifest, writing};
 use crate::campaign::context::Campaign;
@@ -91,6 +92,15 @@ impl<'a> FindingDirs<'a> {
             }
         }
         out_dir.remove(SEARCH_FILES)?;
+        let islands = out_dir.dir.join(ISLANDS_DIR);
+        if !islands.is_symlink() && manifest::exists_in(&islands) {
+            match dirs.archive.get() {
+                Some(archive) => {
+                    writing(&islands, || fs::rename(&islands, archive.join(ISLANDS_DIR)))?
+                }
+                None => delete(&islands)?,
+            }
+        }
         dirs.earlier.clear();
         Ok(dirs)
     }

@@ -29,7 +29,10 @@ impl<'a> FindingReporter<'a> {
         Self {
             sweep,
             dirs,
-            reported: BTreeSet::new(),
+            reported: sweep
+                .known
+                .map(|known| known.reproducing())
+                .unwrap_or_default(),
             count: 0,
         }
     }
@@ -37,11 +40,16 @@ impl<'a> FindingReporter<'a> {
     /// Creates a reporter for a running search, which leaves the findings of an earlier invocation untouched.
     pub fn continuing(sweep: &'a Sweep<'a>, dirs: &'a FindingDirs<'a>) -> Self {
         let earlier = dirs.earlier();
-        Self {
-            reported: earlier.values().flat_map(|it| it.failed.clone()).collect(),
-            count: earlier.keys().last().copied().unwrap_or(0),
-            ..Self::new(sweep, dirs)
-        }
+        let mut reporter = Self::new(sweep, dirs);
+        reporter
+            .reported
+            .extend(earlier.values().flat_map(|it| it.failed.clone()));
+        // A finding that a crash left without its recording is written again under the same number.
+        let last = earlier
+            .iter()
+            .rfind(|(_, finding)| !finding.failed.is_empty());
+        reporter.count = last.map_or(0, |(number, _)| *number);
+        reporter
     }
 
     /// Writes new findings unminimized, so that they can be inspected at once and survive a crash. Errors are
@@ -76,7 +84,8 @@ impl<'a> FindingReporter<'a> {
         };
         let (mut reports, mut fault_kinds) = (Vec::new(), Vec::new());
         while let Some((finding, _)) = self.next(search) {
-            let minimized = match explore.minimize {
+            // Only `merge` knows which of the shards' findings remain.
+            let minimized = match explore.minimize && self.sweep.site.shard().is_none() {
                 true => minimize_finding(&finding, self.dirs)?,
                 false => None,
             };

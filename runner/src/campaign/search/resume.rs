@@ -212,8 +212,8 @@ fn scenario_changed(checkpoint: &SearchCheckpoint) -> CampaignError {
     )
 }
 
-/// Writes a search's plan and images to its directory, as a snapshot at power-on.
-pub(super) fn write_start_snapshot(sweep: &Sweep<'_>) {
+/// A sweep's plan and images, as a snapshot at power-on.
+pub(in crate::campaign) fn start_snapshot(sweep: &Sweep<'_>) -> SnapshotFile {
     let compiled = &sweep.selected.compiled;
     let inputs = RunInputs {
         file: &sweep.selected.file.display().to_string(),
@@ -224,6 +224,11 @@ pub(super) fn write_start_snapshot(sweep: &Sweep<'_>) {
     };
     let mut start = SnapshotFile::at_power_on(inputs, &sweep.selected.hash);
     sweep.bundler.embed(&mut start.recording);
+    start
+}
+
+pub(super) fn write_start_snapshot(sweep: &Sweep<'_>) {
+    let start = start_snapshot(sweep);
     let path = sweep
         .out_dir
         .claim(START_FILE)

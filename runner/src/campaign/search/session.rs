@@ -7,15 +7,17 @@ use std::time::Duration;
 use chaosrun_protocol::port::COVERAGE_KERNEL;
 use chaosrun_vmm::engine::{CoverageScope, EngineOptions};
 
+use super::failed;
+use super::islands::IslandCoordinator;
 use super::reporter::FindingReporter;
 use crate::campaign::output::finding_dirs::FindingDirs;
+use crate::campaign::remote::{Dispatcher, WorkerFleet};
 use crate::campaign::sweep::Sweep;
-use crate::campaign::{CampaignError, CampaignEvent, ErrorClass, SearchEvent, clock};
-use crate::executor::{
-    BranchExecutor, ClusterSpec, ExecutorError, RootState, StopCheck, TaskError,
-};
+use crate::campaign::{CampaignError, CampaignEvent, SearchEvent, clock};
+use crate::executor::{BranchExecutor, ClusterSpec, ExecutorError, RootState, StopCheck};
 use crate::explore::checkpoint::{self, SearchCheckpoint, plan_hash};
-use crate::explore::driver::drive_search;
+use crate::explore::driver::{RoundCallback, drive_search};
+use crate::explore::islands::{EpochExecutor, IslandProgress};
 use crate::explore::search::{Portfolio, Search, SearchSettings};
 use crate::explore::strategy::Strategy;
 use crate::host_memory::snapshot_budget;
@@ -26,15 +28,6 @@ use crate::run::RunEndReason;
 
 /// The minimum host time between two writes of the checkpoint.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(2);
-
-/// A world failed during a search.
-#[derive(Debug, thiserror::Error, miette::Diagnostic)]
-#[error("the search of `{scenario}` failed")]
-#[diagnostic(code(chaosrun::explore::failed))]
-struct SearchFailed {
-    scenario: String,
-    source: TaskError,
-}
 
 /// A search that starts or resumes in this process.
 pub(super) struct SearchSession<'a> {
@@ -88,54 +81,70 @@ impl<'a> SearchSession<'a> {
                 (started.elapsed() > wall_limit).then(|| "the `wall-limit` was reached".to_owned())
             }
         };
-        let failed = |source| {
-            let scenario = plan.name.clone();
-            CampaignError::new(
-                ErrorClass::of_task(&source),
-                SearchFailed { scenario, source },
-            )
-        };
         let tape = crate::run::tape(plan, sweep.seeds[0]);
-        let spec = ClusterSpec {
-            plan,
-            images: sweep.images,
-            tape: &tape,
-            engine_options: sweep.engine_options,
-            boots: sweep.boots,
-            ready: sweep.ready,
-        };
+        let mut spec = sweep.cluster(&tape);
         // From here on, the search can be resumed however it ends.
         self.persist();
-        let mut executor = match self.start_executor(spec, explore.coverage, &stop) {
+        let mut executor = match self.start_executor(&mut spec, explore.coverage, &stop) {
             Ok(Ok(executor)) => executor,
             // The report of the scenario's own run says why.
             Ok(Err(_)) => return Ok((None, "the cluster never became ready".to_owned())),
             Err(ExecutorError::Stopped(reason)) => return Ok((self.checkpoint.search, reason)),
-            Err(ExecutorError::Failed(error)) => return Err(failed(error)),
+            Err(ExecutorError::Failed(error)) => return Err(failed(sweep, error)),
         };
+        let progress = IslandProgress::new(
+            explore.islands,
+            sweep.site.shard().map(|shard| shard.manifest.id),
+        );
         let mut search = self.checkpoint.search.take().unwrap_or_else(|| {
             let root = executor.root();
             let settings = settings(plan, explore, strategies, root);
             Search::with_portfolio(
                 settings,
                 Portfolio::new(plan, explore, &sweep.seeds),
+                (explore.islands.count > 1).then_some(progress),
                 tape.without_boot_seed(),
                 root.ready_ns,
                 &root.observed,
             )
         });
-        let reason = self
-            .run_rounds(&mut search, &mut executor, &stop)
-            .map_err(failed)?;
+        let islands = search
+            .islands
+            .map(|_| IslandCoordinator::open(sweep))
+            .transpose()?;
+        let fleet = sweep.site.fleet();
+        let (reason, cache_misses) = if let Some(islands) = &islands {
+            let (root, count) = (executor.root().clone(), progress.islands_from(0).count());
+            let mut local = EpochExecutor::new(executor, count);
+            let reason = self.run_rounds(&mut search, Some(islands), |search, on_round| {
+                let mut executor = Dispatcher::new(fleet, spec, &mut local);
+                islands.drive(
+                    search,
+                    (&mut executor, &root),
+                    explore.rounds,
+                    on_round,
+                    &stop,
+                )
+            })?;
+            (reason, local.cache_misses())
+        } else {
+            let reason = self.run_rounds(&mut search, None, |search, on_round| {
+                let mut executor = Dispatcher::new(fleet, spec, &mut executor);
+                drive_search(search, &mut executor, on_round, &stop)
+                    .map_err(|error| failed(sweep, error))
+            })?;
+            (reason, executor.cache_misses())
+        };
+        tracing::info!(search.branches, cache_misses, reason, "search stopped");
         Ok((Some(search), reason))
     }
 
     /// Starts an executor that collects `coverage`. If guests are expected to report coverage but
     /// have not done so by the time the cluster is ready, it falls back to the coverage that the
-    /// emulated CPU collects.
+    /// emulated CPU collects. `spec` becomes that of the executor.
     fn start_executor<'p>(
         &self,
-        spec: ClusterSpec<'p>,
+        spec: &mut ClusterSpec<'p>,
         coverage: CoverageSource,
         stop: StopCheck<'_>,
     ) -> Result<Result<BranchExecutor<'p>, RunEndReason>, ExecutorError> {
@@ -155,9 +164,10 @@ impl<'a> SearchSession<'a> {
             },
             // A cached ready cluster does not say whether its guests reported coverage during startup.
             ready: spec.ready.filter(|_| scope != CoverageScope::Told),
-            ..spec
+            ..*spec
         };
-        let executor = BranchExecutor::new(covered, self.sweep.jobs, snapshot_budget(), stop)?;
+        let executor =
+            BranchExecutor::new(covered, self.sweep.local_jobs(), snapshot_budget(), stop)?;
         let lacks = |kind| {
             executor.as_ref().is_ok_and(|executor| {
                 let mut ids = executor
@@ -177,7 +187,10 @@ impl<'a> SearchSession<'a> {
                 CoverageSource::Kernel,
                 "no node has the kernel `tiny-kcov`, so coverage is `kernel`",
             ),
-            _ => return Ok(executor),
+            _ => {
+                *spec = covered;
+                return Ok(executor);
+            }
         };
         self.sweep.campaign.note(note);
         drop(executor);
@@ -188,47 +201,44 @@ impl<'a> SearchSession<'a> {
     fn run_rounds(
         &mut self,
         search: &mut Search,
-        executor: &mut BranchExecutor<'_>,
-        stop: StopCheck<'_>,
-    ) -> Result<String, TaskError> {
-        let (campaign, explore) = (self.sweep.campaign, self.explore);
+        islands: Option<&IslandCoordinator<'_>>,
+        drive: impl FnOnce(&mut Search, RoundCallback<'_>) -> Result<String, CampaignError>,
+    ) -> Result<String, CampaignError> {
+        let (sweep, campaign, explore) = (self.sweep, self.sweep.campaign, self.explore);
         let emit = |event: SearchEvent<'_>| campaign.emit(CampaignEvent::Search(event));
         emit(SearchEvent::Started {
             plan: &self.sweep.selected.compiled.plan,
             max_rounds: explore.rounds,
             search,
         });
+        self.save(search, islands);
         let mut persisted = clock::now();
         let mut reporter = FindingReporter::continuing(self.sweep, self.dirs);
         let mut on_round = |search: &Search| {
-            if search.is_between_rounds() {
+            if islands.is_some() || search.is_between_rounds() {
                 emit(SearchEvent::Round { search });
             }
             if persisted.elapsed() > CHECKPOINT_INTERVAL {
-                self.checkpoint.search = Some(search.clone());
-                self.persist();
+                self.save(search, islands);
                 persisted = clock::now();
             }
-            let reason = stop_reason(search, explore);
+            let reason = stop_reason(search, explore, sweep);
             if reason.is_none() {
                 reporter.report_new(search);
             }
             reason
         };
-        let stopped = drive_search(search, executor, &mut on_round, stop);
-        self.checkpoint.search = Some(search.clone());
-        self.persist();
+        let stopped = drive(search, &mut on_round);
+        let mut stopped = sweep.site.check().and(stopped);
+        self.save(search, islands);
+        if let Some(islands) = islands.filter(|_| stop_reason(search, explore, sweep).is_none()) {
+            stopped = islands.admit_remaining(search).and(stopped);
+        }
         // Write new findings now if the final report is far off (minimizing) or will never come (an error).
         if stopped.is_err() || explore.minimize && !campaign.is_cancelled() {
             reporter.report_new(search);
         }
         let reason = stopped?;
-        tracing::info!(
-            search.branches,
-            cache_misses = executor.cache_misses(),
-            reason,
-            "search stopped"
-        );
         emit(SearchEvent::Finished {
             search,
             reason: &reason,
@@ -236,14 +246,30 @@ impl<'a> SearchSession<'a> {
         Ok(reason)
     }
 
-    /// Writes the checkpoint. A failure is reported but does not stop the search.
-    fn persist(&self) {
-        if let Err(error) = self.checkpoint.write(self.sweep.out_dir.path()) {
+    fn save(&mut self, search: &Search, islands: Option<&IslandCoordinator<'_>>) {
+        let saved = self.checkpoint.search.insert(search.clone());
+        saved.suspects.extend(
+            self.sweep
+                .site
+                .fleet()
+                .into_iter()
+                .flat_map(WorkerFleet::suspects),
+        );
+        if self.persist() {
+            islands.iter().for_each(|islands| islands.prune(search));
+        }
+    }
+
+    /// Writes the checkpoint, and returns whether that worked. A failure does not stop the search.
+    fn persist(&self) -> bool {
+        let written = self.checkpoint.write(self.sweep.out_dir.path());
+        if let Err(error) = &written {
             let file = checkpoint::FILE_NAME;
             (self.sweep.campaign).note(&format!(
                 "cannot save the search's progress to {file}: {error}"
             ));
         }
+        written.is_ok()
     }
 }
 
@@ -270,14 +296,21 @@ fn settings(
 }
 
 /// The deterministic stop rules, which are checked between rounds and after each finding.
-fn stop_reason(search: &Search, explore: &ExploreSpec) -> Option<String> {
+fn stop_reason(search: &Search, explore: &ExploreSpec, sweep: &Sweep<'_>) -> Option<String> {
     if search.rounds.len() as u64 >= explore.rounds {
         return Some("all rounds were completed".to_owned());
     }
-    if explore.stop_after > 0 && search.found.len() as u64 >= explore.stop_after {
+    let new = search
+        .found
+        .keys()
+        .filter(|name| !sweep.known.is_some_and(|known| known.is_known(name)));
+    if explore.stop_after > 0 && new.count() as u64 >= explore.stop_after {
         return Some("the `stop-after` limit was reached".to_owned());
     }
-    let plateau = explore.plateau.filter(|limit| search.plateau() >= *limit)?;
+    // Other shards may still be finding something.
+    let plateau = explore
+        .plateau
+        .filter(|limit| sweep.site.shard().is_none() && search.plateau() >= *limit)?;
     Some(format!(
         "{} found nothing new",
         counted(plateau, "round", "rounds")

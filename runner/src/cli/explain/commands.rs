@@ -137,7 +137,7 @@ codes! {
         "Shares are numbered from 1 to the total.",
         "For four jobs, use `hash:1/4` to `hash:4/4`. Add 1 if your CI system numbers jobs from 0.";
     "partition::syntax", "invalid partition",
-        "The value of `--partition` is not `hash:M/N` or `slice:M/N`.",
+        "The value of `--partition` is not `M/N`, `hash:M/N` or `slice:M/N`.",
         "Write a value such as `hash:1/4`.";
     "seeds::empty", "empty seed range",
         "The first seed is greater than the last.",

@@ -12,6 +12,7 @@ pub(super) const GROUPS: &[(&str, &[&str])] = &[
         "Run and search",
         &["run", "explore", "resume", "dashboard", "verify"],
     ),
+    ("Large campaigns", &["worker", "merge", "findings"]),
     (
         "Investigate failures",
         &[
@@ -55,6 +56,7 @@ const REPORTS: Section = (
     "Reports",
     "junit junit-strict junit-undecided-is-error json ctrf message-format color",
 );
+const WORKERS: Section = ("Workers", "on lease audit creds tls-ca tls-cert tls-key");
 const SEARCH_EXECUTION: Section = ("Execution", "jobs replay boot interpret no-build");
 const REPLAY_EXECUTION: Section = ("Execution", "jobs boot no-build");
 const MACHINE: Section = ("Machine", "memory vcpus cmdline interleave avx2 model");
@@ -101,9 +103,10 @@ const LAYOUTS: &[(&str, &[Section], &str)] = &[
         &[
             (
                 MAIN,
-                "seed seeds out fail-fast record from dashboard discard-findings",
+                "seed seeds out fail-fast record from dashboard findings discard-findings",
             ),
             SELECTION,
+            WORKERS,
             REPORTS,
             (
                 "Execution",
@@ -117,13 +120,15 @@ const LAYOUTS: &[(&str, &[Section], &str)] = &[
         &[
             (
                 MAIN,
-                "for rounds wall-limit stop-after plateau out dashboard discard-findings fail-fast record",
+                "for rounds wall-limit stop-after plateau out dashboard findings discard-findings \
+                 fail-fast record",
             ),
             (
                 "Search strategy",
-                "mode techniques coverage branches seed search-seed",
+                "mode techniques coverage branches islands epoch-instructions no-exchange seed search-seed",
             ),
             SELECTION,
+            WORKERS,
             REPORTS,
             SEARCH_EXECUTION,
         ],
@@ -134,8 +139,9 @@ const LAYOUTS: &[(&str, &[Section], &str)] = &[
         &[
             (
                 MAIN,
-                "rounds wall-limit stop-after dashboard discard-findings record",
+                "rounds wall-limit stop-after dashboard findings discard-findings record",
             ),
+            WORKERS,
             REPORTS,
             SEARCH_EXECUTION,
         ],
@@ -145,13 +151,14 @@ const LAYOUTS: &[(&str, &[Section], &str)] = &[
         "minimize",
         &[
             (MAIN, "for keep property out discard-findings"),
+            WORKERS,
             REPORTS,
             (
                 "Execution",
                 "jobs boot interpret allow-nondeterminism no-build",
             ),
         ],
-        "seed seeds filterset partition fail-fast replay record dashboard",
+        "seed seeds filterset partition fail-fast replay record dashboard findings",
     ),
     (
         "verify",
@@ -165,9 +172,24 @@ const LAYOUTS: &[(&str, &[Section], &str)] = &[
                 "Kernels",
                 "until for hash-every memory vcpus cmdline interleave avx2 model engine pin",
             ),
+            ("Workers", "on lease creds tls-ca tls-cert tls-key"),
             ("Execution", "interpret allow-nondeterminism"),
         ],
-        "",
+        "audit",
+    ),
+    (
+        "worker",
+        &[(
+            MAIN,
+            "jobs name exit-when-idle creds tls-ca tls-cert tls-key",
+        )],
+        "no-build",
+    ),
+    ("merge", &[(MAIN, "out findings jobs"), REPORTS], "no-build"),
+    (
+        "findings",
+        &[(MAIN, "suppress reason unsuppress json")],
+        "no-build",
     ),
     (
         "boot",

@@ -1,6 +1,8 @@
 //! The corpus: snapshots that reached a new state, a new coverage edge or a better goal value, and
 //! the weighted choice among them.
 
+mod sharing;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use chaosrun_protocol::{HIGHEST, LOWEST};
@@ -16,6 +18,7 @@ use crate::explore::strategy::weighted_index;
 use crate::explore::tree::{ROOT, SearchTree, TreeNodeId};
 use crate::plan::model::{GoalDirection, SearchGoal};
 use crate::run::observed::ObservedState;
+pub(super) use sharing::{CorpusMark, SharedEntry};
 
 /// The maximum number of cells. With more, each would be tried too rarely.
 const MAX_CELLS: usize = 2_000;

@@ -36,9 +36,31 @@ impl InconclusiveBranches {
         }
         self.ends += u64::from(summary.complete);
         for property in &summary.undecided {
-            if self.undecided.len() < MAX_PROPERTIES || self.undecided.contains_key(property) {
-                *self.undecided.entry(property.clone()).or_default() += 1;
-            }
+            self.count_undecided(property, 1);
+        }
+    }
+
+    /// Adds the counts of another search. `relocate` converts its witness and is called only when needed.
+    pub(super) fn merge(&mut self, other: Self, relocate: impl FnOnce(Witness) -> Witness) {
+        let Self {
+            unjudged,
+            first,
+            ends,
+            undecided,
+        } = other;
+        self.unjudged += unjudged;
+        self.ends += ends;
+        if self.first.is_none() {
+            self.first = first.map(|(witness, reason)| (relocate(witness), reason));
+        }
+        for (property, count) in undecided {
+            self.count_undecided(&property, count);
+        }
+    }
+
+    fn count_undecided(&mut self, property: &str, count: u64) {
+        if self.undecided.len() < MAX_PROPERTIES || self.undecided.contains_key(property) {
+            *self.undecided.entry(property.to_owned()).or_default() += count;
         }
     }
 }

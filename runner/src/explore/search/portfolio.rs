@@ -115,6 +115,22 @@ impl Portfolio {
         }
     }
 
+    /// The portfolio of one of `count` islands, given that of the combined search.
+    pub(super) fn for_island(&self, island: u64, count: u64) -> Self {
+        let own_seeds = self
+            .own_seeds
+            .iter()
+            .skip(island as usize)
+            .step_by(count as usize);
+        Self {
+            own_seeds: own_seeds.copied().collect(),
+            shares: self.shares.clone(),
+            needs_final_reads: self.needs_final_reads,
+            sites: SiteTable::for_island(island, count),
+            ..Self::default()
+        }
+    }
+
     pub(super) fn uses(&self, technique: SearchTechnique) -> bool {
         self.shares
             .iter()

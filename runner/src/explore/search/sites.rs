@@ -7,6 +7,7 @@ use chaosrun_vmm::trace::CallPhase;
 use serde::{Deserialize, Serialize};
 
 use super::branch::PlannedBranch;
+use crate::explore::islands::mix;
 use crate::explore::strategy::SEED_LIMIT;
 use crate::explore::tree::{SearchTree, TreeNodeId};
 use crate::outcome::summary::CallSiteSummary;
@@ -41,9 +42,23 @@ struct SiteEntry {
     attempts: u32,
     /// The number of calls in all branches.
     calls: u64,
+    /// In a combined search, the faults that islands have tried.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    tried: BTreeSet<u64>,
 }
 
 impl SiteEntry {
+    const fn new(visit: SiteVisit, timeline: u64) -> Self {
+        Self {
+            calls: visit.count,
+            visit,
+            timeline,
+            snapshot: None,
+            attempts: 0,
+            tried: BTreeSet::new(),
+        }
+    }
+
     /// The technique that probes it.
     fn technique(&self) -> SearchTechnique {
         match (self.visit.transition, self.visit.event.phase) {
@@ -59,7 +74,42 @@ pub(super) struct SiteTable {
     sites: BTreeMap<u64, SiteEntry>,
     /// The timelines by the number of their branch.
     timelines: BTreeMap<u64, ObservedTimeline>,
+    #[serde(default)]
+    share: ProbeShare,
 }
+
+/// An island's part of the attempts at each site.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+struct ProbeShare {
+    island: u64,
+    islands: u64,
+}
+
+impl Default for ProbeShare {
+    fn default() -> Self {
+        Self {
+            island: 0,
+            islands: 1,
+        }
+    }
+}
+
+impl ProbeShare {
+    /// The number, among those of all islands, of this island's attempt `own` at a site. Each island gets
+    /// one of every `islands` attempts, chosen by hash. So no attempt is made twice, and a site that only one
+    /// island has reached is still probed.
+    fn attempt(self, key: u64, own: u32) -> u64 {
+        let offset = (mix(key, own.into()) % self.islands + self.island) % self.islands;
+        u64::from(own) * self.islands + offset
+    }
+}
+
+/// The number of attempts at each site at some time.
+pub(super) type SiteMark = BTreeMap<u64, u32>;
+
+/// A site that an island has reached or probed, with the numbers of its new attempts.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct SiteNews(SiteVisit, Vec<u64>);
 
 /// The start of a branch that probes a site.
 pub(super) struct ProbeStart {
@@ -73,6 +123,62 @@ pub(super) struct ProbeStart {
 }
 
 impl SiteTable {
+    pub fn for_island(island: u64, islands: u64) -> Self {
+        Self {
+            share: ProbeShare { island, islands },
+            ..Self::default()
+        }
+    }
+
+    /// The index of the island that this table belongs to; zero without islands.
+    pub const fn island(&self) -> u64 {
+        self.share.island
+    }
+
+    pub fn mark(&self) -> SiteMark {
+        self.sites
+            .iter()
+            .map(|(key, site)| (*key, site.attempts))
+            .collect()
+    }
+
+    pub fn changes(&self, mark: &SiteMark) -> Vec<SiteNews> {
+        let changed = self
+            .sites
+            .iter()
+            .filter(|(key, site)| mark.get(key) != Some(&site.attempts));
+        let news = changed.map(|(key, site)| {
+            let own = *mark.get(key).unwrap_or(&0)..site.attempts;
+            SiteNews(
+                site.visit.clone(),
+                own.map(|own| self.share.attempt(*key, own)).collect(),
+            )
+        });
+        news.collect()
+    }
+
+    /// Adds an island's sites to those of the combined search, and returns how many were new.
+    pub fn merge(&mut self, news: Vec<SiteNews>) -> u64 {
+        let before = self.sites.len();
+        for SiteNews(visit, attempts) in news {
+            if self.is_full_for(&visit) && !self.sites.contains_key(&visit.key()) {
+                continue;
+            }
+            let site = self
+                .sites
+                .entry(visit.key())
+                .or_insert(SiteEntry::new(visit, 0));
+            site.tried
+                .extend(attempts.iter().map(|attempt| attempt % site.visit.probes));
+            site.attempts = site.tried.len() as u32;
+        }
+        (self.sites.len() - before) as u64
+    }
+
+    fn is_full_for(&self, visit: &SiteVisit) -> bool {
+        self.sites.len() >= visit.transition.map_or(MAX_SITES, |_| MAX_WITH_TRANSITIONS)
+    }
+
     /// Records the sites of branch number `number`, and returns how many were new.
     pub fn record(&mut self, number: u64, branch: &PlannedBranch, visits: &[SiteVisit]) -> u64 {
         if branch.probes >= MAX_DEPTH || visits.is_empty() {
@@ -80,21 +186,15 @@ impl SiteTable {
         }
         let before = self.sites.len();
         for visit in visits {
-            let entry = SiteEntry {
-                visit: visit.clone(),
-                timeline: number,
-                snapshot: None,
-                attempts: 0,
-                calls: visit.count,
-            };
-            let is_full =
-                self.sites.len() >= visit.transition.map_or(MAX_SITES, |_| MAX_WITH_TRANSITIONS);
+            let entry = SiteEntry::new(visit.clone(), number);
+            let is_full = self.is_full_for(visit);
             match self.sites.get_mut(&visit.key()) {
                 Some(known) => {
                     known.calls += visit.count;
                     // A flush keeps its occurrence until all of its crash states are tried.
+                    let islands = self.share.islands;
                     let is_done = known.technique() != SearchTechnique::CrashStates
-                        || u64::from(known.attempts) % known.visit.probes == 0;
+                        || u64::from(known.attempts) * islands % known.visit.probes < islands;
                     if known.snapshot.is_some() && is_done {
                         *known = SiteEntry {
                             attempts: known.attempts,
@@ -137,10 +237,10 @@ impl SiteTable {
             .sites
             .iter_mut()
             .filter(|(_, site)| site.technique() == technique);
-        let (_, site) = candidates.min_by_key(|(key, site)| {
+        let (key, site) = candidates.min_by_key(|(key, site)| {
             let luck = key.wrapping_mul(salt) >> 48;
             (
-                site.attempts,
+                self.share.attempt(**key, site.attempts),
                 luck * u64::from(site.calls.max(1).ilog2() + 4),
             )
         })?;
@@ -152,13 +252,14 @@ impl SiteTable {
         });
         let mut tape = timeline.tape.clone();
         tape.reseed_topic(StreamTopic::Faults, draws.below(SEED_LIMIT));
+        let attempt = self.share.attempt(*key, site.attempts);
         tape.set_probe(SiteProbe {
             node: event.node,
             site: event.call.site,
             phase: event.phase,
-            attempt: site.attempts,
+            attempt: attempt as u32,
         });
-        let passes = u64::from(site.attempts) / site.visit.probes;
+        let passes = attempt / site.visit.probes;
         site.attempts += 1;
         Some(ProbeStart {
             from,
@@ -245,5 +346,34 @@ impl ObservedTimeline {
                     .push(tree.add(parent, self.tape.clone(), next_ns));
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn islands_divide_the_attempts_at_a_site_without_gaps_or_overlap() {
+        for (islands, key) in [(1, 5), (2, 6), (7, 7), (64, 8)] {
+            let shares = (0..islands).map(|island| ProbeShare { island, islands });
+            let attempts = shares.flat_map(|share| (0..5).map(move |own| share.attempt(key, own)));
+            assert_eq!(
+                BTreeSet::from_iter(attempts),
+                BTreeSet::from_iter(0..5 * islands)
+            );
+        }
+    }
+
+    #[test]
+    fn one_island_alone_reaches_every_fault_of_a_site() {
+        let share = ProbeShare {
+            island: 3,
+            islands: 8,
+        };
+        assert_eq!(
+            BTreeSet::from_iter((0..100).map(|own| share.attempt(1, own) % 8)).len(),
+            8
+        );
     }
 }

@@ -1,0 +1,349 @@
+//! A scenario's known findings during one campaign: their reproducers run first, new failures are added to
+//! the store, and suppressed ones are taken out of the verdict.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::{fs, io};
+
+use super::clock;
+use super::error::{CampaignError, Classify, ErrorClass};
+use super::findings_store::{FindingStatus, FindingsStore, StoredFinding};
+use super::recompile::compile_derived;
+use super::sweep::Sweep;
+use crate::explore::reproducer::{Reproducer, relocate, scenario_text};
+use crate::filter::FilterSubject;
+use crate::outcome::Verdict;
+use crate::outcome::finding::{Finding, FindingKind};
+use crate::outcome::model::{ErrorCause, RunReport, SkippedProperty, ToolError};
+use crate::outcome::text::short_line;
+
+/// The failures that one run proves, as opposed to properties that no run has reached.
+fn violations(report: &RunReport) -> impl Iterator<Item = &Finding> {
+    let findings = report.findings.iter();
+    findings.filter(|finding| {
+        !matches!(
+            finding.kind,
+            FindingKind::Unreached | FindingKind::Nondeterminism
+        )
+    })
+}
+
+pub(super) struct KnownFindings<'a> {
+    store: &'a FindingsStore,
+    scenario: String,
+    /// The scenario's findings at the start of the campaign, by property.
+    earlier: BTreeMap<String, StoredFinding>,
+    /// A shard leaves the reproducers and the store to `merge`.
+    is_shard: bool,
+    /// The reports of the reproducers that still violate a property.
+    failing: Vec<RunReport>,
+    /// The properties whose reproducers gave no verdict, with the reason.
+    undecided: BTreeMap<String, &'static str>,
+}
+
+impl<'a> KnownFindings<'a> {
+    /// Reads the scenario's findings, and runs their reproducers against the current build.
+    pub fn retry(store: &'a FindingsStore, sweep: &Sweep<'_>) -> Result<Self, CampaignError> {
+        store.create()?;
+        let mut known = Self {
+            store,
+            scenario: FilterSubject::of_plan(sweep.selected.plan()).scenario,
+            earlier: BTreeMap::new(),
+            is_shard: sweep.site.shard().is_some(),
+            failing: Vec::new(),
+            undecided: BTreeMap::new(),
+        };
+        known.earlier = known.read()?;
+        for (property, finding) in known.earlier.clone() {
+            if known.is_shard || known.reproducing().contains(&property) {
+                continue;
+            }
+            if let Some(why) = known.run_reproducer(&finding, sweep)? {
+                known.undecided.insert(property, why);
+            }
+        }
+        Ok(known)
+    }
+
+    fn read(&self) -> Result<BTreeMap<String, StoredFinding>, CampaignError> {
+        let own = self
+            .store
+            .list()?
+            .into_iter()
+            .filter(|finding| finding.scenario == self.scenario);
+        Ok(own
+            .map(|finding| (finding.property.clone(), finding))
+            .collect())
+    }
+
+    /// Returns why the run would not show a fix, if so.
+    fn run_reproducer(
+        &mut self,
+        finding: &StoredFinding,
+        sweep: &Sweep<'_>,
+    ) -> Result<Option<&'static str>, CampaignError> {
+        if sweep.campaign.is_cancelled() {
+            return Ok(Some("chaosrun was interrupted"));
+        }
+        let dir = sweep
+            .out_dir
+            .subdirectory(&format!("known/{}", finding.id))
+            .classify(ErrorClass::Host)?;
+        let text = fs::read_to_string(self.store.reproducer_file(&finding.id)).ok();
+        let text = text.and_then(|text| {
+            relocate(
+                &text,
+                &name(sweep, finding),
+                &sweep.selected.file,
+                dir.path(),
+            )
+        });
+        let Some(text) = text else {
+            return Ok(Some("its reproducer is missing or damaged"));
+        };
+        let Some(compiled) = compile_derived(&sweep.selected.compiled, dir.path(), &text) else {
+            return Ok(Some("its reproducer no longer fits the scenario"));
+        };
+        let run = &compiled.plan.run;
+        let report = sweep.run_derived(&dir, (&text, run.seed_first), false)?;
+        let mut results = report
+            .properties
+            .iter()
+            .filter(|result| result.name == finding.property);
+        let is_unclear =
+            !report.errors.is_empty() || results.any(|it| it.verdict == Verdict::Inconclusive);
+        if violations(&report).next().is_some() {
+            self.failing.push(report);
+            if run.stop_on_failure {
+                return Ok(Some("another failure ended its reproducer"));
+            }
+        }
+        Ok(is_unclear.then_some("its reproducer's run was inconclusive"))
+    }
+
+    /// The properties that a reproducer has violated, so that a search need not report them again.
+    pub fn reproducing(&self) -> BTreeSet<String> {
+        self.failing
+            .iter()
+            .flat_map(violations)
+            .map(|finding| finding.property.clone())
+            .collect()
+    }
+
+    /// Whether a failure of `property` is no reason to stop searching.
+    pub fn is_known(&self, property: &str) -> bool {
+        self.earlier.contains_key(property)
+    }
+
+    /// The store's directory, if it suppresses a property of this scenario.
+    pub fn suppressing_store(&self) -> Option<&Path> {
+        self.earlier
+            .values()
+            .any(|finding| finding.suppressed.is_some())
+            .then(|| self.store.path())
+    }
+
+    fn suppression(&self, property: &str) -> Option<&str> {
+        self.earlier.get(property)?.suppressed.as_deref()
+    }
+
+    /// Whether a reproducer's report shows nothing but suppressed failures.
+    pub fn is_suppressed(&self, report: &RunReport) -> bool {
+        let mut failures = violations(report).peekable();
+        failures.peek().is_some()
+            && failures.all(|finding| self.suppression(&finding.property).is_some())
+    }
+
+    /// Reports the suppressed properties as skipped, since they neither fail the campaign nor hold.
+    pub fn suppress(&self, report: &mut RunReport) {
+        for property in std::mem::take(&mut report.properties) {
+            match self.suppression(&property.name) {
+                None => report.properties.push(property),
+                Some(reason) => report.skipped.push(SkippedProperty {
+                    name: property.name,
+                    kind: property.kind,
+                    reason: format!("suppressed: {reason}"),
+                }),
+            }
+        }
+        report
+            .findings
+            .retain(|finding| self.suppression(&finding.property).is_none());
+        *report = report.clone().finish();
+    }
+
+    /// Updates the store with the campaign's `reports`, and completes them with the failing reproducers and
+    /// the status of each finding.
+    pub fn settle(&self, sweep: &Sweep<'_>, reports: &mut Vec<RunReport>) {
+        reports.extend(self.failing.iter().cloned());
+        let updated = if self.is_shard {
+            Ok(Vec::new())
+        } else {
+            self.update(sweep, reports)
+        };
+        reports.retain(|report| !is_derived(sweep, report) || !self.is_suppressed(report));
+        reports.iter_mut().for_each(|report| self.suppress(report));
+        let Some(first) = reports.first_mut() else {
+            return;
+        };
+        let error = |cause, code: &str, message| ToolError {
+            cause,
+            code: code.to_owned(),
+            message,
+            help: None,
+        };
+        match updated {
+            Err(why) => first.errors.push(error(
+                ErrorCause::Host,
+                "chaosrun::findings::store",
+                why.to_string(),
+            )),
+            Ok(lines) => {
+                for line in lines {
+                    match line {
+                        Ok(note) => first.notes.push(note),
+                        Err(why) => first.errors.push(error(
+                            ErrorCause::Interrupted,
+                            "chaosrun::findings::undecided",
+                            why,
+                        )),
+                    }
+                }
+            }
+        }
+        *first = first.clone().finish();
+    }
+
+    /// Returns a line about each finding. It is an error if an open finding could not be checked.
+    fn update(
+        &self,
+        sweep: &Sweep<'_>,
+        reports: &[RunReport],
+    ) -> Result<Vec<Result<String, String>>, CampaignError> {
+        // Read again, so that a suppression that was added during the campaign is kept.
+        let (mut stored, today) = (self.read()?, clock::utc_date());
+        let mut failed = BTreeSet::new();
+        // A stored reproducer is usually minimized, so it is only replaced once it has stopped failing.
+        for report in self.failing.iter().chain(reports) {
+            for failure in violations(report).filter(|failure| failed.insert(&failure.property)) {
+                let property = &failure.property;
+                let was_open = stored
+                    .get(property)
+                    .is_some_and(|it| it.status != FindingStatus::NotReproducing);
+                let finding = stored
+                    .entry(property.clone())
+                    .or_insert_with(|| StoredFinding::new(&self.scenario, property, &today));
+                finding.status = if was_open {
+                    FindingStatus::Ongoing
+                } else {
+                    FindingStatus::New
+                };
+                (finding.summary, finding.last_seen) = (failure.summary.clone(), today.clone());
+                self.store
+                    .write_reproducer(&finding.id, |dir| reproducer(sweep, report, finding, dir))?;
+            }
+        }
+        let mut lines = Vec::new();
+        for (property, finding) in &mut stored {
+            let about = format!("finding {} (`{}`)", finding.id, short_line(property));
+            let was_open = finding.status != FindingStatus::NotReproducing;
+            if !failed.contains(property) {
+                if let Some(why) = self.undecided.get(property) {
+                    let line = format!("{about} could not be checked: {why}");
+                    lines.push(if was_open && finding.suppressed.is_none() {
+                        Err(line)
+                    } else {
+                        Ok(line)
+                    });
+                    continue;
+                }
+                if !was_open || !self.is_known(property) {
+                    continue;
+                }
+                finding.status = FindingStatus::NotReproducing;
+            }
+            self.store.write(finding)?;
+            let suppressed = self
+                .suppression(property)
+                .map(|reason| format!("; suppressed: {reason}"));
+            lines.push(Ok(format!(
+                "{about} is {}{}",
+                finding.status.label(),
+                suppressed.unwrap_or_default()
+            )));
+        }
+        Ok(lines)
+    }
+}
+
+impl Sweep<'_> {
+    /// Like [`Self::reports`], but a suppressed failure does not end a run and leave the rest unchecked.
+    pub fn reports_past_suppressed(&self) -> Result<Vec<RunReport>, CampaignError> {
+        if self
+            .known
+            .and_then(KnownFindings::suppressing_store)
+            .is_none()
+        {
+            return self.reports();
+        }
+        let mut selected = self.selected.clone();
+        selected.compiled.plan.run.stop_on_failure = false;
+        let (seeds, other_runs) = (self.seeds.clone(), self.other_runs.clone());
+        Sweep {
+            selected: &selected,
+            seeds,
+            other_runs,
+            fail_fast: false,
+            ..*self
+        }
+        .reports()
+    }
+}
+
+fn name(sweep: &Sweep<'_>, finding: &StoredFinding) -> String {
+    format!("{}-finding-{}", sweep.selected.plan().name, finding.id)
+}
+
+/// Whether a report is that of a reproducer, and not of the scenario itself.
+fn is_derived(sweep: &Sweep<'_>, report: &RunReport) -> bool {
+    report.run.scenario != sweep.selected.plan().name
+}
+
+/// The scenario that repeats the run of `report`, as a file in `dir`.
+fn reproducer(
+    sweep: &Sweep<'_>,
+    report: &RunReport,
+    finding: &StoredFinding,
+    dir: &Path,
+) -> io::Result<String> {
+    let (plan, original, name) = (
+        sweep.selected.plan(),
+        &sweep.selected.file,
+        name(sweep, finding),
+    );
+    if is_derived(sweep, report) {
+        let text = relocate(
+            &fs::read_to_string(&report.run.scenario_file)?,
+            &name,
+            original,
+            dir,
+        );
+        return text.ok_or_else(|| io::Error::other("the finding's scenario was edited"));
+    }
+    let seed = report.run.seed.parse().map_err(io::Error::other)?;
+    let plan = &mut plan.clone();
+    plan.run.stop_on_failure &= sweep
+        .known
+        .and_then(KnownFindings::suppressing_store)
+        .is_none();
+    let reproducer = Reproducer::drawn(plan, seed, &plan.run.forks, &plan.run.redraws);
+    let header = format!("`{}` fails here.", short_line(&finding.property));
+    Ok(scenario_text(
+        &name,
+        &header,
+        plan,
+        original,
+        dir,
+        &reproducer,
+    ))
+}

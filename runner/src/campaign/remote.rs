@@ -1,0 +1,192 @@
+//! Running a scenario's jobs on workers, through a NATS server. The crate `chaosrun-distributed` delivers
+//! the jobs, and this module gives them their meaning.
+
+pub(super) mod codec;
+mod dispatch;
+mod worker;
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use chaosrun_distributed::{
+    ArtifactId, BuildIdentity, Coordinator, CoordinatorOptions, DistributedError, NoteSink,
+    ServerOptions,
+};
+
+pub(super) use self::dispatch::Dispatcher;
+pub use self::worker::WorkOptions;
+use super::context::Campaign;
+use super::error::{CampaignError, Classify, ErrorClass};
+use super::output::OutputDir;
+use crate::artifact::node_image::NodeImage;
+use crate::dashboard::WORKERS_FILE;
+use crate::outcome::model::{ErrorCause, RunReport, ToolError};
+use crate::plan::Plan;
+use crate::plan::model::EngineSetting;
+use crate::recording::{Bundle, RecordingFileError, write_atomically};
+use crate::scenario::vocab::NEWEST_MODEL;
+
+/// Where and how a campaign hands its jobs to workers.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct RemoteOptions {
+    /// The NATS server.
+    pub server: ServerOptions,
+    /// How long a worker may be silent before its jobs go to others; by default 30 seconds.
+    pub lease: Duration,
+    /// The percentage of jobs that a second worker repeats; by default 2.
+    pub audit_percent: u8,
+}
+
+impl RemoteOptions {
+    /// The default options for a server.
+    #[must_use]
+    pub const fn new(server: ServerOptions) -> Self {
+        Self {
+            server,
+            lease: Duration::from_secs(30),
+            audit_percent: 2,
+        }
+    }
+}
+
+/// A scenario cannot be sent to workers.
+#[derive(Debug, thiserror::Error, miette::Diagnostic)]
+enum RemoteRefused {
+    #[error("`{0}` has nodes on KVM, whose results depend on the host")]
+    #[diagnostic(
+        code(chaosrun::distributed::scenario),
+        help("set `engine \"exact\"`, or omit `--on`")
+    )]
+    Kvm(String),
+    #[error("cannot pack the boot images for the workers")]
+    #[diagnostic(code(chaosrun::distributed::scenario))]
+    Images(#[from] RecordingFileError),
+}
+
+/// What a coordinator and its workers, or the shards of one campaign, must agree on.
+pub(super) fn build_identity() -> BuildIdentity {
+    BuildIdentity {
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        sources: env!("CHAOSRUN_PROGRAM").to_owned(),
+        machine_model: NEWEST_MODEL,
+    }
+}
+
+fn note_sink(campaign: &Campaign) -> NoteSink {
+    let campaign = campaign.clone();
+    Arc::new(move |line| campaign.note(line))
+}
+
+fn classified(error: DistributedError) -> CampaignError {
+    let class = match (error.is_usage(), error.is_nondeterminism()) {
+        (true, _) => ErrorClass::Usage,
+        (_, true) => ErrorClass::Nondeterminism,
+        _ => ErrorClass::Host,
+    };
+    CampaignError::new(class, error)
+}
+
+fn check_engines(plan: &Plan) -> Result<(), RemoteRefused> {
+    match plan
+        .nodes
+        .iter()
+        .any(|node| node.engine == EngineSetting::Kvm)
+    {
+        true => Err(RemoteRefused::Kvm(plan.name.clone())),
+        false => Ok(()),
+    }
+}
+
+/// The workers of one scenario.
+pub(super) struct WorkerFleet {
+    campaign: Campaign,
+    coordinator: Coordinator,
+    images: ArtifactId,
+    /// The file from which the dashboard shows the workers.
+    status_file: Option<PathBuf>,
+    /// The error that has ended all remote work.
+    failure: OnceLock<DistributedError>,
+}
+
+impl WorkerFleet {
+    /// Connects to the campaign's server, if it has one, and offers the scenario's images to workers.
+    pub fn connect(
+        campaign: &Campaign,
+        plan: &Plan,
+        images: &[NodeImage],
+        out_dir: Option<&OutputDir>,
+    ) -> Result<Option<Self>, CampaignError> {
+        let Some(remote) = &campaign.options().remote else {
+            return Ok(None);
+        };
+        check_engines(plan).classify(ErrorClass::Host)?;
+        let options = CoordinatorOptions {
+            name: plan.name.clone(),
+            build: build_identity(),
+            lease: remote.lease,
+            audit_percent: remote.audit_percent,
+        };
+        let coordinator = Coordinator::connect(&remote.server, options, note_sink(campaign))
+            .map_err(classified)?;
+        let images = Bundle::pack_images(images)
+            .map_err(RemoteRefused::from)
+            .classify(ErrorClass::Host)?;
+        Ok(Some(Self {
+            campaign: campaign.clone(),
+            images: coordinator.add_artifact(images),
+            coordinator,
+            status_file: out_dir.and_then(|dir| dir.claim(WORKERS_FILE).ok()),
+            failure: OnceLock::new(),
+        }))
+    }
+
+    /// Fails if remote work has ended with an error. Executors can only report that as a cancellation.
+    pub fn check(&self) -> Result<(), CampaignError> {
+        self.failure
+            .get()
+            .cloned()
+            .map(classified)
+            .map_or(Ok(()), Err)
+    }
+
+    /// The excluded workers of which results had already been used without a check.
+    pub fn suspects(&self) -> BTreeSet<String> {
+        let workers = self.coordinator.status().workers.into_iter();
+        let suspects = workers.filter(|worker| worker.excluded.is_some() && worker.unchecked > 0);
+        suspects.map(|worker| worker.name).collect()
+    }
+
+    fn write_status(&self) {
+        if let (Some(path), Ok(json)) = (
+            &self.status_file,
+            serde_json::to_vec(&self.coordinator.status()),
+        ) {
+            // Only the dashboard reads it.
+            let _ = write_atomically(path, &json);
+        }
+    }
+}
+
+impl Drop for WorkerFleet {
+    fn drop(&mut self) {
+        self.write_status();
+    }
+}
+
+/// Keeps a report from passing if it rests on results of workers that were later found to be wrong.
+pub(super) fn mark_suspects(report: &mut RunReport, suspects: &BTreeSet<String>) {
+    report.errors.extend(suspects.iter().map(|name| ToolError {
+        cause: ErrorCause::Interrupted,
+        code: "chaosrun::distributed::unchecked".to_owned(),
+        message: format!(
+            "worker `{name}` was excluded after some of its results had been used unchecked"
+        ),
+        help: Some(
+            "start again without that machine; `--audit 100` checks every result".to_owned(),
+        ),
+    }));
+    *report = report.clone().finish();
+}
