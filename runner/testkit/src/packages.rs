@@ -35,6 +35,12 @@ pub fn busybox() -> &'static Path {
     })
 }
 
+/// Returns the host's NATS server, or else Debian's.
+pub fn nats_server() -> PathBuf {
+    on_path("nats-server")
+        .unwrap_or_else(|| tree("nats", &["nats-server"]).join("usr/sbin/nats-server"))
+}
+
 /// Returns the `go` executable of the host, or else Debian's together with its `GOROOT`.
 pub fn go() -> (PathBuf, Option<PathBuf>) {
     if let Some(installed) = on_path("go") {

@@ -19,7 +19,7 @@ chaosrun-guest history forgotten 1 invoke read x
 exec sleep 1000
 "#;
 
-fn client(script: &str, properties: &str) -> Project {
+pub fn client(script: &str, properties: &str) -> Project {
     Project::new(&format!(
         r###"scenario "test" schema=1 {{
     kernel "tiny"
@@ -111,8 +111,8 @@ fn an_option_that_the_model_would_ignore_is_an_error() {
         .prints("`level` applies only to");
 }
 
-#[test]
-fn a_search_does_not_pass_if_a_history_is_undecided_in_some_timelines() {
+/// A client whose only operation completes with about every second seed.
+pub fn sometimes_undecided() -> Project {
     let script = r#"
 chaosrun-guest ready
 sleep 0.2
@@ -120,7 +120,12 @@ chaosrun-guest history h 1 invoke read x
 [ "$(chaosrun-guest random 2)" = 0 ] || chaosrun-guest history h 1 ok read x null
 exec sleep 1000
 "#;
-    let project = client(script, r#"linearizable "h" model="register""#);
+    client(script, r#"linearizable "h" model="register""#)
+}
+
+#[test]
+fn a_search_does_not_pass_if_a_history_is_undecided_in_some_timelines() {
+    let project = sometimes_undecided();
     let seed = project.seed_that_exits(PASSED);
     let search = [
         "explore",

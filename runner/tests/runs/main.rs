@@ -7,6 +7,7 @@
 
 mod antithesis;
 mod checkers;
+mod comparing;
 mod containers;
 mod coverage;
 mod cpu_models;
@@ -14,12 +15,14 @@ mod debugging;
 mod evidence;
 mod exploring;
 mod findings;
+mod findings_store;
 mod floods;
 mod guest_exits;
 mod harness;
 mod host;
 mod images;
 mod independence;
+mod islands;
 mod limits;
 mod logging;
 mod maelstrom;
@@ -32,6 +35,7 @@ mod sdk_helpers;
 mod selection;
 mod service_checks;
 mod services;
+mod shards;
 mod signals;
 mod snapshot_cache;
 mod snapshots;
@@ -41,6 +45,7 @@ mod test_commands;
 mod test_composer;
 mod text;
 mod trust;
+mod workers;
 mod workloads;
 
 use chaosrun_testkit::{cxx, elf};

@@ -7,7 +7,7 @@ use crate::exploring::{chaosrun, puzzle, race, search_state};
 use crate::harness::{INCONCLUSIVE, PASSED, PROPERTY_FAILED, Project, guest};
 
 /// A store whose scenario allows power losses, but practically never draws one.
-fn store(mode: &str, explore: &str) -> Project {
+pub fn store(mode: &str, explore: &str) -> Project {
     Project::new(&format!(
         r#"scenario "store" schema=1 {{
     kernel "tiny"

@@ -1,0 +1,101 @@
+//! `--findings` and `chaosrun findings`: the life of a finding over several campaigns.
+
+use std::fs;
+
+use serde_json::Value;
+
+use crate::checkers::client;
+use crate::comparing::invoke;
+use crate::harness::{INCONCLUSIVE, PASSED, PROPERTY_FAILED, Project};
+use crate::techniques::store;
+
+fn stored(project: &Project) -> Vec<Value> {
+    serde_json::from_str(
+        &invoke(project, "findings known --json")
+            .exits(PASSED)
+            .stdout,
+    )
+    .unwrap()
+}
+
+fn edit(project: &Project, from: &str, to: &str) {
+    let text = fs::read_to_string(project.path("test.kdl")).unwrap();
+    fs::write(project.path("test.kdl"), text.replace(from, to)).unwrap();
+}
+
+#[test]
+fn a_finding_is_new_then_ongoing_then_fixed_and_can_return() {
+    let project = store("early", "techniques=call-sites");
+    // Plain seeds do not find this bug, so only the stored reproducer can fail them.
+    let sweep = || project.run(&["--findings", "known", "--seeds", "1..1"]);
+    sweep().exits(PASSED);
+    project
+        .run(&["--findings", "known"])
+        .exits(PROPERTY_FAILED)
+        .has_note("(`monotonic: kept`) is new");
+    let id = stored(&project)[0]["id"].as_str().unwrap().to_owned();
+    invoke(&project, &format!("known/{id}/scenario.kdl --out own")).exits(PROPERTY_FAILED);
+    sweep().exits(PROPERTY_FAILED).prints("is ongoing");
+
+    invoke(
+        &project,
+        &format!("findings known --suppress {id} --reason <b>ticket"),
+    )
+    .prints("<b>ticket");
+    let search = project.run(&["--findings", "known"]);
+    search
+        .exits(PASSED)
+        .has_note("is ongoing; suppressed: <b>ticket")
+        .prints("all rounds were completed");
+    assert!(
+        search.report()["skipped"]
+            .to_string()
+            .contains("monotonic: kept")
+    );
+    invoke(&project, &format!("findings known --unsuppress {id}")).exits(PASSED);
+
+    edit(&project, "n1", "renamed");
+    sweep()
+        .exits(INCONCLUSIVE)
+        .prints("no longer fits the scenario");
+    assert_eq!(stored(&project)[0]["status"], "ongoing");
+    edit(&project, "renamed", "n1");
+    edit(&project, "\"early\"", "\"right\"");
+    sweep().exits(PASSED).has_note("is no longer reproducing");
+    edit(&project, "\"right\"", "\"early\"");
+    sweep().exits(PROPERTY_FAILED).prints("is new");
+    assert_eq!(stored(&project).len(), 1);
+}
+
+#[test]
+fn a_suppression_hides_only_its_own_property() {
+    let script =
+        "\nchaosrun-guest ready; sleep 0.1; echo first; sleep 0.5; echo other; exec sleep 1000\n";
+    let project = client(
+        script,
+        r#"never "a" console="first"; never "b" console="second""#,
+    );
+    let run = || project.run(&["--findings", "known"]);
+    run().exits(PROPERTY_FAILED);
+    let id = stored(&project)[0]["id"].as_str().unwrap().to_owned();
+    invoke(&project, &format!("findings known --suppress {id}"))
+        .exits(Some(2))
+        .prints("--reason");
+    invoke(&project, "findings known --suppress 0 --reason x")
+        .exits(Some(2))
+        .prints("no finding `0`");
+    invoke(
+        &project,
+        &format!("findings known --suppress {id} --reason x"),
+    )
+    .exits(PASSED);
+    run().exits(PASSED);
+    edit(&project, "echo other", "echo second");
+    run().exits(PROPERTY_FAILED).prints("(`never: b`) is new");
+    fs::write(
+        project.path(&format!("known/{id}/finding.json")),
+        "<<<<<<< HEAD",
+    )
+    .unwrap();
+    run().exits(Some(2)).prints("finding.json");
+}
