@@ -124,7 +124,7 @@ fn by_git(root: &Path) -> Option<Vec<String>> {
 }
 
 fn by_walking(root: &Path) -> Vec<String> {
-    const OUTPUT_DIRS: [&str; 4] = [".git", "target", "chaosrun-out", "corpus"];
+    const OUTPUT_DIRS: [&str; 4] = [".git", "target", "chaosrun-out", "fuzz/corpus"];
     let mut found = Vec::new();
     let mut dirs = vec![PathBuf::new()];
     while let Some(dir) = dirs.pop() {
@@ -135,7 +135,7 @@ fn by_walking(root: &Path) -> Vec<String> {
             let kind = entry.file_type().expect("list the sources");
             if kind.is_file() {
                 found.extend(path.to_str().map(str::to_owned));
-            } else if kind.is_dir() && !OUTPUT_DIRS.iter().any(|name| entry.file_name() == *name) {
+            } else if kind.is_dir() && !OUTPUT_DIRS.iter().any(|name| path.ends_with(name)) {
                 dirs.push(path);
             }
         }
