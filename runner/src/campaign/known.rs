@@ -16,6 +16,7 @@ use crate::outcome::Verdict;
 use crate::outcome::finding::{Finding, FindingKind};
 use crate::outcome::model::{ErrorCause, RunReport, SkippedProperty, ToolError};
 use crate::outcome::text::short_line;
+use crate::run::{RunEndReason, RunOutcome};
 
 /// The failures that one run proves, as opposed to properties that no run has reached.
 fn violations(report: &RunReport) -> impl Iterator<Item = &Finding> {
@@ -141,6 +142,19 @@ impl<'a> KnownFindings<'a> {
             .values()
             .any(|finding| finding.suppressed.is_some())
             .then(|| self.store.path())
+    }
+
+    /// An error if the cluster never became ready. Such a run tested nothing, and must not pass.
+    pub fn hidden_startup_failure(&self, outcome: &RunOutcome) -> Option<ToolError> {
+        self.suppressing_store()?;
+        let is_unready =
+            outcome.ready_ns.is_none() && !matches!(outcome.end, RunEndReason::Stopped(_));
+        is_unready.then(|| ToolError {
+            cause: ErrorCause::Interrupted,
+            code: "chaosrun::findings::not_ready".to_owned(),
+            message: "the cluster never became ready, which no suppression covers".to_owned(),
+            help: None,
+        })
     }
 
     fn suppression(&self, property: &str) -> Option<&str> {

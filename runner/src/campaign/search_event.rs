@@ -19,7 +19,7 @@ pub enum SearchEvent<'a> {
         /// The state of the search.
         search: &'a Search,
     },
-    /// The search is between two rounds, or before its first.
+    /// The search is between two rounds, or before its first. With islands, this follows every job.
     Round {
         /// The state of the search.
         search: &'a Search,

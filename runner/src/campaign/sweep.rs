@@ -500,6 +500,9 @@ impl Sweep<'_> {
             .map(take_unreached);
         let mut report = self.build_report(run, &outcome, wall, replay);
         report.skipped.extend(deferred.into_iter().flatten());
+        if let (Some(known), Ok(outcome)) = (self.known, &outcome) {
+            report.errors.extend(known.hidden_startup_failure(outcome));
+        }
         if let Some(from) = self.from {
             let at = human_duration(from.recording.end_ns);
             let note =

@@ -26,6 +26,9 @@ pub fn drive_search(
     on_round: RoundCallback<'_>,
     stop: StopCheck<'_>,
 ) -> Result<String, TaskError> {
+    if search.islands.is_some() {
+        return Ok("only `Campaign::resume` continues a search with islands".to_owned());
+    }
     drive_until(search, executor, on_round, &|_| false, stop).map(Option::unwrap_or_default)
 }
 

@@ -99,3 +99,24 @@ fn a_suppression_hides_only_its_own_property() {
     .unwrap();
     run().exits(Some(2)).prints("finding.json");
 }
+
+#[test]
+fn a_cluster_that_never_becomes_ready_cannot_pass() {
+    let project = client("\nexec sleep 1000\n", "no-hang");
+    edit(
+        &project,
+        "run duration",
+        "ready within=\"1s\"; run duration",
+    );
+    project.run(&["--findings", "known"]).exits(PROPERTY_FAILED);
+    let id = stored(&project)[0]["id"].as_str().unwrap().to_owned();
+    invoke(
+        &project,
+        &format!("findings known --suppress {id} --reason x"),
+    )
+    .exits(PASSED);
+    project
+        .run(&["--findings", "known"])
+        .exits(INCONCLUSIVE)
+        .error("chaosrun::findings::not_ready");
+}

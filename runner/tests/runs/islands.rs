@@ -87,6 +87,18 @@ fn an_unchecked_branch_on_an_island_is_no_pass() {
 }
 
 #[test]
+fn a_search_that_is_cut_short_reports_findings_from_ahead_of_their_turn() {
+    let explore = "techniques=call-sites islands=2 epoch-instructions=300000000 \
+        exchange=#false minimize=#false";
+    let project = store("early", explore);
+    invoke(&project, "test.kdl --partition 2/2 --out shard").exits(PROPERTY_FAILED);
+    // The first job in the order belongs to the missing shard.
+    invoke(&project, "merge shard --out out")
+        .exits(PROPERTY_FAILED)
+        .prints("shard 1/2 is missing");
+}
+
+#[test]
 fn idle_cores_and_damaged_states_are_reported() {
     let project = maze("rounds=2 branches=2 epoch-instructions=1");
     project

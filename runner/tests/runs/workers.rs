@@ -110,6 +110,21 @@ impl LoopbackNats {
         worker
     }
 
+    /// Connects a worker of this build whose answers the test chooses.
+    fn faulty_worker(&self) -> WorkerClient {
+        let build = BuildIdentity {
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            sources: env!("CHAOSRUN_PROGRAM").to_owned(),
+            machine_model: chaosrun::scenario::vocab::NEWEST_MODEL,
+        };
+        let options = WorkerClientOptions {
+            name: "faulty".to_owned(),
+            build,
+            slots: 1,
+        };
+        WorkerClient::connect(&self.options(), options, Arc::new(|_| {})).unwrap()
+    }
+
     fn options(&self) -> ServerOptions {
         ServerOptions {
             url: self.url.clone(),
@@ -212,19 +227,9 @@ fn a_worker_with_wrong_results_is_named_and_excluded() {
     let expected = project.run(&[]).report()["exploration"].clone();
     let server = LoopbackNats::new("");
     let honest = server.worker("1");
-    let build = BuildIdentity {
-        version: env!("CARGO_PKG_VERSION").to_owned(),
-        sources: env!("CHAOSRUN_PROGRAM").to_owned(),
-        machine_model: chaosrun::scenario::vocab::NEWEST_MODEL,
-    };
     let args = ["test.kdl", "--out=out", "--on", &server.url];
     fs::remove_dir_all(project.path("out")).unwrap();
-    let options = WorkerClientOptions {
-        name: "faulty".to_owned(),
-        build,
-        slots: 1,
-    };
-    let faulty = WorkerClient::connect(&server.options(), options, Arc::new(|_| {})).unwrap();
+    let faulty = server.faulty_worker();
     let mut coordinator = Daemon::start(|_| chaosrun(&project, &args));
     // A lone worker is not audited.
     honest.wait_until(|| honest.log().contains("working on"));
@@ -251,6 +256,36 @@ fn a_worker_with_wrong_results_is_named_and_excluded() {
     let report: Value =
         serde_json::from_slice(&fs::read(project.path("out/report.json")).unwrap()).unwrap();
     assert_eq!(report["reports"][0]["exploration"], expected);
+}
+
+#[test]
+fn unchecked_results_of_an_excluded_worker_keep_a_search_from_passing() {
+    let project = maze("islands=2 epoch-instructions=1 rounds=6");
+    let server = LoopbackNats::new("");
+    let faulty = server.faulty_worker();
+    let mut coordinator =
+        Daemon::start(|_| chaosrun(&project, &["test.kdl", "--out=out", "--on", &server.url]));
+    let mut is_first = true;
+    while let Ok(lease) = faulty.next(Duration::from_secs(300)) {
+        match std::mem::take(&mut is_first) {
+            true => lease.unwrap().complete(b"wrong".to_vec()),
+            false => lease.unwrap().fail("out of order"),
+        }
+    }
+    let _honest = server.worker("1");
+    assert_eq!(
+        coordinator.0.wait().unwrap().code(),
+        INCONCLUSIVE,
+        "{}",
+        coordinator.log()
+    );
+    let resumed = invoke(&project, "resume out --rounds 7");
+    assert!(
+        resumed
+            .exits(INCONCLUSIVE)
+            .error("chaosrun::distributed::unchecked")
+            .contains("faulty")
+    );
 }
 
 #[test]

@@ -52,6 +52,9 @@ codes! {
     "distributed::unsupported", "this build has no NATS support",
         "chaosrun was built without its default feature `nats`.",
         "Build it with default features, or use `--partition I/N` and `chaosrun merge`.";
+    "findings::not_ready", "a failure at startup cannot be suppressed",
+        "The cluster never became ready, so the run tested nothing.",
+        "Run the scenario without `--findings` to see why.";
     "findings::store", "cannot use the findings store",
         "The directory cannot be read or written, or a `finding.json` is damaged.",
         "Restore the file from version control, or delete that finding's directory.";
