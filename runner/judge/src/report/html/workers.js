@@ -1,5 +1,6 @@
 // The dashboard's section about the workers of a distributed search or sweep.
 
+// @ts-check
 /* global h, badge, count, counted, facts, numbers, section, table */
 /* exported workersSection */
 
@@ -33,7 +34,9 @@ const NAME_ORDER = new Intl.Collator('en', { numeric: true });
 let showAllWorkers = false;
 
 /**
- * @param {{fleet: ?Fleet, ended: boolean}} status
+ * @param {Object} status
+ * @param {?Fleet} status.fleet
+ * @param {boolean} status.ended
  * @returns {?HTMLElement}
  */
 function workersSection({ fleet, ended }) {
@@ -79,7 +82,10 @@ function workersTable(workers, ended) {
     numbers('Completed', 'completed'),
   ];
   const toggle = h('button', { type: 'button', className: 'more', hidden: rows.length <= COLLAPSED_ROWS });
-  const element = h('div', {}, table({ label: 'Workers', rows, columns }).element, toggle);
+  const list = table({
+    label: 'Workers', rows, columns, detail: undefined, open: undefined, filtered: undefined,
+  });
+  const element = h('div', {}, list.element, toggle);
   /** @param {boolean} all */
   function expand(all) {
     showAllWorkers = all;
