@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::{self, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
@@ -17,6 +17,7 @@ use serde_json::value::RawValue;
 use super::search::Search;
 use crate::plan::Plan;
 use crate::plan::model::ExploreSpec;
+use crate::recording::write_atomically;
 
 /// The checkpoint's file name in a search's output directory.
 pub const FILE_NAME: &str = "checkpoint.json";
@@ -111,11 +112,7 @@ impl SearchCheckpoint {
             blake3: blake3::hash(state.get().as_bytes()).to_hex().to_string(),
             state,
         };
-        let mut out = tempfile::NamedTempFile::new_in(dir)?;
-        out.write_all(&serde_json::to_vec(&file)?)?;
-        out.as_file().sync_data()?;
-        out.persist(dir.join(FILE_NAME))
-            .map_err(|error| error.error)?;
+        write_atomically(&dir.join(FILE_NAME), &serde_json::to_vec(&file)?)?;
         Ok(())
     }
 

@@ -14,6 +14,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::{BundleError, Recording, objects};
+use crate::report::write::PARTIAL_PREFIX;
 
 /// Raise the version whenever the fields of [`Recording`] change.
 const FORMAT: EnvelopeFormat = EnvelopeFormat {
@@ -113,6 +114,7 @@ pub(crate) fn write_atomically(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty());
     // Temporary files default to mode 0600. Use the umask instead, as the reports do.
     let mut file = tempfile::Builder::new()
+        .prefix(PARTIAL_PREFIX)
         .permissions(Permissions::from_mode(0o666))
         .tempfile_in(dir.unwrap_or(Path::new(".")))?;
     file.write_all(bytes)?;

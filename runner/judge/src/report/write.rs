@@ -12,6 +12,9 @@ use crate::outcome::model::ReportDocument;
 #[doc(hidden)]
 pub use crate::compat::report_write::*;
 
+/// The start of the name of a file that is still being written.
+pub const PARTIAL_PREFIX: &str = ".chaosrun-partial-";
+
 /// A report file could not be written.
 #[derive(Debug, Error)]
 #[error("cannot write `{}`", path.display())]
@@ -114,8 +117,8 @@ fn write_atomically(
             fs::create_dir_all(parent)?;
         }
         // The pid keeps concurrent runs with the same target from sharing a temporary file.
-        let mut name = path.file_name().unwrap_or_default().to_owned();
-        name.push(format!(".{}.tmp", std::process::id()));
+        let mut name = std::ffi::OsString::from(format!("{PARTIAL_PREFIX}{}-", std::process::id()));
+        name.push(path.file_name().unwrap_or_default());
         let temporary = path.with_file_name(name);
         let mut out = BufWriter::new(File::create(&temporary)?);
         let written = write(&mut out).and_then(|()| out.flush());

@@ -12,6 +12,8 @@ use std::path::{Component, Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use super::adopt;
+use super::job_files::file_names;
+use crate::report::write::PARTIAL_PREFIX;
 
 /// The manifest's file name. Each line is a JSON string with a path relative to the directory.
 const NAME: &str = ".chaosrun-manifest";
@@ -40,6 +42,10 @@ impl OutputManifest {
     }
 
     fn read(dir: &Path, mut file: File) -> io::Result<Self> {
+        // A killed process may have left a partly written file.
+        for name in file_names(dir).filter(|name| name.starts_with(PARTIAL_PREFIX)) {
+            let _ = fs::remove_file(dir.join(name));
+        }
         let mut bytes = Vec::new();
         file.read_to_end(&mut bytes)?;
         let lines = bytes.split(|byte| *byte == b'\n');
@@ -211,6 +217,17 @@ mod tests {
         let count = |name| fs::read_dir(dir.path().join(name)).unwrap().count();
         assert_eq!((count(""), count("files")), (1, 1));
         assert_eq!(fs::read(dir.path().join("files/mine")).unwrap(), b"mine");
+    }
+
+    #[test]
+    fn only_partial_files_of_chaosrun_are_cleaned_up() {
+        let dir = tempfile::tempdir().unwrap();
+        let paths = [".chaosrun-partial-a1b2c3", ".tmpa1b2c3"].map(|name| dir.path().join(name));
+        paths
+            .iter()
+            .for_each(|path| fs::write(path, "half").unwrap());
+        OutputManifest::open(dir.path()).unwrap();
+        assert_eq!(paths.map(|path| path.exists()), [false, true]);
     }
 
     #[test]
