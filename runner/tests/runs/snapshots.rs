@@ -254,7 +254,11 @@ fn a_snapshot_survives_a_failed_or_killed_overwrite() {
         assert_exit(&dir, &["run", "--from", "a.crs", "--out", "out"], Some(0));
         fs::remove_dir_all(project.path("out")).unwrap();
         for entry in fs::read_dir(&dir).unwrap().flatten() {
-            if entry.file_name().to_string_lossy().starts_with(".tmp") {
+            if entry
+                .file_name()
+                .to_string_lossy()
+                .starts_with(".chaosrun-partial-")
+            {
                 fs::remove_file(entry.path()).unwrap();
             }
         }

@@ -1,6 +1,5 @@
 //! Sizes, the server's limits, and cleanup.
 
-use chaosrun_distributed::JobEvent;
 use futures_util::StreamExt;
 use tokio::io::AsyncReadExt;
 
