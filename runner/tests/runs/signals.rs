@@ -140,8 +140,8 @@ fn a_signal_during_a_search_skips_the_remaining_scenarios() {
 
 #[test]
 fn an_interrupted_analysis_of_a_recording_is_inconclusive() {
-    // A node computes for several seconds before the failure.
-    let more = r#"faults { at "3s" { nmi "calm"; }; quiet "0s"; }; run duration="4s""#;
+    // The replay must last much longer than the start of the process, or the signal may miss it.
+    let more = r#"faults { at "30s" { nmi "calm"; }; quiet "0s"; }; run duration="31s""#;
     let never = r#"never console="NMI received""#;
     let project = Project::new(&with_properties(&cluster("spin", "", more), never));
     project.run(&[]).exits(PROPERTY_FAILED);
@@ -167,7 +167,11 @@ fn an_interrupted_analysis_of_a_recording_is_inconclusive() {
             "{}",
             output_text(&output)
         );
-        assert!(output_text(&output).contains("the run was stopped before it produced a result"));
+        let text = output_text(&output);
+        assert!(
+            text.contains("the run was stopped before it produced a result"),
+            "{text}"
+        );
     }
 }
 
