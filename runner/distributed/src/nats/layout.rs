@@ -127,7 +127,7 @@ impl CampaignLink {
             "deliver_policy": "all",
             "ack_policy": "explicit",
             "ack_wait": nanoseconds(lease) / 2,
-            // A burst waits in the stream, not in front of heartbeats in the connection.
+            // Limit unacknowledged deliveries, so that a burst of jobs cannot delay heartbeats.
             "max_ack_pending": 32,
             "inactive_threshold": nanoseconds(lease),
             "mem_storage": true,
