@@ -14,6 +14,7 @@ use super::output::job_files::{file_names, read_job_file};
 use super::output::{OutputDir, START_FILE};
 use super::remote::codec::PortableRequest;
 use super::run::StartPoint;
+use super::search::STOP_AFTER_REACHED;
 use super::shard::{MANIFEST_FILE, MANIFEST_FORMAT, ShardManifest, is_result, run_file};
 use super::sweep::Sweep;
 use super::{Campaign, RunOptions, RunResults, SeedChoice, SelectedScenario, recompile, snapshot};
@@ -21,6 +22,7 @@ use crate::executor::{Executor, RequestQueue, Response, RunRequest, lock};
 use crate::filter::SeedRange;
 use crate::outcome::model::{ErrorCause, RunReport, ToolError};
 use crate::plan::Plan;
+use crate::run::RunEndReason;
 
 /// How many levels below a given directory shards are looked for.
 const MAX_DEPTH: usize = 5;
@@ -191,14 +193,26 @@ impl ShardSet {
         sweep.is_partial = !gaps.is_empty();
     }
 
-    /// Why the shard that ran `island` stopped.
+    /// Why the shard that ran `island` stopped before a job that the merged search needs.
     pub fn end_reason(&self, island: u64) -> String {
         let shard = self
             .shards
             .iter()
             .find(|shard| shard.manifest.id.owns(island));
         let ended = shard.and_then(|shard| shard.manifest.completion.as_ref()?.ended.clone());
+        if ended.as_deref() == Some(STOP_AFTER_REACHED) {
+            self.note_other_store();
+        }
         ended.unwrap_or_else(|| "a shard is incomplete".to_owned())
+    }
+
+    /// Records that a shard stopped at a failure that the findings store would have let it run past.
+    fn note_other_store(&self) {
+        let gap = "a shard stopped at a known failure; give it the same `--findings`";
+        let mut gaps = lock(&self.gaps);
+        if gaps.iter().all(|known| known != gap) {
+            gaps.push(gap.to_owned());
+        }
     }
 
     /// Gives the reports the shards' wall times, and keeps them from passing if anything is missing.
@@ -247,7 +261,12 @@ impl Executor<RunRequest> for SavedRuns<'_> {
                 continue;
             };
             match read_job_file(path, |bytes| request.decode_output(bytes, plan)) {
-                Ok(outcome) => queue.complete(id, Ok(outcome)),
+                Ok(outcome) => {
+                    if outcome.end == RunEndReason::Failed && !plan.run.stop_on_failure {
+                        set.note_other_store();
+                    }
+                    queue.complete(id, Ok(outcome));
+                }
                 Err(error) => lock(&set.gaps).push(error.to_string()),
             }
         }

@@ -96,6 +96,9 @@ impl SearchOptions {
 /// The maximum number of branches in a round, as in the scenario language.
 const MAX_BRANCHES: u64 = 65_536;
 
+/// The reason with which a search stops once enough properties have failed.
+pub(super) const STOP_AFTER_REACHED: &str = "the `stop-after` limit was reached";
+
 /// A search cannot start.
 #[derive(Debug, Error, Diagnostic)]
 enum SearchRefused {

@@ -120,3 +120,29 @@ fn a_cluster_that_never_becomes_ready_cannot_pass() {
         .exits(INCONCLUSIVE)
         .error("chaosrun::findings::not_ready");
 }
+
+#[test]
+fn a_merge_does_not_pass_if_a_shard_stopped_at_a_suppressed_failure() {
+    let script = "\nchaosrun-guest ready; sleep 0.1; echo first; exec sleep 1000\n";
+    let project = client(script, r#"never "a" console="first""#);
+    project.run(&["--findings", "known"]).exits(PROPERTY_FAILED);
+    let id = stored(&project)[0]["id"].as_str().unwrap().to_owned();
+    invoke(
+        &project,
+        &format!("findings known --suppress {id} --reason x"),
+    )
+    .exits(PASSED);
+    let merge = || invoke(&project, "merge shards --findings known --out out");
+    for command in [
+        "run",
+        "explore --islands 2 --no-exchange --epoch-instructions 1 --rounds 2",
+    ] {
+        let shard = format!("{command} test.kdl --partition 1/1 --out shards");
+        invoke(&project, &shard).exits(PROPERTY_FAILED);
+        merge()
+            .exits(INCONCLUSIVE)
+            .prints("stopped at a known failure");
+        invoke(&project, &format!("{shard} --findings known")).exits(PASSED);
+        merge().exits(PASSED);
+    }
+}

@@ -305,7 +305,7 @@ fn stop_reason(search: &Search, explore: &ExploreSpec, sweep: &Sweep<'_>) -> Opt
         .keys()
         .filter(|name| !sweep.known.is_some_and(|known| known.is_known(name)));
     if explore.stop_after > 0 && new.count() as u64 >= explore.stop_after {
-        return Some("the `stop-after` limit was reached".to_owned());
+        return Some(super::STOP_AFTER_REACHED.to_owned());
     }
     // Other shards may still be finding something.
     let plateau = explore
