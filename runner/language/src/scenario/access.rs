@@ -176,7 +176,7 @@ impl ScenarioDir {
 /// Resolves `path` to an absolute path. Unlike [`Path::canonicalize`], this works for files that do
 /// not exist yet. If resolution fails, the result is relative, which callers treat as outside every
 /// directory.
-fn real_path(path: &Path) -> PathBuf {
+pub(super) fn real_path(path: &Path) -> PathBuf {
     let mut links = MAX_LINKS;
     let absolute = std::path::absolute(Path::new(".").join(path)).ok();
     let real = absolute.and_then(|absolute| follow(PathBuf::new(), &absolute, &mut links));

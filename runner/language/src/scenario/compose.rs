@@ -37,6 +37,7 @@ run duration="30s"
 /// Reads Compose files on behalf of the scenario loader.
 pub(super) struct ComposeLoader<'a> {
     pub sources: &'a mut SourceMap,
+    pub earlier: &'a SourceMap,
     pub diags: &'a mut Diags,
     pub confined_to: Option<&'a ScenarioDir>,
 }
@@ -56,8 +57,11 @@ impl ComposeHost for ComposeLoader<'_> {
             self.diags.push(HostAccess::Read(target).to_error(None));
             return Err("`--no-build` forbids it".to_owned());
         }
-        let source =
-            read_text(path, &path.display().to_string(), None).map_err(|diag| diag.message)?;
+        let name = path.display().to_string();
+        let source = match self.earlier.reuse(path, &name) {
+            Some(source) => source,
+            None => read_text(path, &name, None).map_err(|diag| diag.message)?,
+        };
         let text = Arc::clone(&source.text);
         Ok((self.sources.add(source), text))
     }

@@ -119,7 +119,7 @@ fn load_as(path: &Path, may_be_fragment: bool, confined_to: Option<ScenarioDir>)
         None => read(path, &name, None),
     };
     match source {
-        Ok(source) => load_source(source, may_be_fragment, confined_to),
+        Ok(source) => load_source(source, may_be_fragment, confined_to, &SourceMap::default()),
         Err(diag) => {
             let mut loaded = LoadedFile::default();
             loaded.diags.push(*diag);
@@ -137,19 +137,34 @@ pub fn load_text(text: &str, language: ScenarioSyntax, name: &str, dir: &Path) -
         text: text.into(),
         language,
     };
-    load_source(source, false, None)
+    load_source(source, false, None, &SourceMap::default())
+}
+
+/// Loads KDL text as if it were the file `path`. Included files that are among `earlier` keep the text that
+/// they had then, and are not opened again.
+#[must_use]
+pub fn load_derived(text: &str, path: &Path, earlier: &SourceMap) -> LoadedFile {
+    let source = SourceFile {
+        name: path.display().to_string(),
+        path: path.to_owned(),
+        text: text.into(),
+        language: ScenarioSyntax::Kdl,
+    };
+    load_source(source, false, None, earlier)
 }
 
 fn load_source(
     source: SourceFile,
     may_be_fragment: bool,
     confined_to: Option<ScenarioDir>,
+    earlier: &SourceMap,
 ) -> LoadedFile {
     let mut loader = ScenarioLoader {
         sources: SourceMap::default(),
         diags: Diags::default(),
         seen: BTreeSet::new(),
         stack: Vec::new(),
+        earlier,
         confined_to,
     };
     let root = loader.file(source, None);
@@ -201,7 +216,9 @@ fn check_main_keys(root: &ScenarioBlock, diags: &mut Diags) -> Option<Spanned<St
     }
 }
 
-struct ScenarioLoader {
+struct ScenarioLoader<'a> {
+    /// Files to take from an earlier load.
+    earlier: &'a SourceMap,
     sources: SourceMap,
     diags: Diags,
     /// The files loaded so far. Each is included only once.
@@ -212,7 +229,7 @@ struct ScenarioLoader {
     confined_to: Option<ScenarioDir>,
 }
 
-impl ScenarioLoader {
+impl ScenarioLoader<'_> {
     /// Parses and validates one file, and merges it over its includes.
     fn file(&mut self, source: SourceFile, at: Option<Span>) -> Option<ScenarioBlock> {
         let dir = source.path.parent().unwrap_or(Path::new("")).to_owned();
@@ -286,6 +303,7 @@ impl ScenarioLoader {
     fn compose(&mut self) -> ComposeLoader<'_> {
         ComposeLoader {
             sources: &mut self.sources,
+            earlier: self.earlier,
             diags: &mut self.diags,
             confined_to: self.confined_to.as_ref(),
         }
@@ -339,7 +357,8 @@ impl ScenarioLoader {
         if self.seen.contains(&identity) {
             return None;
         }
-        match read(&target, &name, Some(path.span)) {
+        let earlier = self.earlier.reuse(&target, &name);
+        match earlier.map_or_else(|| read(&target, &name, Some(path.span)), Ok) {
             Ok(source) => self.file(source, Some(path.span)),
             Err(diag) => {
                 self.diags.push(*diag);

@@ -31,7 +31,7 @@ mod verbatim;
 pub mod vocab;
 pub mod wording;
 
-pub use load::{LoadedFile, Scenario, load, load_confined, load_found, load_text};
+pub use load::{LoadedFile, Scenario, load, load_confined, load_derived, load_found, load_text};
 pub use wording::{describe, example_value};
 
 #[doc(hidden)]

@@ -4,6 +4,7 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use super::access::real_path;
 use super::codes;
 use super::diag::Diag;
 
@@ -137,6 +138,19 @@ impl SourceMap {
     #[must_use]
     pub fn get(&self, file: u32) -> Option<&SourceFile> {
         self.files.get(file as usize)
+    }
+
+    /// The file that `path` leads to, as if it had been read from there under `name`.
+    pub(super) fn reuse(&self, path: &Path, name: &str) -> Option<SourceFile> {
+        let known = self
+            .files
+            .iter()
+            .find(|known| real_path(&known.path) == real_path(path))?;
+        Some(SourceFile {
+            name: name.to_owned(),
+            path: path.to_owned(),
+            ..known.clone()
+        })
     }
 
     /// All files, in load order.
