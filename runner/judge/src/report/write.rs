@@ -86,13 +86,12 @@ pub fn write_all(
         })?;
     }
     if let Some(path) = &targets.github_summary {
-        let appended = File::options().append(true).create(true).open(path);
-        appended
-            .and_then(|mut file| file.write_all(github::summary(document).as_bytes()))
-            .map_err(|source| ReportWriteError {
+        append_to_file(path, github::summary(document).as_bytes()).map_err(|source| {
+            ReportWriteError {
                 path: path.clone(),
                 source,
-            })?;
+            }
+        })?;
     }
     // Write the HTML page last, so that its failure cannot cost the machine-readable reports.
     if let Some(path) = &targets.html {
@@ -102,35 +101,57 @@ pub fn write_all(
     Ok(())
 }
 
-/// Writes to a temporary file in the same directory, then renames it to `path`.
 fn write_atomically(
     path: &Path,
     write: impl FnOnce(&mut BufWriter<File>) -> io::Result<()>,
 ) -> Result<(), ReportWriteError> {
-    let attempt = || {
-        // Write directly to a pipe or device, as in `--json /dev/stdout`, instead of replacing it.
-        if fs::metadata(path).is_ok_and(|known| !known.is_file()) {
-            let mut out = BufWriter::new(File::options().write(true).open(path)?);
-            return write(&mut out).and_then(|()| out.flush());
-        }
-        if let Some(parent) = path.parent() {
-            fs::create_dir_all(parent)?;
-        }
-        // The pid keeps concurrent runs with the same target from sharing a temporary file.
-        let mut name = std::ffi::OsString::from(format!("{PARTIAL_PREFIX}{}-", std::process::id()));
-        name.push(path.file_name().unwrap_or_default());
-        let temporary = path.with_file_name(name);
-        let mut out = BufWriter::new(File::create(&temporary)?);
-        let written = write(&mut out).and_then(|()| out.flush());
-        let moved = written.and_then(|()| fs::rename(&temporary, path));
-        if moved.is_err() {
-            // Cleanup is best effort; the original error is the one to report.
-            let _ = fs::remove_file(&temporary);
-        }
-        moved
-    };
-    attempt().map_err(|source| ReportWriteError {
+    replace_file(path, write).map_err(|source| ReportWriteError {
         path: path.to_owned(),
         source,
     })
+}
+
+/// Appends to a file, which is created if necessary.
+///
+/// # Errors
+/// The file cannot be written.
+pub fn append_to_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    File::options()
+        .append(true)
+        .create(true)
+        .open(path)?
+        .write_all(bytes)
+}
+
+/// Writes to a temporary file in the same directory, then renames it to `path`.
+///
+/// # Errors
+/// The file cannot be written.
+pub fn replace_file(
+    path: &Path,
+    write: impl FnOnce(&mut BufWriter<File>) -> io::Result<()>,
+) -> io::Result<()> {
+    // Write directly to a pipe or device, as in `--json /dev/stdout`, instead of replacing it.
+    // A redirected descriptor is a link to a regular file.
+    let is_descriptor =
+        path.is_symlink() && (path.starts_with("/dev") || path.starts_with("/proc"));
+    if is_descriptor || fs::metadata(path).is_ok_and(|known| !known.is_file()) {
+        let mut out = BufWriter::new(File::options().append(true).open(path)?);
+        return write(&mut out).and_then(|()| out.flush());
+    }
+    if let Some(parent) = path.parent() {
+        fs::create_dir_all(parent)?;
+    }
+    // The pid keeps concurrent runs with the same target from sharing a temporary file.
+    let mut name = std::ffi::OsString::from(format!("{PARTIAL_PREFIX}{}-", std::process::id()));
+    name.push(path.file_name().unwrap_or_default());
+    let temporary = path.with_file_name(name);
+    let mut out = BufWriter::new(File::create(&temporary)?);
+    let written = write(&mut out).and_then(|()| out.flush());
+    let moved = written.and_then(|()| fs::rename(&temporary, path));
+    if moved.is_err() {
+        // Cleanup is best effort; the original error is the one to report.
+        let _ = fs::remove_file(&temporary);
+    }
+    moved
 }
