@@ -18,6 +18,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use crate::outcome::time::seconds_nanos;
 use crate::scenario::wording::clipped;
 
+/// The start of a crash report's file name.
+pub(crate) const REPORT_PREFIX: &str = "chaosrun-internal-error-";
+
 /// A run in progress, as a crash report names it.
 #[derive(Debug)]
 struct ActiveRun {
@@ -246,13 +249,10 @@ fn summary(
 /// Writes the crash report to a new file in the temporary directory.
 fn write_details(text: &str) -> Result<PathBuf, String> {
     static LAST: AtomicU64 = AtomicU64::new(0);
-    let dir = std::env::temp_dir();
+    let dir = tempfile::env::temp_dir();
     loop {
         let number = LAST.fetch_add(1, Ordering::Relaxed) + 1;
-        let name = format!(
-            "chaosrun-internal-error-{}-{number}.txt",
-            std::process::id()
-        );
+        let name = format!("{REPORT_PREFIX}{}-{number}.txt", std::process::id());
         let path = dir.join(name);
         let file = OpenOptions::new().write(true).create_new(true).open(&path);
         match file {

@@ -62,6 +62,7 @@ pub mod debug;
 pub mod doctor;
 pub mod executor;
 pub mod explore;
+mod export;
 pub mod filter;
 pub mod guest_exec;
 pub mod host_memory;

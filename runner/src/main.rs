@@ -13,5 +13,5 @@ static ALLOCATOR: ReserveAllocator = ReserveAllocator;
 static INIT_ALLOCATOR: unsafe extern "C" fn() = allocator::init;
 
 fn main() -> ExitCode {
-    chaosrun::cli::main(std::env::args_os().collect())
+    chaosrun::cli::sandboxed_main(std::env::args_os().collect())
 }

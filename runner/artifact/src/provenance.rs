@@ -50,10 +50,14 @@ pub struct DebugProgram {
 }
 
 impl Provenance {
-    /// Inspects the cache and the project's files. Nothing is fetched or built.
-    pub fn of(store: &ArtifactStore, plan: &Plan, origins: &PlanOrigins) -> Self {
+    /// Inspects the cache. Nothing is fetched or built.
+    pub fn of(
+        store: &ArtifactStore,
+        plan: &Plan,
+        programs: BTreeMap<String, DebugProgram>,
+    ) -> Self {
         let mut found = Self {
-            programs: programs(store, plan, origins),
+            programs,
             ..Self::default()
         };
         for kernel in plan.nodes.iter().map(|node| &node.kernel) {

@@ -74,6 +74,21 @@ impl ArtifactStore {
         self.commands
     }
 
+    /// The directories that are read to look up finished artifacts.
+    pub fn artifact_directories(&self) -> Vec<PathBuf> {
+        ["index", "known", "objects", "trees"]
+            .map(|name| self.root().join(name))
+            .into()
+    }
+
+    /// Creates the directories of cached snapshots, and returns those that exist.
+    pub fn snapshot_directories(&self) -> Vec<PathBuf> {
+        ["boots", "ready", "machines"]
+            .iter()
+            .flat_map(|name| self.directory(name))
+            .collect()
+    }
+
     /// The cache's root directory.
     pub fn root(&self) -> &Path {
         self.cache.root()

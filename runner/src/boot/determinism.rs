@@ -75,6 +75,7 @@ pub fn verify(
     mut on_run: impl FnMut(u32, &KernelRun),
 ) -> Result<Option<MachineSummary>, CampaignError> {
     let guest = LoadedGuest::load(campaign, options)?;
+    super::confine(campaign, &guest.spec())?;
     let logs = tempfile::tempdir()
         .map_err(|source| VerifyKernelError::Temporary { source })
         .classify(ErrorClass::Host)?;

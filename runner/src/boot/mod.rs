@@ -12,16 +12,27 @@ mod start;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use chaosrun_sandbox::SandboxPolicy;
+use chaosrun_vmm::engine::EngineKind;
+
 use self::guest::{MachineRunError, engine_failed, start_log};
 use self::start::BootSession;
 use crate::campaign::error::Classify;
 use crate::campaign::{BootMode, Campaign, CampaignError, ErrorClass, clock};
+use crate::recording::MachineSpec;
 
 pub use determinism::{KernelRun, verify};
 pub use guest::{MachineEngine, MachineOptions};
 pub use run_loop::{MachineEnd, MachineLimits, MachineListener, MachineSummary};
 
 pub(crate) use guest::{DEFAULT_CMDLINE, class_of_artifact};
+
+fn confine(campaign: &Campaign, spec: &MachineSpec) -> Result<(), CampaignError> {
+    campaign.confine(SandboxPolicy {
+        kvm: spec.engine == EngineKind::Kvm,
+        ..SandboxPolicy::default()
+    })
+}
 
 /// The files that [`boot`] writes. Start from the default and assign fields.
 #[derive(Debug, Clone, Default)]
@@ -77,6 +88,7 @@ pub fn boot(
     if let Some(path) = &outputs.dlog {
         start_log(&mut session.machine, path, &session.spec.title()).classify(ErrorClass::Usage)?;
     }
+    confine(campaign, &session.spec)?;
     let restored_instructions = session.machine.retired();
     tracing::info!(restored_instructions, "booting one machine");
     let started = clock::now();

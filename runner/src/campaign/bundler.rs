@@ -5,9 +5,9 @@ use std::path::Path;
 use std::sync::OnceLock;
 
 use super::context::Campaign;
+use super::images::ScenarioImages;
 use super::scenario::SelectedScenario;
 use crate::artifact::ArtifactStore;
-use crate::artifact::node_image::NodeImage;
 use crate::artifact::provenance::Provenance;
 use crate::recording;
 use crate::recording::{Bundle, BundleError, Recording};
@@ -20,7 +20,7 @@ const EMBEDDED_MAX: u64 = 64 << 20;
 pub(crate) struct ImageBundler<'a> {
     campaign: &'a Campaign,
     pub selected: &'a SelectedScenario,
-    pub images: &'a [NodeImage],
+    pub images: &'a ScenarioImages,
     bundle: OnceLock<Option<Bundle>>,
     /// Whether the bundle's payload was written to the shared object store.
     shared: OnceLock<bool>,
@@ -30,7 +30,7 @@ impl<'a> ImageBundler<'a> {
     pub fn new(
         campaign: &'a Campaign,
         selected: &'a SelectedScenario,
-        images: &'a [NodeImage],
+        images: &'a ScenarioImages,
     ) -> Self {
         Self {
             campaign,
@@ -67,13 +67,13 @@ impl<'a> ImageBundler<'a> {
                 return Some(bundle);
             }
             let compiled = &self.selected.compiled;
-            let provenance_in =
-                |store: ArtifactStore| Provenance::of(&store, &compiled.plan, &compiled.origins);
-            let store = match recorded {
-                Some(_) => self.campaign.store_for_stored_plans(),
-                None => self.campaign.store(),
+            let programs = match recorded {
+                Some(inputs) => inputs.programs.clone(),
+                None => self.images.debug_programs(&compiled.plan),
             };
-            let provenance = store.map(provenance_in).unwrap_or_default();
+            let provenance_in =
+                |store: ArtifactStore| Provenance::of(&store, &compiled.plan, programs);
+            let provenance = self.campaign.store().map(provenance_in).unwrap_or_default();
             let warn = |error: &BundleError| {
                 self.campaign.note(&format!(
                     "recordings of {} will depend on the project's current files: {error}",

@@ -13,6 +13,7 @@ use super::error::{CampaignError, Classify, ErrorClass};
 use super::event::CampaignEvent;
 use super::remote::RemoteOptions;
 use crate::artifact::{ArtifactProgress, ArtifactStore, BootSnapshotStore};
+use crate::export::ExportedFiles;
 use crate::filter::SelectionArgs;
 
 /// If this environment variable is 1, a recording without embedded programs may build them from the
@@ -58,6 +59,10 @@ pub struct CampaignOptions {
     pub(crate) probe_kvm: bool,
     /// Ends the process when work that cannot be stopped is about to exhaust the host's memory.
     pub(crate) exit_when_out_of_memory: Option<fn() -> !>,
+    /// Whether the process, which must be `chaosrun`, confines itself for good before it executes guest code.
+    pub(crate) sandbox: bool,
+    /// The files outside the output directory that may be written from the sandbox.
+    pub(crate) exports: ExportedFiles,
 }
 
 impl Default for CampaignOptions {
@@ -72,6 +77,8 @@ impl Default for CampaignOptions {
             remote: None,
             probe_kvm: false,
             exit_when_out_of_memory: None,
+            sandbox: false,
+            exports: Vec::new(),
         }
     }
 }
@@ -140,6 +147,10 @@ impl Campaign {
 
     /// Announces work that can be cancelled, and returns the flag that it must poll.
     pub(crate) fn start_running(&self) -> &AtomicBool {
+        assert!(
+            !self.awaits_sandbox(),
+            "guest code was about to run outside the sandbox"
+        );
         self.emit(CampaignEvent::Running);
         &self.cancel
     }

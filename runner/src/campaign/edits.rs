@@ -13,17 +13,22 @@ impl Campaign {
     /// scenario does not mistake an old run for a run of the fix. Names are relative to `dir`; missing
     /// files are skipped.
     pub(crate) fn note_edits(&self, dir: &Path, texts: &BTreeMap<String, String>) {
-        for (name, recorded) in texts {
-            if let Some(current) = current_text(dir, name)
-                && let Some((number, line)) = first_changed_line(recorded, &current)
-            {
-                let (name, line) = (short_line(name), short_line(line.trim()));
-                self.note(&format!(
-                    "{name} has changed since it was recorded; line {number} was `{line}`"
-                ));
-            }
-        }
+        describe_edits(dir, texts)
+            .iter()
+            .for_each(|edit| self.note(edit));
     }
+}
+
+/// The warnings of [`Campaign::note_edits`].
+pub(super) fn describe_edits(dir: &Path, texts: &BTreeMap<String, String>) -> Vec<String> {
+    let describe = |(name, recorded): (&String, &String)| {
+        let (number, line) = first_changed_line(recorded, &current_text(dir, name)?)?;
+        let (name, line) = (short_line(name), short_line(line.trim()));
+        Some(format!(
+            "{name} has changed since it was recorded; line {number} was `{line}`"
+        ))
+    };
+    texts.iter().filter_map(describe).collect()
 }
 
 /// The current text of a scenario file that a recording names. A recording can name any path, so only files

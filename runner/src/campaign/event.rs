@@ -1,6 +1,6 @@
 //! The progress events that a campaign sends to its observer.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::check::CheckedFile;
@@ -19,6 +19,12 @@ pub enum CampaignEvent<'a> {
     Checked(&'a CheckedFile),
     /// Artifacts are about to be looked up, downloaded or built. This phase cannot be cancelled. May repeat.
     Preparing,
+    /// The images of all scenarios of a sweep or search are built. No guest has run yet.
+    #[non_exhaustive]
+    Prepared {
+        /// The output directory of each scenario.
+        dirs: &'a [PathBuf],
+    },
     /// Simulation is about to start, and polls the cancellation flag. May repeat.
     Running,
     /// A warning or hint for the user, as one line of text.

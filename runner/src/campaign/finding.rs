@@ -3,8 +3,6 @@
 //! The report of a finding always comes from that run, never from the branch that discovered it. This
 //! confirms that the scenario reproduces the failure, and produces the recording, events and consoles.
 
-use std::fs::{self, File};
-use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use super::bundler::ImageBundler;
@@ -15,13 +13,12 @@ use super::recompile::compile_derived;
 use super::scenario::SelectedScenario;
 use super::site::JobSite;
 use super::sweep::{ReplayMode, Sweep};
-use crate::artifact::node_image::{NodeImage, node_images};
 use crate::explore::minimize::Minimized;
 use crate::explore::reproducer::{Reproducer, scenario_text};
+use crate::export::ExportKind;
 use crate::outcome::Verdict;
 use crate::outcome::model::{ErrorCause, RunReport, ToolError};
 use crate::outcome::text::short_line;
-use crate::plan::CompiledPlan;
 use crate::plan::model::{ForkSpec, RedrawSpec};
 use crate::property::ReachabilityTally;
 
@@ -58,7 +55,7 @@ pub(super) struct FindingCandidate<'a> {
 /// Where `minimize --keep` writes a finding's scenario.
 #[derive(Clone, Copy)]
 pub(super) struct KeptScenario<'a> {
-    /// The file to create.
+    /// The file to create. Its directory exists.
     pub file: &'a Path,
     /// The project's scenario, which the new file includes.
     pub original: &'a Path,
@@ -82,9 +79,8 @@ impl FindingCandidate<'_> {
         if let Some(KeptScenario { file, original }) = self.keep {
             let dir = file.parent().filter(|dir| *dir != Path::new(""));
             let dir = dir.unwrap_or(Path::new("."));
-            writing(dir, || fs::create_dir_all(dir)).classify(ErrorClass::Host)?;
             let text = self.text_including(original, dir, reproducer, minimized);
-            writing(file, || File::create_new(file)?.write_all(text.as_bytes()))
+            writing(file, || ExportKind::Scenario.write(file, text.as_bytes()))
                 .classify(ErrorClass::Host)?;
             (self.sweep.campaign).note(&format!("saved the scenario as {}", file.display()));
         }
@@ -123,8 +119,8 @@ impl FindingCandidate<'_> {
     /// the same plan.
     fn earlier(&self, dirs: &FindingDirs<'_>) -> Option<(String, u64)> {
         let earlier = dirs.earlier().get(&self.number)?;
-        let original = &self.sweep.selected.compiled;
-        let plan = compile_derived(original, &dirs.path(self.number), &earlier.text)?.plan;
+        let plan =
+            compile_derived(self.sweep.selected, &dirs.path(self.number), &earlier.text)?.plan;
         let is_same = earlier.failed.contains(&self.property) && plan.hash() == earlier.plan;
         (self.from_search && is_same).then(|| (earlier.text.clone(), earlier.seed))
     }
@@ -241,16 +237,20 @@ impl Sweep<'_> {
         let file = out_dir
             .write_text(SCENARIO, text)
             .classify(ErrorClass::Host)?;
-        let compiled = compile_derived(&self.selected.compiled, out_dir.path(), text)
+        let compiled = compile_derived(self.selected, out_dir.path(), text)
             .ok_or_else(|| ScenarioEdited(self.selected.file.clone()))
             .classify(ErrorClass::InvalidScenario)?;
         let selected = SelectedScenario {
             file,
             hash: blake3::hash(text.as_bytes()).to_hex().to_string(),
             compiled,
+            sources: self.selected.sources.clone(),
             recorded: None,
         };
-        let images = self.derived_images(&selected.compiled)?;
+        let images = self
+            .bundler
+            .images
+            .derive(self.campaign, &selected.compiled)?;
         let own_bundler = ImageBundler::new(self.campaign, &selected, &images);
         let has_all_nodes = images.len() == self.images.len();
         let sweep = Sweep {
@@ -275,19 +275,6 @@ impl Sweep<'_> {
             ..*self
         };
         Ok(sweep.reports()?.pop().expect("a run has a report"))
-    }
-
-    /// The images for a derived scenario. An image lists the other nodes, so all images
-    /// are rebuilt if a node has been removed.
-    pub fn derived_images(&self, compiled: &CompiledPlan) -> Result<Vec<NodeImage>, CampaignError> {
-        if compiled.plan.nodes.len() == self.images.len() {
-            return Ok(self.images.to_vec());
-        }
-        let store = match self.selected.recorded {
-            Some(_) => self.campaign.store_for_stored_plans()?,
-            None => self.campaign.store()?,
-        };
-        node_images(&store, &compiled.plan, &compiled.origins).classify(ErrorClass::Host)
     }
 }
 

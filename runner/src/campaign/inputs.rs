@@ -19,10 +19,9 @@ use crate::recording::{self, Bundle, BundleContents, BundleError, Recording, Sna
 
 /// The boot images and guest programs of a recorded run, restored for a replay.
 pub(crate) struct RecordedInputs {
-    campaign: Campaign,
     pub images: Vec<NodeImage>,
-    /// The programs embedded in the recording, by guest name.
-    programs: BTreeMap<String, DebugProgram>,
+    /// The programs with debug information, by guest name.
+    pub(super) programs: BTreeMap<String, DebugProgram>,
     /// The bundle that the inputs came from. `None` for recordings of format 3.
     pub(super) bundle: Option<Bundle>,
 }
@@ -125,18 +124,14 @@ impl RecordedInputs {
         recording: &Recording,
     ) -> Result<Self, CampaignError> {
         let store = campaign.store_for_stored_plans()?;
-        let inputs = Self::find(campaign, &store, recording);
+        let inputs = Self::find(&store, recording);
         let inputs = inputs.map_err(|missing| unavailable(path, recording, missing))?;
         check_recorded_images(path, recording, &inputs.images)?;
         campaign.check_images(&recording.plan, &inputs.images)?;
         Ok(inputs)
     }
 
-    fn find(
-        campaign: &Campaign,
-        store: &ArtifactStore,
-        recording: &Recording,
-    ) -> Result<Self, MissingInput> {
+    fn find(store: &ArtifactStore, recording: &Recording) -> Result<Self, MissingInput> {
         let bundle = recording.bundle();
         let BundleContents { images, programs } = match &bundle {
             Some(bundle) => bundle.open(Some(store))?,
@@ -145,11 +140,10 @@ impl RecordedInputs {
                     Some(images) => images,
                     None => node_images(store, &recording.plan, &origins(recording))?,
                 },
-                programs: BTreeMap::new(),
+                programs: provenance::programs(store, &recording.plan, &origins(recording)),
             },
         };
         Ok(Self {
-            campaign: campaign.clone(),
             images,
             programs,
             bundle,
@@ -161,9 +155,6 @@ impl RecordedInputs {
     /// debug information.
     pub fn programs(&self, recording: &Recording) -> BTreeMap<String, DebugProgram> {
         let mut programs = self.programs.clone();
-        if let (None, Ok(store)) = (&self.bundle, self.campaign.store_for_stored_plans()) {
-            programs = provenance::programs(&store, &recording.plan, &origins(recording));
-        }
         for guest in recording.plan.guests.keys() {
             if !programs.contains_key(guest)
                 && let Some(loaded) = self.images.iter().find_map(|image| image.program(guest))

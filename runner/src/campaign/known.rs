@@ -45,7 +45,6 @@ pub(super) struct KnownFindings<'a> {
 impl<'a> KnownFindings<'a> {
     /// Reads the scenario's findings, and runs their reproducers against the current build.
     pub fn retry(store: &'a FindingsStore, sweep: &Sweep<'_>) -> Result<Self, CampaignError> {
-        store.create()?;
         let mut known = Self {
             store,
             scenario: FilterSubject::of_plan(sweep.selected.plan()).scenario,
@@ -102,7 +101,7 @@ impl<'a> KnownFindings<'a> {
         let Some(text) = text else {
             return Ok(Some("its reproducer is missing or damaged"));
         };
-        let Some(compiled) = compile_derived(&sweep.selected.compiled, dir.path(), &text) else {
+        let Some(compiled) = compile_derived(sweep.selected, dir.path(), &text) else {
             return Ok(Some("its reproducer no longer fits the scenario"));
         };
         let run = &compiled.plan.run;

@@ -9,13 +9,11 @@ use super::error::{CampaignError, Classify, ErrorClass, ReportedError};
 use super::event::CampaignEvent;
 use super::files;
 use super::scenario::SelectedScenario;
-use super::spanned_error::SpannedArtifactError;
 use crate::artifact::ArtifactStore;
-use crate::artifact::node_image::{NodeImage, node_images};
 use crate::filter::SeedRange;
+use crate::plan::Plan;
 use crate::plan::guest::GuestSource;
 use crate::plan::model::Artifact;
-use crate::plan::{CompiledPlan, Plan};
 use crate::scenario::diag::{DiagFormat, DiagSeverity, render};
 use crate::scenario::vocab::NEWEST_MODEL;
 
@@ -83,7 +81,6 @@ impl Campaign {
             .iter()
             .filter(|scenario| lacks_artifacts(scenario.plan()))
         {
-            let scenario = std::slice::from_ref(scenario);
             store.map_or_else(
                 || self.images(scenario),
                 |store| self.images_in(store, scenario),
@@ -176,34 +173,6 @@ impl Campaign {
         }
         let is_ours = |seed: &u64| self.options().selection.has_seed(plan, *seed);
         Ok(seeds.iter().filter(is_ours).collect())
-    }
-
-    /// Downloads and builds the boot images of every node of every scenario.
-    pub(crate) fn images(
-        &self,
-        scenarios: &[SelectedScenario],
-    ) -> Result<Vec<Vec<NodeImage>>, CampaignError> {
-        self.images_in(&self.store()?, scenarios)
-    }
-
-    /// Like [`Self::images`], with a given store.
-    pub(crate) fn images_in(
-        &self,
-        store: &ArtifactStore,
-        scenarios: &[SelectedScenario],
-    ) -> Result<Vec<Vec<NodeImage>>, CampaignError> {
-        let build = |scenario: &SelectedScenario| {
-            if let Some(recorded) = &scenario.recorded {
-                return Ok(recorded.images.clone());
-            }
-            let CompiledPlan { plan, origins } = &scenario.compiled;
-            let images = node_images(store, plan, origins)
-                .map_err(|error| SpannedArtifactError::new(error, origins))
-                .classify(ErrorClass::Host)?;
-            self.check_images(plan, &images)?;
-            Ok(images)
-        };
-        scenarios.iter().map(build).collect()
     }
 }
 

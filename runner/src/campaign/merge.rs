@@ -161,6 +161,10 @@ impl ShardSet {
         }
     }
 
+    pub fn dirs(&self) -> impl Iterator<Item = PathBuf> {
+        self.shards.iter().map(|shard| shard.dir.clone())
+    }
+
     /// The options with which the shards ran.
     pub fn options(&self, own: &RunOptions) -> RunOptions {
         let settings = self.shards[0].manifest.settings;

@@ -13,8 +13,8 @@ use super::context::Campaign;
 use super::error::{CampaignError, Classify, ErrorClass};
 use super::finding::{FindingCandidate, KeptScenario, failed_properties};
 use super::load::SeedChoice;
-use super::output::OutputDir;
 use super::output::finding_dirs::FindingDirs;
+use super::output::{OutputDir, writing};
 use super::recompile;
 use super::remote::WorkerFleet;
 use super::run::{RunOptions, RunResults};
@@ -106,11 +106,18 @@ impl Campaign {
             ..options.clone()
         };
         recompile::locate(self, &mut scenario, &recording.folder, out_dir.path())?;
-        let images = self.images(std::slice::from_ref(&scenario))?;
+        let mut images = self.images(&scenario)?;
+        images.prepare_node_removal(self, &scenario);
+        if let Some(dir) = minimize.keep.as_deref().and_then(Path::parent) {
+            writing(dir, || std::fs::create_dir_all(dir)).classify(ErrorClass::Host)?;
+        }
+        let mut policy = self.policy_for([scenario.plan()]);
+        policy.writable.push(out.clone());
+        self.confine(policy)?;
         let boots = self.boot_cache()?;
-        let bundler = ImageBundler::new(self, &scenario, &images[0]);
+        let bundler = ImageBundler::new(self, &scenario, &images);
         let ready = self.ready_cache()?;
-        let fleet = WorkerFleet::connect(self, scenario.plan(), &images[0], Some(&out_dir))?;
+        let fleet = WorkerFleet::connect(self, scenario.plan(), &images, Some(&out_dir))?;
         let sweep = Sweep {
             site: fleet.as_ref().map_or(JobSite::Local, JobSite::Workers),
             ready: ready.as_ref().map(|ready| ready as _),

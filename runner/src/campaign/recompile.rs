@@ -18,8 +18,7 @@ use crate::plan::artifacts::{ArtifactLookupError, CargoPackage, ImageRequest, Re
 use crate::plan::model::{Artifact, DiskSource};
 use crate::plan::{ArtifactResolver, CompiledPlan, NameOnlyResolver, compile_all};
 use crate::recording::resolve_path;
-use crate::scenario::source::ScenarioSyntax;
-use crate::scenario::{load, load_text};
+use crate::scenario::{load, load_derived};
 
 /// The subdirectory of an output directory that holds a copy of the recorded scenario files.
 const COPY_DIR: &str = "recorded-scenario";
@@ -27,13 +26,13 @@ const COPY_DIR: &str = "recorded-scenario";
 /// Compiles `text`, a scenario in `dir` that includes the scenario of `original`. Returns `None` if
 /// it is invalid.
 pub(super) fn compile_derived(
-    original: &CompiledPlan,
+    original: &SelectedScenario,
     dir: &Path,
     text: &str,
 ) -> Option<CompiledPlan> {
     // Reports give locations in included files relative to this path.
-    let name = dir.join("scenario.kdl").display().to_string();
-    let mut loaded = load_text(text, ScenarioSyntax::Kdl, &name, Path::new(""));
+    let mut loaded = load_derived(text, &dir.join("scenario.kdl"), &original.sources);
+    let original = &original.compiled;
     let mut compiled = compile_all(&mut loaded, &RecordedArtifacts(original)).pop()?;
     let plan = &mut compiled.plan;
     for (name, guest) in &mut plan.guests {
@@ -125,7 +124,7 @@ pub(super) fn locate(
     };
     if texts.iter().all(is_unchanged) {
         selected.file = resolve_path(dir, &selected.file);
-        return check_includes(selected);
+        return load_sources(selected);
     }
     let root = out.join(COPY_DIR);
     let copy = || {
@@ -137,7 +136,7 @@ pub(super) fn locate(
     writing(&root, copy).classify(ErrorClass::Host)?;
     selected.file = root.join(confine(&dir.join(&selected.file)).0);
     campaign.note("the scenario has changed or is missing; using its recorded text");
-    check_includes(selected)
+    load_sources(selected)
 }
 
 /// A recorded scenario includes a host file whose text is not in the recording.
@@ -149,12 +148,12 @@ pub(super) fn locate(
 )]
 struct OtherInclude(String);
 
-/// Checks that a recorded scenario includes only recorded texts. Otherwise a forged recording could
-/// make chaosrun copy a host file into the results.
-fn check_includes(selected: &SelectedScenario) -> Result<(), CampaignError> {
+/// Reads the files of a recorded scenario, which must all have recorded texts. Otherwise a forged recording
+/// could make chaosrun copy a host file into the results.
+fn load_sources(selected: &mut SelectedScenario) -> Result<(), CampaignError> {
     let recorded = &selected.compiled.origins.texts;
-    let loaded = load(&selected.file);
-    let mut sources = loaded.sources.all().iter();
+    selected.sources = load(&selected.file).sources.into();
+    let mut sources = selected.sources.all().iter();
     match sources.find(|source| recorded.values().all(|text| **text != *source.text)) {
         Some(other) => Err(OtherInclude(other.name.clone())).classify(ErrorClass::Host),
         None => Ok(()),
@@ -203,6 +202,21 @@ fn confine(path: &Path) -> (PathBuf, Vec<PathBuf>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_derived_scenario_includes_the_text_that_was_loaded() {
+        let dir = tempfile::tempdir().unwrap();
+        let (base, first) = (
+            dir.path().join("base.kdl"),
+            r#"scenario "a" schema=1 { description "first"; }"#,
+        );
+        fs::write(&base, first).unwrap();
+        let earlier = load(&base).sources;
+        fs::write(&base, "half edited {").unwrap();
+        let text = r#"scenario "b" schema=1 { include "../base.kdl"; }"#;
+        let derived = load_derived(text, &dir.path().join("out/scenario.kdl"), &earlier);
+        assert_eq!(&*derived.sources.all()[1].text, first);
+    }
 
     #[test]
     fn recorded_names_cannot_leave_the_copy() {

@@ -13,11 +13,13 @@ use tempfile::TempDir;
 use thiserror::Error;
 
 use super::context::Campaign;
+use super::edits::describe_edits;
 use super::error::{CampaignError, Classify, ErrorClass, ReportedError};
 use super::files::is_scenario;
 use super::inputs::RecordedInputs;
 use super::monitor::{BatchMonitor, MonitorOptions};
 use super::output::RECORDING_FILE;
+use super::whatif::EditedScenario;
 use crate::artifact::node_image::GuestSymbols;
 use crate::executor::ClusterSpec;
 use crate::executor::run_batch;
@@ -92,6 +94,10 @@ pub struct OpenRecording {
     pub(crate) campaign: Campaign,
     pub(crate) inputs: RecordedInputs,
     pub(crate) boots: BootCache,
+    /// The scenario of `whatif --scenario`, if it was built before the sandbox was entered.
+    pub(super) edited: Option<EditedScenario>,
+    /// Warnings about scenario files that differ from the recorded ones.
+    edits: Vec<String>,
     path: PathBuf,
     /// The recorded programs as temporary files, by guest name. They are written when a debugger needs one.
     programs: OnceLock<Option<(TempDir, BTreeMap<String, GuestSymbols>)>>,
@@ -116,16 +122,52 @@ impl Campaign {
     /// # Errors
     /// Fails if the file is not a recording, its images are unavailable, or this host cannot run it.
     pub fn open_recording(&self, path: impl AsRef<Path>) -> Result<OpenRecording, CampaignError> {
-        let path = path.as_ref();
-        let path = match is_scenario(path, self.options().no_build) {
-            true => self.record_first_seed(path)?,
-            false => path.to_owned(),
+        self.open_recording_with(path.as_ref(), None)
+    }
+
+    /// Like [`Self::open_recording`], and also builds an edited copy of the scenario for reruns.
+    pub(crate) fn open_recording_with(
+        &self,
+        path: &Path,
+        edited: Option<&Path>,
+    ) -> Result<OpenRecording, CampaignError> {
+        tracing::debug!(?path, "opening recording");
+        let prepare = |plan: &Plan| -> Result<_, CampaignError> {
+            let edited = edited
+                .map(|file| EditedScenario::build(self, plan, file))
+                .transpose()?;
+            let policy = self.policy_for(edited.iter().map(EditedScenario::plan).chain([plan]));
+            Ok((edited, policy))
         };
-        let mut recording = read(&path)?;
-        self.select_engines(&mut recording.plan)?;
-        tracing::debug!(?path, scenario = recording.plan.name, "opening recording");
+        let (path, recording, inputs, edited, edits) = if is_scenario(path, self.options().no_build)
+        {
+            let scenario = self.load_single(path)?;
+            let (edited, policy) = prepare(scenario.plan())?;
+            let (dir, images) = self.record_first_seed(&scenario, policy)?;
+            let recording = read(&dir)?;
+            let inputs = RecordedInputs {
+                images: images.to_vec(),
+                programs: images.debug_programs(scenario.plan()),
+                bundle: recording.bundle(),
+            };
+            (dir, recording, inputs, edited, Vec::new())
+        } else {
+            let mut recording = read(path)?;
+            self.select_engines(&mut recording.plan)?;
+            let inputs = RecordedInputs::restore(self, path, &recording)?;
+            let edits = describe_edits(&recording.folder, &recording.texts);
+            let (edited, mut policy) = prepare(&recording.plan)?;
+            if edited.is_none() {
+                // A replay has all that it needs, and the cache has the programs of other projects.
+                policy.readable.clear();
+            }
+            self.confine(policy)?;
+            (path.to_owned(), recording, inputs, edited, edits)
+        };
         Ok(OpenRecording {
-            inputs: RecordedInputs::restore(self, &path, &recording)?,
+            inputs,
+            edited,
+            edits,
             boots: self.boot_cache()?,
             campaign: self.clone(),
             programs: OnceLock::new(),
@@ -175,8 +217,7 @@ impl OpenRecording {
     /// Fails if the run cannot execute or its state hashes differ.
     pub fn reproduce(&self) -> Result<Reproduction, CampaignError> {
         let recording = &self.recording;
-        self.campaign
-            .note_edits(&recording.folder, &recording.texts);
+        self.edits.iter().for_each(|edit| self.campaign.note(edit));
         let outcome = self.replay(None)?;
         if let RunEndReason::Stopped(why) = outcome.end {
             return Ok(Reproduction::Stopped(why));

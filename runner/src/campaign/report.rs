@@ -93,6 +93,7 @@ fn run_info(plan: &Plan, outcome: &RunOutcome, context: &ReportContext) -> RunIn
         seed: context.seed.to_string(),
         engine: engine(plan).to_owned(),
         caveats: caveats(plan, outcome),
+        sandbox: sandbox_restrictions(),
         artifacts: artifacts(plan),
         legacy_artifacts: artifacts(plan),
         timelines: 1,
@@ -105,6 +106,13 @@ fn run_info(plan: &Plan, outcome: &RunOutcome, context: &ReportContext) -> RunIn
         wall: context.wall,
         command: context.command.clone(),
     }
+}
+
+fn sandbox_restrictions() -> Vec<String> {
+    let enforced = chaosrun_sandbox::status()
+        .into_iter()
+        .flat_map(|status| &status.enforced);
+    enforced.map(ToString::to_string).collect()
 }
 
 /// The name of the engine or engines that execute the nodes.
@@ -474,6 +482,7 @@ fn nodes(plan: &Plan, outcome: &RunOutcome) -> Vec<NodeSummary> {
 
 pub(super) fn empty_report(plan: &Plan, context: &ReportContext) -> RunReport {
     RunReport::new(RunInfo {
+        sandbox: sandbox_restrictions(),
         scenario: plan.name.clone(),
         variant: (!plan.variant.is_empty()).then(|| plan.variant.clone()),
         scenario_file: context.scenario_file.clone(),

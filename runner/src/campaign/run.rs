@@ -3,6 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
+use chaosrun_sandbox::SandboxPolicy;
 use chaosrun_vmm::world::BootCache;
 
 use super::bundler::ImageBundler;
@@ -10,6 +11,7 @@ use super::context::Campaign;
 use super::error::{CampaignError, Classify, ErrorClass};
 use super::event::CampaignEvent;
 use super::findings_store::FindingsStore;
+use super::images::ScenarioImages;
 use super::known::KnownFindings;
 use super::load::SeedChoice;
 use super::merge::ShardSet;
@@ -94,6 +96,15 @@ pub(super) enum StartPoint<'a> {
     Merge(&'a [ShardSet]),
 }
 
+/// Scenarios that can run without further access to the project.
+pub(super) struct PreparedScenarios<'a> {
+    scenarios: &'a [SelectedScenario],
+    images: Vec<ScenarioImages>,
+    dirs: Vec<PathBuf>,
+    /// The locked output directory of the first scenario.
+    next: Option<OutputDir>,
+}
+
 impl Campaign {
     /// Runs each scenario with each of its seeds, and writes reports and recordings to its output directory.
     ///
@@ -116,6 +127,16 @@ impl Campaign {
         options: &RunOptions,
         start: StartPoint<'_>,
     ) -> Result<RunResults, CampaignError> {
+        self.run_prepared(self.prepare(scenarios, options, start)?, options, start)
+    }
+
+    /// Creates the output directories, builds the images and enters the sandbox.
+    pub(super) fn prepare<'a>(
+        &self,
+        scenarios: &'a [SelectedScenario],
+        options: &RunOptions,
+        start: StartPoint<'_>,
+    ) -> Result<PreparedScenarios<'a>, CampaignError> {
         self.require_any(scenarios)?;
         let plans: Vec<&Plan> = scenarios.iter().map(SelectedScenario::plan).collect();
         plans
@@ -128,7 +149,47 @@ impl Campaign {
         for dir in dirs.iter().rev() {
             next = Some(OutputDir::create(dir).classify(ErrorClass::Host)?);
         }
-        let images = self.images(scenarios)?;
+        let mut images = Vec::new();
+        for scenario in scenarios {
+            let mut own = self.images(scenario)?;
+            let may_search =
+                scenario.plan().explore.is_some() && !matches!(start, StartPoint::Snapshot(_));
+            if may_search || options.findings.is_some() {
+                own.prepare_node_removal(self, scenario);
+            }
+            images.push(own);
+        }
+        let mut policy = self.policy_for(plans);
+        policy.writable.clone_from(&dirs);
+        if let Some(store) = &options.findings {
+            store.create()?;
+            policy.writable.push(store.path().to_owned());
+        }
+        if let StartPoint::Merge(sets) = start {
+            policy.readable.extend(sets.iter().flat_map(ShardSet::dirs));
+        }
+        self.emit(CampaignEvent::Prepared { dirs: &dirs });
+        self.confine(policy)?;
+        Ok(PreparedScenarios {
+            scenarios,
+            images,
+            dirs,
+            next,
+        })
+    }
+
+    pub(super) fn run_prepared(
+        &self,
+        prepared: PreparedScenarios<'_>,
+        options: &RunOptions,
+        start: StartPoint<'_>,
+    ) -> Result<RunResults, CampaignError> {
+        let PreparedScenarios {
+            scenarios,
+            images,
+            dirs,
+            mut next,
+        } = prepared;
         let (boots, ready) = (self.boot_cache()?, self.ready_cache()?);
         let (mut reports, mut unwritten) = (Vec::<RunReport>::new(), None);
         for (index, (scenario, images)) in scenarios.iter().zip(&images).enumerate() {
@@ -288,15 +349,25 @@ impl Campaign {
         })
     }
 
-    /// Records the first seed of the only scenario in `file`, and returns the directory with the recording.
-    pub(super) fn record_first_seed(&self, file: &Path) -> Result<PathBuf, CampaignError> {
+    /// Loads the only scenario in `file`.
+    pub(super) fn load_single(&self, file: &Path) -> Result<SelectedScenario, CampaignError> {
         let scenarios = match self.load(&[file]) {
             Err(error) if error.class() == ErrorClass::InvalidScenario => Vec::new(),
             loaded => loaded?,
         };
-        let [scenario] = &*scenarios else {
-            return Err(NotOneScenario(file.to_owned())).classify(ErrorClass::Usage);
-        };
+        let [scenario] = <[_; 1]>::try_from(scenarios)
+            .map_err(|_| NotOneScenario(file.to_owned()))
+            .classify(ErrorClass::Usage)?;
+        Ok(scenario)
+    }
+
+    /// Records the first seed of a scenario, and returns the directory with the recording and the images.
+    /// `policy` has what the caller needs of the sandbox afterwards.
+    pub(super) fn record_first_seed(
+        &self,
+        scenario: &SelectedScenario,
+        mut policy: SandboxPolicy,
+    ) -> Result<(PathBuf, ScenarioImages), CampaignError> {
         let options = RunOptions {
             seeds: SeedChoice::One(scenario.plan().run.seed_first),
             replay: ReplayMode::None,
@@ -305,18 +376,20 @@ impl Campaign {
         };
         let dir = OutputDir::path_for(None, scenario.plan(), false);
         let out_dir = OutputDir::create(&dir).classify(ErrorClass::Host)?;
-        let (images, boots) = (self.images(&scenarios)?, self.boot_cache()?);
+        let (images, boots) = (self.images(scenario)?, self.boot_cache()?);
+        policy.writable.push(dir.clone());
+        self.confine(policy)?;
         // If this run writes no recording, an earlier one must not be mistaken for its result.
         out_dir
             .remove(&[RECORDING_FILE])
             .classify(ErrorClass::Host)?;
-        let bundler = ImageBundler::new(self, scenario, &images[0]);
+        let bundler = ImageBundler::new(self, scenario, &images);
         let reports = self
             .sweep(&options, &bundler, &out_dir, &boots)?
             .reports()?;
         // The caller needs only the recording.
         let _ = out_dir.write_documents(&reports);
-        Ok(dir)
+        Ok((dir, images))
     }
 }
 

@@ -10,6 +10,7 @@ use super::error::CampaignError;
 use super::inputs::RecordedInputs;
 use crate::plan::{CompiledPlan, Plan, PlanOrigins};
 use crate::recording::{Recording, SnapshotFile};
+use crate::scenario::source::SourceMap;
 
 /// A compiled scenario, or one variant of a scenario's matrix.
 #[derive(Clone)]
@@ -20,6 +21,8 @@ pub struct SelectedScenario {
     pub(crate) hash: String,
     /// The plan and the source locations of its parts.
     pub(crate) compiled: CompiledPlan,
+    /// The files that the plan was compiled from, which derived scenarios include.
+    pub(crate) sources: Arc<SourceMap>,
     /// The boot images, if they come from a recording instead of the project.
     pub(crate) recorded: Option<Arc<RecordedInputs>>,
 }
@@ -41,7 +44,9 @@ impl SelectedScenario {
     pub(super) fn from_checked(checked: CheckedFile) -> Vec<Self> {
         let text = std::fs::read(&checked.path).unwrap_or_default();
         let hash = blake3::hash(&text).to_hex().to_string();
+        let sources = Arc::new(checked.sources);
         let select = |compiled| Self {
+            sources: Arc::clone(&sources),
             file: checked.path.clone(),
             hash: hash.clone(),
             compiled,
@@ -63,6 +68,7 @@ impl SelectedScenario {
             file: PathBuf::from(&recording.file),
             hash,
             compiled: CompiledPlan { plan, origins },
+            sources: Arc::default(),
             recorded: Some(Arc::new(RecordedInputs::restore(
                 campaign, path, recording,
             )?)),

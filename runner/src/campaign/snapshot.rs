@@ -90,10 +90,8 @@ impl Campaign {
         at_ns: u64,
         path: &Path,
     ) -> Result<SnapshotOutcome, CampaignError> {
-        let (plan, images) = (
-            scenario.plan(),
-            self.images(std::slice::from_ref(scenario))?.concat(),
-        );
+        let (plan, images) = (scenario.plan(), self.images(scenario)?);
+        self.confine(self.policy_for([plan]))?;
         let seed = seed.unwrap_or(plan.run.seed_first);
         let tape = crate::run::tape(plan, seed);
         let (outcome, stored) = self.run_to(at_ns, plan, &images, &tape)?;
@@ -139,15 +137,17 @@ impl Campaign {
         reject_machine_snapshot(path)?;
         let mut snapshot = read(path)?;
         let scenario = SelectedScenario::from_snapshot(self, path, &snapshot)?;
-        if !snapshot.is_of_this_build() || snapshot.kept.is_empty() {
-            snapshot.kept = self.restore_by_replay(path, &snapshot.recording, &scenario)?;
-        }
         let seeds = SeedChoice::One(snapshot.recording.tape.seed());
         let options = RunOptions {
             seeds,
             ..options.clone()
         };
-        self.run_from(&[scenario], &options, StartPoint::Snapshot(&snapshot))
+        let scenarios = [scenario];
+        let prepared = self.prepare(&scenarios, &options, StartPoint::Snapshot(&snapshot))?;
+        if !snapshot.is_of_this_build() || snapshot.kept.is_empty() {
+            snapshot.kept = self.restore_by_replay(path, &snapshot.recording, &scenarios[0])?;
+        }
+        self.run_prepared(prepared, &options, StartPoint::Snapshot(&snapshot))
     }
 
     /// Recomputes a snapshot's serialized state by replaying from power-on.
@@ -162,7 +162,7 @@ impl Campaign {
             "restoring the snapshot by replaying its first {}",
             human_duration(at_ns)
         ));
-        let images = self.images(std::slice::from_ref(scenario))?.concat();
+        let images = self.images(scenario)?;
         let (outcome, stored) = self.run_to(at_ns, &recording.plan, &images, &recording.tape)?;
         check_prefix(recording, &outcome)?;
         let Some(stored) = stored else {

@@ -76,7 +76,9 @@ impl Campaign {
         options: &VerifyOptions,
     ) -> Result<Verification, CampaignError> {
         self.require_any(scenarios)?;
-        let (images, boots) = (self.images(scenarios)?, self.boot_cache()?);
+        let images = scenarios.iter().map(|scenario| self.images(scenario));
+        let (images, boots) = (images.collect::<Result<Vec<_>, _>>()?, self.boot_cache()?);
+        self.confine(self.policy_for(scenarios.iter().map(SelectedScenario::plan)))?;
         let mut result = Verification::Identical;
         for (scenario, images) in scenarios.iter().zip(&images) {
             let plan = scenario.plan();

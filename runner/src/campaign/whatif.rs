@@ -7,12 +7,13 @@ use thiserror::Error;
 
 use super::bundler::ImageBundler;
 use super::error::{CampaignError, Classify, ErrorClass, ReportedError};
-use super::{CampaignEvent, CheckedFile, OpenRecording, SeedChoice, SelectedScenario};
+use super::images::ScenarioImages;
+use super::{Campaign, CampaignEvent, CheckedFile, OpenRecording, SeedChoice, SelectedScenario};
 use crate::artifact::node_image::NodeImage;
 use crate::debug::faults::{RecordedFault, SOURCE_NAME};
 use crate::debug::whatif::{RejectedChange, RunChanges};
 use crate::executor::RunTask;
-use crate::plan::PlanOrigins;
+use crate::plan::{Plan, PlanOrigins};
 use crate::recording::{self, Recording, RecordingFileError, RunInputs};
 use crate::run::RunOutcome;
 use crate::scenario::diag::{DiagFormat, render};
@@ -51,7 +52,49 @@ pub struct ModifiedRun<'a> {
     /// The original recording with the modified plan and tape.
     inputs: Recording,
     images: Vec<NodeImage>,
-    edited: Option<SelectedScenario>,
+    edited: Option<EditedScenario>,
+}
+
+/// An edited copy of a recorded scenario, with its images.
+#[derive(Clone)]
+pub(super) struct EditedScenario {
+    /// The file or directory in which it was found.
+    given: PathBuf,
+    scenario: SelectedScenario,
+    images: ScenarioImages,
+}
+
+impl EditedScenario {
+    /// Loads and builds the scenario in `file` that has the recorded name and variant.
+    pub fn build(campaign: &Campaign, recorded: &Plan, file: &Path) -> Result<Self, CampaignError> {
+        let all = campaign.load_with(
+            &[file.to_owned()],
+            recorded.model,
+            None,
+            &SeedChoice::Scenario,
+        )?;
+        let same = all.into_iter().find(|scenario| {
+            let other = scenario.plan();
+            (&other.name, &other.variant) == (&recorded.name, &recorded.variant)
+        });
+        let mut scenario = same
+            .ok_or(WhatIfError::OtherScenario {
+                file: file.to_owned(),
+                name: recorded.name.clone(),
+            })
+            .classify(ErrorClass::Usage)?;
+        // Otherwise the machine model would be a second change.
+        scenario.compiled.plan.model = recorded.model;
+        Ok(Self {
+            given: file.to_owned(),
+            images: campaign.images(&scenario)?,
+            scenario,
+        })
+    }
+
+    pub fn plan(&self) -> &Plan {
+        self.scenario.plan()
+    }
 }
 
 impl OpenRecording {
@@ -83,14 +126,18 @@ impl<'a> WhatIfBaseline<'a> {
         scenario: Option<&Path>,
     ) -> Result<ModifiedRun<'a>, CampaignError> {
         let (source, campaign) = (self.source, &self.source.campaign);
-        let edited = scenario.map(|file| self.load_edited(file)).transpose()?;
+        let build = |file: &Path| match &source.edited {
+            Some(built) if built.given == file => Ok(built.clone()),
+            _ => EditedScenario::build(campaign, &source.recording.plan, file),
+        };
+        let edited = scenario.map(build).transpose()?;
         let mut inputs = source.recording.clone();
         let images = match &edited {
             None => source.inputs.images.clone(),
             Some(edited) => {
-                inputs.plan = edited.compiled.plan.clone();
-                inputs.files = edited.compiled.origins.files.clone();
-                campaign.images(std::slice::from_ref(edited))?.concat()
+                inputs.plan = edited.plan().clone();
+                inputs.files = edited.scenario.compiled.origins.files.clone();
+                edited.images.to_vec()
             }
         };
         changes
@@ -109,25 +156,6 @@ impl<'a> WhatIfBaseline<'a> {
             images,
             edited,
         })
-    }
-
-    /// Loads the scenario in `file` that has the recorded name and variant.
-    fn load_edited(&self, file: &Path) -> Result<SelectedScenario, CampaignError> {
-        let (plan, file) = (&self.source.recording.plan, file.to_owned());
-        let paths = std::slice::from_ref(&file);
-        let all =
-            (self.source.campaign).load_with(paths, plan.model, None, &SeedChoice::Scenario)?;
-        let same = all.into_iter().find(|scenario| {
-            let other = &scenario.compiled.plan;
-            (&other.name, &other.variant) == (&plan.name, &plan.variant)
-        });
-        let name = plan.name.clone();
-        let mut edited = same
-            .ok_or(WhatIfError::OtherScenario { file, name })
-            .classify(ErrorClass::Usage)?;
-        // Otherwise the machine model would be a second change.
-        edited.compiled.plan.model = plan.model;
-        Ok(edited)
     }
 
     /// Converts a rejected change into a usage error, and emits the diagnostics of an invalid fault.
@@ -175,7 +203,7 @@ impl ModifiedRun<'_> {
         let mut write = || -> Result<(), RecordingFileError> {
             match &self.edited {
                 Some(edited) => {
-                    ImageBundler::new(&self.source.campaign, edited, &self.images)
+                    ImageBundler::new(&self.source.campaign, &edited.scenario, &edited.images)
                         .embed(&mut recording);
                 }
                 None => recording.embed(&self.source.inputs.bundle(&self.inputs)?),

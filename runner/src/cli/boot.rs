@@ -17,6 +17,7 @@ use crate::boot::{
     BootOutputs, BootResult, MachineEnd, MachineLimits, MachineListener, MachineSummary, boot,
 };
 use crate::campaign::{BootMode, CampaignOptions};
+use crate::export::ExportKind;
 use crate::outcome::time::seconds_nanos;
 use crate::recording::MachineSnapshot;
 
@@ -162,6 +163,7 @@ impl BootArgs {
         let campaign = campaign::create(CampaignOptions {
             boot: self.boot,
             engine: self.guest.engine_options(),
+            exports: ExportKind::Recording.file(outputs.snapshot.as_ref()),
             ..CampaignOptions::default()
         });
         let mut terminal = TerminalListener {

@@ -9,10 +9,11 @@ use std::time::Duration;
 
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 
+use super::dashboard::BoundDashboards;
 use super::diagnostics::MessageArgs;
 use super::progress::{say, show};
 use super::searching::SearchDisplay;
-use super::{Exit, dashboard, files, interrupt, print};
+use super::{Exit, files, interrupt, print};
 use crate::artifact::ArtifactProgress;
 use crate::campaign::{Campaign, CampaignEvent, CampaignOptions};
 use crate::executor::TaskError;
@@ -42,12 +43,14 @@ pub(super) fn create_with(
         no_build: files::no_build(),
         artifact_progress: ArtifactProgress::detect(),
         probe_kvm: true,
+        sandbox: files::sandbox(),
         exit_when_out_of_memory: Some(|| interrupt::exit_now(Exit::HostCannot)),
         ..options
     };
     let printer = EventPrinter {
         messages,
         dashboard,
+        servers: BoundDashboards::default(),
         batch: Mutex::default(),
         search: SearchDisplay::default(),
     };
@@ -63,6 +66,7 @@ pub(super) fn create_with(
 struct EventPrinter {
     messages: MessageArgs,
     dashboard: Option<Option<SocketAddr>>,
+    servers: BoundDashboards,
     batch: Mutex<Option<BatchDisplay>>,
     search: SearchDisplay,
 }
@@ -75,6 +79,11 @@ impl EventPrinter {
             // If the stream is closed, there is nowhere to report that.
             CampaignEvent::Checked(file) => drop(self.messages.show(file)),
             CampaignEvent::Preparing => interrupt::install(),
+            CampaignEvent::Prepared { dirs } => {
+                if let Some(address) = self.dashboard {
+                    self.servers.bind(dirs, address);
+                }
+            }
             CampaignEvent::Running => _ = interrupt::watch(),
             CampaignEvent::Note(text) => say(&format!("chaosrun: {text}")),
             CampaignEvent::ScenarioStarted {
@@ -83,7 +92,7 @@ impl EventPrinter {
                 seeds,
                 is_search,
             } => match self.dashboard {
-                Some(address) if is_search || seeds.len() > 1 => dashboard::spawn(dir, address),
+                Some(_) if is_search || seeds.len() > 1 => self.servers.spawn(dir),
                 Some(_) => say(&format!(
                     "chaosrun: no dashboard for {}, which is a single run; see its report when it ends",
                     plan.name

@@ -1,8 +1,10 @@
 //! `chaosrun dashboard DIR` and the `--dashboard` option: start the web server of
 //! [`crate::dashboard`].
 
+use std::collections::VecDeque;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
+use std::sync::Mutex;
 use std::sync::atomic::Ordering;
 
 use miette::Diagnostic;
@@ -11,7 +13,10 @@ use thiserror::Error;
 use super::progress::say;
 use super::{Exit, Failure, OrExit, interrupt};
 use crate::dashboard::{DashboardError, DashboardServer, WatchedDir};
+use crate::executor::lock;
 
+/// Each server holds a few file descriptors.
+const MAX_SERVERS: usize = 128;
 const DEFAULT_ADDRESS: SocketAddr =
     SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 8080);
 
@@ -55,19 +60,36 @@ fn print_url(server: &DashboardServer) {
     }
 }
 
-/// Serves the dashboard on a background thread until the process exits. Failures are only warnings,
-/// so that the search continues.
-pub(super) fn spawn(dir: &Path, address: Option<SocketAddr>) {
-    let server = |address| DashboardServer::new(WatchedDir::new(dir), address);
-    let any = SocketAddr::new(DEFAULT_ADDRESS.ip(), 0);
-    let bound = match address {
-        Some(address) => server(address),
-        None => server(DEFAULT_ADDRESS).or_else(|_| server(any)),
-    };
-    let server = match bound {
-        Ok(server) => server,
-        Err(error) => return say(&format!("chaosrun: cannot serve the dashboard: {error}")),
-    };
+/// The servers of `--dashboard`. They are bound in advance, because the sandbox forbids it.
+#[derive(Default)]
+pub(super) struct BoundDashboards(Mutex<VecDeque<Result<DashboardServer, DashboardError>>>);
+
+impl BoundDashboards {
+    pub fn bind(&self, dirs: &[PathBuf], address: Option<SocketAddr>) {
+        let any = SocketAddr::new(DEFAULT_ADDRESS.ip(), 0);
+        lock(&self.0).extend(dirs.iter().take(MAX_SERVERS).map(|dir| {
+            let server = |address| DashboardServer::new(WatchedDir::new(dir), address);
+            match address {
+                Some(address) => server(address),
+                None => server(DEFAULT_ADDRESS).or_else(|_| server(any)),
+            }
+        }));
+    }
+
+    /// Serves `dir` on the next address. Failures are only warnings, so that the search continues.
+    pub fn spawn(&self, dir: &Path) {
+        match lock(&self.0).pop_front() {
+            Some(Ok(server)) => serve_in_background(server.watching(WatchedDir::new(dir))),
+            Some(Err(error)) => say(&format!("chaosrun: cannot serve the dashboard: {error}")),
+            None => say(&format!(
+                "chaosrun: only {MAX_SERVERS} scenarios get a dashboard"
+            )),
+        }
+    }
+}
+
+/// Serves until the process exits.
+fn serve_in_background(server: DashboardServer) {
     print_url(&server);
     let run = move || {
         if let Err(error) = server.run(&|| true) {

@@ -70,14 +70,16 @@ pub(super) enum DebugCliError {
 
 impl DebugArgs {
     pub(super) fn run(self) -> Result<Exit, Failure> {
+        // The sandbox, which opening the recording enters, allows no new sockets.
+        let listener = self.gdb.map(listen).transpose().or_exit(Exit::HostCannot)?;
         let opened = self.recorded.open()?;
         let variable = |name: &str| std::env::var(name).ok();
         let style = style(self.color, terminal_width(), variable);
         let mut session = start_session(&opened, style)?;
-        if let Some(address) = self.gdb {
+        if let Some(listener) = listener {
             let node = self.node.unwrap_or_else(|| session.failing_node());
             let symbols = opened.symbols(&node);
-            return serve_gdb(&mut session, address, &node, symbols).or_exit(Exit::HostCannot);
+            return serve_gdb(&mut session, listener, &node, symbols).or_exit(Exit::HostCannot);
         }
         if !self.commands.is_empty() {
             return run_script(&mut session, self.commands.into_iter(), self.json);
@@ -105,10 +107,18 @@ pub(super) fn start_session(
     Ok(session)
 }
 
+/// Returns the listener and its actual address.
+fn listen(address: SocketAddr) -> Result<(TcpListener, SocketAddr), DebugCliError> {
+    let failed = |source| DebugCliError::Address { address, source };
+    let listener = TcpListener::bind(address).map_err(failed)?;
+    let address = listener.local_addr().map_err(failed)?;
+    Ok((listener, address))
+}
+
 /// Accepts one connection from gdb and serves it until gdb disconnects.
 fn serve_gdb(
     session: &mut DebugSession<'_>,
-    address: SocketAddr,
+    (listener, address): (TcpListener, SocketAddr),
     node: &str,
     symbols: Option<&GuestSymbols>,
 ) -> Result<Exit, DebugCliError> {
@@ -117,12 +127,10 @@ fn serve_gdb(
     let base = program.map(|program| session.load_address(node, program));
     let base = base.transpose().map_err(refused)?.flatten();
     let listen_failed = |source| DebugCliError::Address { address, source };
-    let listener = TcpListener::bind(address).map_err(listen_failed)?;
-    let local_address = listener.local_addr().map_err(listen_failed)?;
     print_output(&session.position(), false);
-    let command = gdb_command_line(&format!("target remote {local_address}"), symbols);
+    let command = gdb_command_line(&format!("target remote {address}"), symbols);
     say(&format!(
-        "chaosrun: waiting for gdb on {local_address} (node {node}, reverse execution \
+        "chaosrun: waiting for gdb on {address} (node {node}, reverse execution \
          enabled):\n  {command}"
     ));
     let (connection, _) = listener.accept().map_err(listen_failed)?;

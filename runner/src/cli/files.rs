@@ -1,4 +1,4 @@
-//! The global `--no-build` option, and the functions that find and compile scenario files under it.
+//! The global options `--no-build` and `--no-sandbox`, and the functions that find and compile scenarios.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,6 +12,7 @@ use crate::scenario::vocab::NEWEST_MODEL;
 
 /// One setting for the whole process, so that no command can forget to pass it on.
 static NO_BUILD: AtomicBool = AtomicBool::new(false);
+static SANDBOX: AtomicBool = AtomicBool::new(false);
 
 /// The options that limit what scenarios may do on the host.
 #[derive(Debug, clap::Args)]
@@ -21,13 +22,22 @@ pub(super) struct TrustArgs {
     /// `build` commands and crates run code on the host.
     #[arg(long, global = true, display_order = 900)]
     no_build: bool,
+    /// Run guests without the sandbox that limits chaosrun's access to the host.
+    #[arg(long, global = true, display_order = 900)]
+    no_sandbox: bool,
 }
 
 impl TrustArgs {
     /// Applies the options to every scenario that is loaded from now on.
-    pub fn apply(&self) {
+    pub fn apply(&self, may_confine: bool) {
+        SANDBOX.store(may_confine && !self.no_sandbox, Ordering::Relaxed);
         NO_BUILD.store(self.no_build, Ordering::Relaxed);
     }
+}
+
+/// Whether guests run in the sandbox.
+pub(super) fn sandbox() -> bool {
+    SANDBOX.load(Ordering::Relaxed)
 }
 
 /// Whether `--no-build` was given.

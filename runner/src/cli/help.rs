@@ -80,6 +80,8 @@ fn arrange(command: Command, parent: &str, globals: &[Arg]) -> Command {
         .arg(version.action(ArgAction::Version).hide(true))
         .mut_subcommands(|inner| arrange(inner, path, globals));
     let OptionLayout { sections, hidden } = layout::options_of(path);
+    // Only the commands that execute guests list it.
+    command = with_option(command, "no-sandbox", |arg| arg.hide(true));
     let listed = sections
         .iter()
         .flat_map(|(heading, names)| names.split_whitespace().map(move |name| (*heading, name)));
@@ -87,7 +89,7 @@ fn arrange(command: Command, parent: &str, globals: &[Arg]) -> Command {
     for (order, (heading, name)) in listed.enumerate() {
         let heading = Some(heading).filter(|heading| *heading != layout::MAIN);
         command = with_option(command, name, |arg| {
-            arg.help_heading(heading).display_order(order)
+            arg.help_heading(heading).display_order(order).hide(false)
         });
     }
     for name in hidden.split_whitespace() {

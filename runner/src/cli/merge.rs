@@ -35,6 +35,7 @@ impl MergeArgs {
     pub(super) fn run(self) -> Result<Exit, Failure> {
         let options = CampaignOptions {
             jobs: self.jobs,
+            exports: self.outputs.exports(),
             ..CampaignOptions::default()
         };
         let campaign = campaign::create_with(options, self.messages.clone(), None);

@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::run::CommonRunArgs;
 use super::{Exit, Failure, units};
 use crate::campaign::MinimizeOptions;
+use crate::export::ExportKind;
 
 /// Reduce a recorded failure to the faults that it needs.
 ///
@@ -36,7 +37,9 @@ impl MinimizeArgs {
             property: self.property,
             keep: self.keep,
         };
-        let campaign = self.options.campaign();
+        let campaign = self
+            .options
+            .campaign_exporting(ExportKind::Scenario.file(minimize.keep.as_ref()));
         let mut options = self.options.run_options();
         options.time_budget = self.time_budget.map(Duration::from_nanos);
         let results = campaign.minimize(&self.recording, &minimize, &options)?;

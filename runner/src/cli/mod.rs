@@ -68,8 +68,8 @@ mod worker;
 
 pub use exit::{Exit, Failure, OrExit};
 
-use crate::crash_report;
 use crate::scenario::source::is_loadable;
+use crate::{crash_report, export};
 use stdio::print;
 
 /// The version. Release packages set `CHAOSRUN_COMMIT` at build time to append their commit.
@@ -174,7 +174,27 @@ impl CliCommand {
 
 /// Parses `args`, which start with the program name, runs the subcommand and returns the exit code.
 /// Errors go to stderr; stdout carries only the subcommand's result.
+///
+/// The calling process is not confined. The `chaosrun` binary uses [`sandboxed_main`].
 pub fn main(args: Vec<OsString>) -> ExitCode {
+    run_command_line(args, false)
+}
+
+/// Like [`main`], but confines the process for good before it executes guest code, unless `--no-sandbox` is
+/// given. The program is started again as a helper, and must then pass its arguments here unchanged.
+pub fn sandboxed_main(args: Vec<OsString>) -> ExitCode {
+    if let [_, first, scratch, files @ ..] = &args[..]
+        && first == export::EXPORTER_ARGUMENT
+    {
+        export::serve(Path::new(scratch), files);
+        return ExitCode::SUCCESS;
+    }
+    let code = run_command_line(args, true);
+    chaosrun_sandbox::exporter::stop();
+    code
+}
+
+fn run_command_line(args: Vec<OsString>, may_confine: bool) -> ExitCode {
     crash_report::install(&args, progress::say, exit_at_once);
     chaosrun_vmm::ram::ignore_sigxfsz();
     let cli = match parse(with_implied_run(args)) {
@@ -188,7 +208,7 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
             };
         }
     };
-    cli.trust.apply();
+    cli.trust.apply(may_confine);
     guarded(|| {
         cli.logging.install().or_exit(Exit::Usage)?;
         cli.command.run()
@@ -270,7 +290,7 @@ fn with_implied_run(mut args: Vec<OsString>) -> Vec<OsString> {
 fn is_global_flag(word: &OsStr) -> bool {
     let word = word.to_str().unwrap_or_default();
     let is_verbose = word.starts_with("-v") && word[1..].bytes().all(|byte| byte == b'v');
-    is_verbose || ["--verbose", "--no-build"].contains(&word)
+    is_verbose || ["--verbose", "--no-build", "--no-sandbox"].contains(&word)
 }
 
 fn is_subcommand(word: &OsStr) -> bool {

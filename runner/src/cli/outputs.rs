@@ -1,14 +1,16 @@
 //! The options that write extra copies of the reports, shared by every command that runs scenarios.
 
+use std::io::{self, Write};
 use std::path::PathBuf;
 
 use chaosrun_judge::outcome::ReportDocument;
-use chaosrun_judge::report::github;
 use chaosrun_judge::report::junit::{JunitFlavor, JunitInconclusive, JunitOptions};
 use chaosrun_judge::report::terminal::TerminalStyle;
-use chaosrun_judge::report::write::{ReportTargets, ReportWriteError, write_all};
+use chaosrun_judge::report::write::{ReportTargets, ReportWriteError};
+use chaosrun_judge::report::{ctrf, github, json, junit};
 
 use super::color::ColorChoice;
+use crate::export::{ExportKind, ExportedFiles};
 
 /// Report options.
 #[derive(Debug, Clone, Default, clap::Args)]
@@ -48,6 +50,19 @@ impl ReportArgs {
         }
     }
 
+    /// The files that [`Self::publish`] writes in this process's environment.
+    pub(super) fn exports(&self) -> ExportedFiles {
+        let targets = self.targets(|name| std::env::var(name).ok());
+        let reports = [targets.json, targets.junit, targets.ctrf]
+            .into_iter()
+            .flatten();
+        let summary = ExportKind::Summary.file(targets.github_summary.as_ref());
+        reports
+            .map(|path| (ExportKind::Report, path))
+            .chain(summary)
+            .collect()
+    }
+
     /// The JUnit options that the flags select.
     pub fn junit_options(&self) -> JunitOptions {
         JunitOptions {
@@ -74,7 +89,30 @@ impl ReportArgs {
         document: &ReportDocument,
         variable: impl Fn(&str) -> Option<String>,
     ) -> Result<String, ReportWriteError> {
-        write_all(document, &self.targets(&variable))?;
+        let targets = self.targets(&variable);
+        let write = |kind: ExportKind,
+                     path: Option<PathBuf>,
+                     render: &dyn Fn(&mut Vec<u8>) -> io::Result<()>| {
+            let Some(path) = path else { return Ok(()) };
+            let mut bytes = Vec::new();
+            render(&mut bytes)
+                .and_then(|()| kind.write(&path, &bytes))
+                .map_err(|source| ReportWriteError { path, source })
+        };
+        write(ExportKind::Report, targets.json, &|out| {
+            json::write(document, out)
+        })?;
+        write(ExportKind::Report, targets.junit, &|out| {
+            let xml =
+                junit::to_string(document, targets.junit_options).map_err(io::Error::other)?;
+            out.write_all(xml.as_bytes())
+        })?;
+        write(ExportKind::Report, targets.ctrf, &|out| {
+            ctrf::write(document, out)
+        })?;
+        write(ExportKind::Summary, targets.github_summary, &|out| {
+            out.write_all(github::summary(document).as_bytes())
+        })?;
         Ok(if on_github(&variable) {
             github::annotations(document)
         } else {

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use super::recorded::RecordingArgs;
 use super::{Exit, Failure, print};
+use crate::export::ExportKind;
 
 /// Make a recording self-contained, for replay without a network.
 ///
@@ -19,7 +20,10 @@ pub(super) struct PackArgs {
 
 impl PackArgs {
     pub(super) fn run(self) -> Result<Exit, Failure> {
-        let mut opened = self.recorded.open()?;
+        let campaign = self
+            .recorded
+            .campaign(ExportKind::Recording.file(Some(&self.output)));
+        let mut opened = campaign.open_recording(&self.recorded.recording)?;
         let path = self.output;
         opened.pack(&path)?;
         let size = std::fs::metadata(&path).map_or(0, |file| file.len());

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use super::Failure;
 use crate::campaign::{BootMode, Campaign, CampaignOptions, OpenRecording};
+use crate::export::ExportedFiles;
 /// Selects a recording and how to replay it.
 #[derive(Debug, clap::Args)]
 pub(super) struct RecordingArgs {
@@ -20,17 +21,18 @@ pub(super) struct RecordingArgs {
 }
 
 impl RecordingArgs {
-    /// The campaign that these options describe.
-    pub fn campaign(&self) -> Campaign {
+    /// The campaign that these options describe, for a command that writes `exports`.
+    pub fn campaign(&self, exports: ExportedFiles) -> Campaign {
         super::campaign::create(CampaignOptions {
             jobs: self.jobs,
             boot: self.boot,
+            exports,
             ..CampaignOptions::default()
         })
     }
 
     /// Opens the recording and restores its boot images.
     pub fn open(&self) -> Result<OpenRecording, Failure> {
-        Ok(self.campaign().open_recording(&self.recording)?)
+        Ok(self.campaign(Vec::new()).open_recording(&self.recording)?)
     }
 }

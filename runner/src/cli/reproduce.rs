@@ -47,7 +47,7 @@ impl ReproduceArgs {
         if let Some(file) = self.current {
             let results = self
                 .recorded
-                .campaign()
+                .campaign(ReportArgs::default().exports())
                 .run_current(&self.recorded.recording, file.as_deref())?;
             return super::run::publish(results, &ReportArgs::default(), &MessageArgs::default());
         }

@@ -16,6 +16,7 @@ use crate::campaign::{
     BootMode, Campaign, CampaignOptions, FindingsStore, ReplayMode, RunOptions, RunResults,
     SeedChoice, SelectedScenario,
 };
+use crate::export::ExportedFiles;
 use crate::filter::SelectionArgs;
 use crate::outcome::model::{ReportDocument, ReportExitStatus};
 use crate::report::terminal;
@@ -103,12 +104,18 @@ impl RunArgs {
 impl CommonRunArgs {
     /// The campaign that these options describe.
     pub(super) fn campaign(&self) -> Campaign {
+        self.campaign_exporting(Vec::new())
+    }
+
+    /// Like [`Self::campaign`], for a command that writes further files.
+    pub(super) fn campaign_exporting(&self, files: ExportedFiles) -> Campaign {
         let options = CampaignOptions {
             jobs: self.jobs,
             boot: self.boot,
             engine: self.engine.options(),
             selection: self.selection.clone(),
             remote: self.remote.options(),
+            exports: [files, self.outputs.exports()].concat(),
             ..CampaignOptions::default()
         };
         super::campaign::create_with(options, self.messages.clone(), self.dashboard)

@@ -13,6 +13,7 @@ use super::{Exit, Failure, OrExit, boot, files, print, units};
 use crate::campaign::files::check_exist;
 use crate::campaign::snapshot::{read, read_machine, reject_machine_snapshot};
 use crate::campaign::{BootMode, CampaignOptions, SnapshotOutcome};
+use crate::export::ExportKind;
 use crate::filter::SelectionArgs;
 use crate::outcome::time::human_duration;
 use crate::recording::MachineSnapshot;
@@ -117,6 +118,7 @@ impl TakeArgs {
             jobs: self.jobs,
             boot: self.boot,
             selection: self.selection,
+            exports: ExportKind::Recording.file(Some(&self.output)),
             ..CampaignOptions::default()
         });
         let scenarios = campaign.load(&[&path])?;

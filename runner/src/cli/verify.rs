@@ -55,7 +55,8 @@ pub(super) struct VerifyArgs {
 }
 
 /// The options that apply to a scenario. The scenario file sets everything else.
-const SCENARIO_OPTIONS: [&str; 20] = [
+const SCENARIO_OPTIONS: [&str; 21] = [
+    "no_sandbox",
     "no_build",
     "verbose",
     "kernel",

@@ -8,6 +8,7 @@ use super::{Exit, Failure, print, terminal_width};
 use crate::debug::divergence::EventDivergence;
 use crate::debug::faults::RecordedFault;
 use crate::debug::whatif::{ReseedScope, RunChanges, verdict_changes};
+use crate::export::ExportKind;
 use crate::outcome::model::Verdict;
 use crate::outcome::time::seconds_micros;
 use crate::run::RunOutcome;
@@ -70,7 +71,11 @@ impl WhatIfArgs {
                 .zip(self.seed)
                 .map(|(at, seed)| (at, seed, self.decides)),
         };
-        let opened = self.recorded.open()?;
+        let campaign = self
+            .recorded
+            .campaign(ExportKind::Recording.file(self.record.as_ref()));
+        let opened =
+            campaign.open_recording_with(&self.recorded.recording, self.scenario.as_deref())?;
         let original = opened.what_if()?;
         if changes.is_empty() && self.scenario.is_none() {
             list_faults(&original.faults);

@@ -84,6 +84,11 @@ impl DashboardServer {
         })
     }
 
+    /// Serves another directory on the same address.
+    pub(crate) fn watching(self, dir: WatchedDir) -> Self {
+        Self { dir, ..self }
+    }
+
     /// The URL of the page.
     ///
     /// # Errors

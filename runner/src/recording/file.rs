@@ -111,6 +111,9 @@ pub(super) fn decode<T: DeserializeOwned>(
 /// Writes a temporary file and renames it to `path`, so that readers see the old or the new content
 /// in full.
 pub(crate) fn write_atomically(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    if let Some(exported) = chaosrun_sandbox::exporter::write(path, bytes) {
+        return exported;
+    }
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty());
     // Temporary files default to mode 0600. Use the umask instead, as the reports do.
     let mut file = tempfile::Builder::new()

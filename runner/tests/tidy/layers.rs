@@ -8,6 +8,7 @@ pub const PACKAGES: &[(&str, &[&str])] = &[
     ("chaosrun-compose", &[]),
     ("chaosrun-distributed", &[]),
     ("chaosrun-registry", &[]),
+    ("chaosrun-sandbox", &[]),
     ("chaosrun-x86", &[]),
     ("chaosrun-cpu-vendor", &[]),
     ("chaosrun-protocol", &[]),
@@ -39,6 +40,7 @@ pub const PACKAGES: &[(&str, &[&str])] = &[
         &[
             "chaosrun-artifact",
             "chaosrun-distributed",
+            "chaosrun-sandbox",
             "chaosrun-judge",
             "chaosrun-language",
             "chaosrun-vmm",
@@ -76,7 +78,7 @@ pub const MODULES: &[(&str, &str)] = &[
     (
         "runner/src",
         "scenario plan outcome property report artifact allocator crash_report kdl_writer starter filter \
-         guest_exec host_memory run replay recording executor explore debug dashboard doctor campaign boot \
-         cli",
+         guest_exec host_memory run replay recording export executor explore debug dashboard doctor campaign \
+         boot cli",
     ),
 ];

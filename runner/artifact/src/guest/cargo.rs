@@ -25,7 +25,7 @@ const SANCOV: &str = include_str!("../../../../sdk/sancov.s");
 /// The build of one guest binary from hashed sources.
 pub(super) struct CargoBuild<'a> {
     wanted: &'a GuestCrate,
-    sources: CrateSources,
+    pub sources: CrateSources,
     /// The package's canonical directory.
     dir: PathBuf,
     /// Whether cargo and rustc may run in the package's directory. Its configuration can name any

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use crate::cache::ProducedArtifact;
 use crate::error::ArtifactError;
+use crate::node_image::GuestSymbols;
 use crate::process;
 use crate::source::BuildContext;
 use crate::store::ArtifactStore;
@@ -50,6 +51,14 @@ pub struct GuestCrate {
 /// The sources differ from the plan's, or cargo is missing or fails. The error includes cargo's
 /// messages.
 pub fn build(store: &ArtifactStore, wanted: &GuestCrate) -> Result<Vec<u8>, ArtifactError> {
+    Ok(build_with_symbols(store, wanted)?.program.to_vec())
+}
+
+/// Like [`build`], with the location of the debug information.
+pub(super) fn build_with_symbols(
+    store: &ArtifactStore,
+    wanted: &GuestCrate,
+) -> Result<GuestSymbols, ArtifactError> {
     let built = cargo::CargoBuild::new(store, wanted)?;
     let recipe = built.recipe()?;
     let whole = unstripped(store, &built, &recipe)?;
@@ -57,7 +66,13 @@ pub fn build(store: &ArtifactStore, wanted: &GuestCrate) -> Result<Vec<u8>, Arti
     let path = store.obtain(&format!("guest-{}", built.name()), &recipe, &|context| {
         stripped(&whole, context)
     })?;
-    fs::read(&path).map_err(ArtifactError::io("read", &path))
+    Ok(GuestSymbols {
+        program: fs::read(&path)
+            .map_err(ArtifactError::io("read", &path))?
+            .into(),
+        path: whole,
+        sources: Some(built.sources.root.clone()),
+    })
 }
 
 /// The path of the same executable with debug information.

@@ -15,11 +15,10 @@ use chaosrun_language::plan::model::Artifact;
 /// The largest file that is read into memory, in bytes.
 const SIZE_LIMIT: u64 = 4 << 30;
 
-/// The files and disk images of a plan that have been opened, by hash.
+/// The files of a plan that have been read, by hash.
 pub(super) struct VerifiedContents<'a> {
     origins: &'a PlanOrigins,
     read: BTreeMap<String, Arc<[u8]>>,
-    disks: BTreeMap<String, Arc<DiskFile>>,
     /// The directory of the hash cache.
     hash_cache: PathBuf,
 }
@@ -30,7 +29,6 @@ impl<'a> VerifiedContents<'a> {
         Self {
             origins,
             read: BTreeMap::new(),
-            disks: BTreeMap::new(),
             hash_cache,
         }
     }
@@ -105,15 +103,13 @@ impl<'a> VerifiedContents<'a> {
     }
 
     /// Opens a disk image and verifies it against the plan's hash.
-    pub(super) fn disk(&mut self, artifact: &Artifact) -> Result<Arc<DiskFile>, ArtifactError> {
-        if let Some(disk) = self.disks.get(artifact.hash()) {
-            return Ok(Arc::clone(disk));
-        }
+    pub(super) fn disk(&self, artifact: &Artifact) -> Result<Arc<DiskFile>, ArtifactError> {
         let path = self.path(artifact, "a disk image")?;
-        let disk = Arc::new(DiskFile::open(&path, artifact.hash(), &self.hash_cache)?);
-        self.disks
-            .insert(artifact.hash().to_owned(), Arc::clone(&disk));
-        Ok(disk)
+        Ok(Arc::new(DiskFile::open(
+            &path,
+            artifact.hash(),
+            &self.hash_cache,
+        )?))
     }
 
     /// Verifies a directory tree against the plan's hash, and returns its path.

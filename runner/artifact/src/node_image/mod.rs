@@ -15,6 +15,7 @@
 //! The same plan and artifacts give the same bytes, and nodes with the same guests and devices
 //! share one initrd. Nothing is compressed, because decompression costs the guest time.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -47,6 +48,7 @@ mod config;
 mod content;
 mod image;
 mod modules;
+mod parts;
 mod setup;
 mod start;
 mod symbols;
@@ -61,6 +63,7 @@ use content::VerifiedContents;
 use start::LaunchSpec;
 
 pub use image::{DiskContent, DiskImage, NodeImage};
+pub use parts::ImageParts;
 pub use symbols::GuestSymbols;
 
 #[doc(hidden)]
@@ -83,8 +86,9 @@ pub fn node_images(
     plan: &Plan,
     origins: &PlanOrigins,
 ) -> Result<Vec<NodeImage>, ArtifactError> {
-    let mut images = ImageBuilder::new(store, plan, origins);
-    plan.nodes.iter().map(|node| images.node(node)).collect()
+    Ok(ImageBuilder::new(store, plan, origins)
+        .all_nodes(ImageParts::default())?
+        .0)
 }
 
 /// Builds the node images of a plan, and caches the parts that nodes share.
@@ -92,14 +96,7 @@ pub struct ImageBuilder<'a> {
     store: &'a ArtifactStore,
     plan: &'a Plan,
     contents: VerifiedContents<'a>,
-    /// Kernels by their hash in the plan.
-    kernels: BTreeMap<String, Arc<NodeKernel>>,
-    /// The executables of crates and binaries, which several guests may share.
-    programs: Vec<(GuestSource, Arc<[u8]>)>,
-    /// Empty file systems by size.
-    formatted: BTreeMap<u64, SparseContent>,
-    /// Shared initrds, keyed by their inputs.
-    shared: BTreeMap<String, Arc<SharedInitrd>>,
+    parts: ImageParts,
 }
 
 /// A kernel loaded into memory.
@@ -138,10 +135,7 @@ impl<'a> ImageBuilder<'a> {
             store,
             plan,
             contents: VerifiedContents::new(origins, store.root().join("known")),
-            kernels: BTreeMap::new(),
-            programs: Vec::new(),
-            formatted: BTreeMap::new(),
-            shared: BTreeMap::new(),
+            parts: ImageParts::default(),
         }
     }
 
@@ -206,7 +200,7 @@ impl<'a> ImageBuilder<'a> {
     /// Loads the node's kernel and verifies it against the plan.
     fn kernel(&mut self, node: &NodeSpec) -> Result<Arc<NodeKernel>, ArtifactError> {
         let wanted = &node.kernel.image;
-        if let Some(loaded) = self.kernels.get(wanted.hash()) {
+        if let Some(loaded) = self.parts.kernels.get(wanted.hash()) {
             return Ok(Arc::clone(loaded));
         }
         let name = &node.kernel.artifact();
@@ -240,7 +234,8 @@ impl<'a> ImageBuilder<'a> {
             NodeKernel { kernel, bytes }
         };
         let loaded = Arc::new(loaded);
-        self.kernels
+        self.parts
+            .kernels
             .insert(wanted.hash().to_owned(), Arc::clone(&loaded));
         Ok(loaded)
     }
@@ -273,13 +268,13 @@ impl<'a> ImageBuilder<'a> {
             ),
         ))
         .unwrap_or_default();
-        if let Some(shared) = self.shared.get(&key) {
+        if let Some(shared) = self.parts.shared.get(&key) {
             return Ok(Arc::clone(shared));
         }
         let shared = Arc::new(self.make_shared(node, kernel)?);
         let (bytes, root_disk) = (shared.archive.len(), shared.versions[0].root.is_some());
         tracing::debug!(node = %node.name, bytes, root_disk, "built initrd");
-        self.shared.insert(key, Arc::clone(&shared));
+        self.parts.shared.insert(key, Arc::clone(&shared));
         Ok(shared)
     }
 
@@ -541,6 +536,7 @@ impl<'a> ImageBuilder<'a> {
     /// The executable of a guest that is a crate or a binary.
     fn program(&mut self, guest: &GuestSpec) -> Result<Arc<[u8]>, ArtifactError> {
         if let Some((_, program)) = self
+            .parts
             .programs
             .iter()
             .find(|(known, _)| *known == guest.program)
@@ -555,7 +551,11 @@ impl<'a> ImageBuilder<'a> {
                 sancov,
             } => {
                 let wanted = self.wanted(source, bin, features, *sancov)?;
-                guest::build(self.store, &wanted)?.into()
+                let built = guest::build_with_symbols(self.store, &wanted)?;
+                self.parts
+                    .symbols
+                    .push((guest.program.clone(), built.clone()));
+                built.program
             }
             GuestSource::Workload { spec } => {
                 guest::workload::program(self.store, spec.client, self.plan.model)?.into()
@@ -567,18 +567,19 @@ impl<'a> ImageBuilder<'a> {
                 self.contents.file(tree, "a program")?
             }
         };
-        self.programs
+        self.parts
+            .programs
             .push((guest.program.clone(), Arc::clone(&program)));
         Ok(program)
     }
 
     /// An empty file system of the disk's size.
     fn formatted(&mut self, disk: &DiskSpec) -> Result<SparseContent, ArtifactError> {
-        if let Some(image) = self.formatted.get(&disk.size_bytes) {
+        if let Some(image) = self.parts.formatted.get(&disk.size_bytes) {
             return Ok(image.clone());
         }
         let image = super::filesystem::ext4(self.store, disk.size_bytes)?;
-        self.formatted.insert(disk.size_bytes, image.clone());
+        self.parts.formatted.insert(disk.size_bytes, image.clone());
         Ok(image)
     }
 
@@ -589,7 +590,10 @@ impl<'a> ImageBuilder<'a> {
             } => DiskContent::Sparse(self.formatted(disk)?),
             DiskSource::Blank | DiskSource::Formatted { .. } => DiskContent::Blank,
             DiskSource::Image { file } | DiskSource::Base { file } => {
-                DiskContent::File(self.contents.disk(file)?)
+                DiskContent::File(match self.parts.disks.entry(file.hash().to_owned()) {
+                    Entry::Occupied(known) => Arc::clone(known.get()),
+                    Entry::Vacant(slot) => Arc::clone(slot.insert(self.contents.disk(file)?)),
+                })
             }
         };
         Ok(DiskImage {

@@ -343,6 +343,10 @@ pub struct RunInfo {
     /// Always empty for the exact engine.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub caveats: Vec<String>,
+    /// What the sandbox restricted in the process that wrote the report: `privileges`, `files`, `syscalls`
+    /// and `network`. It depends on the host, and is absent without a sandbox.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub sandbox: Vec<String>,
     /// The BLAKE3 hashes of the kernels, guests and disks, by name.
     #[serde(default)]
     pub artifacts: BTreeMap<String, String>,

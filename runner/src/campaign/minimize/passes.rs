@@ -7,11 +7,10 @@
 use std::convert::Infallible;
 use std::path::Path;
 
-use crate::artifact::ArtifactStore;
 use crate::campaign::error::Classify;
 use crate::campaign::finding::FindingCandidate;
 use crate::campaign::output::finding_dirs::FindingDirs;
-use crate::campaign::recompile::{compile_derived, is_copy};
+use crate::campaign::recompile::compile_derived;
 use crate::campaign::remote::Dispatcher;
 use crate::campaign::{Campaign, CampaignError, CampaignEvent, ErrorClass, SearchEvent};
 use crate::executor::{
@@ -25,7 +24,6 @@ use crate::outcome::Verdict;
 use crate::outcome::text::short_line;
 use crate::outcome::time::counted;
 use crate::plan::Plan;
-use crate::plan::kernel::KernelName;
 use crate::plan::model::EngineSetting;
 use crate::property::CheckResult;
 use crate::run::RunOutcome;
@@ -216,7 +214,7 @@ impl FindingMinimizer<'_> {
     fn trial(&self, candidate: &Reproducer, tail_ns: Option<u64>) -> Option<TrialRequest> {
         let original = &self.finding.sweep.selected.compiled;
         let text = self.finding.text(self.dir, candidate, None);
-        let mut plan = compile_derived(original, self.dir, &text)?.plan;
+        let mut plan = compile_derived(self.finding.sweep.selected, self.dir, &text)?.plan;
         if plan.nodes != original.plan.nodes || plan.guests != original.plan.guests {
             return None;
         }
@@ -235,7 +233,7 @@ impl FindingMinimizer<'_> {
 
     /// Removes nodes that the scenario does not refer to by name and that the failure does not need.
     fn remove_nodes(&self, minimized: &mut Minimized) {
-        if !self.can_build_images() {
+        if !self.finding.sweep.bundler.images.can_remove_nodes() {
             return;
         }
         let is_cancelled = || self.campaign.is_cancelled() || self.finding.sweep.is_out_of_time();
@@ -278,21 +276,6 @@ impl FindingMinimizer<'_> {
         }
     }
 
-    /// Whether images for fewer nodes can be built. A recording only has those of the whole cluster, so that
-    /// needs the project, and kernels that do not have to be fetched.
-    fn can_build_images(&self) -> bool {
-        let selected = self.finding.sweep.selected;
-        let has_kernels = |store: ArtifactStore| {
-            let mut kernels = selected.compiled.plan.nodes.iter().map(|node| &node.kernel);
-            kernels.all(|kernel| {
-                let cached = store.cached_kernel(&kernel.artifact(), kernel.image.hash());
-                kernel.name == KernelName::File || cached.is_some()
-            })
-        };
-        selected.recorded.is_none()
-            || !is_copy(selected) && self.campaign.store().is_ok_and(has_kernels)
-    }
-
     /// Whether a run of `candidate` from power-on violates the property, or `None` if that is inconclusive.
     fn fails(&self, candidate: &Reproducer) -> Option<bool> {
         let property = &self.finding.property;
@@ -309,8 +292,11 @@ impl FindingMinimizer<'_> {
     fn run_from_power_on(&self, candidate: &Reproducer) -> Option<(Plan, RunOutcome)> {
         let sweep = self.finding.sweep;
         let text = self.finding.text(self.dir, candidate, None);
-        let compiled = compile_derived(&sweep.selected.compiled, self.dir, &text)?;
-        let (images, mut plan) = (sweep.derived_images(&compiled).ok()?, compiled.plan);
+        let compiled = compile_derived(sweep.selected, self.dir, &text)?;
+        let (images, mut plan) = (
+            sweep.bundler.images.derive(self.campaign, &compiled).ok()?,
+            compiled.plan,
+        );
         plan.run.stop_on_failure = true;
         let requests = [RunRequest::new(crate::run::tape(&plan, candidate.seed))];
         let spec = ClusterSpec {

@@ -8,12 +8,14 @@ use std::time::{Duration, Instant};
 use chaosrun_distributed::{
     ArtifactId, DistributedError, JobLease, ServerOptions, WorkerClient, WorkerClientOptions,
 };
+use chaosrun_sandbox::SandboxPolicy;
 use chaosrun_vmm::world::BootCache;
 use tempfile::TempDir;
 
 use super::codec::{ExecutorSetup, JobInput, JobKind, PortableRequest, unframe};
 use super::{build_identity, check_engines, classified, note_sink};
 use crate::artifact::node_image::NodeImage;
+use crate::campaign::sandbox::allow_server;
 use crate::campaign::{Campaign, CampaignError, clock};
 use crate::executor::wire::unpack;
 use crate::executor::{
@@ -61,6 +63,9 @@ impl Campaign {
             format!("{}-{}", host.trim(), std::process::id())
         });
         let boots = self.boot_cache()?;
+        let mut policy = SandboxPolicy::default();
+        allow_server(&mut policy, server);
+        self.confine(policy)?;
         let client = WorkerClientOptions {
             name: name.clone(),
             build: build_identity(),
@@ -164,9 +169,12 @@ impl WorkerProcess<'_> {
             }
         };
         self.campaign.check_images(plan, images)?;
+        // If the cache has been cleaned meanwhile, the sandbox does not allow creating it again.
         let ready = self
             .campaign
-            .ready_cache()?
+            .ready_cache()
+            .ok()
+            .flatten()
             .filter(|_| setup.use_ready_cache);
         let no_boots = BootCache::disabled();
         let spec = ClusterSpec {

@@ -179,9 +179,7 @@ impl Campaign {
         }
         let scenario = found.ok_or_else(|| scenario_changed(checkpoint))?;
         // The plan does not cover init. With another init, the findings would not reproduce and be replaced.
-        let images = self
-            .images_in(&store, std::slice::from_ref(&scenario))?
-            .concat();
+        let images = self.images_in(&store, &scenario)?;
         for entry in fs::read_dir(dir.join("findings"))
             .into_iter()
             .flatten()

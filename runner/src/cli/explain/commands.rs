@@ -53,6 +53,9 @@ codes! {
     "dlog::unwritable", "cannot write a determinism log",
         "The log file cannot be created or extended.",
         "Check the path, its permissions and the free space.";
+    "doctor::boots", "the checks of `doctor --full` cannot start",
+        "They need a temporary directory, and run in child processes.",
+        "Set TMPDIR to a writable directory, and check `ulimit -u`.";
     "doctor::executable", "chaosrun cannot find its own executable",
         "Each KVM probe runs in a child process, which needs the executable's path from /proc.",
         "Mount /proc, or select the exact engine, which needs no probes.";

@@ -68,8 +68,11 @@ codes! {
     "run::unwritable", "cannot write to the output directory",
         "A report, log or recording cannot be written, or another chaosrun is using the directory.",
         "Check permissions and free space, or choose another directory with `--out`.";
-    "explore::edited", "the scenario was edited during the search",
-        "The scenario is no longer valid, so a finding cannot be rerun from it.",
+    "sandbox::exporter", "the sandbox's helper process cannot be started",
+        "A second chaosrun process writes the files that options such as `--junit` name.",
+        "Raise the limit on processes, or pass `--no-sandbox`.";
+    "explore::edited", "the scenario was moved during the search",
+        "A file of the scenario was moved, added or deleted, so a finding cannot be rerun from it.",
         "Restore the file. `chaosrun resume DIR` then reports the findings.";
     "explore::failed", "the search failed",
         "A worker could not create or run its cluster, or the search state could not be saved.",

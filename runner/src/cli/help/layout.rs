@@ -57,8 +57,11 @@ const REPORTS: Section = (
     "junit junit-strict junit-undecided-is-error json ctrf message-format color",
 );
 const WORKERS: Section = ("Workers", "on lease audit creds tls-ca tls-cert tls-key");
-const SEARCH_EXECUTION: Section = ("Execution", "jobs replay boot interpret no-build");
-const REPLAY_EXECUTION: Section = ("Execution", "jobs boot no-build");
+const SEARCH_EXECUTION: Section = (
+    "Execution",
+    "jobs replay boot interpret no-build no-sandbox",
+);
+const REPLAY_EXECUTION: Section = ("Execution", "jobs boot no-build no-sandbox");
 const MACHINE: Section = ("Machine", "memory vcpus cmdline interleave avx2 model");
 
 /// Shared arguments that mean something else in one command: command, id, value name and help.
@@ -110,7 +113,7 @@ const LAYOUTS: &[(&str, &[Section], &str)] = &[
             REPORTS,
             (
                 "Execution",
-                "jobs replay boot interpret allow-nondeterminism no-build",
+                "jobs replay boot interpret allow-nondeterminism no-build no-sandbox",
             ),
         ],
         "",
@@ -155,7 +158,7 @@ const LAYOUTS: &[(&str, &[Section], &str)] = &[
             REPORTS,
             (
                 "Execution",
-                "jobs boot interpret allow-nondeterminism no-build",
+                "jobs boot interpret allow-nondeterminism no-build no-sandbox",
             ),
         ],
         "seed seeds filterset partition fail-fast replay record dashboard findings",
@@ -173,7 +176,7 @@ const LAYOUTS: &[(&str, &[Section], &str)] = &[
                 "until for hash-every memory vcpus cmdline interleave avx2 model engine pin",
             ),
             ("Workers", "on lease creds tls-ca tls-cert tls-key"),
-            ("Execution", "interpret allow-nondeterminism"),
+            ("Execution", "interpret allow-nondeterminism no-sandbox"),
         ],
         "audit",
     ),
@@ -181,11 +184,15 @@ const LAYOUTS: &[(&str, &[Section], &str)] = &[
         "worker",
         &[(
             MAIN,
-            "jobs name exit-when-idle creds tls-ca tls-cert tls-key",
+            "jobs name exit-when-idle creds tls-ca tls-cert tls-key no-sandbox",
         )],
         "no-build",
     ),
-    ("merge", &[(MAIN, "out findings jobs"), REPORTS], "no-build"),
+    (
+        "merge",
+        &[(MAIN, "out findings jobs no-sandbox"), REPORTS],
+        "no-build",
+    ),
     (
         "findings",
         &[(MAIN, "suppress reason unsuppress json")],
@@ -198,7 +205,7 @@ const LAYOUTS: &[(&str, &[Section], &str)] = &[
             MACHINE,
             (
                 "Execution",
-                "engine boot pin interpret allow-nondeterminism",
+                "engine boot pin interpret allow-nondeterminism no-sandbox",
             ),
         ],
         "no-build",
@@ -272,6 +279,6 @@ const LAYOUTS: &[(&str, &[Section], &str)] = &[
         &[(MAIN, "model level total allow allow-vacuous name json")],
         "no-build",
     ),
-    ("doctor", &[(MAIN, "json")], "no-build"),
+    ("doctor", &[(MAIN, "full kernel json")], "no-build"),
     ("schema", &[(MAIN, "write")], "no-build"),
 ];

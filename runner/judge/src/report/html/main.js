@@ -155,6 +155,7 @@ function originsOf({ run, attachments }) {
     h('details', {}, h('summary', {}, 'Run metadata'), facts([
       ['chaosrun', overview.version],
       ['Engine', run.engine],
+      ['Sandbox', run.sandbox ? `restricts ${run.sandbox.join(', ')}` : 'none'],
       ['Started', started],
       ['Host time', wall],
       ['Instructions', count(run.instructions)],
