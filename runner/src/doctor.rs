@@ -3,9 +3,11 @@
 //! A probe can hang or crash its process, so each runs as `chaosrun doctor --probe NAME` in a child
 //! process with a timeout. The probes themselves are in [`chaosrun_vmm::engine::doctor`].
 
+pub(crate) mod boots;
+
 use std::io::Read;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::OnceLock;
 use std::time::Duration;
 
@@ -125,8 +127,16 @@ fn probe(program: &Path, name: &str) -> Option<ProbeMeasurement> {
             );
         }
     };
-    if let Err(why) = wait(&mut child) {
-        return doctor::failed_measurement(name, &why);
+    // The output fits in a pipe buffer, so it can be read afterwards.
+    match wait(&mut child, PROBE_TIMEOUT) {
+        Ok(status) if status.success() => {}
+        Ok(status) => {
+            return doctor::failed_measurement(
+                name,
+                &format!("the KVM test process ended with {status}"),
+            );
+        }
+        Err(why) => return doctor::failed_measurement(name, &why),
     }
     let mut output = String::new();
     let read = child
@@ -139,14 +149,12 @@ fn probe(program: &Path, name: &str) -> Option<ProbeMeasurement> {
     }
 }
 
-/// Waits for a probe's process for at most [`PROBE_TIMEOUT`]. A process that cannot be killed is
-/// abandoned. The output fits in a pipe buffer, so it can be read afterwards.
-fn wait(child: &mut Child) -> Result<(), String> {
-    let mut polls_left = PROBE_TIMEOUT.as_millis() / POLL_INTERVAL.as_millis();
+/// Waits for a process, and kills it after `timeout`. One that cannot be killed is abandoned.
+fn wait(child: &mut Child, timeout: Duration) -> Result<ExitStatus, String> {
+    let mut polls_left = timeout.as_millis() / POLL_INTERVAL.as_millis();
     loop {
         match child.try_wait() {
-            Ok(Some(status)) if status.success() => return Ok(()),
-            Ok(Some(status)) => return Err(format!("the KVM test process ended with {status}")),
+            Ok(Some(status)) => return Ok(status),
             Ok(None) if polls_left > 0 => polls_left -= 1,
             Ok(None) => {
                 let killed = child.kill().is_ok();
@@ -157,10 +165,7 @@ fn wait(child: &mut Child) -> Result<(), String> {
                 } else {
                     "the KVM test process cannot be killed"
                 };
-                return Err(format!(
-                    "no answer within {} s; {end}",
-                    PROBE_TIMEOUT.as_secs()
-                ));
+                return Err(format!("no answer within {} s; {end}", timeout.as_secs()));
             }
             Err(error) => return Err(format!("cannot wait for the KVM test process: {error}")),
         }

@@ -1,19 +1,29 @@
-//! `chaosrun doctor`: prints the results of the KVM probes as a table or as JSON.
+//! `chaosrun doctor`: prints the results of the KVM probes and the state of the sandbox, as a table or as JSON.
 
+mod full;
+
+use chaosrun_sandbox::{SandboxPolicy, SandboxStatus};
 use chaosrun_vmm::engine::EngineKind;
 use chaosrun_vmm::engine::doctor::{self, HostDiagnosis, ProbeGrade, ProbeMeasurement};
 use miette::Diagnostic;
 use thiserror::Error;
 
+use self::full::FullDiagnosis;
 use super::{Exit, Failure, OrExit};
 use crate::doctor::{current_exe, diagnose};
 
 /// The column at which the table wraps.
 const WIDTH: usize = 100;
 
-/// Probe this host's KVM and recommend an engine.
+/// Probe this host's KVM and sandbox, and recommend an engine.
 #[derive(Debug, clap::Args)]
 pub(super) struct DoctorArgs {
+    /// Also boot Linux on both engines and compare ten boots, for a bug report. Takes several minutes.
+    #[arg(long)]
+    full: bool,
+    /// The kernel to boot [default: `tiny-kvm` if KVM can run Linux, otherwise `debian`].
+    #[arg(long, value_name = "KERNEL", requires = "full")]
+    kernel: Option<String>,
     /// Print JSON.
     #[arg(long)]
     json: bool,
@@ -36,14 +46,49 @@ impl DoctorArgs {
         if let Some(name) = self.probe {
             return one_probe(&name);
         }
-        let report = diagnose(&current_exe().or_exit(Exit::HostCannot)?);
-        if self.json {
-            super::print(&format!("{}\n", json(&report)));
+        let program = current_exe().or_exit(Exit::HostCannot)?;
+        let report = diagnose(&program);
+        // Building `tiny-kvm` takes minutes, which only the kvm engine justifies.
+        let kernel = self.kernel.as_deref().unwrap_or(if report.runs_linux {
+            "tiny-kvm"
         } else {
-            super::print(&table(&report));
+            "debian"
+        });
+        let full = self
+            .full
+            .then(|| FullDiagnosis::run(&program, kernel))
+            .transpose()?;
+        let sandbox =
+            super::files::sandbox().then(|| chaosrun_sandbox::enter(&SandboxPolicy::default()));
+        if self.json {
+            let mut all = serde_json::json!(report);
+            all["sandbox"] = serde_json::json!(sandbox.map(|status| {
+                let missing = std::collections::BTreeMap::from_iter(status.missing.clone());
+                serde_json::json!({ "enforced": status.enforced, "missing": missing })
+            }));
+            all["full"] = serde_json::json!(full);
+            super::print(&format!("{}\n", json(&all)));
+        } else {
+            let text = table(&report) + &describe_sandbox(sandbox);
+            super::print(&full.as_ref().map(|full| full.render(&text)).unwrap_or(text));
         }
-        Ok(Exit::Passed)
+        Ok(full.map_or(Exit::Passed, |full| full.exit()))
     }
+}
+
+fn describe_sandbox(status: Option<&SandboxStatus>) -> String {
+    let Some(SandboxStatus { enforced, missing }) = status else {
+        return "\nthe sandbox is off\n".to_owned();
+    };
+    let row = |name: &str, state: &str| format!("  {:<20} {state}\n", format!("{name}:"));
+    let mut text = "\nthe sandbox on this host\n".to_owned();
+    text.extend(enforced.iter().map(|name| row(name, "restricted")));
+    text.extend(
+        missing
+            .iter()
+            .map(|(name, why)| row(name, &format!("NOT restricted: {why}"))),
+    );
+    text
 }
 
 fn json(value: &impl serde::Serialize) -> String {
