@@ -18,14 +18,14 @@ fn not_checked(why: &str) {
 }
 
 /// Returns the output of `chaosrun doctor --json`.
-fn doctor(dir: &TestDir) -> Value {
+pub(super) fn doctor(dir: &TestDir) -> Value {
     let output = dir.run(&["doctor", "--json"]);
     assert_exit(&output, 0, &[]);
     serde_json::from_str(&stdout(&output)).unwrap()
 }
 
 /// Whether bare-metal guests run on this host's KVM. If not, reports the test as skipped.
-fn has_kvm(report: &Value) -> bool {
+pub(super) fn has_kvm(report: &Value) -> bool {
     let runs = report["runs_bare"].as_bool().unwrap();
     if !runs {
         let findings = report["findings"].as_array().unwrap().iter();

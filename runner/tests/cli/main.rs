@@ -8,12 +8,14 @@ use std::process::{Command, Output, Stdio};
 use tempfile::TempDir;
 
 mod bare;
+mod doctor_full;
 mod kernels;
 mod kvm;
 mod machine_snapshots;
 mod mirrors;
 mod released;
 mod released_api;
+mod sandbox;
 mod signed_archive;
 
 /// A temporary working directory with its own chaosrun cache.
