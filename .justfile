@@ -34,9 +34,9 @@ package:
 bench:
     cargo bench --bench engines --bench engine --bench property --bench snapshot
 
-# Fuzz a scenario parser, `kdl` or `toml`. Needs cargo-fuzz.
-fuzz language='kdl':
-    cd runner && cargo +nightly fuzz run {{ language }}
+# Run the named fuzz targets, or all of them. `--help` lists the options.
+fuzz *arguments:
+    PYTHONPATH=.ci python3 -m nightly_parts.fuzz {{ arguments }}
 
 # Fuzz the JIT against the interpreter for this many seconds of CPU time.
 hunt seconds='7200':

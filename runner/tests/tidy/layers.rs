@@ -48,7 +48,22 @@ pub const PACKAGES: &[(&str, &[&str])] = &[
             "chaosrun-protocol",
         ],
     ),
-    ("chaosrun-fuzz", &["chaosrun", "chaosrun-language"]),
+    (
+        "chaosrun-fuzz",
+        &[
+            "chaosrun",
+            "chaosrun-artifact",
+            "chaosrun-chance",
+            "chaosrun-compose",
+            "chaosrun-distributed",
+            "chaosrun-judge",
+            "chaosrun-language",
+            "chaosrun-protocol",
+            "chaosrun-registry",
+            "chaosrun-vmm",
+            "chaosrun-x86",
+        ],
+    ),
     ("chaosrun-sdk", &["chaosrun-protocol"]),
     (OTHERS, &["chaosrun-sdk", "chaosrun-protocol"]),
 ];
