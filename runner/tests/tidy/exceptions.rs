@@ -31,12 +31,23 @@ pub const EXCEPTIONS: &[Allowed] = &[
         paths: &["language/src/plan/model.rs"],
         why: "the key takes effect through the nodes' addresses, which are derived from it",
     },
+    used_by_cpu_cases("iced-x86"),
+    used_by_cpu_cases("rand_chacha"),
     image_fact("ImageFacts.volumes"),
     image_fact("ImageFacts.health_command"),
     image_fact("ImageFacts.health_timeout_ns"),
     image_fact("ImageFacts.has_tests"),
     image_fact("ImageFacts.is_for_antithesis"),
 ];
+
+const fn used_by_cpu_cases(what: &'static str) -> Allowed {
+    Allowed {
+        rule: "dependencies",
+        what,
+        paths: &["runner/fuzz/Cargo.toml"],
+        why: "the `cpu` target includes modules of vmm/x86/tests/hostile that use it",
+    }
+}
 
 const fn image_fact(what: &'static str) -> Allowed {
     Allowed {

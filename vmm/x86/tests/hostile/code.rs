@@ -4,7 +4,7 @@ use iced_x86::{Code, EncodingKind, MandatoryPrefix, OpCodeInfo, OpCodeTableKind}
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
-use crate::values::CaseRng;
+use super::values::CaseRng;
 
 /// The length of the header before the code, which holds the mode and the machine's seed.
 pub const HEADER: usize = 9;

@@ -5,8 +5,8 @@ use std::ffi::c_void;
 
 use chaosrun_x86::{Bus, BusAccess, CodeCache, Cpu, CpuExit, CpuMemory, CpuModel};
 
-use crate::setup;
-use crate::values::CaseRng;
+use super::setup;
+use super::values::CaseRng;
 
 /// RAM below the device hole.
 pub const LOW: u64 = 0x4_0000;
@@ -298,8 +298,11 @@ impl HostileMachine {
             "more reached the bus"
         );
         let pairs = self.ram.contents().iter().zip(other.ram.contents());
-        let first = pairs.enumerate().find(|(_, (ours, theirs))| ours != theirs);
-        assert_eq!(first, None, "memory differs");
+        assert!(
+            self.ram.contents() == other.ram.contents(),
+            "memory differs: {:?}",
+            pairs.enumerate().find(|(_, (ours, theirs))| ours != theirs)
+        );
         let print = |cpu: &Cpu| {
             let mut bytes = Vec::new();
             cpu.hash_into(&mut |part| bytes.extend_from_slice(part));

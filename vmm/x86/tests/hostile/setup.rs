@@ -3,9 +3,9 @@
 
 use chaosrun_x86::{CpuMemory, CpuState, F80, SegmentRegister, TableRegister};
 
-use crate::code::HEADER;
-use crate::machine::{HIGH, HIGH_START, LOW};
-use crate::values::CaseRng;
+use super::code::HEADER;
+use super::machine::{HIGH, HIGH_START, LOW};
+use super::values::CaseRng;
 
 const PML4: u64 = 0x1000;
 const PDPT: u64 = 0x2000;

@@ -1,0 +1,5 @@
+//! The `boot_snapshot` fuzz target.
+
+#![no_main]
+
+chaosrun_fuzz::fuzz_main!(chaosrun_fuzz::machine::snapshots::BOOT);

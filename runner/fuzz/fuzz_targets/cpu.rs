@@ -1,0 +1,5 @@
+//! The `cpu` fuzz target.
+
+#![no_main]
+
+chaosrun_fuzz::fuzz_main!(chaosrun_fuzz::machine::cpu::TARGET);

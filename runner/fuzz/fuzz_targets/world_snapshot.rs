@@ -1,0 +1,5 @@
+//! The `world_snapshot` fuzz target.
+
+#![no_main]
+
+chaosrun_fuzz::fuzz_main!(chaosrun_fuzz::machine::snapshots::WORLD);
