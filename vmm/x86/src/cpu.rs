@@ -10,7 +10,10 @@ use crate::memory::PAGE_SIZE;
 use crate::memory::ProtectionCursor;
 use crate::mode::CpuMode;
 use crate::op::OpPtr;
-use crate::state::{ActivityState, CpuState, Msrs, SegmentRegister, TableRegister, X87};
+use crate::simd::MXCSR_MASK;
+use crate::state::{
+    ActivityState, BYTES_PER_INSTRUCTION, CpuState, Msrs, SegmentRegister, TableRegister, X87,
+};
 use crate::tlb::{self, Tlb};
 use crate::{Bus, BusAccess, CpuMemory, CpuModel};
 
@@ -403,7 +406,8 @@ impl Cpu {
         self.set_rflags(state.rflags);
         self.xmm = state.xmm;
         self.ymm_high = state.ymm_high;
-        self.mxcsr = state.mxcsr;
+        // JIT code loads this into the host's MXCSR, where a reserved bit would fault.
+        self.mxcsr = state.mxcsr & MXCSR_MASK;
         self.x87 = state.x87;
         self.watch_hits = state.pending_breakpoints;
         self.no_step_trap = false;
@@ -414,7 +418,7 @@ impl Cpu {
         self.retired_end = state.retired;
         self.budget = 0;
         self.reserve = 0;
-        self.string_bytes = state.string_bytes;
+        self.string_bytes = state.string_bytes % BYTES_PER_INSTRUCTION;
         self.update_mode();
     }
 

@@ -3,6 +3,9 @@
 
 use serde::{Deserialize, Serialize};
 
+/// Bytes per charged instruction.
+pub(crate) const BYTES_PER_INSTRUCTION: u64 = 64;
+
 /// A segment register with its hidden part (Intel SDM vol. 3, 3.4.3).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SegmentRegister {

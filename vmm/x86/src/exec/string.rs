@@ -15,11 +15,9 @@ use crate::cpu::{Cpu, gpr, seg, slot};
 use crate::flags::{DF, LazyFlags, TF, borrows};
 use crate::memory::PAGE_SIZE;
 use crate::mmu::{ExecResult, PhysicalTarget};
+use crate::state::BYTES_PER_INSTRUCTION;
 use crate::tlb::AccessKind;
 use crate::word::OperandInt;
-
-/// Bytes per charged instruction.
-const BYTES_PER_INSTRUCTION: u64 = 64;
 
 /// The operand size, addressing and REP prefix of a string instruction.
 #[derive(Clone, Copy)]

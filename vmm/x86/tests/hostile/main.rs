@@ -163,3 +163,12 @@ fn a_breakpoint_on_its_own_handler_ends_the_same_however_it_is_cut() {
         whole.assert_same(&run(piece));
     }
 }
+
+#[test]
+fn values_that_no_guest_can_produce_are_reduced_to_their_range() {
+    let mut cpu = HostileMachine::plain_real_mode(&[0x90]).cpu;
+    let mut state = cpu.state();
+    (state.mxcsr, state.string_bytes) = (u32::MAX, u64::MAX);
+    cpu.set_state(&state);
+    assert_eq!((cpu.state().mxcsr, cpu.state().string_bytes), (0xffff, 63));
+}
