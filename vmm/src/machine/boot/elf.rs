@@ -132,6 +132,15 @@ pub fn load(ram: &mut GuestRam, image: &[u8]) -> Result<LoadedKernel, ElfError> 
     {
         return Err(ElfError::Entry { entry });
     }
+    // Otherwise a small file could have the same bytes copied 65,535 times.
+    let copied: u64 = segments
+        .iter()
+        .map(|segment| segment.bytes.len() as u64)
+        .sum();
+    if copied > ram.low() {
+        let what = format!("its segments overlap, and their {copied} bytes exceed the RAM");
+        return Err(ElfError::WrongKind { what });
+    }
     for segment in segments.iter().filter(|segment| !segment.bytes.is_empty()) {
         let in_ram = ram.write(segment.physical.start, segment.bytes);
         assert!(in_ram, "a segment was checked to lie in RAM");
@@ -275,6 +284,19 @@ pub(crate) mod tests {
         assert_eq!(loaded.range, end - 0x1000..end);
         let written = ram.take_written();
         assert!(written.is_empty(), "{written:?} were written");
+    }
+
+    #[test]
+    fn overlapping_segments_cannot_multiply_the_work() {
+        let mut image = executable(0x10_0000, &vec![0; 1 << 20], 1 << 20);
+        let table = image[HEADER_SIZE..][..PROGRAM_HEADER_SIZE].repeat(9);
+        image[HEADER_SIZE..][..table.len()].copy_from_slice(&table);
+        image[56] = 9;
+        let error = load(&mut ram(), &image).unwrap_err().to_string();
+        assert!(
+            error.contains("overlap, and their 9437184 bytes"),
+            "{error}"
+        );
     }
 
     #[test]

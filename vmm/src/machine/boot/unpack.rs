@@ -9,6 +9,8 @@ pub use crate::compat::machine_boot_unpack::*;
 
 /// The maximum size of a decompressed kernel in bytes.
 const UNPACKED_MAX: u64 = 512 << 20;
+/// The highest compression ratio for which memory is reserved in advance.
+const RATIO_MAX: u64 = 32;
 /// The memory limit of the LZMA decoder in bytes.
 const LZMA_MEMORY_MAX: u64 = 128 << 20;
 /// The maximum decompressed size of a legacy LZ4 block in bytes.
@@ -112,7 +114,7 @@ fn size_hint(payload: &[u8]) -> usize {
     let size = payload
         .last_chunk()
         .map_or(0, |bytes| u32::from_le_bytes(*bytes));
-    if u64::from(size) <= UNPACKED_MAX {
+    if u64::from(size) <= UNPACKED_MAX.min(RATIO_MAX * payload.len() as u64) {
         size as usize
     } else {
         0
@@ -195,6 +197,15 @@ mod tests {
     use std::io::Write;
 
     use super::*;
+
+    #[test]
+    fn a_false_size_reserves_no_memory() {
+        let mut payload = zstd::encode_all(&b"kernel"[..], 1).unwrap();
+        payload.extend((UNPACKED_MAX as u32).to_le_bytes());
+        let kernel = unpack(&payload).unwrap();
+        assert_eq!(kernel, b"kernel");
+        assert!(kernel.capacity() < 1 << 20, "{}", kernel.capacity());
+    }
 
     #[test]
     fn cached_kernels_are_never_mixed_up() {
