@@ -97,6 +97,7 @@ pub mod ram;
 pub mod tape;
 pub mod time;
 pub mod trace;
+mod validate;
 pub mod world;
 
 pub use chaosrun_x86::{ActivityState, CpuModel, CpuState, WatchSet, Watchpoint};

@@ -21,8 +21,8 @@ pub enum SnapshotReadError {
     /// Another build wrote the snapshot, and its machines may behave differently.
     #[error("the snapshot was written by another build of chaosrun")]
     OtherBuild,
-    /// The snapshot does not match the configuration; the text says how.
-    #[error("the snapshot belongs to a different cluster: {0}")]
+    /// The snapshot is inconsistent or does not match the configuration; the text says how.
+    #[error("the snapshot is damaged or belongs to a different cluster: {0}")]
     Other(&'static str),
     /// The data is truncated or cannot be decompressed.
     #[error("the snapshot is truncated or cannot be decompressed: {0}")]

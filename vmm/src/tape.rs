@@ -372,7 +372,7 @@ impl Stream {
     /// its random bits, or `Err` with its override.
     fn draw(&mut self, accept: impl Fn(u64) -> Option<u64>) -> Result<u64, u64> {
         let decision = self.state.next;
-        self.state.next += 1;
+        self.state.next = decision.wrapping_add(1);
         let bits = self.rng.next_u64();
         if let Some(&value) = self.overrides.get(&decision) {
             return Err(value);

@@ -85,8 +85,8 @@ pub const MODULES: &[(&str, &str)] = &[
     ),
     (
         "vmm/src",
-        "affinity invariant panic_context envelope page_store radix_tree time model tape dlog ram \
-         disk devices trace engine machine world",
+        "affinity invariant panic_context envelope page_store radix_tree time validate model tape dlog \
+         ram disk devices trace engine machine world",
     ),
     ("runner/language/src", "scenario plan schema"),
     // Checkers and report writers must not use each other, so both orders have to hold.

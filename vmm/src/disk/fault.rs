@@ -6,6 +6,7 @@ use chaosrun_chance::Chance;
 use serde::{Deserialize, Serialize};
 
 use crate::tape::Stream;
+use crate::validate::{Validity, require_counters};
 
 /// The kind of a disk fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -97,6 +98,27 @@ pub struct DiskCounters {
     pub slowed: u64,
     /// Unflushed pages that were lost, wholly or partly, at a power loss.
     pub lost_pages: u64,
+}
+
+impl DiskCounters {
+    pub(super) fn validate(&self) -> Validity {
+        require_counters(&[
+            self.reads,
+            self.writes,
+            self.flushes,
+            self.bytes_read,
+            self.bytes_written,
+            self.read_errors,
+            self.write_errors,
+            self.torn,
+            self.misdirected,
+            self.bits_flipped,
+            self.lost_flushes,
+            self.full,
+            self.slowed,
+            self.lost_pages,
+        ])
+    }
 }
 
 /// A fault with its remaining number of triggers.

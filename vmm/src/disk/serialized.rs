@@ -8,6 +8,7 @@ use super::pages::DiskPages;
 use super::{PAGE, VirtualDisk};
 use crate::page_store::{PageList, PageStore, PageStoreWriter, SnapshotReadError};
 use crate::tape::{StreamState, Tape};
+use crate::validate::{Validity, require};
 
 /// A disk's mutable state, with pages replaced by references into a page store.
 #[derive(Serialize, Deserialize)]
@@ -19,6 +20,21 @@ pub struct SerializedDisk {
     faults: ArmedDiskFaults,
     stream: StreamState,
     counters: DiskCounters,
+}
+
+impl SerializedDisk {
+    fn validate(&self, disk: &VirtualDisk) -> Validity {
+        require(self.size == disk.size(), "a disk has a different size")?;
+        require(
+            !self.cache.1.contains(&0),
+            "an unflushed page has no sectors",
+        )?;
+        for (offset, bytes) in &self.interrupted_writes {
+            let fits = !bytes.is_empty() && disk.extent(*offset, bytes.len() as u64).is_ok();
+            require(fits, "an interrupted write has an invalid range")?;
+        }
+        self.counters.validate()
+    }
 }
 
 impl VirtualDisk {
@@ -51,12 +67,15 @@ impl VirtualDisk {
     /// to a tape.
     ///
     /// # Errors
-    /// If the saved disk has a different size or invalid page references.
+    /// If the saved disk has a different size or is invalid.
     pub fn unpack(
         &self,
         serialized: SerializedDisk,
         store: &PageStore,
     ) -> Result<Self, SnapshotReadError> {
+        serialized
+            .validate(self)
+            .map_err(SnapshotReadError::Other)?;
         let SerializedDisk {
             size,
             durable,
@@ -66,9 +85,6 @@ impl VirtualDisk {
             stream,
             counters,
         } = serialized;
-        if size != self.config.size {
-            return Err(SnapshotReadError::Other("a disk has a different size"));
-        }
         let count = size.div_ceil(PAGE);
         Ok(Self {
             config: self.config.clone(),

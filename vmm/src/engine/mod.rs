@@ -123,7 +123,7 @@ pub enum EngineError {
         /// The instruction pointer.
         rip: u64,
     },
-    /// The machine could not be created when its replayed boot ended.
+    /// The machine could not be created from a snapshot, or when its replayed boot ended.
     #[error("cannot create the machine: {why}")]
     NotMade {
         /// The underlying error.

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::invariant::invariant;
 use crate::time::VirtTime;
+use crate::validate::{SPEEDUP_MAX, TIME_MAX, Validity, require, require_counters};
 
 #[doc(hidden)]
 pub use crate::compat::machine_clock::*;
@@ -91,6 +92,19 @@ impl MachineClock {
             self.base = time;
             self.base_retired = self.retired;
         }
+    }
+
+    pub(super) fn validate(&self, configured_rate: u64) -> Validity {
+        let fastest = configured_rate.max(1).saturating_mul(SPEEDUP_MAX);
+        require(
+            (1..=fastest).contains(&self.rate),
+            "a machine's rate is out of range",
+        )?;
+        require(
+            self.base_retired <= self.retired && self.now() <= TIME_MAX,
+            "a machine's time is out of range",
+        )?;
+        require_counters(&[self.retired])
     }
 }
 

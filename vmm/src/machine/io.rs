@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::invariant::invariant;
 use crate::time::VirtTime;
+use crate::validate::{Validity, require, require_counters};
 
 /// The maximum number of buffered outputs.
 const OUTPUTS_MAX: usize = 1 << 16;
@@ -203,6 +204,31 @@ impl OutputBuffer {
     /// Bytes of console output that were dropped.
     pub fn console_lost(&self) -> u64 {
         self.console_lost
+    }
+
+    pub fn validate(&self, now: VirtTime) -> Validity {
+        let times = self.waiting.iter().map(|output| output.time);
+        require(times.chain([now]).is_sorted(), "outputs are out of order")?;
+        let has_room = matches!(
+            self.waiting.get(OUTPUTS_MAX..),
+            None | Some(
+                [] | [MachineOutput {
+                    kind: MachineOutputKind::Event(MachineEvent::Console(_)),
+                    ..
+                }]
+            )
+        );
+        require(
+            has_room && self.bytes <= BYTES_MAX,
+            "the output buffer exceeds its limit",
+        )?;
+        require_counters(&[self.dropped, self.console_lost])
+    }
+
+    pub fn has_frames(&self) -> bool {
+        self.waiting
+            .iter()
+            .any(|output| matches!(output.kind, MachineOutputKind::Frame { .. }))
     }
 }
 

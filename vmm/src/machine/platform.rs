@@ -6,7 +6,7 @@ use chaosrun_x86::{BusAccess, CpuMemory, CpuState};
 use serde::{Deserialize, Serialize};
 
 use super::clock::MachineClock;
-use super::config::IMAGE_DATE_NS;
+use super::config::{IMAGE_DATE_NS, MachineConfig};
 use super::io::{MachineEvent, MachineOutputKind, OutputBuffer};
 use super::lockup::LockupWatchdog;
 use super::log::MachineLog;
@@ -26,6 +26,7 @@ use crate::invariant::invariant;
 use crate::tape::{Stream, Tape};
 use crate::time::{TscClock, VirtTime};
 use crate::trace::SyscallTracer;
+use crate::validate::{Validity, require, require_counters};
 
 /// The stream for RDRAND and RDSEED until the guest requests its identity.
 const BOOT_RDRAND_STREAM: &str = "boot/rdrand";
@@ -97,6 +98,28 @@ pub struct PlatformState {
     /// The instructions retired before the identity request. A statistic that does not affect
     /// behavior.
     pub introduced_at: u64,
+}
+
+impl PlatformState {
+    pub(super) fn validate(&self, config: &MachineConfig<'_>) -> Validity {
+        let per_vcpu = [self.lapics.len(), self.signals.len()];
+        require(
+            per_vcpu == [config.vcpus as usize; 2],
+            "a node has different vCPUs",
+        )?;
+        self.clock.validate(config.rate)?;
+        require(
+            self.introduced_at <= self.clock.retired(),
+            "a boot ends in the future",
+        )?;
+        self.lapics.iter().try_for_each(LapicState::validate)?;
+        self.pic.validate()?;
+        self.pit.validate()?;
+        self.rtc.validate()?;
+        self.virtio.validate()?;
+        self.sdk.validate(config.vcpus)?;
+        require_counters(&[self.unclaimed])
+    }
 }
 
 /// The assumptions under which the current timeslice started. The bus stops the vCPU when an access

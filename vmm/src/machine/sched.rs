@@ -15,6 +15,7 @@ use crate::engine::PreemptionPoint;
 use crate::invariant::invariant;
 use crate::tape::{Stream, StreamState, Tape};
 use crate::time::VirtTime;
+use crate::validate::{Validity, require, require_counters};
 use pass::{PctPass, STEPS_MAX};
 use pct::PctEpoch;
 
@@ -138,6 +139,22 @@ pub struct SchedState {
     switches: u64,
     lengths: StreamState,
     picks: StreamState,
+}
+
+impl SchedState {
+    pub(super) fn validate(&self, vcpus: u32, may_stall: bool) -> Validity {
+        require(self.current < vcpus, "an unknown vCPU is scheduled")?;
+        // Nothing would end a stall in another mode.
+        let may_stall =
+            may_stall && matches!(self.phase, SchedPhase::Mixed(_) | SchedPhase::Short(_));
+        let is_possible = match self.slice {
+            SliceBudget::Stalled { vcpu, .. } => may_stall && vcpu < vcpus,
+            SliceBudget::BeforeStall { .. } => may_stall,
+            _ => true,
+        };
+        require(is_possible, "a vCPU has an impossible stall")?;
+        require_counters(&[self.switches])
+    }
 }
 
 /// The vCPU scheduler of one machine.

@@ -11,7 +11,7 @@ use super::config::MachineConfig;
 use super::image::ImageId;
 use super::io::OutputBuffer;
 use super::platform::PlatformState;
-use super::sched::SchedState;
+use super::sched::{Interleaving, SchedState};
 use super::snapshot::{PlatformSnapshot, VmSnapshot};
 use super::stop::MachineStop;
 use crate::disk::{SerializedDisk, VirtualDisk};
@@ -20,6 +20,7 @@ use crate::page_store::{self, PageList, PageStore, PageStoreWriter, SnapshotRead
 use crate::ram::RamSnapshot;
 use crate::tape::StreamState;
 use crate::time::VirtTime;
+use crate::validate::{Validity, require, require_counters};
 
 /// The machine configuration that deserialized state is validated against.
 #[derive(Clone, Copy)]
@@ -87,7 +88,11 @@ impl VmSnapshot {
             disks: &config.disks,
         };
         let store = PageStore::read(input, constraints.max_pages())?;
-        machine.unpack(constraints, None, &store)
+        let snapshot = machine.unpack(constraints, None, &store)?;
+        snapshot
+            .validate(config)
+            .map_err(SnapshotReadError::Other)?;
+        Ok(snapshot)
     }
 
     /// Serializes the snapshot, adding its pages to the page store.
@@ -138,14 +143,52 @@ impl VmSnapshot {
             stopped: stopped.clone(),
         }
     }
+
+    /// Checks a snapshot from a file. Memory safety depends on this, because the CPU trusts its TLB.
+    pub(crate) fn validate(&self, config: &MachineConfig<'_>) -> Validity {
+        let PlatformSnapshot {
+            state,
+            outputs,
+            tsc_reads,
+            ..
+        } = &self.platform;
+        require(
+            self.vcpus.len() == config.vcpus as usize,
+            "a node has different vCPUs",
+        )?;
+        for vcpu in &self.vcpus {
+            require(
+                vcpu.fits(config.memory),
+                "a TLB entry is malformed or outside RAM",
+            )?;
+            require_counters(&[vcpu.state().retired])?;
+        }
+        state.validate(config)?;
+        outputs.validate(state.clock.now())?;
+        let may_stall = matches!(config.interleaving, Interleaving::Races { .. })
+            && config.tape.model().stalls_vcpus()
+            && config.vcpus > 1
+            && state.introduced;
+        self.scheduler.validate(config.vcpus, may_stall)?;
+        require(
+            self.stopped != Some(MachineStop::Reached),
+            "a machine has stopped without a reason",
+        )?;
+        require_counters(&[*tsc_reads])
+    }
+
+    /// Whether any frames are among the untaken outputs.
+    pub(crate) fn has_frames(&self) -> bool {
+        self.platform.outputs.has_frames()
+    }
 }
 
 impl SerializedMachine {
     /// Deserializes the snapshot. Pass the boot snapshot as `since` if it was written by
-    /// [`VmSnapshot::pack_changes`].
+    /// [`VmSnapshot::pack_changes`]. The result must be validated before it is restored.
     ///
     /// # Errors
-    /// If it violates the constraints.
+    /// If its pages or disks violate the constraints.
     pub fn unpack(
         self,
         constraints: RestoreConstraints<'_>,
@@ -156,15 +199,6 @@ impl SerializedMachine {
             || RamSnapshot::zeros(constraints.pages),
             |since| since.ram().clone(),
         );
-        let ram_bytes = constraints.pages as u64 * PAGE_SIZE;
-        let lists = [
-            self.vcpus.len(),
-            self.state.lapics.len(),
-            self.state.signals.len(),
-        ];
-        if lists != [constraints.vcpus; 3] || !self.vcpus.iter().all(|vcpu| vcpu.fits(ram_bytes)) {
-            return Err(SnapshotReadError::Other("a node has different vCPUs"));
-        }
         Ok(VmSnapshot {
             vcpus: self.vcpus,
             ram: before.unpack(&self.ram, store)?,
@@ -218,6 +252,16 @@ impl ReplayedBootState {
             disks: disks.iter().map(|disk| disk.pack(writer)).collect(),
             entropy: entropy.clone(),
         }
+    }
+
+    pub(crate) fn validate(&self, config: &MachineConfig<'_>) -> Validity {
+        self.devices.validate(config)?;
+        require(
+            !self.outputs.has_frames(),
+            "a booting node has sent a frame",
+        )?;
+        // A world takes the outputs whenever the replay advances.
+        self.outputs.validate(VirtTime(0))
     }
 }
 

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use syscalls::x86_64::Sysno;
 
 use super::{CallKind, RAX, RSP, ThreadView, TracedCall, displaced, mix};
+use crate::validate::{Validity, require, require_counters};
 
 /// The limits on tracked threads, and on descriptor numbers. Calls beyond them are not traced.
 const THREADS_MAX: usize = 4096;
@@ -333,6 +334,18 @@ impl TaskTable {
             port,
             site: (site >> 32) as u32,
         })
+    }
+
+    pub fn validate(&self) -> Validity {
+        let is_counted = |process: &TracedProcess| {
+            (1..=THREADS_MAX + CLONES_MAX).contains(&(process.threads as usize))
+        };
+        let bounded = self.threads.len() <= THREADS_MAX && self.clones.len() <= CLONES_MAX;
+        require(
+            bounded && self.processes.values().all(is_counted),
+            "a thread count is out of range",
+        )?;
+        require_counters(&[self.next_process])
     }
 }
 

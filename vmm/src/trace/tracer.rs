@@ -12,6 +12,7 @@ use super::{
     ThreadView, TracedCall,
 };
 use crate::time::VirtTime;
+use crate::validate::{Validity, require};
 
 /// The limit on calls in progress. Threads that are killed never finish theirs.
 const PENDING_MAX: usize = 8192;
@@ -315,5 +316,18 @@ impl SyscallTracer {
         if phase == CallPhase::After {
             *next_rip = rip.wrapping_sub(SYSCALL_BYTES);
         }
+    }
+
+    pub fn validate(&self, vcpus: u32) -> Validity {
+        let caller = self.stop.and_then(|stop| stop.caller);
+        require(
+            caller.is_none_or(|(vcpu, ..)| vcpu < vcpus),
+            "a trap has stopped an unknown vCPU",
+        )?;
+        require(
+            self.pending.len() <= PENDING_MAX,
+            "too many system calls are in progress",
+        )?;
+        self.tasks.validate()
     }
 }

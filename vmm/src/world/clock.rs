@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::invariant::invariant;
 use crate::time::VirtTime;
+use crate::validate::{TIME_MAX, Validity, require};
 
 const BILLION: i64 = 1_000_000_000;
 
@@ -83,6 +84,15 @@ impl NodeClock {
         }
         let world = (u128::from(passed) * BILLION as u128).div_ceil(u128::from(self.speed));
         self.world.after(u64::try_from(world).unwrap_or(u64::MAX))
+    }
+
+    pub(super) fn validate(&self, now: VirtTime) -> Validity {
+        let has_drift = (DRIFT_PPB.0..=DRIFT_PPB.1).contains(&self.ppb)
+            && self.speed == (BILLION + self.ppb) as u64;
+        require(
+            has_drift && self.world <= now && self.local_at(now) <= TIME_MAX,
+            "a node's clock is out of range",
+        )
     }
 }
 

@@ -16,6 +16,7 @@ use crate::machine::{HashComponent, MachineError, MachineInput};
 use crate::tape::{Stream, Tape};
 use crate::time::VirtTime;
 use crate::trace::SyscallTracer;
+use crate::validate::{SPEEDUP_MAX, Validity, require, require_counters};
 
 /// The limits on the inputs queued for a paused node, by count and by bytes: about the size of a
 /// virtual NIC's queue.
@@ -80,6 +81,44 @@ pub(super) struct WorldNodeState {
     pub counters: NodeCounters,
     /// `None` before the node first runs, and while its machine has the tracer.
     pub tracer: Option<Box<SyscallTracer>>,
+}
+
+impl WorldNodeState {
+    pub fn validate(&self, now: VirtTime, vcpus: u32, has_machine: bool) -> Validity {
+        self.clock.validate(now)?;
+        let is_on = self.status != PowerState::Down;
+        require(
+            is_on == has_machine
+                && self.incarnations >= u64::from(is_on)
+                && self.started_at <= self.clock.local_at(now),
+            "a node's power state is inconsistent",
+        )?;
+        let (num, den) = self.throttle;
+        require(
+            den > 0 && num <= den.saturating_mul(SPEEDUP_MAX),
+            "a node's throttle is out of range",
+        )?;
+        let counters = &self.counters;
+        require(
+            self.boot_instructions <= counters.retired,
+            "a boot ends in the future",
+        )?;
+        require_counters(&[
+            self.incarnations,
+            self.queued_bytes as u64,
+            counters.starts,
+            counters.kills,
+            counters.pauses,
+            counters.stops,
+            counters.retired,
+            counters.outputs_lost,
+            counters.console_lost,
+            counters.inputs_lost,
+        ])?;
+        self.tracer
+            .iter()
+            .try_for_each(|tracer| tracer.validate(vcpus))
+    }
 }
 
 /// A node of a world.
@@ -457,6 +496,19 @@ impl WorldNode {
             part.name.insert_str(0, &format!("{}/", self.name));
         }
         Ok(parts)
+    }
+
+    /// Whether the machine has work left from before `now`. Only an idle machine may lag behind.
+    pub fn is_overdue(&self, now: VirtTime) -> bool {
+        /// Covers the rounding of conversions between world time and machine time.
+        const SLACK_NS: u64 = 1000;
+        let running = self
+            .backend()
+            .filter(|_| self.status() == PowerState::Running);
+        running.is_some_and(|backend| {
+            let next = backend.now().max(backend.next_event().unwrap_or_default());
+            next.after(SLACK_NS) < self.machine_time(now)
+        })
     }
 }
 

@@ -46,7 +46,7 @@ struct WorldSnapshotData {
     connections: ArmedConnectionFaults,
     trapped: Vec<CallEvent>,
     chain: u128,
-    /// The JIT's code store, for forks to share. A cache, not state.
+    /// The JIT's code store, for forks to share. A cache, not state. `None` in a snapshot from a file.
     code: Option<CodeStore>,
 }
 
@@ -133,7 +133,7 @@ impl World {
             connections,
             trapped,
             chain,
-            code: _,
+            code,
         } = &*snapshot.0;
         assert_eq!(
             nodes.len(),
@@ -147,6 +147,16 @@ impl World {
                     node: node.name.clone(),
                     source,
                 })?;
+            // Catching up could take forever. Only a running engine can tell whether a machine is idle, so
+            // this check cannot happen when the file is read.
+            if code.is_none() && node.is_overdue(*now) {
+                let why =
+                    "the snapshot is damaged: a busy machine lags behind the cluster".to_owned();
+                return Err(WorldError::Engine {
+                    node: node.name.clone(),
+                    source: EngineError::NotMade { why },
+                });
+            }
         }
         self.fabric.set_state(fabric, &self.tape);
         self.now = *now;

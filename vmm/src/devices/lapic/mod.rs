@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::{DeviceDeadline, DeviceEffect, Ipi, IpiDestination};
 use crate::invariant::invariant;
 use crate::time::{TscClock, VirtTime};
+use crate::validate::{Validity, require};
 
 mod icr;
 mod msr;
@@ -444,6 +445,12 @@ impl LapicState {
         if self.spurious & SVR_SUPPRESS_EOI_BROADCAST == 0 {
             effects.push(DeviceEffect::Eoi { vector });
         }
+    }
+
+    pub(crate) fn validate(&self) -> Validity {
+        let illegal = (0..FIRST_LEGAL_VECTOR).any(|vector| self.requested.contains(vector));
+        require(!illegal, "an APIC requests a reserved vector")?;
+        self.timer.validate()
     }
 }
 

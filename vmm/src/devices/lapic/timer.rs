@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::devices::DeviceDeadline;
 use crate::time::{TscClock, VirtTime};
+use crate::validate::{Validity, require};
 
 const NANOS_PER_SECOND: u128 = 1_000_000_000;
 
@@ -199,5 +200,9 @@ impl LapicTimer {
         let code = self.divide & 3 | self.divide >> 1 & 4;
         let divisor: u128 = if code == 7 { 1 } else { 2 << code };
         divisor * NANOS_PER_SECOND
+    }
+
+    pub(super) fn validate(&self) -> Validity {
+        require(self.crystal_hz > 0, "an APIC timer has no frequency")
     }
 }

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::CASCADE;
 use crate::invariant::invariant;
+use crate::validate::{Validity, require};
 
 /// The initialization command word that the chip expects next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -239,5 +240,9 @@ impl PicChip {
         if rotate {
             self.top = (input + 1) & 7;
         }
+    }
+
+    pub(super) fn validate(&self) -> Validity {
+        require(self.top < 8, "a PIC priority is out of range")
     }
 }

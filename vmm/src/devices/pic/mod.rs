@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::DeviceEffect;
+use crate::validate::Validity;
 use chip::PicChip;
 
 mod chip;
@@ -106,5 +107,9 @@ impl PicState {
             self.output = output;
             effects.push(DeviceEffect::Intr { asserted: output });
         }
+    }
+
+    pub(crate) fn validate(&self) -> Validity {
+        self.chips.iter().try_for_each(PicChip::validate)
     }
 }

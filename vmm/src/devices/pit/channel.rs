@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::invariant::invariant;
+use crate::validate::{Validity, require_counters};
 
 /// Whether a counter is running. A written count is loaded on the following tick.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -326,5 +327,14 @@ impl PitChannel {
         }
         let digits = [1, 10, 100, 1000].map(|weight| (value / weight % 10) as u16);
         digits[3] << 12 | digits[2] << 8 | digits[1] << 4 | digits[0]
+    }
+
+    pub(super) fn validate(&self) -> Validity {
+        match self.phase {
+            CounterPhase::Idle => Ok(()),
+            CounterPhase::Stopped(ticks) | CounterPhase::Counting(ticks) => {
+                require_counters(&[ticks])
+            }
+        }
     }
 }

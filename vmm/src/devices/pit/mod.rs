@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{DeviceDeadline, DeviceEffect};
 use crate::time::VirtTime;
+use crate::validate::Validity;
 use channel::PitChannel;
 
 mod channel;
@@ -153,6 +154,10 @@ impl PitState {
                 asserted,
             });
         }
+    }
+
+    pub(crate) fn validate(&self) -> Validity {
+        self.channels.iter().try_for_each(PitChannel::validate)
     }
 }
 

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{DeviceDeadline, DeviceEffect};
 use crate::time::VirtTime;
+use crate::validate::{Validity, require};
 use calendar::CalendarDate;
 
 mod alarm;
@@ -226,5 +227,13 @@ impl RtcState {
         u64::try_from(time + i128::from(self.anchor))
             .ok()
             .map(VirtTime)
+    }
+
+    pub(crate) fn validate(&self) -> Validity {
+        let has_year = self.held.is_none_or(|date| (0..=9999).contains(&date.year));
+        require(
+            has_year && self.anchor >= -NANOS_PER_SECOND,
+            "the RTC's date is out of range",
+        )
     }
 }

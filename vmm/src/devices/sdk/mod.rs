@@ -22,6 +22,7 @@ use super::DeviceEffect;
 use crate::invariant::invariant;
 use crate::tape::{StreamState, Tape, sdk_stream};
 use crate::time::VirtTime;
+use crate::validate::{Validity, require, require_counters};
 use paging::{AddressSpaceView, NotMapped};
 
 pub use realtime::RealtimeClock;
@@ -243,6 +244,21 @@ impl SdkState {
             "the guest created more streams than the limit allows"
         );
         tape.resume(&state).any()
+    }
+
+    pub(crate) fn validate(&self, vcpus: u32) -> Validity {
+        require(
+            self.caller().is_none_or(|vcpu| vcpu < vcpus),
+            "an SDK call comes from an unknown vCPU",
+        )?;
+        let shared = usize::from(self.streams.contains_key(&sdk_stream(&self.node)));
+        require(
+            self.streams.len() <= MAX_STREAMS + shared,
+            "there are too many SDK streams",
+        )?;
+        self.streams
+            .values()
+            .try_for_each(|next| require_counters(&[*next]))
     }
 }
 

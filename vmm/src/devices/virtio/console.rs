@@ -5,10 +5,11 @@ use std::collections::VecDeque;
 use serde::{Deserialize, Serialize};
 
 use super::mmio::MmioTransport;
-use super::queue::{VirtqueueError, gather, scatter, total_len};
+use super::queue::{BATCH_MAX, VirtqueueError, gather, scatter, total_len};
 use super::{ID_CONSOLE, VirtioContext};
 use crate::devices::DeviceEffect;
 use crate::invariant::invariant;
+use crate::validate::{Validity, require, require_counters};
 
 const RECEIVE: usize = 0;
 const TRANSMIT: usize = 1;
@@ -57,14 +58,20 @@ impl ConsoleState {
         env: &mut VirtioContext<'_>,
         effects: &mut Vec<DeviceEffect>,
     ) -> Result<(), VirtqueueError> {
-        while let Some(chain) = transport.pop(env.memory, TRANSMIT)? {
+        for _ in 0..BATCH_MAX {
+            let Some(chain) = transport.pop(env.memory, TRANSMIT)? else {
+                break;
+            };
             let bytes = gather(env.memory, &chain.readable, REQUEST_MAX)?;
             if !bytes.is_empty() {
                 effects.push(DeviceEffect::Control(bytes));
             }
             transport.push(env.memory, TRANSMIT, chain.head, 0)?;
         }
-        while !self.waiting.is_empty() {
+        for _ in 0..BATCH_MAX {
+            if self.waiting.is_empty() {
+                break;
+            }
             let Some(chain) = transport.pop(env.memory, RECEIVE)? else {
                 break;
             };
@@ -74,5 +81,13 @@ impl ConsoleState {
             transport.push(env.memory, RECEIVE, chain.head, written)?;
         }
         Ok(())
+    }
+
+    pub(super) fn validate(&self) -> Validity {
+        require(
+            self.waiting.len() <= WAITING_MAX,
+            "the control console's queue is too long",
+        )?;
+        require_counters(&[self.dropped])
     }
 }

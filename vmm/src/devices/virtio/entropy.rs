@@ -2,7 +2,7 @@
 //! source of random decisions.
 
 use super::mmio::MmioTransport;
-use super::queue::{VirtqueueError, scatter, total_len};
+use super::queue::{BATCH_MAX, VirtqueueError, scatter, total_len};
 use super::{ID_ENTROPY, VirtioContext};
 
 /// The maximum bytes returned per request.
@@ -21,7 +21,10 @@ pub(super) fn service(
     transport: &mut MmioTransport,
     env: &mut VirtioContext<'_>,
 ) -> Result<(), VirtqueueError> {
-    while let Some(chain) = transport.pop(env.memory, 0)? {
+    for _ in 0..BATCH_MAX {
+        let Some(chain) = transport.pop(env.memory, 0)? else {
+            break;
+        };
         let len = total_len(&chain.writable).min(REQUEST_MAX) as usize;
         let mut bytes = Vec::with_capacity(len + 8);
         while bytes.len() < len {

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::queue::{DescriptorChain, SIZE_MAX, Virtqueue, VirtqueueError};
 use crate::invariant::invariant;
+use crate::validate::{Validity, require};
 
 /// "virt"
 const MAGIC: u32 = 0x7472_6976;
@@ -254,6 +255,13 @@ impl MmioTransport {
             0x0a4 => set_half(&mut queue.used, 1, value),
             _ => {}
         }
+    }
+
+    pub fn validate(&self, queues: usize) -> Validity {
+        require(
+            self.queues.len() == queues,
+            "a virtio device has the wrong number of queues",
+        )
     }
 }
 

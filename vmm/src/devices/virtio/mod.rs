@@ -22,6 +22,7 @@ use crate::model::MachineModel;
 use crate::ram::map::VIRTIO_GSI;
 use crate::tape::Stream;
 use crate::time::VirtTime;
+use crate::validate::Validity;
 use block::BlockState;
 use console::ConsoleState;
 use mmio::{CONFIG, MmioTransport, MmioWriteAction};
@@ -327,6 +328,17 @@ impl VirtioState {
                 asserted: lines >> line & 1 != 0,
             });
         }
+    }
+
+    pub(crate) fn validate(&self) -> Validity {
+        self.slots
+            .iter()
+            .try_for_each(|VirtioDeviceSlot { transport, device }| match device {
+                VirtioDevice::Console(console) => transport.validate(2).and(console.validate()),
+                VirtioDevice::Entropy => transport.validate(1),
+                VirtioDevice::Block(block) => transport.validate(1).and(block.validate()),
+                VirtioDevice::Net(net) => transport.validate(2).and(net.validate()),
+            })
     }
 }
 

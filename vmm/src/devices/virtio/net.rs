@@ -6,9 +6,10 @@
 use serde::{Deserialize, Serialize};
 
 use super::mmio::MmioTransport;
-use super::queue::{BufferSegment, VirtqueueError, gather, scatter, total_len};
+use super::queue::{BATCH_MAX, BufferSegment, VirtqueueError, gather, scatter, total_len};
 use super::{ID_NET, VirtioContext};
 use crate::devices::DeviceEffect;
+use crate::validate::{Validity, require_counters};
 
 const RECEIVE: usize = 0;
 const TRANSMIT: usize = 1;
@@ -94,7 +95,10 @@ impl NetState {
         env: &mut VirtioContext<'_>,
         effects: &mut Vec<DeviceEffect>,
     ) -> Result<(), VirtqueueError> {
-        while let Some(chain) = transport.pop(env.memory, TRANSMIT)? {
+        for _ in 0..BATCH_MAX {
+            let Some(chain) = transport.pop(env.memory, TRANSMIT)? else {
+                break;
+            };
             let checksums = transport.has(FEATURE_CHECKSUM);
             if let Some(bytes) = read_frame(env, &chain.readable, checksums)? {
                 self.counters.sent += 1;
@@ -153,6 +157,16 @@ impl NetState {
             rest.len()
         );
         Ok(())
+    }
+
+    pub(super) fn validate(&self) -> Validity {
+        let NicCounters {
+            sent,
+            malformed,
+            received,
+            dropped,
+        } = self.counters;
+        require_counters(&[sent, malformed, received, dropped])
     }
 }
 

@@ -14,6 +14,10 @@ pub use crate::compat::devices_virtio_queue::*;
 /// The largest queue that a driver can set up.
 pub const SIZE_MAX: u16 = 256;
 
+/// The most chains that a device takes from a queue at once. No driver can offer more, but the device's own
+/// writes can refill an available ring that overlaps the used ring or a buffer, without end.
+pub(super) const BATCH_MAX: u16 = SIZE_MAX;
+
 const DESCRIPTOR: u64 = 16;
 const FLAG_NEXT: u16 = 1;
 const FLAG_WRITE: u16 = 2;

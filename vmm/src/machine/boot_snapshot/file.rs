@@ -23,6 +23,7 @@ use crate::machine::snapshot::{PlatformSnapshot, VmSnapshot};
 use crate::ram::{RamImageBuilder, RamSnapshot};
 use crate::tape::StreamState;
 use crate::time::VirtTime;
+use crate::validate::{Validity, require};
 
 /// Raise the version when [`BootSnapshotHeader`] changes.
 const FORMAT: EnvelopeFormat = EnvelopeFormat {
@@ -43,8 +44,8 @@ pub enum BootSnapshotError {
     /// The contents do not match the image and build in the file name.
     #[error("the boot snapshot belongs to a different image or chaosrun build")]
     Other,
-    /// The data is truncated or cannot be decompressed.
-    #[error("cannot decompress the boot snapshot: {0}")]
+    /// The data is truncated, cannot be decompressed, or describes an impossible state.
+    #[error("cannot read the boot snapshot: {0}")]
     Unpack(#[from] io::Error),
     /// The header cannot be decoded.
     #[error("the boot snapshot has an invalid header: {0}")]
@@ -198,12 +199,30 @@ impl BootSnapshot {
             windows: header.windows,
             stopped: None,
         };
-        Ok(Self {
+        let snapshot = Self {
             end: header.end,
             machine,
             outputs: header.outputs,
             jumps: header.jumps,
-        })
+        };
+        snapshot
+            .validate(config)
+            .map_err(|problem| io::Error::new(io::ErrorKind::InvalidData, problem))?;
+        Ok(snapshot)
+    }
+
+    fn validate(&self, config: &MachineConfig<'_>) -> Validity {
+        self.machine.validate(config)?;
+        let times = self.outputs.iter().map(|output| output.time);
+        let in_order = times.chain([self.end]).is_sorted()
+            && self.end == self.machine.platform.state.clock.now();
+        require(
+            in_order && !self.jumps.is_empty(),
+            "the boot's timeline is inconsistent",
+        )?;
+        self.jumps
+            .iter()
+            .try_for_each(|jump| jump.clock.validate(config.rate))
     }
 }
 
@@ -237,4 +256,43 @@ fn read_pages(
         page(index, &bytes);
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use chaosrun_protocol::port::{Header, Op};
+
+    use super::*;
+    use crate::machine::boot::elf::tests::executable;
+    use crate::validate::tampered;
+
+    #[test]
+    fn an_impossible_boot_is_refused_despite_its_checksum() {
+        // mov edi, block; mov edx, 0x150; out dx, eax
+        let mut code = b"\xbf\x10\x00\x10\x00\xba\x50\x01\x00\x00\xef\0\0\0\0\0".to_vec();
+        code.extend(Header::new(Op::Date, 0).to_bytes());
+        let kernel = executable(0x10_0000, &code, 0x1000);
+        let config = MachineConfig {
+            memory: 2 << 20,
+            identity: Some([].into()),
+            ..MachineConfig::new(&kernel)
+        };
+        let image = ImageId::of(&config);
+        let refusal = |change: fn(&mut BootSnapshot)| {
+            let mut boot = BootSnapshot::record(&config).unwrap().unwrap();
+            change(&mut boot);
+            let read = BootSnapshot::from_bytes(&boot.to_bytes(image), &config, image);
+            read.err()
+                .map(|error| error.to_string())
+                .unwrap_or_default()
+        };
+        assert_eq!(refusal(|_| {}), "");
+        assert!(refusal(|boot| boot.jumps.clear()).contains("timeline"));
+        assert!(refusal(|boot| boot.machine.vcpus.clear()).contains("different vCPUs"));
+        let outside_ram = refusal(|boot| {
+            boot.machine.vcpus =
+                tampered(&boot.machine.vcpus, "/0/Exact/tlb/0/add", (1 << 20).into());
+        });
+        assert!(outside_ram.contains("outside RAM"), "{outside_ram}");
+    }
 }

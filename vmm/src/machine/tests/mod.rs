@@ -6,6 +6,7 @@ mod devices;
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 mod kvm;
 mod script;
+mod tampered;
 
 use std::io::Write;
 use std::sync::{Arc, Mutex};

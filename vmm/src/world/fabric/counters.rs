@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::validate::{Validity, require_counters};
+
 /// The frame counters of one direction of a link.
 ///
 /// Each frame counts as `sent`, and is then either dropped for one cause or delivered once or
@@ -46,6 +48,24 @@ impl LinkCounters {
             + self.dropped_queue
             + self.dropped_receiver
     }
+
+    pub(super) fn validate(&self) -> Validity {
+        require_counters(&[
+            self.sent,
+            self.sent_bytes,
+            self.delivered,
+            self.delivered_bytes,
+            self.dropped_down,
+            self.dropped_flap,
+            self.dropped_loss,
+            self.dropped_queue,
+            self.dropped_receiver,
+            self.corrupted,
+            self.duplicated,
+            self.delayed,
+            self.reordered,
+        ])
+    }
 }
 
 /// The frame counters of a network's switch.
@@ -65,4 +85,17 @@ pub struct SwitchCounters {
     /// Dropped because the topology has no link to the destination, or the destination is the
     /// sender.
     pub dropped_unreachable: u64,
+}
+
+impl SwitchCounters {
+    pub(super) fn validate(&self) -> Validity {
+        require_counters(&[
+            self.frames,
+            self.bytes,
+            self.flooded,
+            self.dropped_short,
+            self.dropped_long,
+            self.dropped_unreachable,
+        ])
+    }
 }

@@ -7,6 +7,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_bytes::{ByteBuf, Bytes};
 
 use crate::time::VirtTime;
+use crate::validate::{Validity, require, require_counters};
 
 /// The bytes of a frame, shared between its copies for several receivers.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -79,6 +80,15 @@ impl InFlightQueue {
     pub fn all(&self) -> impl Iterator<Item = (VirtTime, &InFlightFrame)> {
         let frames = self.nodes.iter().flatten();
         frames.map(|((arrival, _), frame)| (*arrival, frame))
+    }
+
+    pub(super) fn validate(&self, now: VirtTime, nodes: usize, networks: usize) -> Validity {
+        require(self.nodes.len() == nodes, "the number of nodes differs")?;
+        for (arrival, frame) in self.all() {
+            require(arrival >= now, "a frame arrives in the past")?;
+            require(frame.network < networks, "a frame is on an unknown network")?;
+        }
+        require_counters(&[self.next])
     }
 }
 

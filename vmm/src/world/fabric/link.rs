@@ -13,6 +13,7 @@ use super::streams::{LinkDecision, LinkStreams};
 use crate::invariant::invariant;
 use crate::tape::{StreamState, Tape};
 use crate::time::VirtTime;
+use crate::validate::{Validity, require};
 
 /// The transmission time of one byte at 1 bit/s, in nanoseconds.
 const NANOS_PER_BYTE: u128 = 8_000_000_000;
@@ -72,6 +73,16 @@ pub struct LinkState {
     counters: LinkCounters,
     /// The positions of the link's streams.
     streams: Vec<StreamState>,
+}
+
+impl LinkState {
+    pub(super) fn validate(&self, in_flight_bytes: u64) -> Validity {
+        require(
+            self.in_flight_bytes == in_flight_bytes,
+            "a link miscounts its frames in flight",
+        )?;
+        self.counters.validate()
+    }
 }
 
 /// One direction of a link.

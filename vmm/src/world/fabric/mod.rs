@@ -42,6 +42,7 @@ pub use switch::{MacAddress, SwitchState};
 use super::pcap::PcapWriter;
 use crate::tape::Tape;
 use crate::time::VirtTime;
+use crate::validate::{Validity, require};
 use network::{FabricNetwork, SwitchPort};
 
 #[doc(hidden)]
@@ -89,6 +90,22 @@ pub struct FabricState {
     pub networks: Vec<NetworkState>,
     /// The in-flight frames.
     pub flight: InFlightQueue,
+}
+
+impl FabricState {
+    /// Checks state from a file. `ports` has the number of ports of each network.
+    pub(super) fn validate(&self, now: VirtTime, nodes: usize, ports: &[usize]) -> Validity {
+        require(
+            self.networks.len() == ports.len(),
+            "the number of networks differs",
+        )?;
+        self.flight.validate(now, nodes, ports.len())?;
+        for (index, network) in self.networks.iter().enumerate() {
+            let frames = self.flight.all().map(|(_, frame)| frame);
+            network.validate(ports[index], frames.filter(|frame| frame.network == index))?;
+        }
+        Ok(())
+    }
 }
 
 /// A description of an in-flight frame, for debuggers.

@@ -16,6 +16,7 @@ use super::shape::LATENCY_MIN_NS;
 use super::switch::{HEADER, SwitchForward, SwitchState, TAG};
 use crate::tape::Tape;
 use crate::time::VirtTime;
+use crate::validate::{Validity, require, require_counters};
 use crate::world::pcap::{FrameAnnotations, PcapWriter};
 
 /// A switch port, connected to one interface of a node.
@@ -60,6 +61,37 @@ pub struct NetworkState {
     armed: BTreeMap<u64, ArmedLinkFaultState>,
     /// The number of flap faults armed so far, which numbers their streams.
     flaps: u64,
+}
+
+impl NetworkState {
+    pub(super) fn validate<'a>(
+        &self,
+        ports: usize,
+        in_flight: impl Iterator<Item = &'a InFlightFrame>,
+    ) -> Validity {
+        require(
+            self.links.len() == ports * ports,
+            "a network has different members",
+        )?;
+        let mut bytes = vec![0; self.links.len()];
+        for InFlightFrame {
+            from,
+            to,
+            bytes: payload,
+            ..
+        } in in_flight
+        {
+            let is_linked = *from < ports && *to < ports && self.links[from * ports + to].is_some();
+            require(is_linked, "a frame is on an unknown link")?;
+            bytes[from * ports + to] += payload.0.len() as u64;
+        }
+        for (link, bytes) in self.links.iter().zip(bytes) {
+            link.iter().try_for_each(|link| link.validate(bytes))?;
+        }
+        self.switch.validate(ports)?;
+        self.counters.validate()?;
+        require_counters(&[self.flaps])
+    }
 }
 
 /// One network of the fabric.

@@ -7,6 +7,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::validate::{Validity, require};
+
 /// The capacity of the address table. Once it is full, frames to new addresses are flooded.
 const TABLE_MAX: usize = 4096;
 /// Bytes of an Ethernet header: destination, source, type.
@@ -45,6 +47,13 @@ impl SwitchState {
             Some(&port) if !is_group(&destination) => SwitchForward::Port(port),
             _ => SwitchForward::Flood,
         }
+    }
+
+    pub(super) fn validate(&self, ports: usize) -> Validity {
+        require(
+            self.table.values().all(|port| *port < ports),
+            "a switch has learned an unknown port",
+        )
     }
 }
 

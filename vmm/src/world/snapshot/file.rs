@@ -1,6 +1,9 @@
 //! The serialized form of a cluster snapshot: a header with everything but the RAM and disk pages,
 //! followed by the page store. The caller adds compression and the file envelope.
 
+#[cfg(test)]
+mod tests;
+
 use std::io::{self, Read, Write};
 use std::sync::Arc;
 
@@ -14,6 +17,7 @@ use crate::page_store::{self, PageStore, PageStoreWriter, SnapshotReadError};
 use crate::tape::StreamState;
 use crate::time::VirtTime;
 use crate::trace::CallEvent;
+use crate::validate::{TIME_MAX, Validity, require, require_counters};
 use crate::world::backend::MachineFactory;
 use crate::world::connection::ArmedConnectionFaults;
 use crate::world::fabric::FabricState;
@@ -35,6 +39,35 @@ struct SerializedWorld {
     connections: ArmedConnectionFaults,
     trapped: Vec<CallEvent>,
     chain: u128,
+}
+
+impl SerializedWorld {
+    /// Checks everything but the machines and disks, which are checked as they are unpacked.
+    fn validate(&self, config: &WorldConfig) -> Validity {
+        let count = config.nodes.len();
+        require(self.nodes.len() == count, "the number of nodes differs")?;
+        require(self.now <= TIME_MAX, "the cluster's time is out of range")?;
+        for (node, config) in self.nodes.iter().zip(&config.nodes) {
+            node.state
+                .validate(self.now, config.vcpus, node.backend.is_some())?;
+        }
+        let mut sources = (self.pending.iter().map(|pending| pending.node))
+            .chain(self.events.iter().filter_map(|event| event.node))
+            .chain(self.trapped.iter().map(|call| call.node));
+        require(
+            sources.all(|node| node < count),
+            "an event comes from an unknown node",
+        )?;
+        let times = self.events.iter().map(|event| event.time);
+        let in_order = times.chain([self.now]).is_sorted()
+            && self.pending.iter().all(|pending| pending.time >= self.now);
+        require(in_order, "events are out of order")?;
+        let nics = || config.nodes.iter().flat_map(|node| &node.nics);
+        let ports_of = |network| nics().filter(|nic| nic.network == network).count();
+        let ports: Vec<_> = (0..config.networks.len()).map(ports_of).collect();
+        self.fabric.validate(self.now, count, &ports)?;
+        require_counters(&[self.emitted])
+    }
 }
 
 #[derive(Serialize, Deserialize)]
@@ -89,9 +122,7 @@ impl WorldSnapshot {
     /// If the snapshot is damaged, or belongs to another build or configuration.
     pub fn read(input: &mut dyn Read, config: &WorldConfig) -> Result<Self, SnapshotReadError> {
         let world: SerializedWorld = page_store::read_header(input, false)?;
-        if world.nodes.len() != config.nodes.len() {
-            return Err(SnapshotReadError::Other("the number of nodes differs"));
-        }
+        world.validate(config).map_err(SnapshotReadError::Other)?;
         let most = config
             .nodes
             .iter()

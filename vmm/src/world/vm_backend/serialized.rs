@@ -9,6 +9,7 @@ use crate::machine::{
     ImageId, ReplayedBoot, RestoreConstraints, SerializedMachine, SerializedReplayedBoot,
 };
 use crate::page_store::{PageStore, PageStoreWriter, SnapshotReadError};
+use crate::validate::require_counters;
 use crate::world::backend::BackendSnapshot;
 use crate::world::factory::VmFactory;
 
@@ -74,6 +75,7 @@ impl SerializedVmBackend {
         constraints: RestoreConstraints<'_>,
         store: &PageStore,
     ) -> Result<BackendSnapshot, SnapshotReadError> {
+        require_counters(&[self.incarnation.number]).map_err(SnapshotReadError::Other)?;
         // Recompute the image id instead of trusting the file: it is the key of the boot cache,
         // which all runs share.
         let config = factory.power_on_config(self.incarnation, constraints.disks.to_vec());
@@ -101,6 +103,15 @@ impl SerializedVmBackend {
                 )?))
             }
         };
+        let validity = match &stage {
+            VmStageSnapshot::Replaying(replay) => replay.state().validate(&config),
+            // Windows do not account for such frames, because a world takes them after each run.
+            VmStageSnapshot::Machine(machine) if machine.has_frames() => {
+                Err("a machine holds unsent frames")
+            }
+            VmStageSnapshot::Machine(machine) => machine.validate(&config),
+        };
+        validity.map_err(SnapshotReadError::Other)?;
         Ok(Arc::new(VmBackendSnapshot {
             image: self.image,
             incarnation: self.incarnation,

@@ -5,7 +5,7 @@
 
 mod request;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use chaosrun_x86::CpuMemory;
 use serde::{Deserialize, Serialize};
@@ -18,6 +18,7 @@ use crate::disk::{OPERATION_MAX, SECTOR, VirtualDisk};
 use crate::invariant::invariant;
 use crate::model::MachineModel;
 use crate::time::VirtTime;
+use crate::validate::{Validity, require, require_counters};
 use request::{BlockRequest, ZERO_SECTORS_MAX};
 
 const FEATURE_SIZE_MAX: u64 = 1 << 1;
@@ -198,5 +199,15 @@ impl BlockState {
                 disk.interrupt(write.offset, write.bytes);
             }
         }
+    }
+
+    pub(super) fn validate(&self) -> Validity {
+        let mut heads = BTreeSet::new();
+        let is_new = |request: &BlockRequest| request.head < SIZE_MAX && heads.insert(request.head);
+        require(
+            self.pending.values().all(is_new),
+            "a disk request has an invalid descriptor",
+        )?;
+        require_counters(&[self.next])
     }
 }

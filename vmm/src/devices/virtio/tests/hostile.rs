@@ -328,3 +328,19 @@ fn random_drivers_are_deterministic_and_never_panic() {
     }
     assert!(busy > 50, "only {busy} drivers got anything done");
 }
+
+#[test]
+fn a_queue_that_refills_itself_is_served_only_once() {
+    for (slot, queue) in [(0, 0), (0, 1), (1, 0), (3, 1)] {
+        let mut fixture = rig();
+        set_up(&mut fixture, slot, 0, queue + 1, BASE);
+        // Both rings share their index, which stays one ahead of the device.
+        let ring = fixture.state.slots[slot].transport.queue(queue as usize);
+        ring.used = ring.available;
+        ring.push(&mut fixture.ram, 0, 0).unwrap();
+        fixture.state.queue_control(b"x");
+        fixture.write(slot, driver::NOTIFY, queue);
+        let ring = fixture.state.slots[slot].transport.queue(queue as usize);
+        assert_eq!(ring.position(), queue::SIZE_MAX, "slot {slot}");
+    }
+}

@@ -401,3 +401,39 @@ fn a_capture_has_every_frame_once_and_says_what_became_of_it() {
     let expected = [("n1", true), ("n2", false), ("n2", false)];
     assert_eq!(copies, expected.map(|(to, lost)| (to.to_owned(), lost)));
 }
+
+#[test]
+fn saved_frames_must_match_their_links() {
+    let idle = TestNetwork::new(2, NetworkConfig::new("lan"), 1)
+        .fabric
+        .state();
+    assert_eq!(idle.validate(VirtTime(5), 2, &[2]), Ok(()));
+    for (network, to, arrival, problem) in [
+        (1, 1, 5, "a frame is on an unknown network"),
+        (0, 2, 5, "a frame is on an unknown link"),
+        (0, 0, 5, "a frame is on an unknown link"),
+        (0, 1, 4, "a frame arrives in the past"),
+        (0, 1, 5, "a link miscounts its frames in flight"),
+    ] {
+        let (mut state, bytes) = (idle.clone(), FramePayload([0; 14].into()));
+        let frame = InFlightFrame {
+            network,
+            from: 0,
+            to,
+            number: 0,
+            bytes,
+        };
+        state.flight.add(1, VirtTime(arrival), frame);
+        assert_eq!(state.validate(VirtTime(5), 2, &[2]), Err(problem));
+    }
+    assert_eq!(
+        idle.validate(VirtTime(5), 2, &[3]),
+        Err("a network has different members")
+    );
+    let mut switch = SwitchState::default();
+    switch.forward(2, &frame(mac(0), mac(1), 0));
+    assert_eq!(
+        switch.validate(2),
+        Err("a switch has learned an unknown port")
+    );
+}
