@@ -220,9 +220,11 @@ impl KvmTraceReader {
                     ));
                 }
             }
-            _ => return Err(format!("its first line is not a `{FORMAT}` header")),
+            Ok(_) => return Err(format!("its first line is not a `{FORMAT}` header")),
+            Err(why) => return Err(format!("its first line is not a `{FORMAT}` header: {why}")),
         }
-        if let Some(header) = self.parse::<KvmTraceHeader<KvmEventKind>>()? {
+        let header = self.parse::<KvmTraceHeader<KvmEventKind>>();
+        if let Some(header) = header.map_err(|why| format!("invalid header: {why}"))? {
             if header.kinds.len() > MAX_SCHEMA || !header.kinds.iter().all(is_valid) {
                 return Err(
                     "its header has an invalid name or size, or too many entries".to_owned(),
