@@ -60,6 +60,7 @@ mod seeds;
 mod shell;
 mod snapshot;
 mod stdio;
+mod trace;
 mod triage;
 mod units;
 mod verify;
@@ -126,6 +127,7 @@ enum CliCommand {
     Snapshot(snapshot::SnapshotArgs),
     Artifact(artifact::ArtifactArgs),
     Dlog(dlog::DlogArgs),
+    Trace(trace::TraceArgs),
     History(history::HistoryArgs),
     Doctor(doctor::DoctorArgs),
 }
@@ -166,6 +168,7 @@ impl CliCommand {
             Self::Snapshot(args) => args.run(),
             Self::Artifact(args) => args.run(),
             Self::Dlog(args) => args.run(),
+            Self::Trace(args) => args.run(),
             Self::History(args) => args.run(),
             Self::Doctor(args) => args.run(),
         }

@@ -9,7 +9,7 @@ use super::*;
 
 /// Reports that the test was skipped, bypassing the output capture that hides passing tests. Fails
 /// instead if `CHAOSRUN_REQUIRE_KVM` is set.
-fn not_checked(why: &str) {
+pub(super) fn not_checked(why: &str) {
     let required = std::env::var_os("CHAOSRUN_REQUIRE_KVM").is_some();
     assert!(!required, "KVM is required here: {why}");
     let thread = std::thread::current();

@@ -17,6 +17,7 @@ mod released;
 mod released_api;
 mod sandbox;
 mod signed_archive;
+mod trace;
 
 /// A temporary working directory with its own chaosrun cache.
 struct TestDir {

@@ -148,4 +148,22 @@ codes! {
     "seeds::syntax", "invalid seed range",
         "The value of `--seeds` is neither a number nor `A..B`.",
         "Write the first and last seed, as in `1..20`. Both are included.";
+    "trace::options", "invalid options for tracing",
+        "The filters leave nothing to record, the buffer size is out of range, or the output is the input.",
+        "Change the option that the message describes.";
+    "trace::privilege", "tracing KVM needs privileges",
+        "The kernel denied access to tracefs, eBPF or the process. Root in a container is often not enough.",
+        "Use `sudo`, or grant the capabilities that docs/TRACING.md lists.";
+    "trace::target", "cannot trace the process or command",
+        "No process has the id in `--pid`, or the command cannot be started.",
+        "Give a process id from chaosrun's own PID namespace. Note that `sudo` changes `PATH`.";
+    "trace::unreadable", "cannot read a KVM trace",
+        "The file is missing, malformed, not a KVM trace, or from a newer chaosrun.",
+        "Give a file from `chaosrun trace live`. An export for Perfetto cannot be read back.";
+    "trace::unsupported", "the host cannot trace KVM",
+        "The kernel lacks tracefs, a KVM tracepoint or an eBPF feature.",
+        "Load the kvm module, and use Linux 5.11 or later with CONFIG_BPF_EVENTS.";
+    "trace::unwritable", "cannot write a KVM trace or its export",
+        "The output cannot be created, or a write failed.",
+        "Check the path, its permissions and the free space. `--events` makes a trace smaller.";
 }

@@ -30,7 +30,7 @@ pub(super) const GROUPS: &[(&str, &[&str])] = &[
     ("Recordings and snapshots", &["info", "pack", "snapshot"]),
     (
         "Machines and the host",
-        &["boot", "dlog", "artifact", "doctor"],
+        &["boot", "dlog", "trace", "artifact", "doctor"],
     ),
     (
         "Reference",
@@ -62,6 +62,7 @@ const SEARCH_EXECUTION: Section = (
     "jobs replay boot interpret no-build no-sandbox",
 );
 const REPLAY_EXECUTION: Section = ("Execution", "jobs boot no-build no-sandbox");
+const TRACE_FILTERS: Section = ("Filters", "events exclude thread ignore-host-exits");
 const MACHINE: Section = ("Machine", "memory vcpus cmdline interleave avx2 model");
 
 /// Shared arguments that mean something else in one command: command, id, value name and help.
@@ -272,6 +273,29 @@ const LAYOUTS: &[(&str, &[Section], &str)] = &[
     (
         "dlog diff",
         &[(MAIN, "ignore-payloads ignore-times")],
+        "no-build",
+    ),
+    (
+        "trace live",
+        &[
+            (MAIN, "output pid duration buffer"),
+            ("Filters", "events exclude no-children"),
+        ],
+        "no-build",
+    ),
+    (
+        "trace verify",
+        &[
+            (MAIN, "trace-a trace-b ignore-payloads context"),
+            TRACE_FILTERS,
+        ],
+        "no-build",
+    ),
+    ("trace stats", &[(MAIN, "json"), TRACE_FILTERS], "no-build"),
+    ("trace dump", &[TRACE_FILTERS], "no-build"),
+    (
+        "trace export",
+        &[(MAIN, "output"), TRACE_FILTERS],
         "no-build",
     ),
     (
