@@ -342,7 +342,8 @@ pub fn vtime_ticks(vtime_ns: u64) -> u64 {
 pub struct InjectedFault {
     /// The kind of fault, such as `partition`, `kill` or `pause`.
     pub name: String,
-    /// The fault's family: `network`, `node`, `disk`, `clock`, `process`, `memory` or `interrupt`.
+    /// The fault's family: `network`, `node`, `disk`, `clock`, `process`, `memory`, `interrupt` or
+    /// `operation`.
     #[serde(rename = "type")]
     pub class: String,
     /// The names of the affected nodes; `ALL` stands for every node.
