@@ -11,8 +11,9 @@ import shutil
 import signal
 import subprocess
 import time
-import tomllib
 from pathlib import Path
+
+import tomllib
 
 from .common import ROOT, WORK, install, output, require, run
 
