@@ -24,6 +24,8 @@ pub(super) struct BudgetUsage {
     impaired: BTreeMap<u64, BTreeSet<usize>>,
     damaged: BTreeSet<usize>,
     last_begin: Option<u64>,
+    /// The retries that are scheduled for the end of the current gap.
+    retries: u32,
 }
 
 impl BudgetUsage {
@@ -33,6 +35,7 @@ impl BudgetUsage {
             impaired: BTreeMap::new(),
             damaged: BTreeSet::new(),
             last_begin: None,
+            retries: 0,
         }
     }
 
@@ -61,6 +64,7 @@ impl BudgetUsage {
 
     pub fn begin(&mut self, at: u64, id: u64, cost: FaultCost) {
         self.last_begin = Some(at);
+        self.retries = 0;
         self.damaged.extend(cost.disks);
         if cost.lasts && !cost.nodes.is_empty() {
             self.impaired.insert(id, cost.nodes);
@@ -85,5 +89,12 @@ impl BudgetUsage {
         let max = self.budget.nodes;
         max.is_none_or(|max| nodes.len() as u64 <= max)
             && self.impaired.keys().all(|id| is_active(*id))
+    }
+
+    /// Counts a retry at the end of the current gap, unless it already has `max`.
+    pub fn add_retry(&mut self, max: u32) -> bool {
+        let has_room = self.retries < max;
+        self.retries += u32::from(has_room);
+        has_room
     }
 }

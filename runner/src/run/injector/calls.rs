@@ -135,7 +135,7 @@ impl FaultInjector<'_> {
     /// Reports that a trap stopped a node at time `at`.
     pub fn on_trap(&mut self, at: u64, event: CallEvent) {
         self.queue.add(
-            (at + TRAP_STOP_NS).max(self.now),
+            at.saturating_add(TRAP_STOP_NS).max(self.now),
             ScheduledEvent::Trapped(event.node),
         );
         self.calls.stopped.insert(event.node, event);

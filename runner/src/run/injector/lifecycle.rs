@@ -44,7 +44,9 @@ impl FaultInjector<'_> {
         let down = self.nodes.down();
         if uses_budget(&name) && !self.budget.allows(at, &prepared.cost, active, &down) {
             // Retry when the gap ends. Otherwise this fault would wait until another one ends.
-            if let Some(gap_end) = self.budget.gap_end().filter(|gap_end| *gap_end > at) {
+            if let Some(gap_end) = self.budget.gap_end().filter(|gap_end| *gap_end > at)
+                && self.budget.add_retry(self.max_gap_retries())
+            {
                 self.queue.add(gap_end, ScheduledEvent::Retry);
             }
             return false;

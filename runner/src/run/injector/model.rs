@@ -16,4 +16,14 @@ impl FaultInjector<'_> {
     pub(super) fn protects_test_commands(&self) -> bool {
         crate::run::model(self.plan).is_ok_and(|model| model != MachineModel::V1)
     }
+
+    /// The most retries at the end of one `gap`. Each retry schedules another for every fault that still
+    /// waits, so their number grows factorially. One would do, but retries draw random targets: these limits
+    /// preserve the runs in which up to ten faults are due at once in model 1, and up to six otherwise.
+    pub(super) fn max_gap_retries(&self) -> u32 {
+        match crate::run::model(self.plan) {
+            Ok(MachineModel::V1) => 1 << 19,
+            _ => 128,
+        }
+    }
 }
