@@ -54,6 +54,8 @@ pub mod disk_image;
 mod erofs;
 mod error;
 mod filesystem;
+#[doc(hidden)]
+pub mod fuzz;
 mod generated;
 pub mod guest;
 mod host_files;

@@ -21,7 +21,7 @@ use chaosrun_language::plan::kernel::suite_problem;
 use chaosrun_language::plan::model::Artifact;
 use postinst::emulate_postinst;
 
-mod alternatives;
+pub(crate) mod alternatives;
 mod postinst;
 mod python;
 

@@ -45,7 +45,7 @@ pub(super) fn files(package: &[u8], directory: &str) -> io::Result<Vec<Vec<u8>>>
     read_below(package, "data.tar", directory)
 }
 
-fn read_below(package: impl Read, name: &str, prefix: &str) -> io::Result<Vec<Vec<u8>>> {
+pub(crate) fn read_below(package: impl Read, name: &str, prefix: &str) -> io::Result<Vec<Vec<u8>>> {
     member(package, name, |tar| {
         let (mut found, mut left) = (Vec::new(), READ_MAX);
         for entry in tar.entries()? {
@@ -63,18 +63,33 @@ fn read_below(package: impl Read, name: &str, prefix: &str) -> io::Result<Vec<Ve
 }
 
 /// Passes the tar file whose name starts with `name` to `read`.
+///
+/// Packages have no long member names. The `ar` crate trusts the offsets and sizes of such names, so it
+/// cannot read the keyring's package, which no signature has vouched for yet.
 fn member<T>(
-    package: impl Read,
+    mut package: impl Read,
     name: &str,
     read: impl FnOnce(&mut tar::Archive<Box<dyn Read + '_>>) -> io::Result<T>,
 ) -> io::Result<T> {
-    let mut archive = ar::Archive::new(package);
-    while let Some(entry) = archive.next_entry() {
-        let entry = entry?;
-        let own = String::from_utf8_lossy(entry.header().identifier()).into_owned();
+    let damaged = || io::Error::other("the package is not a valid `ar` archive");
+    let (mut magic, mut header) = ([0; 8], [0; 60]);
+    package.read_exact(&mut magic)?;
+    if magic != *b"!<arch>\n" {
+        return Err(damaged());
+    }
+    while package.read(&mut header[..1])? > 0 {
+        package.read_exact(&mut header[1..])?;
+        let [own, size] =
+            [0..16, 48..58].map(|field| String::from_utf8_lossy(header[field].trim_ascii()));
+        let size: u64 = size.parse().map_err(|_| damaged())?;
         if own.starts_with(name) {
-            return read(&mut tar::Archive::new(decompress(&own, entry)?));
+            let tar = decompress(own.trim_end_matches('/'), package.take(size))?;
+            return read(&mut tar::Archive::new(tar));
         }
+        io::copy(
+            &mut package.by_ref().take(size.next_multiple_of(2)),
+            &mut io::sink(),
+        )?;
     }
     Err(io::Error::other(format!("the package has no {name}")))
 }

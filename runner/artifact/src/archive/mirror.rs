@@ -180,36 +180,14 @@ impl HttpMirror {
         let text = message.signed_text().replace("\r\n", "\n");
         let release = iter_paragraphs_borrowed(&text).next().and_then(Result::ok);
         let release = release.ok_or_else(|| download_error(&url, "not a Release file"))?;
-        (self.check(&release, distribution)).map_err(|why| download_error(&url, &why))?;
+        check_release(&release, distribution, self.now)
+            .map_err(|why| download_error(&url, &why))?;
         for component in components {
             if let Some(list) = self.list(&release, distribution, component)? {
                 index.read(&list, self.root(distribution), false)?;
             }
         }
         Ok(())
-    }
-
-    /// Rejects a validly signed Release file that belongs to another suite or has expired.
-    fn check(&self, release: &BorrowedParagraph<'_>, distribution: &str) -> Result<(), String> {
-        let names = ["Codename", "Suite"].map(|field| release.get_single(field));
-        if !names.contains(&Some(distribution)) {
-            let name = names.into_iter().flatten().next().unwrap_or_default();
-            return Err(format!(
-                "the Release file describes {name:?} instead of {distribution:?}"
-            ));
-        }
-        let (Some(now), Some(until)) = (self.now, release.get_single("Valid-Until")) else {
-            return Ok(());
-        };
-        let time = NaiveDateTime::parse_and_remainder(until, "%a, %d %b %Y %H:%M:%S");
-        match time.map(|(time, _zone)| time.and_utc().timestamp()) {
-            Ok(time) if time >= now => Ok(()),
-            Ok(_) => Err(format!(
-                "the Release file expired on {until}: the mirror is out of date, or this \
-                 host's clock is wrong"
-            )),
-            Err(_) => Err(format!("Valid-Until is not a date: {until:?}")),
-        }
     }
 
     /// The text of a component's package list, or `None` if the release has no such component.
@@ -219,16 +197,7 @@ impl HttpMirror {
         distribution: &str,
         component: &str,
     ) -> Result<Option<String>, ArtifactError> {
-        let rows = release.get("SHA256").unwrap_or_default();
-        let listed = |extension: &str| {
-            let wanted = format!("{component}/binary-amd64/Packages{extension}");
-            rows.iter().find_map(|row| {
-                let mut words = row.split_whitespace();
-                let (hash, size) = (words.next()?, words.next()?.parse::<u64>().ok()?);
-                (words.next()? == wanted).then(|| (hash, size, wanted.clone()))
-            })
-        };
-        let Some((hash, size, name)) = [".xz", ".gz", ""].into_iter().find_map(listed) else {
+        let Some((hash, size, name)) = listed_packages(release, component) else {
             return Ok(None);
         };
         let url = format!("{}/dists/{distribution}/{name}", self.root(distribution));
@@ -287,4 +256,48 @@ fn absent(url: &str) -> ArtifactError {
 fn sha256(bytes: &[u8]) -> String {
     let digest = Sha256::digest(bytes);
     digest.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// Rejects a validly signed Release file that belongs to another suite or has expired.
+pub(crate) fn check_release(
+    release: &BorrowedParagraph<'_>,
+    distribution: &str,
+    now: Option<i64>,
+) -> Result<(), String> {
+    let names = ["Codename", "Suite"].map(|field| release.get_single(field));
+    if !names.contains(&Some(distribution)) {
+        let name = names.into_iter().flatten().next().unwrap_or_default();
+        return Err(format!(
+            "the Release file describes {name:?} instead of {distribution:?}"
+        ));
+    }
+    let (Some(now), Some(until)) = (now, release.get_single("Valid-Until")) else {
+        return Ok(());
+    };
+    let time = NaiveDateTime::parse_and_remainder(until, "%a, %d %b %Y %H:%M:%S");
+    match time.map(|(time, _zone)| time.and_utc().timestamp()) {
+        Ok(time) if time >= now => Ok(()),
+        Ok(_) => Err(format!(
+            "the Release file expired on {until}: the mirror is out of date, or this \
+             host's clock is wrong"
+        )),
+        Err(_) => Err(format!("Valid-Until is not a date: {until:?}")),
+    }
+}
+
+/// The hash, size and name of a component's package list in a Release file.
+pub(crate) fn listed_packages<'a>(
+    release: &'a BorrowedParagraph<'_>,
+    component: &str,
+) -> Option<(&'a str, u64, String)> {
+    let rows = release.get("SHA256").unwrap_or_default();
+    let listed = |extension: &str| {
+        let wanted = format!("{component}/binary-amd64/Packages{extension}");
+        rows.iter().find_map(|row| {
+            let mut words = row.split_whitespace();
+            let (hash, size) = (words.next()?, words.next()?.parse::<u64>().ok()?);
+            (words.next()? == wanted).then(|| (hash, size, wanted.clone()))
+        })
+    };
+    [".xz", ".gz", ""].into_iter().find_map(listed)
 }

@@ -11,9 +11,9 @@ pub(super) mod deb;
 pub(crate) mod http;
 mod index;
 mod keys;
-mod mirror;
+pub(crate) mod mirror;
 mod pinned;
-mod resolve;
+pub(crate) mod resolve;
 mod sources;
 mod suite;
 

@@ -37,7 +37,7 @@ pub(crate) fn closure(
     with_dependencies(&catalog.index, &roots)
 }
 
-fn with_dependencies(
+pub(crate) fn with_dependencies(
     index: &PackageIndex,
     roots: &[&Stanza],
 ) -> Result<Vec<Stanza>, ArtifactError> {

@@ -5,7 +5,7 @@ use std::io::Read;
 
 use tar::EntryType;
 
-use crate::initrd::{FsNode, Initrd, SIZE_LIMIT};
+use crate::initrd::{FsNode, Initrd};
 
 /// The prefix of a whiteout, which deletes the file of that name from the lower layers.
 const WHITEOUT_PREFIX: &[u8] = b".wh.";
@@ -13,9 +13,11 @@ const WHITEOUT_PREFIX: &[u8] = b".wh.";
 const OPAQUE_WHITEOUT: &[u8] = b".wh..wh..opq";
 /// The most symbolic links that are followed to resolve one path.
 const LINK_DEPTH_MAX: usize = 40;
+/// The longest path that is resolved, which takes quadratic time. Twice Linux's limit allows for `./`.
+const RAW_PATH_MAX: usize = 8192;
 
 /// Applies a layer, which is a tar archive, to `root`.
-pub(super) fn apply(root: &mut Initrd, layer: impl Read) -> Result<(), String> {
+pub(crate) fn apply(root: &mut Initrd, layer: impl Read) -> Result<(), String> {
     let mark = root.mark();
     let mut archive = tar::Archive::new(layer);
     for entry in archive.entries().map_err(damaged)? {
@@ -30,6 +32,9 @@ pub(super) fn apply(root: &mut Initrd, layer: impl Read) -> Result<(), String> {
         }
         let path = joined(&directory, &name);
         if let Some(gone) = name.strip_prefix(WHITEOUT_PREFIX) {
+            if gone.is_empty() {
+                return Err("a layer has a whiteout without a name".to_owned());
+            }
             root.remove_older(&joined(&directory, gone), mark, false);
             continue;
         }
@@ -44,6 +49,9 @@ pub(super) fn apply(root: &mut Initrd, layer: impl Read) -> Result<(), String> {
             link(root, &path, &target)?;
             continue;
         }
+        // A few bytes can declare a sparse file of any size.
+        root.check_file_size(&path, entry.size())
+            .map_err(|e| e.to_string())?;
         let Some(node) = node(&mut entry)? else {
             continue;
         };
@@ -99,7 +107,7 @@ fn node(entry: &mut tar::Entry<'_, impl Read>) -> Result<Option<FsNode>, String>
         EntryType::Directory => FsNode::Directory,
         EntryType::Regular | EntryType::Continuous | EntryType::GNUSparse => {
             let mut content = Vec::new();
-            let read = entry.take(SIZE_LIMIT + 1).read_to_end(&mut content);
+            let read = entry.read_to_end(&mut content);
             read.map_err(damaged)?;
             FsNode::File(content)
         }
@@ -125,8 +133,8 @@ fn link(root: &mut Initrd, path: &[u8], target: &[u8]) -> Result<(), String> {
         return Err("a layer has a hard link to the root directory".to_owned());
     };
     let target = joined(&directory, &name);
-    let linked = match root.get(&target).map(|inode| inode.node.clone()) {
-        Some(FsNode::Symlink(to)) => root.symlink(path, to),
+    let linked = match root.get(&target).map(|inode| &inode.node) {
+        Some(FsNode::Symlink(to)) => root.symlink(path, to.clone()),
         _ => root.link(path, &target),
     };
     linked.map_err(|e| e.to_string())
@@ -138,6 +146,9 @@ type ParentAndName = (Vec<u8>, Vec<u8>);
 /// Splits a path into its parent, with symbolic links resolved, and its last component. Returns
 /// `None` for the root.
 fn resolve_parent(root: &Initrd, path: &[u8]) -> Result<Option<ParentAndName>, String> {
+    if path.len() > RAW_PATH_MAX {
+        return Err(format!("a layer has a path of {} bytes", path.len()));
+    }
     let mut parts: Vec<Vec<u8>> = components(path);
     parts.reverse();
     let Some(name) = parts.first().cloned() else {

@@ -6,10 +6,10 @@
 //! order, and `.wh.` whiteouts delete files of lower layers ("Image Layer Filesystem Changeset").
 
 mod archive;
-mod layers;
+pub(crate) mod layers;
 mod manifest;
 mod resolve;
-mod settings;
+pub(crate) mod settings;
 
 #[cfg(test)]
 mod tests;
@@ -40,7 +40,7 @@ pub(super) fn read(
     tag: Option<&str>,
     as_container: bool,
 ) -> Result<Initrd, ArtifactError> {
-    let (mut root, config) = flatten(path, scratch, tag)?;
+    let (mut root, config) = flatten(Initrd::for_disk(), path, scratch, tag)?;
     let mut settings = ContainerSettings::parse(&config).map_err(invalid(path))?;
     // The file is part of the node's image, which must not change in machine model 1.
     settings.stop_signal.take_if(|_| !as_container);
@@ -60,7 +60,8 @@ fn invalid(path: &Path) -> impl Fn(String) -> ArtifactError + Copy {
 }
 
 /// An image's file system and the text of its configuration.
-fn flatten(
+pub(crate) fn flatten(
+    mut root: Initrd,
     path: &Path,
     scratch: &Path,
     tag: Option<&str>,
@@ -77,7 +78,6 @@ fn flatten(
     let config = archive.text(&image.config).map_err(wrong)?;
     ContainerSettings::parse(&config).map_err(wrong)?;
     let json: serde_json::Value = serde_json::from_slice(&config).unwrap_or_default();
-    let mut root = Initrd::for_disk();
     for (index, name) in image.layers.iter().enumerate() {
         let layer = decompressed(archive.member(name).map_err(wrong)?);
         let mut layer = DigestReader::new(layer.map_err(ArtifactError::io("read", path))?);

@@ -11,6 +11,7 @@ use chaosrun_language::plan::model::Artifact;
 use chaosrun_registry::{ImageFetcher, PullPolicy};
 
 use crate::cache::ProducedArtifact;
+use crate::initrd::Initrd;
 use crate::{ArtifactError, ArtifactProgress, ArtifactStore, HostFiles};
 
 /// Resolves an image. With `presence_only`, nothing is pulled, built or read.
@@ -106,7 +107,7 @@ fn facts(path: &Path, file: &Artifact, tag: Option<&str>) -> Result<ImageFacts, 
     let store = ArtifactStore::open(ArtifactProgress::detect())?;
     let cached = store.obtain(&format!("facts-{recipe:.16}"), &recipe, &|context| {
         let _step = context.progress.spinner("reading a container image");
-        let (root, config) = super::flatten(path, context.scratch, tag)?;
+        let (root, config) = super::flatten(Initrd::for_disk(), path, context.scratch, tag)?;
         let file = context.scratch.join("facts");
         let json = serde_json::to_vec(&super::settings::facts(&config, &root)).unwrap_or_default();
         fs::write(&file, json).map_err(ArtifactError::io("write", &file))?;

@@ -51,7 +51,7 @@ struct OciExecConfig {
 const HEALTH_TIMEOUT_NS: u64 = 30_000_000_000;
 
 /// The facts of an image with this configuration and file system.
-pub(super) fn facts(config: &[u8], root: &Initrd) -> ImageFacts {
+pub(crate) fn facts(config: &[u8], root: &Initrd) -> ImageFacts {
     let json: serde_json::Value = serde_json::from_slice(config).unwrap_or_default();
     let (config, words) = (&json["config"], |list| {
         Vec::<String>::deserialize(list).ok()

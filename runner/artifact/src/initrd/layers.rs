@@ -75,7 +75,12 @@ impl Initrd {
     /// Recursively removes `path`, except for entries added since `mark`. With `only_inside`, the
     /// directory itself stays. An empty path is the root.
     pub(crate) fn remove_older(&mut self, path: &[u8], mark: Number, only_inside: bool) {
+        let is_root = path.iter().all(|byte| *byte == b'/');
         let path = CleanPath::new(path).ok();
+        // No entry has an invalid path.
+        if path.is_none() && !is_root {
+            return;
+        }
         let bounds = match path.as_ref().map(CleanPath::inside) {
             Some((first, last)) => (Bound::Excluded(first), Bound::Excluded(last)),
             None => (Bound::Unbounded, Bound::Unbounded),

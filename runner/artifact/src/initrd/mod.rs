@@ -119,9 +119,25 @@ impl Initrd {
 
     /// An empty file system with the larger size limit of a root disk.
     pub(crate) fn for_disk() -> Self {
+        Self::with_limit(DISK_LIMIT)
+    }
+
+    /// An empty tree that holds at most `limit` bytes.
+    pub(crate) fn with_limit(limit: u64) -> Self {
         Self {
-            limit: DISK_LIMIT,
+            limit,
             ..Self::default()
+        }
+    }
+
+    /// Refuses a file that exceeds the limit by itself, before its content is read.
+    pub(crate) fn check_file_size(&self, path: &[u8], bytes: u64) -> Result<(), InitrdError> {
+        match bytes <= self.limit {
+            true => Ok(()),
+            false => Err(InitrdError::TooLarge {
+                path: CleanPath::new(path)?.to_string(),
+                limit: self.limit,
+            }),
         }
     }
 

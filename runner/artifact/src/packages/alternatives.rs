@@ -10,7 +10,7 @@ use std::path::{Component, Path, PathBuf};
 
 /// One `update-alternatives --install` command.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Alternative {
+pub(crate) struct Alternative {
     /// Pairs of absolute link and target. The first is the master link, which identifies the group.
     links: Vec<(PathBuf, PathBuf)>,
     /// The alternative with the highest priority is linked.
@@ -18,7 +18,7 @@ pub(super) struct Alternative {
 }
 
 /// The alternatives that a script installs. Commands with shell variables or quotes are skipped.
-pub(super) fn parse_alternatives(script: &str) -> Vec<Alternative> {
+pub(crate) fn parse_alternatives(script: &str) -> Vec<Alternative> {
     let joined = script.replace("\\\n", " ");
     let commands = joined.lines().filter(|l| l.contains("update-alternatives"));
     commands.filter_map(parse_install).collect()
