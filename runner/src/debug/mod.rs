@@ -5,6 +5,8 @@ pub mod causes;
 pub mod divergence;
 pub(crate) mod dlog_diff;
 pub mod faults;
+#[doc(hidden)]
+pub mod fuzz;
 pub mod root_cause;
 pub mod session;
 pub mod triage;

@@ -35,6 +35,7 @@ use crate::run::{RunError, RunObserver, RunOutcome, RunSetup};
 use commands::{DebugCommand, PromptLine};
 pub use files::ProgramLookup;
 use files::{GuestFileCache, OwnedLookup};
+pub(crate) use gdb::GdbStream;
 pub use output::DebugOutput;
 pub use stack::{StackFrame, format_stack};
 

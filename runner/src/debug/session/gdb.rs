@@ -10,6 +10,8 @@ mod condition;
 mod connection;
 mod files;
 
+pub(crate) use connection::GdbStream;
+
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
 use std::net::TcpStream;
@@ -116,6 +118,18 @@ impl DebugSession<'_> {
         has_program: bool,
         base: Option<u64>,
         connection: TcpStream,
+    ) -> Result<(), DebugError> {
+        // This only lowers the latency, and a broken socket fails the first read.
+        let _ = connection.set_nodelay(true);
+        self.serve_gdb_on(node, has_program, base, Box::new(connection))
+    }
+
+    pub(crate) fn serve_gdb_on(
+        &mut self,
+        node: &str,
+        has_program: bool,
+        base: Option<u64>,
+        connection: Box<dyn GdbStream>,
     ) -> Result<(), DebugError> {
         let node = self.node(node)?;
         let running = match has_program {

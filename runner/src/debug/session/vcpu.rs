@@ -73,7 +73,7 @@ pub(super) fn aligned_watchpoints(address: u64, length: u64, reads: bool) -> Vec
     let (mut at, end) = (address, address.saturating_add(length));
     let mut pieces = Vec::new();
     while at < end && pieces.len() <= WatchSet::DATA_MAX {
-        let fits = |size: &u64| at.is_multiple_of(*size) && at + size <= end;
+        let fits = |size: &u64| at.is_multiple_of(*size) && *size <= end - at;
         let size = [8, 4, 2, 1].into_iter().find(fits).unwrap_or(1);
         pieces.push(Watchpoint {
             address: at,

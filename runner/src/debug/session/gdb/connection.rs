@@ -23,9 +23,20 @@ const EXTRA_FEATURES: &[u8] = b";ConditionalBreakpoints+";
 /// The body of the last packet received, shared with the target.
 pub(super) type LastPacket = Rc<RefCell<Vec<u8>>>;
 
+/// The transport to gdb. Fuzzing replaces the socket.
+pub(crate) trait GdbStream: Read + Write {
+    fn set_nonblocking(&mut self, nonblocking: bool) -> io::Result<()>;
+}
+
+impl GdbStream for TcpStream {
+    fn set_nonblocking(&mut self, nonblocking: bool) -> io::Result<()> {
+        TcpStream::set_nonblocking(self, nonblocking)
+    }
+}
+
 /// A gdbstub connection that buffers I/O and records the last packet.
 pub(super) struct GdbConnection {
-    stream: TcpStream,
+    stream: Box<dyn GdbStream>,
     /// Received bytes, of which the first `read` are consumed.
     input: Vec<u8>,
     read: usize,
@@ -37,7 +48,7 @@ pub(super) struct GdbConnection {
 }
 
 impl GdbConnection {
-    pub fn new(stream: TcpStream, packet: LastPacket) -> Self {
+    pub fn new(stream: Box<dyn GdbStream>, packet: LastPacket) -> Self {
         Self {
             stream,
             input: Vec::new(),
@@ -79,12 +90,15 @@ impl Connection for GdbConnection {
     type Error = io::Error;
 
     fn write(&mut self, byte: u8) -> io::Result<()> {
-        self.output.push(byte);
-        Ok(())
+        self.write_all(&[byte])
     }
 
     fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.output.extend(bytes);
+        // The peer chooses how much memory a reply covers.
+        if self.output.len() > PACKET_MAX {
+            self.flush()?;
+        }
         Ok(())
     }
 
@@ -95,10 +109,6 @@ impl Connection for GdbConnection {
         Write::write_all(&mut self.stream, &self.output)?;
         self.output.clear();
         Ok(())
-    }
-
-    fn on_session_start(&mut self) -> io::Result<()> {
-        self.stream.set_nodelay(true)
     }
 }
 
