@@ -71,6 +71,7 @@ pub mod recording;
 pub mod replay;
 pub mod run;
 pub mod starter;
+mod validation;
 
 pub use chaosrun_artifact as artifact;
 pub use chaosrun_judge::{outcome, property, report};

@@ -30,6 +30,8 @@ mod event;
 pub(crate) mod files;
 mod finding;
 mod findings_store;
+#[doc(hidden)]
+pub mod fuzz;
 pub(crate) mod host;
 mod images;
 pub(crate) mod inputs;

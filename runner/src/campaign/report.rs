@@ -469,9 +469,18 @@ fn nodes(plan: &Plan, outcome: &RunOutcome) -> Vec<NodeSummary> {
             boots: outcome.boots[index],
             crashes: outcome.crashes[index],
             console_lines: outcome.console_lines[index],
-            disk_read_bytes: counters.map_or(0, |c| c.disks.iter().map(|d| d.bytes_read).sum()),
-            disk_written_bytes: counters
-                .map_or(0, |c| c.disks.iter().map(|d| d.bytes_written).sum()),
+            disk_read_bytes: counters.map_or(0, |c| {
+                c.disks
+                    .iter()
+                    .map(|d| d.bytes_read)
+                    .fold(0, u64::saturating_add)
+            }),
+            disk_written_bytes: counters.map_or(0, |c| {
+                c.disks
+                    .iter()
+                    .map(|d| d.bytes_written)
+                    .fold(0, u64::saturating_add)
+            }),
             end_state: outcome.endings[index]
                 .clone()
                 .unwrap_or_else(|| "running".to_owned()),

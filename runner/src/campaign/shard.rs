@@ -41,13 +41,7 @@ pub(super) struct ShardManifest {
 
 impl ShardManifest {
     pub fn validate(self) -> io::Result<Self> {
-        let ShardId {
-            number,
-            shards,
-            scenario,
-            scenarios,
-        } = self.id;
-        match (1..=shards).contains(&number) && scenario < scenarios {
+        match self.id.is_valid() {
             true => Ok(self),
             false => Err(io::Error::other(
                 "its shard or scenario number is out of range",

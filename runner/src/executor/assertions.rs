@@ -60,12 +60,12 @@ impl AssertionCounts {
 
     /// Adds the counts of other timelines.
     pub fn merge(&mut self, other: &Self) {
-        self.timelines += other.timelines;
+        self.timelines = self.timelines.saturating_add(other.timelines);
         for (name, theirs) in &other.by_identity {
             match self.by_identity.get_mut(name) {
                 Some(own) => {
-                    own.true_in += theirs.true_in;
-                    own.false_in += theirs.false_in;
+                    own.true_in = own.true_in.saturating_add(theirs.true_in);
+                    own.false_in = own.false_in.saturating_add(theirs.false_in);
                 }
                 None => {
                     self.by_identity.insert(name.clone(), theirs.clone());

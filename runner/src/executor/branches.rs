@@ -16,7 +16,9 @@ use super::pool::{CancelObserver, Disposition, Worker, run_workers};
 use super::request::{BranchRequest, CacheHint, Segment, SegmentTape, SnapshotId};
 use super::result::BranchResult;
 use super::snapshot_cache::SnapshotCache;
+use super::task::TaskError;
 use crate::host_memory::{concurrent_runs, resident_bytes};
+use crate::outcome::time::human_duration;
 use crate::run::observed::ObservedState;
 use crate::run::{BranchRunner, BranchSnapshot, RunEndReason, RunObserver};
 
@@ -182,7 +184,7 @@ impl Worker<BranchRequest> for BranchWorker<'_, '_> {
         _: &ThreadPool,
         observer: &mut dyn RunObserver,
     ) -> Response<BranchRequest> {
-        check_hash(self.root.ready_ns, self.root.state_hash, request.root_hash);
+        check_hash(self.root.ready_ns, self.root.state_hash, request.root_hash)?;
         apply_hints(self.cache, self.queue);
         self.runner.observe_sites(false);
         let mut id = SnapshotId::ROOT;
@@ -193,18 +195,16 @@ impl Worker<BranchRequest> for BranchWorker<'_, '_> {
         let ids: Vec<SnapshotId> = ids.collect();
         let (mut start, cached) = lock(self.cache).nearest(&ids);
         if let Some(step) = request.path[..cached].last() {
-            check_hash(start.at_ns(), start.state_hash(), step.state_hash);
+            check_hash(start.at_ns(), start.state_hash(), step.state_hash)?;
         }
         for (index, step) in request.path.iter().enumerate().skip(cached) {
             let until_ns = step.segment.until_ns;
             tracing::debug!(depth = index + 1, until_ns, "re-deriving a snapshot");
             start = Arc::new(self.run_segment(&start, &step.segment, observer)?.1);
-            assert_eq!(
-                start.at_ns(),
-                until_ns,
-                "a re-derived snapshot has another time"
-            );
-            check_hash(until_ns, start.state_hash(), step.state_hash);
+            if start.at_ns() != until_ns {
+                return Err(diverged(until_ns, "has another time when it is re-derived"));
+            }
+            check_hash(until_ns, start.state_hash(), step.state_hash)?;
             // A resumed search starts with an empty cache, and would otherwise replay each path
             // from the root.
             lock(self.cache).insert(ids[index], index + 1, Arc::clone(&start));
@@ -258,13 +258,19 @@ impl<'a> BranchWorker<'_, 'a> {
     }
 }
 
-/// Panics if a snapshot is not in the state that the client saw earlier. Execution is then not deterministic,
-/// which is an internal error, and no result derived from the snapshot could be reproduced.
-fn check_hash(at_ns: u64, actual: u64, expected: Option<u64>) {
-    let expected = expected.unwrap_or(actual);
-    assert!(
-        actual == expected,
-        "the snapshot at {} has state hash {actual:016x}, but the same path gave {expected:016x} before",
-        crate::outcome::time::human_duration(at_ns)
-    );
+/// Fails if a snapshot is not in the state that the client saw earlier.
+fn check_hash(at_ns: u64, actual: u64, expected: Option<u64>) -> Result<(), ExecutorError> {
+    match expected.filter(|expected| *expected != actual) {
+        Some(expected) => Err(diverged(
+            at_ns,
+            &format!("has state hash {actual:016x}, but the same path gave {expected:016x} before"),
+        )),
+        None => Ok(()),
+    }
+}
+
+/// The internal error for a path that leads elsewhere than it did before. Either execution is not
+/// deterministic or the path was edited, so no result derived from it could be reproduced.
+fn diverged(at_ns: u64, how: &str) -> ExecutorError {
+    TaskError::Panicked(format!("the snapshot at {} {how}", human_duration(at_ns))).into()
 }

@@ -22,6 +22,9 @@ pub struct BranchRequest {
     /// Whether the result lists the call sites of the branch.
     #[serde(default)]
     pub list_sites: bool,
+    /// The start of a search's branch. A worker's result must end between it and the segment's end.
+    #[serde(default)]
+    pub(crate) start_ns: Option<u64>,
 }
 
 impl BranchRequest {
@@ -34,6 +37,7 @@ impl BranchRequest {
             segment,
             cache_end: false,
             list_sites: false,
+            start_ns: None,
         }
     }
 }

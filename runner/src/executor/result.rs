@@ -2,6 +2,7 @@
 //! construction from the output of a worker's simulation.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 
 use chaosrun_vmm::engine::EdgeHit;
 use chaosrun_vmm::tape::Tape;
@@ -17,6 +18,7 @@ use crate::run::observed::ObservedState;
 use crate::run::{
     BranchOutcome, BranchSnapshot, DrawRanges, PeakState, RandomDecision, RunEndReason, SiteVisit,
 };
+use crate::validation::require;
 
 impl Request for BranchRequest {
     type Output = BranchResult;
@@ -163,6 +165,23 @@ impl BranchResult {
             },
         };
         Ok((result, snapshot))
+    }
+
+    /// Checks that a deserialized result could be that of `request`.
+    pub(crate) fn validate(&self, request: &BranchRequest) -> io::Result<()> {
+        let summary = &self.summary;
+        let is_inside = |start_ns| (start_ns..=request.segment.until_ns).contains(&summary.at_ns);
+        require(
+            request.start_ns.is_none_or(is_inside),
+            "the result ends outside the time of its branch",
+        )?;
+        require(
+            summary.drawn.values().all(|range| !range.is_empty()),
+            "the result has an empty range of draws",
+        )?;
+        self.sites
+            .iter()
+            .try_for_each(|site| site.validate(summary.at_ns))
     }
 }
 

@@ -90,7 +90,9 @@ impl TrialBatchResult {
             }
             let result = or_no_worker(responses.next().flatten())?;
             let violates = result.violates(property);
-            batch.instructions += result.summary.instructions;
+            batch.instructions = batch
+                .instructions
+                .saturating_add(result.summary.instructions);
             batch.in_doubt |= violates.is_none() || result.inconclusive.contains(property);
             if violates == Some(true) {
                 batch.found = Some(index);

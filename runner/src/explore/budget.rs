@@ -4,7 +4,11 @@
 //! often take seconds without any novelty, and need runs that continue regardless. Each kind gets a
 //! share in proportion to its recent rate of novelty.
 
+use std::io;
+
 use serde::{Deserialize, Serialize};
+
+use crate::validation::require;
 
 /// A long run's branch is this many times as long as a short branch. A few runs that get far
 /// quickly find more than many that advance side by side.
@@ -71,6 +75,14 @@ impl BudgetSplit {
             .map(with)
             .find(has_control)
             .unwrap_or_else(|| with(all))
+    }
+
+    /// Checks deserialized rates. Rounding lets them exceed their scale slightly.
+    pub fn validate(self) -> io::Result<()> {
+        require(
+            self.short.max(self.long) <= 2 * RATE_SCALE,
+            "a rate of discoveries is out of range",
+        )
     }
 }
 

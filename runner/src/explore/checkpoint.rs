@@ -133,6 +133,8 @@ impl SearchCheckpoint {
             return Err(CheckpointError::Damaged);
         }
         let mut checkpoint: Self = serde_json::from_str(file.state.get())?;
+        checkpoint.explore.validate()?;
+        checkpoint.search.iter().try_for_each(Search::validate)?;
         if file.build_id != crate::run::build_id() {
             // An unreleased machine model may differ between builds, and the search may continue regardless.
             checkpoint.forget_state_hashes();

@@ -97,6 +97,7 @@ fn request(search: &Search, branch: &PlannedBranch) -> BranchRequest {
         segment: segment_of(branch),
         cache_end: true,
         list_sites: search.observes_calls(),
+        start_ns: Some(tree.get(branch.from).at_ns),
     }
 }
 

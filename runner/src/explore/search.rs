@@ -15,6 +15,7 @@ mod portfolio;
 mod recent;
 mod settings;
 mod sites;
+mod validate;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -39,8 +40,8 @@ pub(crate) use exchange::{Discoveries, EpochReport};
 pub use inconclusive::InconclusiveBranches;
 pub(crate) use portfolio::Portfolio;
 use recent::RecentBranches;
-use settings::QUIET_ODDS;
 pub use settings::SearchSettings;
+use settings::{QUIET_ODDS, round_up};
 
 #[doc(hidden)]
 pub use crate::compat::explore_search::*;
@@ -386,12 +387,12 @@ impl Search {
             (_, None) => 1,
         };
         let busy_ns = self.portfolio.busy_stretch_ns;
-        let until =
-            self.tree.get(from).at_ns + factor * busy_ns.unwrap_or(self.settings.stretch_ns);
+        let length_ns = factor.saturating_mul(busy_ns.unwrap_or(self.settings.stretch_ns));
+        let until = self.tree.get(from).at_ns.saturating_add(length_ns);
         // A short branch is only continued with another tape, so it may end off the grid.
         let until = match busy_ns.is_some() && long_run.is_none() {
             true => until,
-            false => until.next_multiple_of(self.settings.grid_ns),
+            false => round_up(until, self.settings.grid_ns),
         };
         PlannedBranch {
             from,
@@ -456,7 +457,11 @@ impl Search {
             && self.portfolio.uses(SearchTechnique::Corpus)
         {
             self.offer_peaks(&branch, summary, peaks, &mut novelty);
-            let length_ns = u128::from(summary.at_ns - self.tree.get(branch.from).at_ns);
+            let length_ns = u128::from(
+                summary
+                    .at_ns
+                    .saturating_sub(self.tree.get(branch.from).at_ns),
+            );
             let affordable_ns =
                 length_ns * SHORT_BRANCH_INSTRUCTIONS / u128::from(summary.instructions.max(1));
             self.portfolio.busy_stretch_ns = u64::try_from(affordable_ns)
@@ -488,7 +493,7 @@ impl Search {
         peaks: &[PeakState],
         novelty: &mut Novelty,
     ) {
-        let inside = self.tree.get(branch.from).at_ns + 1..summary.at_ns;
+        let inside = self.tree.get(branch.from).at_ns.saturating_add(1)..summary.at_ns;
         for peak in peaks.iter().filter(|peak| inside.contains(&peak.at_ns)) {
             let (at_ns, left, mut own) =
                 (peak.at_ns, self.time_left(peak.at_ns), Novelty::default());
@@ -539,10 +544,12 @@ impl Search {
     fn record_stats(&mut self, branch: &PlannedBranch, summary: &BranchSummary, novelty: Novelty) {
         let (round, failed) = (&mut self.round, !summary.failures.is_empty());
         self.branches += 1;
-        round.instructions += summary.instructions;
-        round.virtual_ns += summary
-            .at_ns
-            .saturating_sub(self.tree.get(branch.from).at_ns);
+        round.instructions = round.instructions.saturating_add(summary.instructions);
+        round.virtual_ns = round.virtual_ns.saturating_add(
+            summary
+                .at_ns
+                .saturating_sub(self.tree.get(branch.from).at_ns),
+        );
         round.add_novelty(novelty);
         round.failed += u64::from(failed);
         self.tally.merge(&summary.tally);
@@ -598,6 +605,15 @@ impl Search {
             .chain(planned)
             .chain([ROOT])
             .collect()
+    }
+
+    /// The branches that stand for violations, and for what could not be checked.
+    fn witnesses(&self) -> impl Iterator<Item = &Witness> {
+        let failed = self
+            .found
+            .values()
+            .flat_map(|found| found.others.iter().chain([&found.first]));
+        failed.chain(self.gaps.first.iter().map(|(witness, _)| witness))
     }
 }
 

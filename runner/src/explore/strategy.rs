@@ -186,7 +186,7 @@ impl StrategyStats {
 
     pub(super) fn merge(&mut self, other: Self) {
         self.branches += other.branches;
-        self.instructions += other.instructions;
+        self.instructions = self.instructions.saturating_add(other.instructions);
         self.new += other.new;
         self.failed += other.failed;
     }
@@ -209,15 +209,16 @@ impl StrategyBandit {
         let uniform = draws.below(5) == 0;
         // The cost of two average branches is added to every strategy's cost, so that an untried
         // strategy is neither favored nor excluded.
-        let sum =
-            |part: fn(&StrategyStats) -> u64| u128::from(self.0.values().map(part).sum::<u64>());
+        let sum = |part: fn(&StrategyStats) -> u64| {
+            u128::from(self.0.values().map(part).fold(0, u64::saturating_add))
+        };
         let baseline_cost =
             2 * sum(|stats| stats.instructions) / sum(|stats| stats.branches).max(1) + 1;
         let weight = |strategy: &Strategy| {
             let stats = self.0.get(strategy).copied().unwrap_or_default();
             let reward = u128::from(stats.new + 10 * stats.failed + 1);
             let cost = u128::from(stats.instructions) + baseline_cost;
-            let weight = (reward << 20) * strategy.prior() * baseline_cost / cost;
+            let weight = ((reward << 20) * strategy.prior()).saturating_mul(baseline_cost) / cost;
             if uniform {
                 1
             } else {
@@ -255,7 +256,7 @@ pub(super) fn weighted_index(
     mut weights: impl Iterator<Item = u64> + Clone,
     draws: &mut Stream,
 ) -> Option<usize> {
-    let mut left = draws.below(weights.clone().sum());
+    let mut left = draws.below(weights.clone().fold(0, u64::saturating_add));
     weights.position(|weight| {
         let found = left < weight;
         left = left.saturating_sub(weight);

@@ -74,8 +74,14 @@ pub fn summary(search: &Search, explore: &ExploreSpec, ended: &str) -> Explorati
         checkpoints: search.tree.count() as u64,
         cells: search.corpus.cells() as u64,
         coverage: search.corpus.edge_count() as u64,
-        virtual_time_ns: search.all_rounds().map(|round| round.virtual_ns).sum(),
-        instructions: search.all_rounds().map(|round| round.instructions).sum(),
+        virtual_time_ns: search
+            .all_rounds()
+            .map(|round| round.virtual_ns)
+            .fold(0, u64::saturating_add),
+        instructions: search
+            .all_rounds()
+            .map(|round| round.instructions)
+            .fold(0, u64::saturating_add),
         news_per_mille: search.corpus.novelty_per_mille(),
         networks: search.traffic.clone(),
         arms: strategies.collect(),

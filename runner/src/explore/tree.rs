@@ -2,12 +2,15 @@
 //! enough to re-derive it.
 
 use std::collections::BTreeMap;
+use std::io;
+use std::ops::RangeInclusive;
 
 use chaosrun_vmm::tape::{StreamTopic, Tape};
 use serde::{Deserialize, Serialize};
 
 use crate::plan::model::ForkSpec;
 use crate::run::TapePolicy;
+use crate::validation::require;
 
 #[doc(hidden)]
 pub use crate::compat::explore_tree::*;
@@ -17,6 +20,8 @@ pub type TreeNodeId = usize;
 
 /// The root: the snapshot taken when the cluster became ready.
 pub const ROOT: TreeNodeId = 0;
+
+const MISPLACED_NODE: &str = "a snapshot is not between its parent and the end of the run";
 
 /// A snapshot, described by the branch that leads to it from its parent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,6 +51,23 @@ pub struct SearchTree {
 /// Some nodes of a tree with all their ancestors and their state hashes, for use in another tree.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Subtree(BTreeMap<TreeNodeId, (TreeNode, Option<u64>)>);
+
+impl Subtree {
+    /// Checks that deserialized paths can be grafted onto a tree that covers `times`.
+    pub(super) fn validate(&self, times: RangeInclusive<u64>) -> io::Result<()> {
+        for (id, (node, _)) in &self.0 {
+            let parent = self.0.get(&node.parent);
+            let follows = parent.map_or(node.parent == ROOT, |(parent, _)| {
+                parent.at_ns <= node.at_ns
+            });
+            require(
+                follows && node.parent < *id && times.contains(&node.at_ns),
+                MISPLACED_NODE,
+            )?;
+        }
+        Ok(())
+    }
+}
 
 impl SearchTree {
     /// Creates a tree that has only its root.
@@ -179,6 +201,26 @@ impl SearchTree {
             probe: new_seed(StreamTopic::Faults).and(hints.probe),
         };
         (ForkSpec { at_ns: 0, ..fork } != ForkSpec::default()).then_some(fork)
+    }
+
+    /// Checks that deserialized nodes form a tree whose times ascend up to `end_ns`.
+    pub(super) fn validate(&self, end_ns: u64) -> io::Result<()> {
+        let is_root =
+            |root: &TreeNode| root.parent == ROOT && root.depth == 0 && root.at_ns <= end_ns;
+        require(
+            self.nodes.first().is_some_and(is_root),
+            "the tree of snapshots has no valid root",
+        )?;
+        for (id, node) in self.nodes.iter().enumerate().skip(1) {
+            let follows = |parent: &TreeNode| {
+                node.depth == parent.depth + 1 && (parent.at_ns..=end_ns).contains(&node.at_ns)
+            };
+            require(
+                self.nodes[..id].get(node.parent).is_some_and(follows),
+                MISPLACED_NODE,
+            )?;
+        }
+        Ok(())
     }
 }
 

@@ -19,4 +19,10 @@ impl ShardId {
     pub const fn owns(self, index: u64) -> bool {
         (index + self.scenario) % self.shards + 1 == self.number
     }
+
+    /// Whether the numbers of a deserialized ID are in range.
+    pub fn is_valid(self) -> bool {
+        (1..=self.shards).contains(&self.number)
+            && self.scenario < self.scenarios.min(u32::MAX.into())
+    }
 }

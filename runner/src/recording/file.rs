@@ -138,7 +138,7 @@ pub fn read(path: &Path) -> Result<Recording, RecordingFileError> {
         Some(shared) => shared.into(),
         None => payload.into(),
     };
-    super::check_names(&recording.plan)?;
+    recording.plan.validate()?;
     recording.resolve_file_paths();
     Ok(recording)
 }

@@ -50,19 +50,6 @@ pub(crate) fn resolve_path(dir: &Path, name: impl AsRef<Path>) -> PathBuf {
     }
 }
 
-/// Rejects node and network names that would escape the output directory. No valid scenario has such names.
-pub(crate) fn check_names(plan: &Plan) -> std::io::Result<()> {
-    let nodes = plan.nodes.iter().map(|node| &node.name);
-    let mut names = nodes.chain(plan.networks.iter().map(|network| &network.name));
-    match names.find(|name| name.contains(['/', '\0']) || name.chars().all(|c| c == '.')) {
-        Some(name) => {
-            let why = format!("{name:?} is not a valid name for a node or network");
-            Err(std::io::Error::new(std::io::ErrorKind::InvalidData, why))
-        }
-        None => Ok(()),
-    }
-}
-
 /// The inputs and results of one run, from which it can be replayed and verified.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Recording {

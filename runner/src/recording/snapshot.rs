@@ -108,7 +108,7 @@ impl SnapshotFile {
             .and_then(|at| rest.split_at_checked(at));
         let (payload, kept) = parts.ok_or(EnvelopeError::Damaged)?;
         recording.payload = payload.into();
-        super::check_names(&recording.plan)?;
+        recording.plan.validate()?;
         recording.resolve_file_paths();
         snapshot.origins.files.clone_from(&recording.files);
         snapshot.kept = kept.to_vec();

@@ -4,12 +4,14 @@
 //! consecutive states.
 
 use std::collections::BTreeMap;
+use std::io;
 
 use chaosrun_vmm::trace::{CallEvent, CallPhase};
 use serde::{Deserialize, Serialize};
 
 use super::activity::{RareActivity, mix};
 use super::controller::RunController;
+use crate::validation::{require, require_plausible};
 
 /// The limit on the sites of one branch. Guests can have any number.
 const MAX_SITES: usize = 2_000;
@@ -34,6 +36,16 @@ pub struct SiteVisit {
 impl SiteVisit {
     pub(crate) fn key(&self) -> u64 {
         visit_key(&self.event, self.transition)
+    }
+
+    /// Checks a deserialized visit from a timeline that ends at `end_ns`.
+    pub(crate) fn validate(&self, end_ns: u64) -> io::Result<()> {
+        require(self.probes > 0, "a call site has no faults to try")?;
+        require(
+            self.event.time.as_nanos() <= end_ns,
+            "a call comes after the end of its run",
+        )?;
+        require_plausible("calls and probes", [self.count, self.probes])
     }
 }
 

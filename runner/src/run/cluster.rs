@@ -124,6 +124,8 @@ pub(crate) fn resume(
     let crew = resources.crew.clone();
     let config = config(plan, images, tape, resources, &log.traffic)?;
     let checkpoint = WorldSnapshot::read(&mut packed, &config)?;
+    log.validate(plan, checkpoint.time())
+        .map_err(SnapshotReadError::Other)?;
     let mut world = World::fork(config, &checkpoint)?;
     world.set_thread_pool(&crew);
     Ok((world, log))
@@ -145,6 +147,12 @@ fn config(
         boots,
     } = resources;
     let model = super::model(plan).map_err(|error| ClusterError::Plan(error.to_string()))?;
+    if let Some(node) = plan.nodes.get(images.len()) {
+        return Err(ClusterError::Plan(format!(
+            "node `{}` has no boot image",
+            node.name
+        )));
+    }
     let mut networks = Vec::new();
     for network in &plan.networks {
         networks.push(network_config(plan, network, captures, before)?);

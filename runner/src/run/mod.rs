@@ -17,6 +17,8 @@ pub mod cluster;
 mod collect;
 mod controller;
 mod decisions;
+#[doc(hidden)]
+pub mod fuzz;
 pub(crate) mod hash_chain;
 pub mod injector;
 mod logs;
@@ -41,6 +43,7 @@ pub use snapshot::{
 };
 pub(crate) use tape_policy::SiteProbe;
 
+pub(crate) use logs::captures::MAX_CAPTURE_BYTES;
 pub(crate) use logs::notes;
 pub(crate) use monitor::evidence::flood_errors;
 pub(crate) use outcome::network_summaries;

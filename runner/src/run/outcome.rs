@@ -1,6 +1,7 @@
 //! The outcome of a run: why it ended, its verdicts, its logs and its statistics.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 
 use chaosrun_vmm::machine::StateHash;
 use chaosrun_vmm::world::WorldCounters;
@@ -13,6 +14,7 @@ use crate::outcome::summary::NetworkSummary;
 use crate::plan::Plan;
 use crate::plan::model::NetworkSpec;
 use crate::property::{CheckResult, StartupFailure};
+use crate::validation::require;
 
 /// Why a run ended.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -143,6 +145,39 @@ impl RunOutcome {
             self.end == RunEndReason::Complete && self.inconclusive_reason(plan).is_none();
         (is_violated || is_whole).then_some(is_violated)
     }
+
+    /// Checks that a deserialized outcome has the nodes of `plan`, and no events after its end.
+    pub(crate) fn validate(&self, plan: &Plan) -> io::Result<()> {
+        let count = plan.nodes.len();
+        let lengths = [
+            self.unheard.len(),
+            self.console_bytes.len(),
+            self.console_lines.len(),
+            self.consoles.len(),
+            self.boots.len(),
+            self.crashes.len(),
+            self.endings.len(),
+        ];
+        require(
+            lengths == [count; 7],
+            "the result is for a different number of nodes",
+        )?;
+        let mut nodes = self
+            .files
+            .iter()
+            .map(|file| file.node)
+            .chain(self.end.unready_nodes());
+        require(
+            nodes.all(|node| node < count),
+            "the result refers to an unknown node",
+        )?;
+        require(
+            self.events
+                .iter()
+                .all(|event| event.vtime_ns <= self.end_ns),
+            "the result has an event after its end",
+        )
+    }
 }
 
 /// Sums the frame counters of each network's links.
@@ -155,7 +190,7 @@ pub(crate) fn network_summaries(plan: &Plan, counters: &WorldCounters) -> Vec<Ne
                     .links
                     .iter()
                     .map(|pair| field(&pair.counters))
-                    .sum()
+                    .fold(0, u64::saturating_add)
             })
         };
         NetworkSummary {

@@ -67,10 +67,10 @@ impl NetworkSummary {
 
     /// Adds the counters of `other`.
     pub fn add(&mut self, other: &Self) {
-        self.frames_sent += other.frames_sent;
-        self.frames_delivered += other.frames_delivered;
-        self.frames_dropped += other.frames_dropped;
-        self.bytes_delivered += other.bytes_delivered;
+        self.frames_sent = self.frames_sent.saturating_add(other.frames_sent);
+        self.frames_delivered = self.frames_delivered.saturating_add(other.frames_delivered);
+        self.frames_dropped = self.frames_dropped.saturating_add(other.frames_dropped);
+        self.bytes_delivered = self.bytes_delivered.saturating_add(other.bytes_delivered);
     }
 }
 

@@ -60,13 +60,15 @@ impl ReachabilityTally {
 
     /// Adds the counts of another tally. The order of merges does not matter.
     pub fn merge(&mut self, other: &Self) {
-        self.runs += other.runs;
-        self.parts += other.parts;
+        self.runs = self.runs.saturating_add(other.runs);
+        self.parts = self.parts.saturating_add(other.parts);
         for (name, theirs) in &other.properties {
             let count = self.properties.entry(name.clone()).or_default();
-            count.reached += theirs.reached;
-            count.unreached_complete += theirs.unreached_complete;
-            count.unreached_cut += theirs.unreached_cut;
+            count.reached = count.reached.saturating_add(theirs.reached);
+            count.unreached_complete = count
+                .unreached_complete
+                .saturating_add(theirs.unreached_complete);
+            count.unreached_cut = count.unreached_cut.saturating_add(theirs.unreached_cut);
         }
     }
 

@@ -18,6 +18,7 @@ pub mod placeholder;
 pub mod property;
 pub mod summary;
 pub mod user;
+mod validate;
 pub mod workload;
 
 use std::collections::BTreeMap;

@@ -1,6 +1,7 @@
 //! The bytes of jobs and their results. A job names no file and no command: it holds a compiled plan, and
 //! refers to finished boot images.
 
+use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
@@ -11,23 +12,31 @@ use serde_bytes::ByteBuf;
 
 use crate::campaign::output::capture_names;
 use crate::executor::wire::{pack, unpack};
-use crate::executor::{BranchRequest, ExecutorError, Request, RunRequest, TrialRequest};
+use crate::executor::{
+    BranchRequest, BranchResult, ExecutorError, Request, RunRequest, TrialRequest,
+};
 use crate::explore::islands::{EpochRequest, EpochResult};
+use crate::explore::search::EpochReport;
 use crate::plan::Plan;
-use crate::run::{RunEndReason, RunOutcome};
+use crate::run::{MAX_CAPTURE_BYTES, RunEndReason, RunOutcome};
+use crate::validation::require;
 
 /// The type of a job's request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum JobKind {
+    /// A whole run.
     Run,
+    /// A candidate of the minimizer.
     Trial,
+    /// A branch of a search.
     Branch,
+    /// An epoch of an island.
     Epoch,
 }
 
 /// All that a worker needs to create an executor, except for the images.
 #[derive(Serialize, Deserialize)]
-pub(super) struct ExecutorSetup {
+pub struct ExecutorSetup {
     pub kind: JobKind,
     pub plan: Plan,
     pub tape: Tape,
@@ -85,7 +94,7 @@ pub trait PortableRequest: Request<Error: std::error::Error> + Clone + Sync {
         pack(self)
     }
 
-    fn decode(bytes: &[u8]) -> io::Result<Self> {
+    fn decode(bytes: &[u8], _: &Plan) -> io::Result<Self> {
         unpack(bytes)
     }
 
@@ -116,6 +125,18 @@ pub trait PortableRequest: Request<Error: std::error::Error> + Clone + Sync {
 impl PortableRequest for TrialRequest {
     const KIND: JobKind = JobKind::Trial;
     const STOPPED: Option<fn(String) -> ExecutorError> = Some(ExecutorError::Stopped);
+
+    fn decode(bytes: &[u8], plan: &Plan) -> io::Result<Self> {
+        let trial: Self = unpack(bytes)?;
+        trial.plan.validate()?;
+        // A trial runs on the machines of the executor's plan.
+        let size = |plan: &Plan| (plan.nodes.len(), plan.networks.len());
+        require(
+            size(&trial.plan) == size(plan),
+            "the trial is for a different cluster",
+        )?;
+        Ok(trial)
+    }
 }
 
 impl PortableRequest for BranchRequest {
@@ -129,6 +150,12 @@ impl PortableRequest for BranchRequest {
             .map_or(&self.segment, |step| &step.segment);
         Some(twox_hash::XxHash3_64::oneshot(&pack(&first.tape)))
     }
+
+    fn decode_output(&self, bytes: &[u8], _: &Plan) -> io::Result<BranchResult> {
+        let result: BranchResult = unpack(bytes)?;
+        result.validate(self)?;
+        Ok(result)
+    }
 }
 
 impl PortableRequest for EpochRequest {
@@ -139,7 +166,7 @@ impl PortableRequest for EpochRequest {
         frame(self)
     }
 
-    fn decode(bytes: &[u8]) -> io::Result<Self> {
+    fn decode(bytes: &[u8], _: &Plan) -> io::Result<Self> {
         unframe(bytes)
     }
 
@@ -152,7 +179,10 @@ impl PortableRequest for EpochRequest {
     }
 
     fn decode_output(&self, bytes: &[u8], _: &Plan) -> io::Result<EpochResult> {
-        unframe(bytes)
+        let result: EpochResult = unframe(bytes)?;
+        // A report is saved before it is admitted, so a bad one would also stop every resumed search.
+        unpack::<EpochReport>(&result.report)?.validate(0..=u64::MAX)?;
+        Ok(result)
     }
 }
 
@@ -192,9 +222,16 @@ impl PortableRequest for RunRequest {
     fn decode_output(&self, bytes: &[u8], plan: &Plan) -> io::Result<RunOutcome> {
         let (outcome, captures): (&[u8], Vec<&[u8]>) = unframe(bytes)?;
         for (path, capture) in capture_files(self.capture_dir.as_deref(), plan).zip(captures) {
-            zstd::stream::copy_decode(capture, fs::File::create(path)?)?;
+            let mut capture = zstd::Decoder::new(capture)?.take(MAX_CAPTURE_BYTES + 1);
+            let size = io::copy(&mut capture, &mut fs::File::create(path)?)?;
+            require(
+                size <= MAX_CAPTURE_BYTES,
+                "a packet capture exceeds its size limit",
+            )?;
         }
-        unpack(outcome)
+        let outcome: RunOutcome = unpack(outcome)?;
+        outcome.validate(plan)?;
+        Ok(outcome)
     }
 }
 

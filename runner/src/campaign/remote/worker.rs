@@ -26,7 +26,7 @@ use crate::explore::islands::EpochExecutor;
 use crate::host_memory::{concurrent_runs, snapshot_budget};
 use crate::outcome::text::short_line;
 use crate::plan::Plan;
-use crate::recording::{Bundle, check_names};
+use crate::recording::Bundle;
 use crate::run::RunProgress;
 
 /// How often a waiting thread checks whether it should stop.
@@ -154,7 +154,7 @@ impl WorkerProcess<'_> {
         let Some(lease) = first else { return Ok(()) };
         let setup: ExecutorSetup = unpack(unframe::<JobInput<'_>>(lease.input())?.setup)?;
         let plan = &setup.plan;
-        check_names(plan)?;
+        plan.validate()?;
         check_engines(plan)?;
         images.take_if(|(id, _)| *id != lease.artifact_id());
         let (_, images) = match images {
@@ -256,7 +256,7 @@ impl<R: PortableRequest> LeaseQueue<'_, R> {
         if lease.artifact_id() != self.images || input.setup != self.setup {
             return Ok(None);
         }
-        let (mut request, mut temporary) = (R::decode(input.request)?, None);
+        let (mut request, mut temporary) = (R::decode(input.request, self.plan)?, None);
         if let Some(dir) = request.output_dir() {
             temporary.insert(TempDir::new()?).path().clone_into(dir);
         }

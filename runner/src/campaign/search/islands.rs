@@ -4,7 +4,7 @@
 //! coordinator holds no island in memory, and repeats no finished job after a crash.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Condvar, Mutex, PoisonError};
 
@@ -17,7 +17,7 @@ use crate::campaign::remote::codec::{frame, unframe};
 use crate::campaign::site::JobSite;
 use crate::campaign::sweep::Sweep;
 use crate::campaign::{CampaignError, ErrorClass};
-use crate::executor::wire::unpack;
+
 use crate::executor::{
     Executor, ExecutorError, RequestQueue, Response, RootState, StopCheck, lock,
 };
@@ -128,10 +128,7 @@ impl<'a> IslandCoordinator<'a> {
     /// found. It must not be saved as a checkpoint afterwards.
     pub fn admit_remaining(&self, search: &mut Search) -> Result<(), CampaignError> {
         for (job, path) in self.saved_reports().split_off(&progress_of(search).next) {
-            search.admit_epoch(
-                job,
-                read_job_file(&path, unpack).classify(ErrorClass::Host)?,
-            );
+            search.admit_epoch(job, read_report(&path, search)?);
         }
         Ok(())
     }
@@ -184,7 +181,7 @@ fn admit_in_order(
         }
         let job = progress_of(search).next;
         let report: EpochReport = match report_file(job) {
-            Ok(path) => read_job_file(&path, unpack).classify(ErrorClass::Host)?,
+            Ok(path) => read_report(&path, search)?,
             Err(end) => return end,
         };
         search.admit_epoch(job, report);
@@ -325,4 +322,8 @@ impl Drop for EndOnDrop<'_> {
     fn drop(&mut self) {
         self.0.close(None);
     }
+}
+
+fn read_report(path: &Path, search: &Search) -> Result<EpochReport, CampaignError> {
+    read_job_file(path, |bytes| EpochReport::decode(bytes, search)).classify(ErrorClass::Host)
 }

@@ -1,6 +1,7 @@
 //! The job that advances one island by one epoch, and its executor on local threads.
 
 use std::collections::BTreeSet;
+use std::io;
 
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
@@ -13,6 +14,8 @@ use crate::executor::{
 use crate::explore::driver::drive_until;
 use crate::explore::search::{Discoveries, Search};
 use crate::run::build_id;
+use crate::run::cluster::ClusterError;
+use crate::validation::require;
 
 /// What restoring, hashing and checking a branch costs, expressed in instructions. Without it, an epoch of
 /// idle guests would take very long.
@@ -68,26 +71,26 @@ impl Request for EpochRequest {
 
 impl EpochRequest {
     fn run(&self, executor: &mut BranchExecutor<'_>, stop: StopCheck<'_>) -> Response<Self> {
-        let IslandState {
-            mut search,
-            mut violated,
-            build,
-        } = unpack(&self.state).expect("the checksum of the island's state was verified");
-        // As with checkpoints, an unreleased machine model may differ between builds.
-        if build != build_id() {
-            search.tree.clear_state_hashes();
-        }
-        let imports = self.imports.iter().filter_map(|bytes| {
-            let (build, discoveries): (String, Discoveries) =
-                unpack(bytes).expect("the checksum of the import was verified");
-            (build == build_id()).then_some(discoveries)
-        });
-        let baseline = search.begin_epoch(imports);
+        let (
+            IslandState {
+                mut search,
+                mut violated,
+                ..
+            },
+            imports,
+        ) = self.open().map_err(|error| {
+            let why = format!("the state of island {} is damaged: {error}", self.island);
+            ExecutorError::Failed(ClusterError::Plan(why).into())
+        })?;
+        let baseline = search.begin_epoch(imports.into_iter());
         let earlier_branches = search.branches;
         // A new failure ends the epoch, so that it is saved and shown at once.
         let is_done = |search: &Search| {
-            let executed: u64 = search.all_rounds().map(|round| round.instructions).sum();
-            executed + (search.branches - earlier_branches) * BRANCH_INSTRUCTIONS
+            let executed: u64 = search
+                .all_rounds()
+                .map(|round| round.instructions)
+                .fold(0, u64::saturating_add);
+            executed.saturating_add((search.branches - earlier_branches) * BRANCH_INSTRUCTIONS)
                 >= self.instructions
                 || search
                     .found
@@ -109,6 +112,26 @@ impl EpochRequest {
             published: pack(&(build_id(), published)).into(),
             report: pack(&report).into(),
         })
+    }
+
+    /// Decodes and checks the state and the imports, which come from files or from other workers.
+    fn open(&self) -> io::Result<(IslandState, Vec<Discoveries>)> {
+        let mut state: IslandState = unpack(&self.state)?;
+        require(state.search.islands.is_none(), "it has islands of its own")?;
+        state.search.validate()?;
+        // As with checkpoints, an unreleased machine model may differ between builds.
+        if state.build != build_id() {
+            state.search.tree.clear_state_hashes();
+        }
+        let mut imports = Vec::new();
+        for bytes in &self.imports {
+            let (build, discoveries): (String, Discoveries) = unpack(bytes)?;
+            if build == build_id() {
+                discoveries.validate(state.search.time_span())?;
+                imports.push(discoveries);
+            }
+        }
+        Ok((state, imports))
     }
 }
 

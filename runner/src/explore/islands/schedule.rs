@@ -1,11 +1,14 @@
 //! The order of an island search's jobs, and the dependencies between them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 
 use serde::{Deserialize, Serialize};
 
+use super::MAX_ISLANDS;
 use crate::filter::ShardId;
 use crate::plan::model::IslandSpec;
+use crate::validation::{require, require_plausible};
 
 /// An epoch imports what was published this many epochs earlier, which leaves slow islands time to catch up.
 pub(crate) const EXCHANGE_LAG: u64 = 2;
@@ -91,6 +94,27 @@ impl IslandProgress {
         self.next.epoch += u64::from(later.is_none());
         self.next.island = later.or_else(|| self.islands_from(0).next()).unwrap_or(0);
         later.is_none()
+    }
+
+    /// Checks deserialized progress. The coordinator would wait forever for an island that nobody runs.
+    pub fn validate(self) -> io::Result<()> {
+        require(
+            (1..=MAX_ISLANDS).contains(&self.spec.count),
+            "the number of islands is out of range",
+        )?;
+        require(
+            self.shard.is_none_or(ShardId::is_valid),
+            "the number of the shard is out of range",
+        )?;
+        let own = self
+            .islands_from(self.next.island)
+            .chain(self.islands_from(0))
+            .next();
+        require(
+            own.unwrap_or(0) == self.next.island,
+            "the next island is not one of this search",
+        )?;
+        require_plausible("epochs", [self.next.epoch])
     }
 }
 

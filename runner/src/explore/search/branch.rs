@@ -60,7 +60,7 @@ impl Witness {
         let redraws = branch.tape.redraws().iter().map(|redraw| RedrawSpec {
             stream: redraw.stream.clone(),
             number: redraw.numbers.start,
-            count: redraw.numbers.end - redraw.numbers.start,
+            count: redraw.numbers.end.saturating_sub(redraw.numbers.start),
             seed: redraw.seed,
         });
         Self {

@@ -4,6 +4,7 @@
 mod sharing;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 
 use chaosrun_protocol::{HIGHEST, LOWEST};
 use chaosrun_vmm::engine::EdgeHit;
@@ -18,6 +19,7 @@ use crate::explore::strategy::weighted_index;
 use crate::explore::tree::{ROOT, SearchTree, TreeNodeId};
 use crate::plan::model::{GoalDirection, SearchGoal};
 use crate::run::observed::ObservedState;
+use crate::validation::{require, require_plausible};
 pub(super) use sharing::{CorpusMark, SharedEntry};
 
 /// The maximum number of cells. With more, each would be tried too rarely.
@@ -293,9 +295,12 @@ impl Corpus {
 
     /// The tree nodes of all entries.
     pub(super) fn node_ids(&self) -> impl Iterator<Item = TreeNodeId> {
+        self.elites().map(|elite| elite.node)
+    }
+
+    fn elites(&self) -> impl Iterator<Item = &Elite> {
         let elites = self.cells.values().chain(self.frontier.values());
-        let elites = elites.chain(self.goals.iter().flat_map(GoalFeedback::entries));
-        elites.map(|elite| elite.node)
+        elites.chain(self.goals.iter().flat_map(GoalFeedback::entries))
     }
 
     /// The number of distinct edges hit.
@@ -327,6 +332,24 @@ impl Corpus {
             .filter(|elite| elite.visits == 1)
             .count();
         once as u64 * 1000 / visits.max(1)
+    }
+
+    /// Checks a deserialized corpus.
+    pub(super) fn validate(&self) -> io::Result<()> {
+        require(
+            self.edges.values().all(|bucket| *bucket <= MAX_BUCKET),
+            "the hit count of an edge is out of range",
+        )?;
+        require(
+            self.frontier
+                .keys()
+                .all(|edge| self.edges.contains_key(edge)),
+            "the corpus refers to an unknown edge",
+        )?;
+        require_plausible(
+            "visits",
+            self.elites().flat_map(|elite| [elite.visits, elite.chosen]),
+        )
     }
 }
 

@@ -2,19 +2,24 @@
 //! island to the combined search.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::mem::take;
+use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
 
 use super::corpus::{CorpusMark, Novelty, SharedEntry};
 use super::sites::{SiteMark, SiteNews};
+use super::validate::validate_counts;
 use super::{InconclusiveBranches, PropertyViolations, RoundStats, Search, Witness};
+use crate::executor::wire::unpack;
 use crate::executor::{AssertionCounts, BranchSummary, RootState};
 use crate::explore::islands::{EpochId, IslandProgress, mix};
 use crate::explore::strategy::{StrategyBandit, StrategyStats};
 use crate::explore::tree::{ROOT, Subtree, TreeNodeId};
 use crate::outcome::summary::NetworkSummary;
 use crate::property::ReachabilityTally;
+use crate::validation::require_plausible;
 
 /// The most corpus entries that an epoch publishes.
 const MAX_PUBLISHED: usize = 16;
@@ -56,6 +61,34 @@ pub(crate) struct EpochReport {
     /// The new and revisited corpus entries. Its paths also cover the witnesses.
     corpus: Discoveries,
     sites: Vec<SiteNews>,
+}
+
+impl Discoveries {
+    /// Checks deserialized discoveries for a search that covers `times`.
+    pub(crate) fn validate(&self, times: RangeInclusive<u64>) -> io::Result<()> {
+        self.paths.validate(times)?;
+        require_plausible("visits", self.entries.iter().map(SharedEntry::visits))
+    }
+}
+
+impl EpochReport {
+    /// Decodes a report, and checks that `search` can admit it.
+    pub(crate) fn decode(bytes: &[u8], search: &Search) -> io::Result<Self> {
+        let report: Self = unpack(bytes)?;
+        report.validate(search.time_span())?;
+        Ok(report)
+    }
+
+    /// Checks a deserialized report for a search that covers `times`.
+    pub(crate) fn validate(&self, times: RangeInclusive<u64>) -> io::Result<()> {
+        require_plausible("branches", [self.branches])?;
+        let strategies = self.arms.0.values().chain(self.techniques.values());
+        validate_counts(self.rounds.iter(), strategies, &self.found, &self.gaps)?;
+        self.sites
+            .iter()
+            .try_for_each(|site| site.0.validate(*times.end()))?;
+        self.corpus.validate(times)
+    }
 }
 
 impl Search {
@@ -123,15 +156,11 @@ impl Search {
             paths: self.tree.subtree(new.iter().map(SharedEntry::node)),
             entries: new,
         };
-        let witnesses = self
-            .found
-            .values()
-            .flat_map(|found| found.others.iter().chain([&found.first]));
-        let witnesses = witnesses.chain(self.gaps.first.iter().map(|(witness, _)| witness));
+
         let nodes = entries
             .iter()
             .map(SharedEntry::node)
-            .chain(witnesses.map(|witness| witness.from));
+            .chain(self.witnesses().map(|witness| witness.from));
         let paths = self.tree.subtree(nodes);
         self.rounds.push(take(&mut self.round));
         let report = EpochReport {
@@ -170,8 +199,8 @@ impl Search {
         self.branches += branches;
         for round in rounds {
             self.round.failed += round.failed;
-            self.round.instructions += round.instructions;
-            self.round.virtual_ns += round.virtual_ns;
+            self.round.instructions = self.round.instructions.saturating_add(round.instructions);
+            self.round.virtual_ns = self.round.virtual_ns.saturating_add(round.virtual_ns);
         }
         for (strategy, stats) in arms.0 {
             self.arms.0.entry(strategy).or_default().merge(stats);

@@ -4,11 +4,12 @@
 //! that has used the least virtual time for its weight.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::io;
 
 use chaosrun_vmm::tape::{Stream, StreamTopic};
 use serde::{Deserialize, Serialize};
 
-use super::settings::QUIET_ODDS;
+use super::settings::{QUIET_ODDS, round_up};
 use super::sites::SiteTable;
 use super::{PlannedBranch, Search};
 use crate::explore::strategy::{Strategy, StrategyStats};
@@ -19,6 +20,7 @@ use crate::plan::fault::FaultTrigger;
 use crate::plan::model::{ExploreMode, ExploreSpec, SearchTechnique};
 use crate::plan::workload::SYSTEM_NODES;
 use crate::run::TapePolicy;
+use crate::validation::require;
 
 /// The limit on the scenario's own seeds, so that a long range leaves rounds for the search.
 const MAX_OWN_SEEDS: usize = 32;
@@ -151,6 +153,15 @@ impl Portfolio {
             .min_by_key(|(_, share)| share.spent_ns / share.weight)
             .map(|(index, _)| index)
     }
+
+    /// Checks the deserialized portfolio of runs that end at `end_ns`.
+    pub(super) fn validate(&self, end_ns: u64) -> io::Result<()> {
+        require(
+            self.shares.iter().all(|share| share.weight > 0),
+            "a technique has a weight of zero",
+        )?;
+        self.sites.validate(end_ns)
+    }
 }
 
 impl Search {
@@ -219,9 +230,13 @@ impl Search {
                 (replay_ns, penalty) = (probe.replay_ns, MAX_REPEAT_PENALTY.min(probe.passes + 1));
                 let mut branch = self.whole_run(Some(technique));
                 if !self.portfolio.needs_final_reads && draws.below(FULL_PROBE_ODDS) != 0 {
-                    let until_ns =
-                        self.tree.get(probe.from).at_ns + PROBE_NS + self.tree.get(ROOT).at_ns;
-                    branch.until_ns = branch.until_ns.min(until_ns.next_multiple_of(grid_ns));
+                    let until_ns = self
+                        .tree
+                        .get(probe.from)
+                        .at_ns
+                        .saturating_add(PROBE_NS)
+                        .saturating_add(self.tree.get(ROOT).at_ns);
+                    branch.until_ns = branch.until_ns.min(round_up(until_ns, grid_ns));
                 }
                 PlannedBranch {
                     from: probe.from,
@@ -236,7 +251,8 @@ impl Search {
             .until_ns
             .saturating_sub(self.tree.get(branch.from).at_ns);
         let spent_ns = &mut self.portfolio.shares[index].spent_ns;
-        *spent_ns = spent_ns.saturating_add((length_ns + replay_ns).saturating_mul(penalty));
+        *spent_ns =
+            spent_ns.saturating_add(length_ns.saturating_add(replay_ns).saturating_mul(penalty));
         branch
     }
 
@@ -257,8 +273,10 @@ impl Search {
         // A healthy cluster executes the most instructions and shows the least.
         if technique.is_some() && !self.portfolio.needs_final_reads && draws.below(QUIET_ODDS) != 0
         {
-            let until_ns =
-                (self.settings.quiet_ns + PROBE_NS).next_multiple_of(self.settings.grid_ns);
+            let until_ns = round_up(
+                self.settings.quiet_ns.saturating_add(PROBE_NS),
+                self.settings.grid_ns,
+            );
             branch.until_ns = branch.until_ns.min(until_ns);
         }
         branch

@@ -3,6 +3,7 @@
 //! vCPU priorities (PCT), and changing individual random decisions of a branch (a *redraw*).
 
 use std::collections::{BTreeMap, VecDeque};
+use std::io;
 
 use chaosrun_vmm::tape::{Stream, StreamTopic, TapeRedraw};
 use serde::{Deserialize, Serialize};
@@ -11,6 +12,7 @@ use super::branch::PlannedBranch;
 use crate::explore::strategy::{SEED_LIMIT, Strategy, weighted_index};
 use crate::explore::tree::TreeNodeId;
 use crate::run::DrawRanges;
+use crate::validation::require;
 
 /// The number of entries in each queue.
 const CAPACITY: usize = 32;
@@ -46,7 +48,9 @@ impl RecentBranches {
     /// several crashes are far more effective than one.
     pub fn draw_crash_candidate(&self, draws: &mut Stream) -> Option<TreeNodeId> {
         let chosen = weighted_index(
-            self.crash_candidates.keys().map(|crashes| crashes.pow(3)),
+            self.crash_candidates
+                .keys()
+                .map(|crashes| crashes.saturating_pow(3)),
             draws,
         )?;
         let candidates = self.crash_candidates.values().nth(chosen)?;
@@ -102,7 +106,7 @@ impl RecentBranches {
         branch.arm = Strategy::Decisions;
         branch.tape.redraw(TapeRedraw {
             stream: stream.clone(),
-            numbers: first..all.end.min(first + count),
+            numbers: first..all.end.min(first.saturating_add(count)),
             seed: draws.below(SEED_LIMIT),
         });
         Some(branch)
@@ -115,6 +119,27 @@ impl RecentBranches {
         candidates
             .chain(pct_passes)
             .chain(self.interesting.iter().map(|(branch, _)| branch.from))
+    }
+
+    /// The branches that mutants are made from.
+    pub fn branches(&self) -> impl Iterator<Item = &PlannedBranch> {
+        self.interesting.iter().map(|(branch, _)| branch)
+    }
+
+    /// Checks that no deserialized list or range is empty, because entries are drawn from them.
+    pub fn validate(&self) -> io::Result<()> {
+        let mut ranges = self
+            .interesting
+            .iter()
+            .flat_map(|(_, drawn)| drawn.values());
+        require(
+            ranges.all(|range| !range.is_empty()),
+            "a branch has an empty range of draws",
+        )?;
+        require(
+            !self.crash_candidates.values().any(VecDeque::is_empty),
+            "a list of crash candidates is empty",
+        )
     }
 }
 

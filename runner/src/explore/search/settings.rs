@@ -35,3 +35,10 @@ pub struct SearchSettings {
     #[serde(default)]
     pub goals: Vec<SearchGoal>,
 }
+
+/// Rounds a time up to a multiple of `grid_ns`, saturating.
+pub(super) fn round_up(time_ns: u64, grid_ns: u64) -> u64 {
+    time_ns
+        .checked_next_multiple_of(grid_ns)
+        .unwrap_or(u64::MAX)
+}

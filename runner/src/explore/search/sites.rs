@@ -1,19 +1,22 @@
 //! The call sites and transitions that a search has seen, and the choice of the next one to probe.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 
 use chaosrun_vmm::tape::{Stream, StreamTopic, Tape};
 use chaosrun_vmm::trace::CallPhase;
 use serde::{Deserialize, Serialize};
 
 use super::branch::PlannedBranch;
-use crate::explore::islands::mix;
+use super::settings::round_up;
+use crate::explore::islands::{MAX_ISLANDS, mix};
 use crate::explore::strategy::SEED_LIMIT;
 use crate::explore::tree::{SearchTree, TreeNodeId};
 use crate::outcome::summary::CallSiteSummary;
 use crate::plan::model::SearchTechnique;
 use crate::run::injector::ARM_AHEAD_NS;
 use crate::run::{SiteProbe, SiteVisit, TapePolicy};
+use crate::validation::require;
 
 const MAX_SITES: usize = 4_000;
 /// Transitions are admitted only below this size, because logs with random words yield endless ones.
@@ -109,7 +112,7 @@ pub(super) type SiteMark = BTreeMap<u64, u32>;
 
 /// A site that an island has reached or probed, with the numbers of its new attempts.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct SiteNews(SiteVisit, Vec<u64>);
+pub(super) struct SiteNews(pub SiteVisit, Vec<u64>);
 
 /// The start of a branch that probes a site.
 pub(super) struct ProbeStart {
@@ -190,7 +193,7 @@ impl SiteTable {
             let is_full = self.is_full_for(visit);
             match self.sites.get_mut(&visit.key()) {
                 Some(known) => {
-                    known.calls += visit.count;
+                    known.calls = known.calls.saturating_add(visit.count);
                     // A flush keeps its occurrence until all of its crash states are tried.
                     let islands = self.share.islands;
                     let is_done = known.technique() != SearchTechnique::CrashStates
@@ -260,7 +263,7 @@ impl SiteTable {
             attempt: attempt as u32,
         });
         let passes = attempt / site.visit.probes;
-        site.attempts += 1;
+        site.attempts = site.attempts.saturating_add(1);
         Some(ProbeStart {
             from,
             tape,
@@ -319,6 +322,33 @@ impl SiteTable {
         rows.sort();
         rows
     }
+
+    /// Checks the deserialized table of runs that end at `end_ns`.
+    pub fn validate(&self, end_ns: u64) -> io::Result<()> {
+        let ProbeShare { island, islands } = self.share;
+        require(
+            island < islands && islands <= MAX_ISLANDS,
+            "the number of the island is out of range",
+        )?;
+        self.sites
+            .values()
+            .try_for_each(|site| site.visit.validate(end_ns))
+    }
+
+    /// Checks that every site has a timeline to probe it in.
+    pub fn validate_timelines(&self) -> io::Result<()> {
+        let is_usable = |timeline: &ObservedTimeline| {
+            !timeline.snapshots.is_empty() && timeline.depth < MAX_DEPTH
+        };
+        let mut timelines = self
+            .sites
+            .values()
+            .map(|site| self.timelines.get(&site.timeline));
+        require(
+            timelines.all(|timeline| timeline.is_some_and(is_usable)),
+            "a call site has no usable timeline",
+        )
+    }
 }
 
 impl ObservedTimeline {
@@ -334,10 +364,14 @@ impl ObservedTimeline {
         loop {
             let (parent, start_ns) = (self.snapshots[index], tree.get(self.snapshots[index]).at_ns);
             // Off the grid, a pause is only harmless if the tape changes there, as it does at a probe.
-            let next_ns = (start_ns + SNAPSHOT_EVERY_NS).next_multiple_of(grid_ns);
+            let next_ns = round_up(start_ns.saturating_add(SNAPSHOT_EVERY_NS), grid_ns);
             if at_ns <= next_ns {
                 *replay_ns += at_ns.saturating_sub(start_ns);
-                return tree.add(parent, self.tape.clone(), at_ns.max(start_ns + 1));
+                return tree.add(
+                    parent,
+                    self.tape.clone(),
+                    at_ns.max(start_ns.saturating_add(1)),
+                );
             }
             index += 1;
             if index == self.snapshots.len() {

@@ -217,12 +217,9 @@ impl<'a> RunController<'a> {
 
     /// The next time after now at which the controller must act.
     pub fn next_deadline(&self) -> Option<u64> {
-        let next_fault = self
-            .ready_ns
-            .and_then(|ready| Some(ready.saturating_add(self.injector.next_deadline()?)));
         let readiness = self.readiness.deadline();
         let readiness = readiness.filter(|_| self.ready_ns.is_none());
-        let deadlines = [Some(self.end_ns()), next_fault, readiness];
+        let deadlines = [Some(self.end_ns()), self.next_fault_ns(), readiness];
         let reboots = self
             .lifecycles
             .iter()
@@ -242,6 +239,14 @@ impl<'a> RunController<'a> {
             .chain(reboots)
             .chain(idle_flushes);
         deadlines.filter(|time| *time > self.now_ns).min()
+    }
+
+    /// The time of the injector's next event, once the cluster is ready.
+    pub fn next_fault_ns(&self) -> Option<u64> {
+        Some(
+            self.ready_ns?
+                .saturating_add(self.injector.next_deadline()?),
+        )
     }
 
     /// Advances to `now` and processes the world's `events` since the last call, which must be

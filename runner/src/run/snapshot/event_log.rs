@@ -9,6 +9,7 @@ use chaosrun_vmm::trace::CallEvent;
 use chaosrun_vmm::world::{SnapshotReadError, WorldEvent, WorldEventKind};
 use serde::{Deserialize, Serialize};
 
+use crate::plan::Plan;
 use crate::run::logs::captures::PartialCaptures;
 
 /// The limit on a serialized event log, which includes all console output and SDK messages.
@@ -72,4 +73,44 @@ impl EventLog {
             .read_to_end(&mut bytes)?;
         Ok(postcard::from_bytes(&bytes)?)
     }
+
+    /// Checks that the log could be that of a run of `plan` up to the time `end`.
+    pub fn validate(&self, plan: &Plan, end: VirtTime) -> Result<(), &'static str> {
+        let require = |condition: bool, problem| condition.then_some(()).ok_or(problem);
+        let mut start = VirtTime(0);
+        for EventBatch { now, events, traps } in &self.batches {
+            let times = [start]
+                .into_iter()
+                .chain(events.iter().map(|event| event.time));
+            require(
+                times.chain([*now, end]).is_sorted(),
+                "its events are out of order",
+            )?;
+            let are_known = events.iter().all(|event| has_known_source(event, plan))
+                && traps.iter().all(|trap| trap.node < plan.nodes.len());
+            require(are_known, "it has an event of an unknown node or vCPU")?;
+            start = *now;
+        }
+        require(
+            start == end,
+            "its events do not reach the time of its machines",
+        )?;
+        let is_past = |hash: &StateHash| hash.time <= end && hash.time.as_nanos() < self.next_hash;
+        require(
+            self.chain.iter().all(is_past),
+            "it has a state hash from a later time",
+        )
+    }
+}
+
+fn has_known_source(event: &WorldEvent, plan: &Plan) -> bool {
+    let vcpu = match event.kind {
+        WorldEventKind::Machine(
+            MachineEvent::IgnoresInterrupts { vcpu, .. } | MachineEvent::TakesInterrupts { vcpu },
+        ) => vcpu,
+        _ => 0,
+    };
+    event
+        .node
+        .is_none_or(|node| plan.nodes.get(node).is_some_and(|node| vcpu < node.vcpus))
 }

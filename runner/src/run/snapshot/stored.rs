@@ -120,7 +120,12 @@ impl Simulation<'_> {
                 // The restored world already reflects these commands.
                 drop(self.controller.due_commands());
                 drop(self.controller.take_operations());
-                if self.controller.end_reason().is_some() {
+                // Windows end when a fault is due. Catching up on skipped ones could take forever.
+                let skips_fault = self
+                    .controller
+                    .next_fault_ns()
+                    .is_some_and(|due| due < now.as_nanos());
+                if skips_fault || self.controller.end_reason().is_some() {
                     return Err(RunError::OtherCourse);
                 }
             }

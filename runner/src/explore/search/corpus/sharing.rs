@@ -34,6 +34,10 @@ impl SharedEntry {
         entry.elite.visits = 0;
         entry
     }
+
+    pub const fn visits(&self) -> u64 {
+        self.elite.visits
+    }
 }
 
 /// What a corpus had seen at some time.
