@@ -18,6 +18,8 @@
 mod background;
 mod coordinator;
 mod error;
+#[doc(hidden)]
+pub mod fuzz;
 #[cfg(feature = "nats")]
 mod nats;
 mod scheduler;

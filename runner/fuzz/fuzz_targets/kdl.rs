@@ -1,3 +1,5 @@
+//! Scenarios in KDL, formatted and compiled.
+
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| chaosrun_language::scenario::fuzz::fuzz_kdl(bytes));
+chaosrun_fuzz::fuzz_main!(chaosrun_fuzz::files::KDL);

@@ -1,3 +1,5 @@
+//! Scenarios in TOML, formatted and compiled.
+
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| chaosrun_language::scenario::fuzz::fuzz_toml(bytes));
+chaosrun_fuzz::fuzz_main!(chaosrun_fuzz::files::TOML);

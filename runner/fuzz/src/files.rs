@@ -1,6 +1,204 @@
 //! Targets for files and connections.
+//!
+//! Each body returns an error if its input was refused, so that tests can tell how far an input got.
+
+mod archives;
+mod cluster;
+mod document;
+mod evidence;
+mod gdb;
+mod jobs;
+mod search;
+mod stored;
+#[cfg(test)]
+mod tests;
+mod text;
+
+use chaosrun::campaign::fuzz::FuzzResult;
 
 use crate::FuzzTarget;
 
 /// All targets of this module.
-pub const TARGETS: &[FuzzTarget] = &[];
+pub const TARGETS: &[FuzzTarget] = &[
+    KDL,
+    TOML,
+    COMPOSE,
+    HISTORY,
+    SDK_LINES,
+    IMAGE_LAYERS,
+    IMAGE_ARCHIVE,
+    DEBIAN,
+    GDB,
+    WORKER_MESSAGES,
+    PLAN,
+    RECORDING,
+    SNAPSHOT_FILE,
+    SEARCH_STATE,
+    WORKER_JOB,
+    WORKER_RESULT,
+];
+
+/// Scenarios in KDL, formatted and compiled.
+pub const KDL: FuzzTarget = FuzzTarget {
+    name: "kdl",
+    run: |input| drop(text::kdl(input)),
+    seeds: text::kdl_seeds,
+    max_len: 4096,
+    test_runs: 200,
+};
+
+/// Scenarios in TOML, formatted and compiled.
+pub const TOML: FuzzTarget = FuzzTarget {
+    name: "toml",
+    run: |input| drop(text::toml(input)),
+    seeds: text::toml_seeds,
+    max_len: 8192,
+    test_runs: 200,
+};
+
+/// Compose files with their overrides and variables, compiled.
+pub const COMPOSE: FuzzTarget = FuzzTarget {
+    name: "compose",
+    run: |input| drop(text::compose(input)),
+    seeds: text::compose_seeds,
+    max_len: 8192,
+    test_runs: 500,
+};
+
+/// History files, through every checker.
+pub const HISTORY: FuzzTarget = FuzzTarget {
+    name: "history",
+    run: |input| drop(evidence::history(input)),
+    seeds: evidence::history_seeds,
+    max_len: 4096,
+    test_runs: 3000,
+};
+
+/// The SDK's JSON lines and messages, through to verdicts and reports.
+pub const SDK_LINES: FuzzTarget = FuzzTarget {
+    name: "sdk_lines",
+    run: |input| drop(evidence::sdk_lines(input)),
+    seeds: evidence::sdk_seeds,
+    max_len: 8192,
+    test_runs: 100,
+};
+
+/// The layers of a container image, through to a root file system.
+pub const IMAGE_LAYERS: FuzzTarget = FuzzTarget {
+    name: "image_layers",
+    run: |input| drop(archives::layers(input)),
+    seeds: archives::layer_seeds,
+    max_len: 4096,
+    test_runs: 1000,
+};
+
+/// OCI and Docker archives.
+pub const IMAGE_ARCHIVE: FuzzTarget = FuzzTarget {
+    name: "image_archive",
+    run: |input| drop(archives::image(input)),
+    seeds: archives::image_seeds,
+    max_len: 8192,
+    test_runs: 1000,
+};
+
+/// Package lists, Release files and packages.
+pub const DEBIAN: FuzzTarget = FuzzTarget {
+    name: "debian",
+    run: |input| drop(archives::debian(input)),
+    seeds: archives::debian_seeds,
+    max_len: 8192,
+    test_runs: 5000,
+};
+
+/// gdb's packets, conditions and monitor commands.
+pub const GDB: FuzzTarget = FuzzTarget {
+    name: "gdb",
+    run: |input| drop(gdb::session(input)),
+    seeds: gdb::seeds,
+    max_len: 1024,
+    test_runs: 100,
+};
+
+/// The messages between a coordinator and its workers.
+pub const WORKER_MESSAGES: FuzzTarget = FuzzTarget {
+    name: "worker_messages",
+    run: |input| drop(jobs::messages(input)),
+    seeds: jobs::message_seeds,
+    max_len: 2048,
+    test_runs: 10000,
+};
+
+/// Stored plans, through the fault injector and the checkers.
+pub const PLAN: FuzzTarget = FuzzTarget {
+    name: "plan",
+    run: |input| drop(document::run(&evidence::PLANS, input)),
+    seeds: || document::seeds(&evidence::PLANS),
+    max_len: document::MAX_LEN,
+    test_runs: 300,
+};
+
+/// Recordings, replayed.
+pub const RECORDING: FuzzTarget = FuzzTarget {
+    name: "recording",
+    run: |input| drop(document::run(&stored::RECORDINGS, input)),
+    seeds: || document::seeds(&stored::RECORDINGS),
+    max_len: document::MAX_LEN,
+    test_runs: 300,
+};
+
+/// Snapshot files apart from the state of their machines, resumed.
+pub const SNAPSHOT_FILE: FuzzTarget = FuzzTarget {
+    name: "snapshot_file",
+    run: |input| drop(document::run(&stored::SNAPSHOTS, input)),
+    seeds: || document::seeds(&stored::SNAPSHOTS),
+    max_len: document::MAX_LEN,
+    test_runs: 300,
+};
+
+/// The checkpoints of searches, continued.
+pub const SEARCH_STATE: FuzzTarget = FuzzTarget {
+    name: "search_state",
+    run: |input| drop(document::run(&search::CHECKPOINTS, input)),
+    seeds: || document::seeds(&search::CHECKPOINTS),
+    max_len: document::MAX_LEN,
+    test_runs: 300,
+};
+
+/// The jobs that a worker receives, executed.
+pub const WORKER_JOB: FuzzTarget = FuzzTarget {
+    name: "worker_job",
+    run: |input| drop(document::run(&jobs::JOBS, input)),
+    seeds: || document::seeds(&jobs::JOBS),
+    max_len: document::MAX_LEN,
+    test_runs: 200,
+};
+
+/// The results that a coordinator or `merge` receives, admitted and reported.
+pub const WORKER_RESULT: FuzzTarget = FuzzTarget {
+    name: "worker_result",
+    run: |input| drop(document::run(&jobs::RESULTS, input)),
+    seeds: || document::seeds(&jobs::RESULTS),
+    max_len: document::MAX_LEN,
+    test_runs: 300,
+};
+
+/// Divides an input that has several parts. Unlike a length prefix, it survives insertions.
+const SEPARATOR: &[u8] = b"\n%%\n";
+
+fn split_parts(mut input: &[u8]) -> Vec<&[u8]> {
+    let mut parts = Vec::new();
+    while let Some(end) = input
+        .windows(SEPARATOR.len())
+        .position(|bytes| bytes == SEPARATOR)
+    {
+        parts.push(&input[..end]);
+        input = &input[end + SEPARATOR.len()..];
+    }
+    parts.push(input);
+    parts
+}
+
+/// The item that a number from the input selects.
+fn pick<T>(items: &[T], number: impl Into<usize>) -> &T {
+    &items[number.into() % items.len()]
+}

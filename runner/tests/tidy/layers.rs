@@ -62,6 +62,8 @@ pub const PACKAGES: &[(&str, &[&str])] = &[
             "chaosrun-language",
             "chaosrun-protocol",
             "chaosrun-registry",
+            "chaosrun-sdk",
+            "chaosrun-testkit",
             "chaosrun-vmm",
             "chaosrun-x86",
         ],

@@ -1,0 +1,5 @@
+//! gdb's packets, conditions and monitor commands.
+
+#![no_main]
+
+chaosrun_fuzz::fuzz_main!(chaosrun_fuzz::files::GDB);

@@ -1,0 +1,5 @@
+//! Stored plans, through the fault injector and the checkers.
+
+#![no_main]
+
+chaosrun_fuzz::fuzz_main!(chaosrun_fuzz::files::PLAN);

@@ -1,0 +1,5 @@
+//! Recordings, replayed.
+
+#![no_main]
+
+chaosrun_fuzz::fuzz_main!(chaosrun_fuzz::files::RECORDING);
