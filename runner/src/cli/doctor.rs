@@ -1,4 +1,4 @@
-//! `chaosrun doctor`: prints the results of the KVM probes and the state of the sandbox, as a table or as JSON.
+//! `chaosrun doctor`: prints the KVM probes and the state of the sandbox, as a table or as JSON.
 
 mod full;
 

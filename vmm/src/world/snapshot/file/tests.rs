@@ -73,7 +73,8 @@ fn inconsistent_nodes_are_refused() {
 
 #[test]
 fn inconsistent_events_and_networks_are_refused() {
-    let pending = |time, node| json!([{"time": time, "node": node, "number": 0, "what": {"Event": "Started"}}]);
+    let what = json!({"Event": "Started"});
+    let pending = |time, node| json!([{"time": time, "node": node, "number": 0, "what": what}]);
     assert_refused("/pending", pending(100, 1), "unknown node");
     assert_refused("/pending", pending(99, 0), "out of order");
     assert_refused("/events/0/node", json!(1), "unknown node");
