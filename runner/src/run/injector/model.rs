@@ -18,11 +18,11 @@ impl FaultInjector<'_> {
     }
 
     /// The most retries at the end of one `gap`. Each retry schedules another for every fault that still
-    /// waits, so their number grows factorially. One would do, but retries draw random targets: these limits
-    /// preserve the runs in which up to ten faults are due at once in model 1, and up to six otherwise.
+    /// waits, so their number grows factorially. Retries draw random targets, so a limit would change the
+    /// recordings of model 1. The limit takes effect when more than six faults are due at once.
     pub(super) fn max_gap_retries(&self) -> u32 {
         match crate::run::model(self.plan) {
-            Ok(MachineModel::V1) => 1 << 19,
+            Ok(MachineModel::V1) => u32::MAX,
             _ => 128,
         }
     }
