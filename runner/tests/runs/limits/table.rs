@@ -300,6 +300,11 @@ const CONSTANTS: &[(&str, &str, &str)] = &[
         "SIZE_LIMIT",
     ),
     (
+        "a path in a layer of a container image",
+        "artifact/src/container/layers.rs",
+        "RAW_PATH_MAX",
+    ),
+    (
         "initial RAM disk of a node",
         "artifact/src/initrd/mod.rs",
         "SIZE_LIMIT",
