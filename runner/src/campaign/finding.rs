@@ -110,7 +110,9 @@ impl FindingCandidate<'_> {
         let out_dir = out_dir.standalone();
         let report = self.run_in(&out_dir, (&text, reproducer.seed), None, true)?;
         out_dir
-            .write_documents(std::slice::from_ref(&report))
+            .write_documents(std::slice::from_ref(&report), &|name| {
+                self.sweep.selected.source_text(name)
+            })
             .classify(ErrorClass::Host)?;
         Ok(report)
     }

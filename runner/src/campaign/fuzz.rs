@@ -202,7 +202,7 @@ pub fn write_outputs(
     let mut written = dir.write_run(plan, &outcome);
     report.attachments = written.attachments;
     dir.write_verdicts(&report, &mut written.failures);
-    dir.write_documents(&[report])?;
+    dir.write_documents(&[report], &|_| None)?;
     written
         .failures
         .pop()

@@ -131,7 +131,9 @@ impl Campaign {
             original: &original,
         });
         let reports = minimize_all(&sweep, &dirs, &properties, (seed, keep))?;
-        let unwritten = out_dir.write_documents(&reports).err();
+        let unwritten = out_dir
+            .write_documents(&reports, &|name| scenario.source_text(name))
+            .err();
         Ok(RunResults::new(reports, vec![out], unwritten))
     }
 

@@ -20,7 +20,8 @@ use crate::dashboard::runs;
 use crate::explore::checkpoint;
 use crate::outcome::model::{ReportDocument, RunReport};
 use crate::plan::Plan;
-use crate::report::write::{ReportTargets, ReportWriteError, write_all};
+use crate::report::html::{LoadedSources, write_with_sources};
+use crate::report::write::{ReportTargets, ReportWriteError, replace_file, write_all};
 
 /// The name of the recording in a run's output directory.
 pub(crate) const RECORDING_FILE: &str = "recording.crr";
@@ -221,14 +222,27 @@ impl OutputDir {
     }
 
     /// Writes the JSON, JUnit, HTML and text reports that cover all seeds.
-    pub fn write_documents(&self, reports: &[RunReport]) -> Result<(), OutputError> {
+    pub fn write_documents(
+        &self,
+        reports: &[RunReport],
+        sources: LoadedSources<'_>,
+    ) -> Result<(), OutputError> {
         let document = ReportDocument::new(env!("CARGO_PKG_VERSION"), reports.to_vec());
-        let targets = ReportTargets::in_directory(&self.dir);
+        let mut targets = ReportTargets::in_directory(&self.dir);
         let paths = [&targets.json, &targets.junit, &targets.html, &targets.text];
         for name in paths.into_iter().flatten().filter_map(|it| it.file_name()) {
             self.claim(&name.to_string_lossy())?;
         }
-        Ok(write_all(&document, &targets)?)
+        // The page comes last, so that its failure cannot cost the machine-readable reports.
+        let page = targets.html.take();
+        write_all(&document, &targets)?;
+        page.map_or(Ok(()), |page| {
+            writing(&page, || {
+                replace_file(&page, |out| {
+                    write_with_sources(&document, &self.dir, sources, out)
+                })
+            })
+        })
     }
 }
 

@@ -388,7 +388,7 @@ impl Campaign {
             .sweep(&options, &bundler, &out_dir, &boots)?
             .reports()?;
         // The caller needs only the recording.
-        let _ = out_dir.write_documents(&reports);
+        let _ = out_dir.write_documents(&reports, &|name| scenario.source_text(name));
         Ok((dir, images))
     }
 }
@@ -413,9 +413,10 @@ fn conclude(sweep: &Sweep<'_>, mut result: SweepResult) -> SweepResult {
         mark_suspects(first, suspects);
     }
     if !reports.is_empty() {
-        *unwritten = unwritten
-            .take()
-            .or(sweep.out_dir.write_documents(reports).err());
+        *unwritten = unwritten.take().or(sweep
+            .out_dir
+            .write_documents(reports, &|name| sweep.selected.source_text(name))
+            .err());
     }
     result
 }

@@ -40,6 +40,16 @@ impl SelectedScenario {
         &self.file
     }
 
+    /// The text that one of the scenario's files had when it was loaded. Findings name them by other paths.
+    pub(super) fn source_text(&self, name: &str) -> Option<String> {
+        self.compiled.origins.texts.get(name).cloned().or_else(|| {
+            let path = Path::new(name).canonicalize().ok()?;
+            let mut files = self.sources.all().iter();
+            let file = files.find(|file| file.path.canonicalize().is_ok_and(|own| own == path))?;
+            Some(file.text.to_string())
+        })
+    }
+
     /// One scenario for each plan of a compiled file.
     pub(super) fn from_checked(checked: CheckedFile) -> Vec<Self> {
         let text = std::fs::read(&checked.path).unwrap_or_default();

@@ -31,6 +31,7 @@ mod operators;
 mod output_dir;
 mod persistent_root;
 mod recordings;
+mod sandbox;
 mod sdk_helpers;
 mod selection;
 mod service_checks;

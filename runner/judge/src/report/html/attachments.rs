@@ -82,7 +82,7 @@ pub(super) fn assertions(dir: &Path) -> Value {
 
 /// Loads the scenario's source files, keyed by path. The main file is omitted if it has changed
 /// since the run. Included files have no hash, so they are loaded as they are now and flagged.
-pub(super) fn sources(report: &RunReport) -> Value {
+pub(super) fn sources(report: &RunReport, loaded: super::LoadedSources<'_>) -> Value {
     let own = report.run.scenario_file.as_str();
     let declared = report
         .properties
@@ -94,7 +94,10 @@ pub(super) fn sources(report: &RunReport) -> Value {
         if sources.len() >= MAX_SOURCES || sources.contains_key(file) {
             continue;
         }
-        let Some(bytes) = read(Path::new(file), MAX_SOURCE_BYTES) else {
+        let known = loaded(file)
+            .map(String::into_bytes)
+            .filter(|bytes| bytes.len() as u64 <= MAX_SOURCE_BYTES);
+        let Some(bytes) = known.or_else(|| read(Path::new(file), MAX_SOURCE_BYTES)) else {
             continue;
         };
         let is_own = file == own;

@@ -60,9 +60,25 @@ const SCRIPT: &str = concat!(
 ///
 /// # Errors
 /// Returns any I/O error from `out`. An unreadable attachment is not an error; the page reports it.
-pub fn write(document: &ReportDocument, dir: &Path, mut out: impl Write) -> io::Result<()> {
+pub fn write(document: &ReportDocument, dir: &Path, out: impl Write) -> io::Result<()> {
+    write_with_sources(document, dir, &|_| None, out)
+}
+
+/// Returns the text of a scenario file that a report names, if it is in memory.
+pub type LoadedSources<'a> = &'a (dyn Fn(&str) -> Option<String> + Sync);
+
+/// Like [`write()`], but opens only the scenario files that `loaded` lacks.
+///
+/// # Errors
+/// See [`write()`].
+pub fn write_with_sources(
+    document: &ReportDocument,
+    dir: &Path,
+    loaded: LoadedSources<'_>,
+    mut out: impl Write,
+) -> io::Result<()> {
     let order = by_importance(document);
-    let (parts, shown) = details(document, dir, &order)?;
+    let (parts, shown) = details(document, dir, loaded, &order)?;
     let overview = overview(document, dir, &order, &shown);
     let headline = headline::document(document);
     let fill = |name: &str| match name {
@@ -142,6 +158,7 @@ fn overview(document: &ReportDocument, dir: &Path, order: &[usize], shown: &[usi
 fn details(
     document: &ReportDocument,
     dir: &Path,
+    loaded: LoadedSources<'_>,
     order: &[usize],
 ) -> io::Result<(String, Vec<usize>)> {
     let mut budget = MAX_BYTES - MAX_FRAME_BYTES;
@@ -152,6 +169,7 @@ fn details(
         detail(
             &document.reports[order[position]],
             dir,
+            loaded,
             position < MAX_TIMELINES,
             share(budget),
         )
@@ -194,12 +212,13 @@ fn details(
 fn detail(
     report: &RunReport,
     dir: &Path,
+    loaded: LoadedSources<'_>,
     with_events: bool,
     budget: usize,
 ) -> io::Result<Option<String>> {
     let mut data = json!({
         "report": embed::sanitize(report_json(report)?),
-        "sources": attachments::sources(report),
+        "sources": attachments::sources(report, loaded),
     });
     if with_events {
         let (mut timeline, problem) = attachments::timeline(report, dir);
