@@ -199,6 +199,13 @@ impl SerializedMachine {
             || RamSnapshot::zeros(constraints.pages),
             |since| since.ram().clone(),
         );
+        // Before the pages, so that a smaller machine is reported as a different one.
+        let ram_bytes = constraints.pages as u64 * PAGE_SIZE;
+        if !self.vcpus.iter().all(|vcpu| vcpu.fits(ram_bytes)) {
+            return Err(SnapshotReadError::Other(
+                "a TLB entry is malformed or outside RAM",
+            ));
+        }
         Ok(VmSnapshot {
             vcpus: self.vcpus,
             ram: before.unpack(&self.ram, store)?,
