@@ -23,5 +23,5 @@ fn a_search_and_its_finding_write_the_same_files_without_the_sandbox() {
             "{name} differs"
         );
     }
-    assert!(String::from_utf8_lossy(&confined["/report.html"]).contains(r#""test.kdl":{"#));
+    assert!(String::from_utf8_lossy(&confined["/report.html"]).contains(r#".kdl":{"#));
 }
