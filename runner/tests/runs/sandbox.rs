@@ -23,5 +23,6 @@ fn a_search_and_its_finding_write_the_same_files_without_the_sandbox() {
             "{name} differs"
         );
     }
-    assert!(String::from_utf8_lossy(&confined["/report.html"]).contains(r#".kdl":{"#));
+    // Only the original scenario, which the sandbox cannot read, has this line.
+    assert!(String::from_utf8_lossy(&confined["/report.html"]).contains("explore rounds=5"));
 }

@@ -80,8 +80,8 @@ pub(super) fn assertions(dir: &Path) -> Value {
     assertions.map(describe).collect()
 }
 
-/// Loads the scenario's source files, keyed by path. The main file is omitted if it has changed
-/// since the run. Included files have no hash, so they are loaded as they are now and flagged.
+/// Loads the scenario's source files, keyed by path. Those that `loaded` lacks are read from disk. The main
+/// file is omitted if it has changed since the run. Included files have no hash, so they are flagged.
 pub(super) fn sources(report: &RunReport, loaded: super::LoadedSources<'_>) -> Value {
     let own = report.run.scenario_file.as_str();
     let declared = report
