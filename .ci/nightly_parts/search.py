@@ -28,7 +28,7 @@ WALL_TIMES = {
     "report.json": rb'(?<="wall": )\{\s*"duration_ns": \d+,\s*"started_unix_ms": \d+\s*\}',
     "report.html": rb'(?<="wall":)\{"duration_ns":\d+,"started_unix_ms":\d+\}',
     "junit.xml": rb' time="[\d.]+"| timestamp="[^"]+"',
-    "report.txt": r"(?<=of virtual time in )[\d.]+ \S+ \([\d.,]+×\)".encode(),
+    "report.txt": r"(?<=of virtual time in )[^·\n]+".encode(),
 }
 COMPRESSED_RUN = re.compile(rb'(<script type="text/plain" id="run-\d+">)([^<]*)')
 

@@ -21,11 +21,9 @@ const WORKING_FILES: [&str; 5] = [
     "start.snap",
 ];
 
+/// A slow run's time can have two units, and its speed is left out below 0.1×.
 static WALL_TIMES: LazyLock<Regex> = LazyLock::new(|| {
-    Regex::new(
-        r#""wall": ?\{[^}]*\}| time(stamp)?="[^"]+"|of virtual time in [\d.]+ \S+ \([\d.,]+×\)"#,
-    )
-    .unwrap()
+    Regex::new(r#""wall": ?\{[^}]*\}| time(stamp)?="[^"]+"|of virtual time in [^·\n]+"#).unwrap()
 });
 static EMBEDDED_RUN: LazyLock<Regex> =
     LazyLock::new(|| Regex::new(r#"id="run-\d+">([^<]*)"#).unwrap());
