@@ -73,9 +73,16 @@ fn mask(size: u8) -> u64 {
 
 impl Bus for MachinePlatform {
     fn system_call(&mut self, at: &mut BusAccess, user: &UserContext<'_>) {
+        if self.probe.is_some()
+            && let Some((regs, _)) = self.probe_transition(at, user, true)
+            && regs != *user.regs
+        {
+            (self.edited_call, at.stop) = (Some(regs), true);
+            return;
+        }
         // The shared boot is not traced, because it may be replayed instead of executed.
         if let Some(mut tracer) = self.tracer.take_if(|_| self.state.introduced) {
-            at.stop = tracer.on_entry(at.vcpu, user, || self.access_time(at));
+            at.stop |= tracer.on_entry(at.vcpu, user, || self.access_time(at));
             self.tracer = Some(tracer);
         }
     }
@@ -84,6 +91,11 @@ impl Bus for MachinePlatform {
         if let Some(mut tracer) = self.tracer.take() {
             at.stop = tracer.on_return(at.vcpu, user, || self.access_time(at));
             self.tracer = Some(tracer);
+        }
+        if self.probe.is_some()
+            && let Some(edited) = self.probe_transition(at, user, false)
+        {
+            (*user.regs, user.rip) = edited;
         }
     }
 

@@ -173,7 +173,7 @@ impl Machine {
             let in_page = (PAGE_SIZE - at % PAGE_SIZE) as usize;
             let part = in_page.min(into.len() - done);
             let part = &mut into[done..done + part];
-            match self.physical(cpu, at) {
+            match self.physical_address(cpu, at) {
                 Some(physical) if self.ram.read(physical, part) => done += part.len(),
                 _ => break,
             }
@@ -287,11 +287,11 @@ impl Machine {
 
     /// Translates a linear address. `None` if it is unmapped, or if paging is enabled outside long
     /// mode.
-    fn physical(&self, cpu: &CpuState, address: u64) -> Option<u64> {
+    pub fn physical_address(&self, cpu: &CpuState, address: u64) -> Option<u64> {
         self.translate(cpu, address).map(|(physical, _)| physical)
     }
 
-    /// Like [`Self::physical`], and also returns whether every level permits writes (Intel SDM vol.
+    /// Like [`Self::physical_address`], and also returns whether every level permits writes (Intel SDM vol.
     /// 3, 4.5.4 and 4.6).
     fn translate(&self, cpu: &CpuState, address: u64) -> Option<(u64, bool)> {
         if cpu.cr0 & PAGING == 0 {

@@ -10,6 +10,7 @@ use super::config::{IMAGE_DATE_NS, MachineConfig};
 use super::io::{MachineEvent, MachineOutputKind, OutputBuffer};
 use super::lockup::LockupWatchdog;
 use super::log::MachineLog;
+use super::probe::AttachedProbe;
 use crate::devices::ioapic::{self, IoapicState};
 use crate::devices::lapic::{self, IpiOutcome, LapicState};
 use crate::devices::pic::PicState;
@@ -164,6 +165,10 @@ pub(super) struct MachinePlatform {
     pub(super) effects: Vec<DeviceEffect>,
     /// The node's tracer, while the machine runs.
     pub tracer: Option<Box<SyscallTracer>>,
+    /// The node's probe.
+    pub probe: Option<Arc<AttachedProbe>>,
+    /// The registers that the probe has given a system call, until the vCPU has stopped.
+    pub edited_call: Option<[u64; 16]>,
 }
 
 impl MachinePlatform {
@@ -188,6 +193,8 @@ impl MachinePlatform {
             identity: None,
             effects: Vec::new(),
             tracer: None,
+            probe: None,
+            edited_call: None,
         }
     }
 

@@ -52,6 +52,7 @@ impl Machine {
             }
             if self.serve_devices()? {
                 deadline = self.platform.deadline();
+                self.probe_device_writes();
             }
             self.apply_signals()?;
             if let Some(shutdown) = self.platform.state.shutdown {
@@ -67,7 +68,16 @@ impl Machine {
                     .stall_end()
                     .map_or(until, |end| end.min(until));
                 let next_check = self.platform.state.attention.next();
-                self.run_timeslice(timeslice, deadline, until.min(next_check))?;
+                let until = until.min(next_check);
+                match self
+                    .platform
+                    .probe
+                    .clone()
+                    .filter(|_| self.platform.state.introduced)
+                {
+                    Some(probe) => self.run_probed_timeslice(&probe, timeslice, deadline, until)?,
+                    None => self.run_timeslice(timeslice, deadline, until)?,
+                }
             } else if let Some(end) = self.scheduler.stall_end() {
                 let next = deadline
                     .map_or(end, |deadline| deadline.min(end))
@@ -198,7 +208,7 @@ impl Machine {
     }
 
     /// Runs a vCPU for its timeslice, stopping early at `until` or at the next device deadline.
-    fn run_timeslice(
+    pub(super) fn run_timeslice(
         &mut self,
         timeslice: Timeslice,
         deadline: DeviceDeadline,

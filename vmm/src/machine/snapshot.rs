@@ -133,6 +133,7 @@ impl Machine {
         );
         self.poisoned = true;
         self.breakpoints = BreakpointState::default();
+        self.ram.watch_writes(&[]);
         self.engine.collect_dirty(&mut self.ram)?;
         self.ram.restore(ram);
         self.restore_vcpus(vcpus, *windows)?;
@@ -296,6 +297,8 @@ impl MachinePlatform {
             effects,
             // Saved with the node.
             tracer: _,
+            probe: _,
+            edited_call: _,
         } = self;
         debug_assert!(effects.is_empty(), "effects are pending between steps");
         PlatformSnapshot {

@@ -93,6 +93,20 @@ pub struct TracedCall {
     pub site: u32,
 }
 
+/// What the tracer knows about a running thread. The IDs are not those that the guest uses.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ThreadIdentity {
+    /// Distinguishes the threads that exist at one time.
+    pub thread: u64,
+    /// Distinguishes the processes of one boot.
+    pub process: u64,
+    /// The file name of the executable; empty for init.
+    pub program: Arc<str>,
+    /// The path of the open file whose descriptor is in the register of a call's first argument.
+    pub file: Option<Arc<str>>,
+}
+
 /// A call that was observed or trapped.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]

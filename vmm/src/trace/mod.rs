@@ -8,7 +8,9 @@ mod stack;
 mod tasks;
 mod tracer;
 
-pub use call::{CallEvent, CallFate, CallKind, CallPhase, CallTrap, TRAP_STOP_NS, TracedCall};
+pub use call::{
+    CallEvent, CallFate, CallKind, CallPhase, CallTrap, TRAP_STOP_NS, ThreadIdentity, TracedCall,
+};
 pub(crate) use tracer::SyscallTracer;
 
 use chaosrun_x86::UserContext;

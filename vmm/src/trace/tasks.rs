@@ -7,7 +7,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use syscalls::x86_64::Sysno;
 
-use super::{CallKind, RAX, RSP, ThreadView, TracedCall, displaced, mix};
+use super::{CallKind, RAX, RSP, ThreadIdentity, ThreadView, TracedCall, displaced, mix};
 use crate::validate::{Validity, require, require_counters};
 
 /// The limits on tracked threads, and on descriptor numbers. Calls beyond them are not traced.
@@ -137,6 +137,23 @@ impl TaskTable {
             Arc::make_mut(&mut process.files).split_off(&3);
         }
         Some(process)
+    }
+
+    pub fn identify(&mut self, view: ThreadView<'_>) -> Option<ThreadIdentity> {
+        let thread = self.thread_id(view)?;
+        let process = self.threads.get(&thread).copied().unwrap_or(0);
+        let (program, file) = self.process(view).map_or_else(Default::default, |it| {
+            (
+                Arc::clone(&it.program),
+                it.get(view.argument(0)).and_then(OpenFile::path).cloned(),
+            )
+        });
+        Some(ThreadIdentity {
+            thread,
+            process,
+            program,
+            file,
+        })
     }
 
     /// Removes one thread from a process, and the process with its last thread.

@@ -9,7 +9,7 @@ use syscalls::x86_64::Sysno;
 use super::tasks::{TaskTable, changes_process, kinds};
 use super::{
     ARGUMENTS, CallEvent, CallFate, CallKind, CallPhase, CallTrap, RAX, RSP, TRAP_STOP_NS,
-    ThreadView, TracedCall,
+    ThreadIdentity, ThreadView, TracedCall,
 };
 use crate::time::VirtTime;
 use crate::validate::{Validity, require};
@@ -96,6 +96,10 @@ impl SyscallTracer {
             traps: std::mem::take(&mut self.traps),
             ..Self::default()
         };
+    }
+
+    pub fn identify(&mut self, user: &UserContext<'_>) -> Option<ThreadIdentity> {
+        self.tasks.identify(ThreadView(user))
     }
 
     /// Handles a SYSCALL instruction. Returns whether the machine must stop.

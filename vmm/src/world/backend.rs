@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 use crate::disk::VirtualDisk;
 use crate::engine::EngineError;
 use crate::machine::{
-    BreakpointSet, HashComponent, Machine, MachineError, MachineInput, MachineOutput, MachineStop,
+    AttachedProbe, BreakpointSet, HashComponent, Machine, MachineError, MachineInput,
+    MachineOutput, MachineStop,
 };
 use crate::tape::Tape;
 use crate::time::VirtTime;
@@ -87,6 +88,9 @@ pub(super) trait NodeBackend: Send {
     fn watch(&mut self, _: &BreakpointSet) -> Result<(), EngineError> {
         Ok(())
     }
+
+    /// Sets or removes the probe for the following runs.
+    fn set_probe(&mut self, _: Option<AttachedProbe>) {}
 
     /// The real machine, or `None` during a replayed boot.
     fn machine_mut(&mut self) -> Option<&mut Machine> {

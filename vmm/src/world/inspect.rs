@@ -1,10 +1,14 @@
 //! Debugger access to the nodes of a simulated cluster: their VMs, their breakpoints, and their
 //! positions in the streams of random decisions.
 
+use std::sync::{Arc, Mutex};
+
 use super::backend::NodeBackend;
 use super::{World, WorldError};
-use crate::machine::{BreakpointHit, BreakpointSet, Machine};
+use crate::disk::VirtualDisk;
+use crate::machine::{BreakpointHit, BreakpointSet, Machine, MachineProbe};
 use crate::tape::StreamState;
+use crate::time::VirtTime;
 
 impl World {
     /// Passes a node's machine to a closure for reading; `None` if the node is down. A replayed
@@ -49,6 +53,27 @@ impl World {
         Ok(backend
             .and_then(|backend| backend.machine_mut())
             .map(change))
+    }
+
+    /// Attaches a probe to a node, or removes it. It stays attached across restarts and restores.
+    pub fn set_probe(&mut self, node: usize, probe: Option<Arc<Mutex<dyn MachineProbe>>>) {
+        if let Some(node) = self.nodes.get_mut(node) {
+            node.probe = probe;
+        }
+    }
+
+    /// How often a node has been powered on, and the last time. That time is exact only until the node's clock
+    /// drift changes.
+    pub fn last_power_on(&self, node: usize) -> Option<(u64, VirtTime)> {
+        let node = self.nodes.get(node)?;
+        Some((node.state.incarnations, node.world_time(VirtTime(0))))
+    }
+
+    /// Copies of a node's disks, whether it is on or off.
+    pub fn copy_disks(&mut self, node: usize) -> Vec<VirtualDisk> {
+        (0..)
+            .map_while(|index| self.nodes.get_mut(node)?.disk_mut(index).cloned())
+            .collect()
     }
 
     /// Sets breakpoints on a node until the next restore. Call it before each step, because a

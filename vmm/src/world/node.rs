@@ -2,7 +2,7 @@
 //! power-on period (*incarnation*).
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use chaosrun_chance::Chance;
 use serde::{Deserialize, Serialize};
@@ -12,7 +12,7 @@ use super::clock::NodeClock;
 use super::thread_pool::WorkerId;
 use crate::disk::{DiskCounters, VirtualDisk};
 use crate::engine::EngineError;
-use crate::machine::{HashComponent, MachineError, MachineInput};
+use crate::machine::{AttachedProbe, HashComponent, MachineError, MachineInput, MachineProbe};
 use crate::tape::{Stream, Tape};
 use crate::time::VirtTime;
 use crate::trace::SyscallTracer;
@@ -136,6 +136,8 @@ pub(super) struct WorldNode {
     pub worker: WorkerId,
     /// The host CPUs to run it on; empty for any.
     pub pin: Arc<[u32]>,
+    /// The debugger's observer, which is not part of snapshots.
+    pub probe: Option<Arc<Mutex<dyn MachineProbe>>>,
 }
 
 impl WorldNode {
@@ -175,6 +177,7 @@ impl WorldNode {
             weight: 0,
             worker: 0,
             pin,
+            probe: None,
         }
     }
 
@@ -371,7 +374,15 @@ impl WorldNode {
 
     /// Takes the machine out of the node, to run it on another thread.
     pub fn take_backend(&mut self) -> Option<Box<dyn NodeBackend>> {
-        self.backend.take()
+        let mut backend = self.backend.take()?;
+        backend.set_probe(self.probe.clone().map(|probe| {
+            let (clock, start) = (self.state.clock.clone(), self.state.started_at);
+            AttachedProbe {
+                probe,
+                world_ns: Box::new(move |time| clock.world_at(start.after(time.0)).0),
+            }
+        }));
+        Some(backend)
     }
 
     /// Returns the machine after [`Self::take_backend`].

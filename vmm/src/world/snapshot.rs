@@ -224,6 +224,7 @@ impl WorldNode {
             name: _,
             factory: _,
             pin: _,
+            probe: _,
             // Load-balancing hints, which do not affect results.
             weight: _,
             worker: _,

@@ -13,8 +13,8 @@ use super::factory::VmFactory;
 use crate::disk::VirtualDisk;
 use crate::engine::EngineError;
 use crate::machine::{
-    BreakpointSet, HashComponent, ImageId, Machine, MachineConfig, MachineError, MachineInput,
-    MachineOutput, MachineStop, ReplayedBoot, VmSnapshot,
+    AttachedProbe, BreakpointSet, HashComponent, ImageId, Machine, MachineConfig, MachineError,
+    MachineInput, MachineOutput, MachineStop, ReplayedBoot, VmSnapshot,
 };
 use crate::time::VirtTime;
 use crate::trace::SyscallTracer;
@@ -28,6 +28,7 @@ pub(super) struct VmBackend {
     diverged: bool,
     /// Breakpoints to set once the real machine exists.
     breakpoints: Option<BreakpointSet>,
+    probe: Option<Arc<AttachedProbe>>,
     stage: VmStage,
 }
 
@@ -85,6 +86,7 @@ impl VmBackend {
             diverged: false,
             breakpoints: None,
             stage,
+            probe: None,
         })
     }
 
@@ -98,6 +100,7 @@ impl VmBackend {
             factory: Arc::clone(factory),
             incarnation,
             diverged: false,
+            probe: None,
             breakpoints: None,
             stage: VmStage::Failed(EngineError::Poisoned),
         };
@@ -199,7 +202,10 @@ impl NodeBackend for VmBackend {
         }
         self.materialize(ReplayedBoot::into_machine);
         match &mut self.stage {
-            VmStage::Machine(machine) => machine.run_traced(until, tracer),
+            VmStage::Machine(machine) => {
+                machine.attach_probe(self.probe.as_ref())?;
+                machine.run_traced(until, tracer)
+            }
             VmStage::Failed(error) => Err(error.clone()),
             VmStage::Replaying(_) => unreachable!("`materialize` ends the replay"),
         }
@@ -332,6 +338,10 @@ impl NodeBackend for VmBackend {
             }
             VmStage::Failed(_) => Ok(()),
         }
+    }
+
+    fn set_probe(&mut self, probe: Option<AttachedProbe>) {
+        self.probe = probe.map(Arc::new);
     }
 
     fn machine_mut(&mut self) -> Option<&mut Machine> {

@@ -129,7 +129,7 @@ pub use exit::{CpuExit, Unimplemented};
 pub use fpu::forms as x87_forms;
 pub use jit::{CodeCache, CodeStore, JitStats};
 pub use lower::is_implemented;
-pub use memory::{CpuMemory, LineBytes, PAGE_SIZE, PageBytes, PageContent};
+pub use memory::{CpuMemory, ExecutedBlock, LineBytes, PAGE_SIZE, PageBytes, PageContent};
 pub use model::{CpuModel, OpenPorts};
 pub use msr::MsrAccess;
 pub use simd::forms as simd_forms;

@@ -6,6 +6,11 @@
 //! therefore be copied and restored without its code. A caller that replaces the contents directly
 //! must call [`CpuMemory::forget_code`].
 
+mod observation;
+
+pub use observation::ExecutedBlock;
+use observation::MemoryObservation;
+
 /// The size of a page in bytes.
 pub const PAGE_SIZE: u64 = 4096;
 
@@ -147,6 +152,7 @@ pub struct CpuMemory {
     protections: Vec<u64>,
     /// The number of times that the log was cleared and all pages were write-protected instead.
     epoch: u64,
+    pub(crate) observation: MemoryObservation,
 }
 
 /// A CPU's position in the memory's log of write protections.
@@ -202,6 +208,7 @@ impl CpuMemory {
             cache_id: 0,
             protections: Vec::new(),
             epoch: 0,
+            observation: MemoryObservation::default(),
         }
     }
 
@@ -344,6 +351,7 @@ impl CpuMemory {
         let last = offset + len - 1;
         // A write beyond RAM would corrupt host memory, so check this in release builds too.
         assert!(last < self.size(), "write beyond the end of guest RAM");
+        self.observation.note_write(offset, len);
         for page in offset / PAGE_SIZE..=last / PAGE_SIZE {
             let (word, bit) = ((page / 64) as usize, 1 << (page % 64));
             if self.dirty[word] & bit == 0 {
@@ -369,11 +377,13 @@ impl CpuMemory {
         self.code[(offset / PAGE_SIZE) as usize] != 0
     }
 
-    /// Whether the page at `offset` is dirty and has no decoded code, so that stores to it can take
-    /// the fast path.
+    /// Whether the page at `offset` is dirty, is not watched and has no decoded code, so that stores to
+    /// it can take the fast path.
     pub(crate) fn is_dirty_data(&self, offset: u64) -> bool {
         let page = offset / PAGE_SIZE;
-        self.code[page as usize] == 0 && self.dirty[(page / 64) as usize] >> (page % 64) & 1 != 0
+        self.code[page as usize] == 0
+            && self.dirty[(page / 64) as usize] >> (page % 64) & 1 != 0
+            && !self.observation.watches_page(offset)
     }
 
     /// Records that the bytes from `offset` to `offset + len - 1`, within one page, were decoded.

@@ -12,7 +12,7 @@ use crate::mmu::{ExecResult, FaultRaised, PhysicalTarget, vector};
 use crate::op::{BlockFlow, dispatch};
 use crate::state::ActivityState;
 use crate::tlb::AccessKind;
-use crate::{Bus, CodeCache, CodeStore, CpuExit, CpuMemory};
+use crate::{Bus, CodeCache, CodeStore, CpuExit, CpuMemory, ExecutedBlock};
 
 /// The maximum number of instructions in one chain of handlers. It bounds the stack depth in builds
 /// that do not turn tail calls into jumps.
@@ -104,6 +104,7 @@ impl Cpu {
 
     fn run_attached(&mut self, store: &CodeStore) -> CpuExit {
         self.stop = false;
+        let logs_blocks = self.memory().observation.executed.is_some();
         let mut entered = store.enter();
         self.enter_code();
         loop {
@@ -144,7 +145,8 @@ impl Cpu {
             // A write to code since the last block happened outside any block, so there is none to
             // end.
             self.exit_block = false;
-            let found = self.find(single);
+            let is_logged = logs_blocks && self.cpl == 3;
+            let found = self.find(single || is_logged);
             if self.exit_block && found.is_ok() {
                 // The page walk set an accessed bit inside decoded code. That may have invalidated
                 // the block just found, and it withdrew the chunk's budget, so start over.
@@ -158,6 +160,7 @@ impl Cpu {
             self.sync_bindings();
             let flow = match found {
                 Ok(NextBlock::Compiled(target)) => jit::start(self, target),
+                Ok(NextBlock::Decoded(block)) if is_logged => self.enter_logged_block(block),
                 Ok(NextBlock::Decoded(block)) => self.enter_block(block),
                 Err(FaultRaised) => BlockFlow::Fault,
             };
@@ -472,6 +475,26 @@ impl Cpu {
         // Links from a truncated block are meaningless.
         self.link = None;
         self.block = std::ptr::null();
+        flow
+    }
+
+    /// Executes a block without chaining to the next, and logs it.
+    #[cold]
+    fn enter_logged_block(&mut self, block: *const BasicBlock) -> BlockFlow {
+        // SAFETY: as in `enter_block`.
+        let (offset, len) = unsafe { ((*block).key >> 4, i64::from((*block).len)) };
+        let left = self.budget + self.reserve;
+        self.budget = self.budget.min(len);
+        self.reserve = left - self.budget;
+        let flow = self.enter_block(block);
+        let started =
+            left - self.budget - self.reserve + i64::from(matches!(flow, BlockFlow::Fault));
+        if let Some(log) = &mut self.memory().observation.executed {
+            log.push(ExecutedBlock {
+                offset,
+                instructions: started.clamp(0, len) as u8,
+            });
+        }
         flow
     }
 

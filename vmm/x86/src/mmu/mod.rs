@@ -336,7 +336,7 @@ impl Cpu {
         };
         let offset = self.translate_for_jit(linear, kind)?;
         if write {
-            if self.memory().has_code(offset) {
+            if self.memory().has_code(offset) || self.memory().observation.watches_page(offset) {
                 return None;
             }
             self.memory().note_write(offset, size);
