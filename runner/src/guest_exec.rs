@@ -22,6 +22,7 @@ const OUTPUT_GRACE_NS: u64 = 50_000_000;
 const POLL_NS: u64 = 5_000_000;
 /// The process name under which init runs these programs.
 const PROCESS: &str = "debug";
+const NOT_STARTED: &str = "cannot start the program";
 /// The limit on the data of one [`fetch`].
 const MAX_FETCH_BYTES: usize = 512 << 20;
 
@@ -39,12 +40,17 @@ struct GuestBuffer {
 
 /// Encodes the request that makes init run `command`, whose first element is the program.
 pub fn encode_request(command: &[String]) -> Vec<u8> {
+    encode_named_request(PROCESS, command)
+}
+
+/// Like [`encode_request`], for a process whose output and end [`run`] must not take for its own.
+pub(crate) fn encode_named_request(process: &str, command: &[String]) -> Vec<u8> {
     let (program, args) = command.split_first().expect("the command is not empty");
     let request = Order {
         // No request of the run itself has this ID.
         id: u64::MAX,
         action: Action::Run {
-            process: PROCESS.to_owned(),
+            process: process.to_owned(),
             program: program.clone(),
             args: args.to_vec(),
             like: None,
@@ -63,6 +69,23 @@ pub struct CommandOutput {
 }
 
 impl CommandOutput {
+    pub(crate) fn not_started(reason: &str) -> Self {
+        Self {
+            console: Vec::new(),
+            end: Some(format!("{NOT_STARTED}: {reason}")),
+        }
+    }
+
+    pub(crate) fn failed_to_start(&self) -> bool {
+        self.end
+            .as_ref()
+            .is_some_and(|end| end.starts_with(NOT_STARTED))
+    }
+
+    pub(crate) fn exit_code(&self) -> Option<u8> {
+        self.end.as_ref()?.rsplit_once("exit code ")?.1.parse().ok()
+    }
+
     /// The lines that the program printed.
     pub fn lines(&self) -> impl Iterator<Item = Cow<'_, str>> {
         let lines = self.console.split(|byte| *byte == b'\n');
@@ -122,7 +145,7 @@ fn exit_description(message: &[u8]) -> Option<String> {
         ObservationKind::Init(InitObservation::NotStarted { process, reason })
             if process == PROCESS =>
         {
-            Some(format!("cannot start the program: {reason}"))
+            Some(format!("{NOT_STARTED}: {reason}"))
         }
         _ => None,
     })

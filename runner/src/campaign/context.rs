@@ -63,6 +63,8 @@ pub struct CampaignOptions {
     pub(crate) sandbox: bool,
     /// The files outside the output directory that may be written from the sandbox.
     pub(crate) exports: ExportedFiles,
+    /// Whether opening a recording fetches busybox for nodes that may lack a shell.
+    pub(crate) needs_shell: bool,
 }
 
 impl Default for CampaignOptions {
@@ -79,6 +81,7 @@ impl Default for CampaignOptions {
             exit_when_out_of_memory: None,
             sandbox: false,
             exports: Vec::new(),
+            needs_shell: false,
         }
     }
 }

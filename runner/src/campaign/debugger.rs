@@ -2,16 +2,21 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use chaosrun_vmm::tape::Tape;
 use miette::Diagnostic;
 use thiserror::Error;
 
+use super::Campaign;
 use super::error::{CampaignError, Classify, ErrorClass};
 use super::recording::{OpenRecording, run_label};
+use crate::artifact::packages;
 use crate::campaign::report::{ReportContext, build_report};
 use crate::debug::session::DebugSession;
 use crate::debug::triage::BugReport;
+use crate::explore::minimize::claims_minimality;
 use crate::outcome::model::HostTiming;
-use crate::plan::PlanOrigins;
+use crate::plan::model::GuestSource;
+use crate::plan::{Plan, PlanOrigins};
 use crate::report::terminal::TerminalStyle;
 use crate::run::cluster::{self, ClusterError, HostResources};
 use crate::run::{RunError, RunObserver, RunProgress, RunSetup};
@@ -36,7 +41,7 @@ enum SessionStartError {
 }
 
 /// Stops the initial replay when the campaign is cancelled.
-struct ReplayInterrupter<'a>(&'a AtomicBool);
+pub(super) struct ReplayInterrupter<'a>(pub &'a AtomicBool);
 
 impl RunObserver for ReplayInterrupter<'_> {
     fn look(&mut self, _: RunProgress) -> Option<String> {
@@ -45,7 +50,64 @@ impl RunObserver for ReplayInterrupter<'_> {
     }
 }
 
+pub(super) fn replay_failed(source: RunError) -> CampaignError {
+    CampaignError::new(ErrorClass::Host, SessionStartError::Run { source })
+}
+
+impl Campaign {
+    /// Debian's static busybox, if the command may need it. Nodes made of packages have their own.
+    pub(super) fn busybox_for(&self, plan: &Plan) -> Option<Vec<u8>> {
+        let has_shells = plan
+            .guests
+            .values()
+            .all(|guest| matches!(guest.program, GuestSource::Packages { .. }));
+        if has_shells || !self.options().needs_shell {
+            return None;
+        }
+        let fetch = || -> Result<_, Box<dyn std::error::Error>> {
+            let tree = packages::tree(
+                &self.store()?,
+                &["busybox-static", "-libc-bin"].map(str::to_owned),
+            )?;
+            Ok(std::fs::read(tree.path.join("usr/bin/busybox"))?)
+        };
+        fetch()
+            .inspect_err(|why| {
+                self.note(&format!(
+                    "cannot get busybox for nodes without a shell: {why}"
+                ))
+            })
+            .ok()
+    }
+}
+
 impl OpenRecording {
+    /// A cluster of the recorded images at power-on.
+    pub(super) fn run_setup<'a>(
+        &self,
+        plan: &'a Plan,
+        tape: &'a Tape,
+    ) -> Result<RunSetup<'a>, CampaignError> {
+        let resources = HostResources {
+            engine_options: self.campaign.options().engine,
+            boots: self.boots.clone(),
+            ..HostResources::default()
+        };
+        let mut world = cluster::world(plan, &self.inputs.images, tape, resources)
+            .map_err(|source| SessionStartError::Cluster { source })
+            .classify(ErrorClass::Host)?;
+        world.set_jobs(self.jobs());
+        Ok(RunSetup { plan, tape, world })
+    }
+
+    /// Whether this is a finding whose faults the minimizer has finished with.
+    pub(crate) fn is_minimized(&self) -> bool {
+        self.recording
+            .texts
+            .get(&self.recording.file)
+            .is_some_and(|text| claims_minimality(text))
+    }
+
     /// Replays the recording once, taking snapshots, and returns a session positioned at its first
     /// failure. If the campaign is cancelled meanwhile, the session covers the run up to that point.
     ///
@@ -53,23 +115,14 @@ impl OpenRecording {
     /// Fails if the run cannot execute or its state hashes differ from the recorded ones.
     pub fn debug(&self, style: TerminalStyle) -> Result<DebugSession<'_>, CampaignError> {
         let (campaign, recording) = (&self.campaign, &self.recording);
-        let (plan, tape) = (&recording.plan, &recording.tape);
-        let resources = HostResources {
-            engine_options: campaign.options().engine,
-            boots: self.boots.clone(),
-            ..HostResources::default()
-        };
+
         campaign.note(&format!("replaying {}", run_label(recording)));
-        let mut world = cluster::world(plan, &self.inputs.images, tape, resources)
-            .map_err(|source| SessionStartError::Cluster { source })
-            .classify(ErrorClass::Host)?;
-        world.set_jobs(campaign.jobs());
-        let setup = RunSetup { plan, tape, world };
+        let setup = self.run_setup(&recording.plan, &recording.tape)?;
         let programs = Box::new(|guest: &str| self.program(guest));
         let mut observer = ReplayInterrupter(campaign.start_running());
-        let session = DebugSession::with_lookup(setup, style, programs, &mut observer)
-            .map_err(|source| SessionStartError::Run { source })
-            .classify(ErrorClass::Host)?;
+        let mut session = DebugSession::with_lookup(setup, style, programs, &mut observer)
+            .map_err(replay_failed)?;
+        session.busybox = self.busybox.as_deref();
         if !campaign.is_cancelled() {
             self.check_replay(session.outcome())?;
         }
@@ -96,12 +149,23 @@ impl OpenRecording {
             replay: Err("the recording was replayed instead".to_owned()),
         };
         let origins = PlanOrigins::default();
-        let commands = NEXT_STEPS.map(|(name, about)| (self.command(name, &[]), about.to_owned()));
+        let report = build_report(&self.recording.plan, &origins, session.outcome(), &context);
+        let has_faults = report
+            .findings
+            .iter()
+            .any(|it| it.property == property && !it.faults.steps.is_empty());
+        let can_shrink = has_faults && !self.is_minimized();
+        let steps = NEXT_STEPS
+            .iter()
+            .filter(|(name, _)| can_shrink || *name != "minimize");
+        let commands = steps
+            .map(|(name, about)| (self.command(name, &[]), (*about).to_owned()))
+            .collect();
         Ok(Some(BugReport {
-            report: build_report(&self.recording.plan, &origins, session.outcome(), &context),
+            report,
             session,
             property,
-            commands: commands.into(),
+            commands,
         }))
     }
 }

@@ -22,6 +22,7 @@ pub(crate) mod bundler;
 pub(crate) mod check;
 pub(crate) mod clock;
 mod context;
+mod coverage;
 mod current;
 mod debugger;
 mod edits;

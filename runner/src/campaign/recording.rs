@@ -94,6 +94,7 @@ pub struct OpenRecording {
     pub(crate) campaign: Campaign,
     pub(crate) inputs: RecordedInputs,
     pub(crate) boots: BootCache,
+    pub(super) busybox: Option<Vec<u8>>,
     /// The scenario of `whatif --scenario`, if it was built before the sandbox was entered.
     pub(super) edited: Option<EditedScenario>,
     /// Warnings about scenario files that differ from the recorded ones.
@@ -132,7 +133,9 @@ impl Campaign {
         edited: Option<&Path>,
     ) -> Result<OpenRecording, CampaignError> {
         tracing::debug!(?path, "opening recording");
-        let prepare = |plan: &Plan| -> Result<_, CampaignError> {
+        let mut busybox = None;
+        let mut prepare = |plan: &Plan| -> Result<_, CampaignError> {
+            busybox = self.busybox_for(plan);
             let edited = edited
                 .map(|file| EditedScenario::build(self, plan, file))
                 .transpose()?;
@@ -165,6 +168,7 @@ impl Campaign {
             (path.to_owned(), recording, inputs, edited, edits)
         };
         Ok(OpenRecording {
+            busybox,
             inputs,
             edited,
             edits,
@@ -321,7 +325,7 @@ impl OpenRecording {
     }
 
     /// The recorded program of a guest that is a crate or a binary.
-    fn symbols_of(&self, guest: &str) -> Option<&GuestSymbols> {
+    pub(crate) fn symbols_of(&self, guest: &str) -> Option<&GuestSymbols> {
         let write = || {
             let warn = |error: &std::io::Error| {
                 self.campaign.note(&format!(

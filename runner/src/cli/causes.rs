@@ -2,17 +2,23 @@
 //! their results.
 
 use miette::Diagnostic;
+use serde_json::{Value, json};
 use thiserror::Error;
 
 use super::progress::say;
 use super::recorded::RecordingArgs;
+use super::stdio::print_json;
+use super::whatif::fault_json;
 use super::{Exit, Failure, OrExit, print};
 use crate::campaign::{CampaignError, ErrorClass, OpenRecording};
-use crate::debug::causes::{CauseQuery, FaultAblation, failure_curve, render};
+use crate::debug::causes::{
+    AblatedFault, CauseQuery, FailureCurve, FaultAblation, failure_curve, render,
+};
 use crate::executor::{ExecutorError, RunExecutor, TaskError};
 use crate::outcome::text::short_line;
 use crate::outcome::time::{counted, seconds_micros, seconds_millis};
 use crate::property::CheckResult;
+use crate::report::terminal::TerminalStyle;
 use crate::run::RunOutcome;
 use crate::run::injector::fault_to_kdl;
 
@@ -35,6 +41,9 @@ pub(super) struct CausesArgs {
     /// Seed from which the seeds of those runs are drawn.
     #[arg(long, default_value_t = 1, value_name = "SEED")]
     search_seed: u64,
+    /// Print JSON.
+    #[arg(long)]
+    json: bool,
 }
 
 /// The failure cannot be analyzed.
@@ -96,39 +105,105 @@ impl CausesArgs {
                 .into());
             }
         };
-        print(&format!(
-            "`{}` fails at {} s. Each bar shows how many runs fail by {} s if they switch to new seeds \
-             at that time, with a 95% confidence interval:\n\n",
-            short_line(&property),
-            seconds_micros(at_ns),
-            seconds_millis(curve.until_ns)
-        ));
-        let earlier = outcome
-            .events
-            .iter()
-            .filter(|event| event.vtime_ns <= at_ns);
-        print(&(render(&curve.points, &Vec::from_iter(earlier.cloned())) + "\n"));
-        print_required_faults(&opened, &outcome, &property, at_ns);
-        if let Some(root_cause) = &curve.decisive {
-            print(&format!("\n{}", root_cause.render()));
-        }
+        self.report(&opened, &outcome, query, &curve)?;
         Ok(match campaign.is_cancelled() {
             true => Exit::Inconclusive,
             false => Exit::Passed,
         })
     }
+
+    /// Prints the curve, and finds and prints the faults and preemptions that the failure needs.
+    fn report(
+        &self,
+        opened: &OpenRecording,
+        outcome: &RunOutcome,
+        query: CauseQuery<'_>,
+        curve: &FailureCurve,
+    ) -> Result<(), Failure> {
+        if !self.json {
+            print_curve(opened, outcome, query, curve);
+        }
+        let (plan, tape) = (&opened.recording.plan, &opened.recording.tape);
+        let mut ablation = FaultAblation {
+            executor: &mut RunExecutor::new(opened.task(plan, tape), opened.jobs()),
+            observer: &opened.campaign.silent_observer(),
+            plan,
+            tape,
+            property: query.property,
+        };
+        let singles = ablation.singles(outcome, query.at_ns);
+        let pairs = ablation.pairs(&singles);
+        let preemptions = match curve
+            .decisive
+            .as_ref()
+            .filter(|cause| cause.time_slices().next().is_some())
+        {
+            Some(cause) => cause.preemptions(&mut opened.debug(TerminalStyle::PLAIN)?),
+            None => Default::default(),
+        };
+        if self.json {
+            let pairs = pairs
+                .iter()
+                .map(|(faults, fails)| json!({ "faults": faults, "fails_without": fails }));
+            print_json(&json!({
+                "property": query.property, "at_ns": query.at_ns, "minimized": opened.is_minimized(),
+                "curve": curve.points, "until_ns": curve.until_ns,
+                "faults": Vec::from_iter(singles.iter().map(ablation_json)), "pairs": Vec::from_iter(pairs),
+                "decisions": curve.decisive.as_ref().map(|cause| cause.json(&preemptions)),
+            }));
+        } else {
+            print_required_faults(&singles, pairs);
+            if let Some(cause) = &curve.decisive {
+                print(&format!("\n{}", cause.render_with(&preemptions)));
+            }
+        }
+        Ok(())
+    }
 }
 
-fn print_required_faults(opened: &OpenRecording, outcome: &RunOutcome, property: &str, at_ns: u64) {
-    let (plan, tape) = (&opened.recording.plan, &opened.recording.tape);
-    let mut ablation = FaultAblation {
-        executor: &mut RunExecutor::new(opened.task(plan, tape), opened.jobs()),
-        observer: &opened.campaign.silent_observer(),
-        plan,
-        tape,
-        property,
-    };
-    let singles = ablation.singles(outcome, at_ns);
+fn ablation_json(single: &AblatedFault) -> Value {
+    let mut value = fault_json((single.number, &single.fault));
+    value["fails_without"] = json!(single.fails);
+    value
+}
+
+fn print_curve(
+    opened: &OpenRecording,
+    outcome: &RunOutcome,
+    query: CauseQuery<'_>,
+    curve: &FailureCurve,
+) {
+    print(&format!(
+        "`{}` fails at {} s. ",
+        short_line(query.property),
+        seconds_micros(query.at_ns)
+    ));
+    if opened.is_minimized() {
+        print("This is a minimized finding, so new seeds do not change its faults. ");
+    }
+    let runs: u64 = curve
+        .points
+        .iter()
+        .map(|point| point.runs + point.unjudged)
+        .sum();
+    if runs > 0 && curve.points.iter().map(|point| point.failed).sum::<u64>() == runs {
+        return print(&format!(
+            "All {runs} runs with new seeds fail too, however early the seeds change.\n\n"
+        ));
+    }
+    print(&format!(
+        "Each bar shows how many runs fail by {} s if they switch to new seeds at that time, with a 95% \
+         confidence interval:\n\n",
+        seconds_millis(curve.until_ns)
+    ));
+    let earlier = outcome
+        .events
+        .iter()
+        .filter(|event| event.vtime_ns <= query.at_ns);
+    print(&(render(&curve.points, &Vec::from_iter(earlier.cloned())) + "\n"));
+}
+
+fn print_required_faults(singles: &[AblatedFault], mut pairs: Vec<([u64; 2], Option<bool>)>) {
     if singles.is_empty() {
         print("No fault was injected before the failure.\n");
         return;
@@ -136,7 +211,7 @@ fn print_required_faults(opened: &OpenRecording, outcome: &RunOutcome, property:
     print(
         "The run was repeated without each earlier fault, with all other decisions held fixed:\n\n",
     );
-    for single in &singles {
+    for single in singles {
         print(&format!(
             "{:>4} {:>14} s  {:<14} {}\n",
             single.number,
@@ -145,7 +220,7 @@ fn print_required_faults(opened: &OpenRecording, outcome: &RunOutcome, property:
             fault_to_kdl(&single.fault.step.fault)
         ));
     }
-    let mut pairs = ablation.pairs(&singles);
+
     if pairs.is_empty() {
         return;
     }

@@ -2,6 +2,7 @@
 
 use std::io::{BufRead, IsTerminal};
 use std::net::{SocketAddr, TcpListener};
+use std::path::{Path, PathBuf};
 
 use miette::Diagnostic;
 use rustyline::DefaultEditor;
@@ -12,11 +13,12 @@ use super::color::ColorChoice;
 use super::outputs::style;
 use super::progress::say;
 use super::recorded::RecordingArgs;
-use super::stdio::print_colored;
+use super::stdio::{print_colored, print_json};
 use super::{Exit, Failure, OrExit, interrupt, print, terminal_width};
 use crate::artifact::node_image::GuestSymbols;
 use crate::campaign::OpenRecording;
 use crate::debug::session::{DebugError, DebugOutput, DebugSession};
+use crate::export::ExportKind;
 use crate::outcome::text::shell_line;
 use crate::report::terminal::TerminalStyle;
 
@@ -66,19 +68,42 @@ pub(super) enum DebugCliError {
     #[error("invalid command `{line}`\n{why}")]
     #[diagnostic(code(chaosrun::debug::unknown), help("`-c help` lists the commands"))]
     Unknown { line: String, why: String },
+    #[error("cannot write `{}`", path.display())]
+    #[diagnostic(code(chaosrun::debug::unwritable))]
+    Unwritable {
+        path: PathBuf,
+        source: std::io::Error,
+    },
 }
 
 impl DebugArgs {
     pub(super) fn run(self) -> Result<Exit, Failure> {
         // The sandbox, which opening the recording enters, allows no new sockets.
         let listener = self.gdb.map(listen).transpose().or_exit(Exit::HostCannot)?;
-        let opened = self.recorded.open()?;
+        let reads_commands = self.gdb.is_none() && self.commands.is_empty();
+        let may_run = reads_commands
+            || self
+                .commands
+                .iter()
+                .any(|line| line.trim_start().starts_with("run"));
+        let opened = self.recorded.open_with_shell(may_run)?;
         let variable = |name: &str| std::env::var(name).ok();
         let style = style(self.color, terminal_width(), variable);
         let mut session = start_session(&opened, style)?;
+        // At the prompt, one Ctrl-C must not end a session that took long to start.
+        if !(reads_commands && std::io::stdin().is_terminal()) {
+            interrupt::exit_on_signal();
+        }
         if let Some(listener) = listener {
             let node = self.node.unwrap_or_else(|| session.failing_node());
-            let symbols = opened.symbols(&node);
+            print_output(&session.position(), false);
+            if node == session.failing_node() && session.execute_line("goto call").is_ok() {
+                say("chaosrun: moved back to the instruction that caused this failure");
+            }
+            let symbols = match session.failing_guest(&node) {
+                Some(guest) => opened.symbols_of(&guest),
+                None => opened.symbols(&node),
+            };
             return serve_gdb(&mut session, listener, &node, symbols).or_exit(Exit::HostCannot);
         }
         if !self.commands.is_empty() {
@@ -107,6 +132,32 @@ pub(super) fn start_session(
     Ok(session)
 }
 
+/// Like [`start_session`], at a given time and without color.
+pub(super) fn session_at<'a>(
+    opened: &'a OpenRecording,
+    time: Option<&str>,
+) -> Result<DebugSession<'a>, Failure> {
+    let mut session = opened.debug(style(ColorChoice::Never, terminal_width(), |name: &str| {
+        std::env::var(name).ok()
+    }))?;
+    opened.campaign.require_finished(session.outcome())?;
+    if let Some(time) = time {
+        execute(&mut session, &format!("goto {time}")).or_exit(Exit::Usage)?;
+    }
+    Ok(session)
+}
+
+/// Writes a file that the command has declared as a report.
+pub(super) fn export(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
+    ExportKind::Report
+        .write(path, bytes)
+        .map_err(|source| DebugCliError::Unwritable {
+            path: path.to_owned(),
+            source,
+        })
+        .or_exit(Exit::HostCannot)
+}
+
 /// Returns the listener and its actual address.
 fn listen(address: SocketAddr) -> Result<(TcpListener, SocketAddr), DebugCliError> {
     let failed = |source| DebugCliError::Address { address, source };
@@ -127,7 +178,6 @@ fn serve_gdb(
     let base = program.map(|program| session.load_address(node, program));
     let base = base.transpose().map_err(refused)?.flatten();
     let listen_failed = |source| DebugCliError::Address { address, source };
-    print_output(&session.position(), false);
     let command = gdb_command_line(&format!("target remote {address}"), symbols);
     say(&format!(
         "chaosrun: waiting for gdb on {address} (node {node}, reverse execution \
@@ -157,9 +207,9 @@ fn gdb_command_line(target: &str, symbols: Option<&GuestSymbols>) -> String {
 }
 
 /// Prints a command's result as text or JSON.
-fn print_output(output: &DebugOutput, json: bool) {
+pub(super) fn print_output(output: &DebugOutput, json: bool) {
     match json {
-        true => print(&format!("{}\n", output.data)),
+        true => print_json(&output.data),
         false => print_colored(&output.text),
     }
 }

@@ -17,6 +17,7 @@ const DEBOUNCE: Duration = Duration::from_millis(300);
 static INTERRUPTED: LazyLock<Arc<AtomicBool>> = LazyLock::new(Arc::default);
 /// Whether running work polls the flag and stops by itself.
 static WATCHED: AtomicBool = AtomicBool::new(false);
+static HAS_FINISHED: AtomicBool = AtomicBool::new(false);
 static INSTALLED: OnceLock<()> = OnceLock::new();
 
 /// Installs the handler. Until [`watch`] is called, Ctrl-C prints a message and exits; unfinished
@@ -52,8 +53,15 @@ pub(super) fn take() -> bool {
     INTERRUPTED.swap(false, Ordering::Relaxed)
 }
 
+/// Makes the next signal exit at once, because there is nothing left to save.
+pub(super) fn exit_on_signal() {
+    HAS_FINISHED.store(true, Ordering::Relaxed);
+}
+
 fn on_signal() {
-    if !WATCHED.load(Ordering::Relaxed) {
+    if HAS_FINISHED.load(Ordering::Relaxed) {
+        say("chaosrun: interrupted");
+    } else if !WATCHED.load(Ordering::Relaxed) {
         say("chaosrun: interrupted before any run started");
     } else if INTERRUPTED.swap(true, Ordering::Relaxed) {
         say("chaosrun: interrupted again; exiting without saving");

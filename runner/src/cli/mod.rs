@@ -20,6 +20,7 @@ mod causes;
 mod check;
 mod color;
 mod completions;
+mod coverage;
 mod dashboard;
 mod debug;
 mod diagnostics;
@@ -43,6 +44,7 @@ mod man;
 mod merge;
 mod minimize;
 mod new;
+mod node_files;
 mod outputs;
 mod pack;
 mod plan;
@@ -119,6 +121,8 @@ enum CliCommand {
     Replay(replay::ReplayArgs),
     Debug(debug::DebugArgs),
     Shell(shell::ShellArgs),
+    Files(node_files::NodeFilesArgs),
+    Coverage(coverage::CoverageArgs),
     Triage(triage::TriageArgs),
     Causes(causes::CausesArgs),
     Whatif(whatif::WhatIfArgs),
@@ -160,6 +164,8 @@ impl CliCommand {
             Self::Replay(args) => args.run(),
             Self::Debug(args) => args.run(),
             Self::Shell(args) => args.run(),
+            Self::Files(args) => args.run(),
+            Self::Coverage(args) => args.run(),
             Self::Triage(args) => args.run(),
             Self::Causes(args) => args.run(),
             Self::Whatif(args) => args.run(),

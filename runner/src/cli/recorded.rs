@@ -24,15 +24,30 @@ impl RecordingArgs {
     /// The campaign that these options describe, for a command that writes `exports`.
     pub fn campaign(&self, exports: ExportedFiles) -> Campaign {
         super::campaign::create(CampaignOptions {
+            exports,
+            ..self.options()
+        })
+    }
+
+    fn options(&self) -> CampaignOptions {
+        CampaignOptions {
             jobs: self.jobs,
             boot: self.boot,
-            exports,
             ..CampaignOptions::default()
+        }
+    }
+
+    /// Like [`Self::open`], for a command that may run programs on the nodes.
+    pub fn open_with_shell(&self, needs_shell: bool) -> Result<OpenRecording, Failure> {
+        Ok(super::campaign::create(CampaignOptions {
+            needs_shell,
+            ..self.options()
         })
+        .open_recording(&self.recording)?)
     }
 
     /// Opens the recording and restores its boot images.
     pub fn open(&self) -> Result<OpenRecording, Failure> {
-        Ok(self.campaign(Vec::new()).open_recording(&self.recording)?)
+        self.open_with_shell(false)
     }
 }

@@ -23,6 +23,9 @@ pub(super) struct ReproduceArgs {
     /// FILE is the scenario, if it has moved. The exit code is that of `chaosrun run`.
     #[arg(long, value_name = "FILE", num_args = 0..=1, require_equals = true)]
     current: Option<Option<PathBuf>>,
+    /// Print JSON. With `--current`, read `current/report.json` instead.
+    #[arg(long, conflicts_with = "current")]
+    json: bool,
 }
 
 /// Describe a recording.
@@ -56,7 +59,14 @@ impl ReproduceArgs {
         let hashes = counted(recording.chain.len() as u64, "state hash", "state hashes");
         let same = format!("matches the recorded run, {hashes} equal");
         let failed: Vec<&str> = recording.failed().collect();
-        let (result, exit) = match opened.reproduce()? {
+        let reproduction = opened.reproduce()?;
+        let data = serde_json::json!({
+            "identical": reproduction == Reproduction::Identical,
+            "failed": failed,
+            "changed": if let Reproduction::VerdictsChanged(all) = &reproduction { &all[..] } else { &[] },
+            "stopped": if let Reproduction::Stopped(why) = &reproduction { Some(why) } else { None },
+        });
+        let (result, exit) = match reproduction {
             Reproduction::Identical if failed.is_empty() => {
                 (format!("{same}; nothing fails, as recorded"), Exit::Passed)
             }
@@ -73,7 +83,10 @@ impl ReproduceArgs {
             }
             Reproduction::Stopped(why) => (format!("stopped early: {why}"), Exit::Inconclusive),
         };
-        print(&format!("{}: {result}\n", run_label(recording)));
+        match self.json {
+            true => super::stdio::print_json(&data),
+            false => print(&format!("{}: {result}\n", run_label(recording))),
+        }
         Ok(exit)
     }
 }

@@ -4,11 +4,9 @@ use std::io::{BufRead, IsTerminal};
 
 use rustyline::DefaultEditor;
 
-use super::color::ColorChoice;
-use super::outputs::style;
 use super::progress::say;
 use super::recorded::RecordingArgs;
-use super::{Exit, Failure, OrExit, debug, print, terminal_width};
+use super::{Exit, Failure, debug, print};
 use crate::debug::session::DebugSession;
 
 /// Open a shell on a node at any time of a recording.
@@ -20,23 +18,21 @@ use crate::debug::session::DebugSession;
 pub(super) struct ShellArgs {
     #[command(flatten)]
     recorded: RecordingArgs,
-    /// The node. It must have `sh`, as nodes built from packages, a tree or an image do.
+    /// The node. One without `sh` gets that of busybox.
     node: String,
     /// A virtual time since power-on such as `4.2s`, or `start`, `ready`, `failure` or `end`
     /// [default: the first failure, or else the end].
     #[arg(long, value_name = "TIME")]
     at: Option<String>,
+    /// Print each command's output and exit code as one line of JSON.
+    #[arg(long)]
+    json: bool,
 }
 
 impl ShellArgs {
     pub(super) fn run(self) -> Result<Exit, Failure> {
-        let opened = self.recorded.open()?;
-        let variable = |name: &str| std::env::var(name).ok();
-        let style = style(ColorChoice::Never, terminal_width(), variable);
-        let mut session = debug::start_session(&opened, style)?;
-        if let Some(time) = &self.at {
-            debug::execute(&mut session, &format!("goto {time}")).or_exit(Exit::Usage)?;
-        }
+        let opened = self.recorded.open_with_shell(true)?;
+        let mut session = debug::session_at(&opened, self.at.as_deref())?;
         if !std::io::stdin().is_terminal() {
             let lines = std::io::stdin().lock().lines().map_while(Result::ok);
             return self.run_lines(&mut session, lines);
@@ -60,14 +56,18 @@ impl ShellArgs {
         session: &mut DebugSession<'_>,
         lines: impl Iterator<Item = String>,
     ) -> Result<Exit, Failure> {
+        let mut exit = Exit::Passed;
         for line in lines.take_while(|line| line.trim() != "exit") {
             if !line.trim().is_empty() {
-                let output = session
-                    .shell(&self.node, &line)
-                    .map_err(|source| debug::command_failed(&line, source));
-                print(&output.or_exit(Exit::Usage)?.text);
+                match session.shell(&self.node, &line) {
+                    Ok(output) => debug::print_output(&output, self.json),
+                    Err(why) => {
+                        say(&format!("chaosrun: {why}"));
+                        exit = Exit::Usage;
+                    }
+                }
             }
         }
-        Ok(Exit::Passed)
+        Ok(exit)
     }
 }

@@ -16,6 +16,11 @@ pub(super) fn print(text: &str) {
     let _ = write_unfiltered(io::stdout(), inert(text).as_bytes());
 }
 
+/// Prints a value as one line of JSON.
+pub(super) fn print_json(value: &impl serde::Serialize) {
+    print(&(serde_json::to_string(value).unwrap_or_default() + "\n"));
+}
+
 /// Prints text that contains color sequences. The renderer must already have escaped its input.
 pub(super) fn print_colored(text: &str) {
     let _ = write_unfiltered(io::stdout(), inert_colored(text).as_bytes());

@@ -15,6 +15,9 @@ pub(super) struct TriageArgs {
     /// The output format.
     #[arg(long, value_enum, default_value_t, value_name = "FORMAT")]
     format: TriageFormat,
+    /// Short for `--format json`.
+    #[arg(long, conflicts_with = "format")]
+    json: bool,
 }
 
 /// The output formats of `chaosrun triage`.
@@ -42,7 +45,12 @@ impl TriageArgs {
             say("chaosrun: no matching property failed in this recording");
             return Ok(Exit::NothingSelected);
         };
-        match self.format {
+        let format = if self.json {
+            TriageFormat::Json
+        } else {
+            self.format
+        };
+        match format {
             TriageFormat::Markdown => print(&report.into_markdown()),
             TriageFormat::Json => print(&report.into_json()),
             TriageFormat::Html => {

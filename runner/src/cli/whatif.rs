@@ -2,8 +2,11 @@
 
 use std::path::PathBuf;
 
+use serde_json::json;
+
 use super::recorded::RecordingArgs;
 use super::replay::parse_time;
+use super::stdio::print_json;
 use super::{Exit, Failure, print, terminal_width};
 use crate::debug::divergence::EventDivergence;
 use crate::debug::faults::RecordedFault;
@@ -58,6 +61,9 @@ pub(super) struct WhatIfArgs {
     /// Write a recording of the modified run to this new file.
     #[arg(long, value_name = "FILE")]
     record: Option<PathBuf>,
+    /// Print JSON.
+    #[arg(long)]
+    json: bool,
 }
 
 impl WhatIfArgs {
@@ -78,24 +84,39 @@ impl WhatIfArgs {
             campaign.open_recording_with(&self.recorded.recording, self.scenario.as_deref())?;
         let original = opened.what_if()?;
         if changes.is_empty() && self.scenario.is_none() {
-            list_faults(&original.faults);
+            list_faults(&original.faults, self.json);
             return Ok(Exit::Passed);
         }
         let modified = original.rerun(&changes, self.scenario.as_deref())?;
-        print_events(
-            &original.outcome,
-            &modified.outcome,
-            !changes.overrides.is_empty(),
-        );
-        print_verdicts(&original.outcome, &modified.outcome);
+        let inconclusive = modified.inconclusive_reason();
+        if self.json {
+            let divergence =
+                EventDivergence::new(&original.outcome.events, &modified.outcome.events);
+            let [before, after] = divergence.remainders(MAX_LINES);
+            print_json(&json!({
+                "diverges_ns": divergence.at_ns(), "original_events": before, "modified_events": after,
+                "verdict_changes": verdict_changes(&original.outcome, &modified.outcome),
+                "inconclusive": inconclusive,
+            }));
+        } else {
+            print_events(
+                &original.outcome,
+                &modified.outcome,
+                !changes.overrides.is_empty(),
+            );
+            print_verdicts(&original.outcome, &modified.outcome);
+            if let Some(why) = &inconclusive {
+                print(&format!("the modified run was not fully checked: {why}\n"));
+            }
+        }
         if let Some(path) = &self.record {
             modified.save(path)?;
         }
-        if let Some(why) = modified.inconclusive_reason() {
-            print(&format!("the modified run was not fully checked: {why}\n"));
-            return Ok(Exit::Inconclusive);
-        }
-        Ok(Exit::Passed)
+        Ok(if inconclusive.is_some() {
+            Exit::Inconclusive
+        } else {
+            Exit::Passed
+        })
     }
 }
 
@@ -134,7 +155,15 @@ fn parse_override(text: &str) -> Result<(String, u64, u64), String> {
     let (choice, value) = text.rsplit_once('=').ok_or(form)?;
     let (stream, number) = choice.rsplit_once(':').ok_or(form)?;
     let read = |digits: &str| digits.parse().map_err(|_| form.to_owned());
-    Ok((stream.to_owned(), read(number)?, read(value)?))
+    Ok((
+        stream.to_owned(),
+        read(number)?,
+        if value == "max" {
+            u64::MAX
+        } else {
+            read(value)?
+        },
+    ))
 }
 
 /// Parses `TIME FAULT`.
@@ -145,8 +174,15 @@ fn parse_timed_fault(text: &str) -> Result<(u64, String), String> {
     Ok((parse_time(at)?, fault.to_owned()))
 }
 
+pub(super) fn fault_json((number, fault): (u64, &RecordedFault)) -> serde_json::Value {
+    json!({ "number": number, "at_ns": fault.at_ns, "fault": fault_to_kdl(&fault.step.fault) })
+}
+
 /// Prints a run's faults with the numbers that `--without-fault` takes.
-fn list_faults(faults: &[RecordedFault]) {
+fn list_faults(faults: &[RecordedFault], as_json: bool) {
+    if as_json {
+        return print_json(&json!({ "faults": Vec::from_iter((1..).zip(faults).map(fault_json)) }));
+    }
     for (number, fault) in (1..).zip(faults) {
         let when = seconds_micros(fault.at_ns);
         print(&format!(

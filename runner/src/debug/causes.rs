@@ -53,7 +53,7 @@ pub struct CauseQuery<'a> {
 }
 
 /// The results of the runs from one snapshot.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, serde::Serialize)]
 pub struct CurvePoint {
     /// The snapshot's time, in nanoseconds of virtual time since power-on.
     pub at_ns: u64,

@@ -40,6 +40,11 @@ impl<'a> EventDivergence<'a> {
         }
     }
 
+    /// Each run's first `count` events from the first difference on.
+    pub(crate) fn remainders(&self, count: usize) -> [&'a [RunEvent]; 2] {
+        [self.first, self.second].map(|events| &events[..count.min(events.len())])
+    }
+
     /// The time of the first difference, in nanoseconds of virtual time since power-on. `None` if
     /// the logs are equal.
     #[must_use]

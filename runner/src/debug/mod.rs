@@ -2,6 +2,7 @@
 //! failure, and reruns with a change.
 
 pub mod causes;
+pub(crate) mod coverage;
 pub mod divergence;
 pub(crate) mod dlog_diff;
 pub mod faults;

@@ -5,10 +5,14 @@
 //! There may be thousands, so they are changed in groups while all other decisions stay fixed. A
 //! group whose change prevents the failure is split into smaller groups.
 
+use std::collections::BTreeMap;
 use std::fmt::Write;
+use std::sync::Arc;
 
 use chaosrun_vmm::tape::Tape;
+use serde_json::{Value, json};
 
+use super::session::{DebugSession, Preemption};
 use crate::executor::{
     BranchRequest, Executor, ExecutorError, PathStep, Segment, SegmentTape, StopCheck, execute_all,
 };
@@ -230,10 +234,57 @@ impl DecisionBisection<'_> {
     }
 }
 
+/// The preemptions that scheduling decisions caused, by stream and number.
+pub(crate) type Preemptions = BTreeMap<(Arc<str>, u64), Preemption>;
+
 impl RootCause {
+    /// The first decision of each required group of time slices that is shown.
+    pub(crate) fn time_slices(&self) -> impl Iterator<Item = &RandomDecision> {
+        let groups = self
+            .kinds
+            .iter()
+            .flat_map(|kind| kind.needed.iter().take(MAX_SHOWN));
+        groups
+            .filter_map(|group| group.decisions.first())
+            .filter(|decision| decision.what == DecisionKind::Turn)
+    }
+
+    /// Finds the threads and functions at which those slices end.
+    pub(crate) fn preemptions(&self, session: &mut DebugSession<'_>) -> Preemptions {
+        let explain = |decision: &RandomDecision| {
+            let found = session
+                .preemption(decision, self.span_ns.0..self.until_ns)
+                .ok()??;
+            Some(((Arc::clone(&decision.stream), decision.number), found))
+        };
+        self.time_slices().filter_map(explain).collect()
+    }
+
+    pub(crate) fn json(&self, preemptions: &Preemptions) -> Value {
+        let group = |group: &DecisionGroup| {
+            let options = Vec::from_iter(
+                group
+                    .decisions
+                    .iter()
+                    .map(|decision| group.set_option(decision)),
+            );
+            let about = group.decisions.first().map(describe);
+            json!({ "about": about, "set": options, "preemption": group.preemption(preemptions) })
+        };
+        let kinds = self.kinds.iter().map(|it| {
+  let required = Vec::from_iter(it.needed.iter().map(group));
+  json!({ "kind": it.name, "count": it.count, "inconclusive": it.unjudged, "required": required })
+ });
+        json!({ "from_ns": self.span_ns.0, "to_ns": self.span_ns.1, "kinds": Vec::from_iter(kinds) })
+    }
+
     /// Renders the result for the terminal.
     #[must_use]
     pub fn render(&self) -> String {
+        self.render_with(&Preemptions::new())
+    }
+
+    pub(crate) fn render_with(&self, preemptions: &Preemptions) -> String {
         let (from, to) = self.span_ns;
         let mut out = format!(
             "The failure became likely between {} s and {} s. The random decisions in that interval were \
@@ -264,7 +315,7 @@ impl RootCause {
             };
             let _ = writeln!(out, "\n  of {count}, {found}");
             for group in needed.iter().take(MAX_SHOWN) {
-                let _ = writeln!(out, "    {}", group.line());
+                let _ = writeln!(out, "    {}", group.line(preemptions));
             }
             if needed.len() > MAX_SHOWN {
                 let _ = writeln!(out, "    and {} more", needed.len() - MAX_SHOWN);
@@ -278,9 +329,24 @@ impl RootCause {
 }
 
 impl DecisionGroup {
+    fn preemption<'a>(&self, all: &'a Preemptions) -> Option<&'a Preemption> {
+        self.decisions
+            .first()
+            .and_then(|first| all.get(&(Arc::clone(&first.stream), first.number)))
+    }
+
+    /// The value of `whatif --set` that changes a decision.
+    fn set_option(&self, decision: &RandomDecision) -> String {
+        let value = match decision.alternative(self.other) {
+            u64::MAX => "max".to_owned(),
+            value => value.to_string(),
+        };
+        format!("{}:{}={value}", decision.stream, decision.number)
+    }
+
     /// One line that describes the group and, for a single decision, gives the `--set` option that
     /// changes it.
-    fn line(&self) -> String {
+    fn line(&self, preemptions: &Preemptions) -> String {
         let decisions = &self.decisions;
         let (Some(first), Some(last)) = (decisions.first(), decisions.last()) else {
             return String::new();
@@ -288,9 +354,20 @@ impl DecisionGroup {
         let RandomDecision { stream, number, .. } = first;
         let times = decisions.iter().map(|decision| decision.at_ns);
         let from = seconds_micros(times.clone().min().unwrap_or(0));
+        let option = format!("--set '{}'", self.set_option(first));
+        if let Some(preemption) = self.preemption(preemptions) {
+            let rest = match decisions.len() {
+                1 => option,
+                count => format!("(the first of {count} that were changed as a group)"),
+            };
+            return format!(
+                "{} s  {}\n      {rest}",
+                seconds_micros(preemption.at_ns),
+                preemption.describe()
+            );
+        }
         if decisions.len() == 1 {
-            let (description, value) = (describe(first), first.alternative(self.other));
-            return format!("{from} s  {description}  --set '{stream}:{number}={value}'");
+            return format!("{from} s  {}  {option}", describe(first));
         }
         let to = seconds_micros(times.max().unwrap_or(0));
         format!(

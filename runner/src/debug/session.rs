@@ -6,11 +6,18 @@
 
 mod commands;
 mod disks;
+mod exit_guard;
+mod failing_call;
 mod files;
 mod gdb;
 mod guest;
+mod guest_calls;
+mod node_files;
 mod output;
+mod preemptions;
+mod programs;
 mod stack;
+mod strace;
 mod threads;
 mod times;
 mod vcpu;
@@ -35,8 +42,10 @@ use crate::run::{RunError, RunObserver, RunOutcome, RunSetup};
 use commands::{DebugCommand, PromptLine};
 pub use files::ProgramLookup;
 use files::{GuestFileCache, OwnedLookup};
+pub(crate) use files::{SymbolizedElf, demangled, is_executable, source_path};
 pub(crate) use gdb::GdbStream;
 pub use output::DebugOutput;
+pub(crate) use preemptions::Preemption;
 pub use stack::{StackFrame, format_stack};
 
 #[doc(hidden)]
@@ -69,6 +78,10 @@ pub struct DebugSession<'a> {
     timeline: ReplayTimeline<'a>,
     style: TerminalStyle,
     files: GuestFileCache<'a>,
+    /// A static busybox, for nodes that lack a program.
+    pub(crate) busybox: Option<&'a [u8]>,
+    /// The time and vCPU of the failing call, once it has been found.
+    focus: Option<(u64, usize)>,
 }
 
 impl<'a> DebugSession<'a> {
@@ -101,6 +114,8 @@ impl<'a> DebugSession<'a> {
             timeline,
             style,
             files: GuestFileCache::new(programs),
+            busybox: None,
+            focus: None,
         };
         let to = session.failure_ns().unwrap_or(session.timeline.end_ns());
         session.timeline.go_to(to)?;
@@ -189,33 +204,35 @@ impl<'a> DebugSession<'a> {
                 node,
                 address,
                 length,
+                process,
             } => {
-                let address = self.resolve_address(node, address)?;
-                self.memory(node, address, *length)?
+                let place = self.locate(node, address, *process)?;
+                self.memory(node, place, *length)?
             }
             DebugCommand::Disassemble {
                 node,
                 address,
                 count,
             } => {
-                let address = address
-                    .as_ref()
-                    .map(|word| self.resolve_address(node, word));
-                self.disassemble(node, address.transpose()?, *count)?
+                let place = address.as_ref().map(|word| self.locate(node, word, None));
+                self.disassemble(node, place.transpose()?, *count)?
             }
+            DebugCommand::Ls { node, path } => self.list_files(node, path)?,
+            DebugCommand::Strace(options) => self.strace(options)?,
             DebugCommand::Run { node, command } => self.run(node, command)?,
             DebugCommand::Step { node, count, back } => self.steps(node, *count, !back)?,
             DebugCommand::Until { node, address } => {
-                let address = self.resolve_address(node, address)?;
+                let (address, _) = self.resolve_address(node, address, None)?;
                 self.run_until_address(node, address)?
             }
             DebugCommand::Written {
                 node,
                 address,
                 size,
+                process,
             } => {
-                let address = self.resolve_address(node, address)?;
-                self.last_write(node, address, *size)?
+                let place = self.locate(node, address, *process)?;
+                self.last_write(node, place, *size)?
             }
             DebugCommand::State { parts } => self.state(*parts)?,
         };
@@ -232,6 +249,13 @@ impl<'a> DebugSession<'a> {
 
     fn now_ns(&self) -> u64 {
         self.timeline.now_ns()
+    }
+
+    /// The vCPU of the failing call, while the session is there.
+    fn focused_vcpu(&self) -> Option<usize> {
+        self.focus
+            .filter(|(at_ns, _)| *at_ns == self.now_ns())
+            .map(|(_, vcpu)| vcpu)
     }
 
     fn node(&self, name: &str) -> Result<usize, DebugError> {

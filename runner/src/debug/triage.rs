@@ -7,7 +7,7 @@ use std::io::{self, BufWriter, Write};
 
 use super::session::{DebugSession, format_stack};
 use crate::outcome::finding::Finding;
-use crate::outcome::model::{PropertyOrigin, ReportDocument, RunReport};
+use crate::outcome::model::{ReportDocument, RunReport};
 use crate::outcome::summary::ReportAttachment;
 use crate::report::events::EventWriter;
 use crate::report::html;
@@ -61,7 +61,7 @@ impl BugReport<'_> {
     fn render(mut self, format: impl FnOnce(&TriageReport<'_>) -> String) -> String {
         let mut findings = self.report.findings.iter();
         let finding = findings.find(|finding| finding.property == self.property);
-        let stack = finding.and_then(|finding| backtrace(&mut self.session, &self.report, finding));
+        let stack = finding.and_then(|finding| backtrace(&mut self.session, finding));
         let triage = finding.and_then(|finding| {
             TriageReport::new(&self.report, finding, stack.as_deref(), &self.commands)
         });
@@ -69,17 +69,10 @@ impl BugReport<'_> {
     }
 }
 
-/// The backtrace of the program whose SDK assertion failed; `None` for other kinds of properties.
-fn backtrace(
-    session: &mut DebugSession<'_>,
-    report: &RunReport,
-    finding: &Finding,
-) -> Option<String> {
-    let mut properties = report.properties.iter();
-    if !properties.any(|one| one.name == finding.property && one.origin == PropertyOrigin::Sdk) {
-        return None;
-    }
+/// The backtrace of the program that reported the failure or crashed, if there is one.
+fn backtrace(session: &mut DebugSession<'_>, finding: &Finding) -> Option<String> {
     let node = finding.moment.node.as_deref()?;
     session.seek_to(finding.moment.vtime_ns).ok()?;
+    session.seek_failing_call(node).ok()?.then_some(())?;
     Some(format_stack(&session.stack(node, None).ok()?))
 }

@@ -123,7 +123,7 @@ impl RunChanges {
 }
 
 /// A property whose verdict differs between two runs. `None` means that a run did not check it.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
 #[non_exhaustive]
 pub struct VerdictChange<'a> {
     /// The property's name.

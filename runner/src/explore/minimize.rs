@@ -57,6 +57,15 @@ pub struct Minimized {
     pub complete: bool,
 }
 
+/// Whether a scenario's header has the [claim](Minimized::claim) of a complete minimization. Recordings of
+/// every release have that header, and no other sign of it.
+pub(crate) fn claims_minimality(scenario: &str) -> bool {
+    let header = scenario.lines().map_while(|line| line.strip_prefix("//"));
+    header
+        .filter_map(|line| line.strip_prefix(" It needs "))
+        .any(|rest| rest.starts_with(char::is_numeric))
+}
+
 impl Minimized {
     /// The kinds of the remaining faults.
     #[must_use]

@@ -7,3 +7,4 @@ mod timeline;
 
 pub use restore_stress::run_with_restores;
 pub use timeline::ReplayTimeline;
+pub(crate) use timeline::{SharedProbe, StopCause, ThreadTransition, WriteWatch, in_user_mode};

@@ -6,7 +6,15 @@
 //! window's start, and left by restoring that start, so inspection never changes the run.
 //! Deliberate changes go into a *diversion* (as in rr), which is discarded on returning to the run.
 
-use chaosrun_vmm::machine::{BreakpointHit, BreakpointSet, Machine, StateHash};
+mod hits;
+mod observe;
+mod transitions;
+
+pub(crate) use hits::{StopCause, WriteWatch};
+pub(crate) use observe::SharedProbe;
+pub(crate) use transitions::{ThreadTransition, in_user_mode};
+
+use chaosrun_vmm::machine::{Machine, StateHash};
 use chaosrun_vmm::time::VirtTime;
 use chaosrun_vmm::world::{InFlightInfo, World, WorldError};
 
@@ -21,15 +29,6 @@ use crate::run::{
 const SNAPSHOT_INTERVAL: u64 = 100_000_000;
 /// The limit on snapshots. Beyond it, every second one is dropped and the interval doubles.
 const MAX_SNAPSHOTS: usize = 256;
-
-/// How far a search for a breakpoint runs in a diversion, in virtual time.
-const MAX_DIVERSION_NS: u64 = 10_000_000_000;
-
-/// The length of the segments in which a search for a write first checks whether the watched pages
-/// were written at all.
-const SCAN_SEGMENT_NS: u64 = 20_000_000;
-/// How often a search in a diversion polls for hits, in virtual time.
-const POLL_NS: u64 = 1_000_000;
 
 /// The periodic snapshots of a run, in time order. The first is at power-on.
 struct TimelineSnapshots<'a> {
@@ -99,17 +98,13 @@ pub struct ReplayTimeline<'a> {
     snapshots: TimelineSnapshots<'a>,
     /// The start time of each window. The last entry is the end of the run.
     windows: Vec<u64>,
+    /// The times at which each node was powered on.
+    boots: Vec<Vec<u64>>,
     /// A snapshot of the current window's start, if the current time is inside the window.
     window_start: Option<RunSnapshot<'a>>,
     diversion: Option<Diversion<'a>>,
     /// A snapshot from before [`Self::inspect`], which is restored before the next operation.
     before_inspection: Option<RunSnapshot<'a>>,
-}
-
-/// A segment of the run that must be re-executed with breakpoints enabled.
-struct ScanSegment<'a> {
-    start: RunSnapshot<'a>,
-    end_ns: u64,
 }
 
 /// A modified copy of the world, which runs without the controller and so without faults.
@@ -134,7 +129,13 @@ impl<'a> ReplayTimeline<'a> {
         let mut simulation = Simulation::new(setup);
         simulation.deliver_events();
         let (mut snapshots, mut windows) = (TimelineSnapshots::new(), Vec::new());
+        let mut boots = vec![Vec::new(); plan.nodes.len()];
         let end = loop {
+            for (node, times) in boots.iter_mut().enumerate() {
+                if let Some((count, time)) = simulation.world.last_power_on(node) {
+                    times.resize(count as usize, time.as_nanos());
+                }
+            }
             snapshots.take_if_due(&mut simulation)?;
             windows.push(simulation.now());
             if let Some(why) = shortage() {
@@ -154,6 +155,7 @@ impl<'a> ReplayTimeline<'a> {
             snapshots,
             windows,
             window_start: None,
+            boots,
             diversion: None,
             before_inspection: None,
         };
@@ -292,127 +294,6 @@ impl<'a> ReplayTimeline<'a> {
         Ok(())
     }
 
-    /// Finds a node's next breakpoint or watchpoint hit after the current position or, unless
-    /// `forward`, the last one before it. Returns `None` if there is none, or if `keep_going`,
-    /// which is polled, returns `false`. The position does not change.
-    ///
-    /// # Errors
-    /// Fails if the VMM fails, or if the node's engine does not support breakpoints.
-    pub fn find_hit(
-        &mut self,
-        node: usize,
-        breakpoints: &BreakpointSet,
-        forward: bool,
-        keep_going: &mut dyn FnMut() -> bool,
-    ) -> Result<Option<BreakpointHit>, RunError> {
-        self.undo_inspection()?;
-        let now = self.now_ns();
-        if self.diversion.is_some() {
-            let found = self.find_hit_in_diversion(node, breakpoints, keep_going)?;
-            self.go_to(now)?;
-            return Ok(found.filter(|_| forward));
-        }
-        let found = match forward {
-            true => self.find_next_hit(node, breakpoints, keep_going)?,
-            false => self.find_previous_hit(node, breakpoints, keep_going)?,
-        };
-        // Restoring a snapshot also removes the breakpoints.
-        self.go_from_snapshot(now)?;
-        Ok(found)
-    }
-
-    fn find_hit_in_diversion(
-        &mut self,
-        node: usize,
-        breakpoints: &BreakpointSet,
-        keep_going: &mut dyn FnMut() -> bool,
-    ) -> Result<Option<BreakpointHit>, RunError> {
-        let world = &mut self.simulation.world;
-        let end = VirtTime(world.now().as_nanos().saturating_add(MAX_DIVERSION_NS));
-        while world.now() < end && keep_going() {
-            world.watch(node, breakpoints)?;
-            // Use short steps, because everything executed after the first hit is wasted.
-            world.step(end.min(world.now().after(POLL_NS)))?;
-            if let Some(hit) = world.take_hits(node).into_iter().next() {
-                return Ok(Some(hit));
-            }
-        }
-        Ok(None)
-    }
-
-    fn find_next_hit(
-        &mut self,
-        node: usize,
-        breakpoints: &BreakpointSet,
-        keep_going: &mut dyn FnMut() -> bool,
-    ) -> Result<Option<BreakpointHit>, RunError> {
-        let (now, end) = (self.now_ns(), self.end_ns());
-        if let Some(began) = self.window_start.take() {
-            self.simulation.restore(&began, None)?;
-        }
-        while self.now_ns() < end && keep_going() {
-            let until = match self.scan_segment(node, breakpoints, end)? {
-                Some(segment) => {
-                    self.simulation.restore(&segment.start, None)?;
-                    segment.end_ns
-                }
-                // The watched pages were not written in this segment.
-                None if breakpoints.what.is_write_only() => continue,
-                None => self.now_ns() + 1,
-            };
-            while self.now_ns() < until {
-                let hits = self.step_window_for_hits(node, breakpoints)?;
-                let found = hits.into_iter().find(|hit| hit.time.as_nanos() > now);
-                if found.is_some() {
-                    return Ok(found);
-                }
-            }
-        }
-        Ok(None)
-    }
-
-    fn find_previous_hit(
-        &mut self,
-        node: usize,
-        breakpoints: &BreakpointSet,
-        keep_going: &mut dyn FnMut() -> bool,
-    ) -> Result<Option<BreakpointHit>, RunError> {
-        let now = self.now_ns();
-        let mut before = now;
-        while before > 0 {
-            let from = self.snapshots.at_or_before(before - 1);
-            let since = snapshot_time(from);
-            self.simulation.restore(from, None)?;
-            let mut segments = Vec::new();
-            if breakpoints.what.is_write_only() {
-                while self.now_ns() < before && keep_going() {
-                    segments.extend(self.scan_segment(node, breakpoints, before)?);
-                }
-            } else {
-                segments.push(ScanSegment {
-                    start: self.simulation.snapshot_without_logs()?,
-                    end_ns: before,
-                });
-            }
-            for segment in segments.into_iter().rev() {
-                self.simulation.restore(&segment.start, None)?;
-                let mut last = None;
-                while self.now_ns() < segment.end_ns {
-                    if !keep_going() {
-                        return Ok(None);
-                    }
-                    let mut hits = self.step_window_for_hits(node, breakpoints)?.into_iter();
-                    last = hits.rfind(|hit| hit.time.as_nanos() < now).or(last);
-                }
-                if last.is_some() {
-                    return Ok(last);
-                }
-            }
-            before = since;
-        }
-        Ok(None)
-    }
-
     /// Finds the next frame that arrives after the current position or, unless `forward`, the last
     /// one before it. This ends any diversion, but does not otherwise change the position.
     ///
@@ -481,54 +362,11 @@ impl<'a> ReplayTimeline<'a> {
         Ok(None)
     }
 
-    /// Runs one segment at full speed, at most to `until`, and returns it if the node may have
-    /// written to a watched address. Returns `None` at once unless `breakpoints` consists only of
-    /// write watchpoints.
-    fn scan_segment(
-        &mut self,
-        node: usize,
-        breakpoints: &BreakpointSet,
-        until: u64,
-    ) -> Result<Option<ScanSegment<'a>>, RunError> {
-        if !breakpoints.what.is_write_only() {
-            return Ok(None);
-        }
-        let begins = self.simulation.snapshot_without_logs()?;
-        let addresses: Vec<u64> = breakpoints
-            .what
-            .data
-            .iter()
-            .map(|data| data.address)
-            .collect();
-        self.simulation.world.track_page_writes(node, &addresses);
-        let ends_ns = until.min(self.now_ns() + SCAN_SEGMENT_NS);
-        while self.now_ns() < ends_ns {
-            self.step_window()?;
-        }
-        let ends_ns = self.now_ns();
-        let glimpsed = self.simulation.world.take_pages_written(node);
-        Ok(glimpsed.then_some(ScanSegment {
-            start: begins,
-            end_ns: ends_ns,
-        }))
-    }
-
     /// Runs one window.
     fn step_window(&mut self) -> Result<(), RunError> {
         let end = self.simulation.step(&mut NoopObserver)?;
         assert_eq!(end, None, "the replay ended earlier than the first run");
         Ok(())
-    }
-
-    /// Runs one window with `breakpoints` set, and returns their hits.
-    fn step_window_for_hits(
-        &mut self,
-        node: usize,
-        breakpoints: &BreakpointSet,
-    ) -> Result<Vec<BreakpointHit>, RunError> {
-        self.simulation.world.watch(node, breakpoints)?;
-        self.step_window()?;
-        Ok(self.simulation.world.take_hits(node))
     }
 
     /// Calls `work` on the world at the current position, then restores the world.

@@ -139,6 +139,8 @@ fn every_command_that_executes_guests_keeps_only_its_own_directories() {
         ("replay bare.kdl", 0),
         ("debug first -c nodes", 0),
         ("shell first n1", 0),
+        ("files first n1 / --at start -o copy", 2),
+        ("coverage first --lcov lcov.info", 4),
         ("triage first --format html", 0),
         ("causes first --runs 1", 0),
         ("whatif first --scenario bare.kdl --record other.crr", 0),

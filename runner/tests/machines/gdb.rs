@@ -35,7 +35,7 @@ fn crashed(program: &Path) -> std::path::PathBuf {
 
 /// Starts `chaosrun debug --gdb`. Returns the process, the rest of its stderr, and the gdb command
 /// line that it printed.
-fn start_server(recording: &Path) -> (Child, Lines<BufReader<ChildStderr>>, String) {
+pub fn start_server(recording: &Path) -> (Child, Lines<BufReader<ChildStderr>>, String) {
     let mut server = Command::new(env!("CARGO_BIN_EXE_chaosrun"))
         .args(["debug", "--gdb=127.0.0.1:0"])
         .arg(recording)
@@ -55,7 +55,7 @@ fn start_server(recording: &Path) -> (Child, Lines<BufReader<ChildStderr>>, Stri
 
 /// Runs gdb on a recording, with the command line that chaosrun prints plus `script`, and returns
 /// gdb's output.
-fn gdb(recording: &Path, script: &[&str]) -> String {
+pub fn gdb(recording: &Path, script: &[&str]) -> String {
     let (mut server, _lines, command) = start_server(recording);
     let words = shlex::split(&command).expect("the command line is valid shell syntax");
     let mut gdb = packages::gdb();
@@ -72,7 +72,7 @@ fn gdb(recording: &Path, script: &[&str]) -> String {
 
 /// Asserts that the texts occur in this order.
 #[track_caller]
-fn assert_in_order(output: &str, order: &[&str]) {
+pub fn assert_in_order(output: &str, order: &[&str]) {
     let mut rest = output;
     for text in order {
         let found = rest.find(text);
@@ -250,7 +250,7 @@ fn gdb_finds_a_program_and_its_libraries_by_itself() {
     command.args(["run", "sleeps.kdl", "--record", "--replay", "none", "--out"]);
     let output = command.arg("out").current_dir(&scratch).output().unwrap();
     assert_eq!(output.status.code(), Some(0), "{output:?}");
-    let script = ["info sharedlibrary", "thread 2", "backtrace", "detach"];
+    let script = ["info sharedlibrary", "backtrace", "detach"];
     let order = [
         "target:/usr/bin/busybox",
         "libc.so.6\n",

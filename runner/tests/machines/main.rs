@@ -9,6 +9,7 @@ mod binary;
 mod determinism;
 mod devices;
 mod gdb;
+mod investigating;
 mod lifecycle;
 mod no_tsc;
 mod nodes;

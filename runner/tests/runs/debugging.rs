@@ -379,6 +379,10 @@ fn invalid_debugger_commands_are_reported() {
         ("until a no_such_function", "no symbol `no_such_function`"),
         ("next 'no such thing'", "no matching event after"),
         ("run 'a", "unterminated quote"),
+        ("run a /no/such/program", "cannot start the program"),
+        ("strace a -e nothing", "not a system call"),
+        ("strace a --from end", "must be earlier"),
+        ("ls a /nothing", "cannot read /nothing on a"),
     ] {
         let output = debug(&recording, &[], &[line]);
         assert_eq!(
@@ -391,12 +395,6 @@ fn invalid_debugger_commands_are_reported() {
         let text = output_text(&output).replace("\n  │ ", " ");
         assert!(text.contains(why), "{line}: {text}");
     }
-    let none = debug(&recording, &[], &["run a /no/such/program"]);
-    assert!(
-        passes(&none).contains("[cannot start the program: "),
-        "{}",
-        output_text(&none)
-    );
 }
 
 #[test]

@@ -79,6 +79,9 @@ codes! {
         "The command refers to a node, time, thread or address that is not available at the current \
          time.",
         "Follow the message. `nodes`, `threads` and `where` show what is available.";
+    "debug::unwritable", "an output file cannot be written",
+        "The file that `--output` or `--lcov` names could not be created or filled.",
+        "Name a file, not a directory, and check the permissions and the free space.";
     "debug::unknown", "invalid debugger command",
         "The command or one of its arguments is not recognized.",
         "`chaosrun debug RECORDING -c help` lists the commands.";

@@ -24,6 +24,8 @@ pub(super) const GROUPS: &[(&str, &[&str])] = &[
             "whatif",
             "debug",
             "shell",
+            "files",
+            "coverage",
             "history",
         ],
     ),
@@ -229,7 +231,7 @@ const LAYOUTS: &[(&str, &[Section], &str)] = &[
         "",
     ),
     ("dashboard", &[(MAIN, "listen")], "no-build"),
-    ("reproduce", &[(MAIN, "current"), REPLAY_EXECUTION], ""),
+    ("reproduce", &[(MAIN, "current json"), REPLAY_EXECUTION], ""),
     (
         "replay",
         &[
@@ -238,10 +240,14 @@ const LAYOUTS: &[(&str, &[Section], &str)] = &[
         ],
         "",
     ),
-    ("triage", &[(MAIN, "format property"), REPLAY_EXECUTION], ""),
+    (
+        "triage",
+        &[(MAIN, "format property json"), REPLAY_EXECUTION],
+        "",
+    ),
     (
         "causes",
-        &[(MAIN, "property runs search-seed"), REPLAY_EXECUTION],
+        &[(MAIN, "property runs search-seed json"), REPLAY_EXECUTION],
         "",
     ),
     (
@@ -249,7 +255,7 @@ const LAYOUTS: &[(&str, &[Section], &str)] = &[
         &[
             (
                 MAIN,
-                "without-fault with-fault at seed decides set scenario record",
+                "without-fault with-fault at seed decides set scenario record json",
             ),
             REPLAY_EXECUTION,
         ],
@@ -260,7 +266,13 @@ const LAYOUTS: &[(&str, &[Section], &str)] = &[
         &[(MAIN, "command gdb node json color"), REPLAY_EXECUTION],
         "",
     ),
-    ("shell", &[(MAIN, "at"), REPLAY_EXECUTION], ""),
+    ("shell", &[(MAIN, "at json"), REPLAY_EXECUTION], ""),
+    ("files", &[(MAIN, "at output json"), REPLAY_EXECUTION], ""),
+    (
+        "coverage",
+        &[(MAIN, "lcov runs include json"), REPLAY_EXECUTION],
+        "",
+    ),
     ("info", &[(MAIN, "scenario events json")], "no-build"),
     ("pack", &[(MAIN, "output"), REPLAY_EXECUTION], ""),
     (

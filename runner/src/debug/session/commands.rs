@@ -1,6 +1,9 @@
 //! The grammar and help texts of the debugger's commands, parsed with clap.
 
-use clap::{Parser, Subcommand};
+use std::path::PathBuf;
+
+use clap::{Args, Parser, Subcommand};
+use syscalls::Sysno;
 
 /// One line typed at the debugger's prompt.
 #[derive(Debug, Parser)]
@@ -13,7 +16,7 @@ pub struct PromptLine {
 /// A debugger command.
 #[derive(Debug, Subcommand)]
 pub enum DebugCommand {
-    /// Seek to a time: `4.2s` since power-on, `+10ms`, `-1s`, `start`, `ready`, `failure` or `end`.
+    /// Seek to a time: `4.2s` since power-on, `+10ms`, `-1s`, `start`, `ready`, `failure`, `call` or `end`.
     #[command(visible_alias = "g")]
     Goto {
         /// The target time.
@@ -97,7 +100,7 @@ pub enum DebugCommand {
         /// The node's name.
         node: String,
     },
-    /// Dump memory as seen by the node's running vCPU, or else by its first.
+    /// Dump memory.
     #[command(visible_alias = "mem")]
     Memory {
         /// The node's name.
@@ -107,6 +110,9 @@ pub enum DebugCommand {
         /// The number of bytes.
         #[arg(default_value_t = 128, value_parser = clap::value_parser!(u64).range(1..=65_536))]
         length: u64,
+        /// The process whose address it is (default: the running one, or else the first that maps it).
+        #[arg(short, long, value_name = "PID")]
+        process: Option<u32>,
     },
     /// Disassemble instructions, by default those that the node executes next.
     #[command(visible_alias = "dis")]
@@ -138,16 +144,28 @@ pub enum DebugCommand {
         /// A virtual address in hexadecimal, or the name of a function or variable.
         address: String,
     },
-    /// Seek back to the last write to an address.
+    /// Seek back to the last write to an address, by any process, the kernel or a device.
     Written {
         /// The node's name.
         node: String,
         /// A virtual address in hexadecimal, or the name of a function or variable.
         address: String,
         /// The number of bytes to watch.
-        #[arg(default_value_t = 8, value_parser = clap::value_parser!(u64).range(1..=32))]
+        #[arg(default_value_t = 8, value_parser = clap::value_parser!(u64).range(1..=65_536))]
         size: u64,
+        /// The process whose address it is (default: the running one, or else the first that maps it).
+        #[arg(short, long, value_name = "PID")]
+        process: Option<u32>,
     },
+    /// List a directory of a node, also of one that is down.
+    Ls {
+        /// The node's name.
+        node: String,
+        /// The directory or file.
+        path: PathBuf,
+    },
+    /// List the system calls of a node's programs in an interval.
+    Strace(StraceOptions),
     /// Run a program in a copy of a node and show its output. The recorded run is unchanged.
     Run {
         /// The node's name.
@@ -165,6 +183,37 @@ pub enum DebugCommand {
     /// Exit the debugger.
     #[command(visible_aliases = ["q", "exit"])]
     Quit,
+}
+
+/// Selects the calls that `strace` lists.
+#[derive(Debug, Clone, Args)]
+pub struct StraceOptions {
+    /// The node's name.
+    pub node: String,
+    /// The start of the interval, as for `goto`.
+    #[arg(long, default_value = "-100ms", allow_hyphen_values = true)]
+    pub from: String,
+    /// The end of the interval.
+    #[arg(long, default_value = "+0s", allow_hyphen_values = true)]
+    pub to: String,
+    /// A process ID, a thread ID or the file name of a program.
+    #[arg(short, long)]
+    pub process: Option<String>,
+    /// List only these calls, such as `fsync,rename`.
+    #[arg(short = 'e', long, value_delimiter = ',', value_parser = parse_call)]
+    pub calls: Vec<Sysno>,
+    /// The maximum number of calls.
+    #[arg(short = 'n', long, default_value_t = 1000)]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
+    pub count: u64,
+    /// The number of bytes shown of data that is read or written.
+    #[arg(short, long, default_value_t = 48)]
+    pub string_limit: u16,
+}
+
+fn parse_call(name: &str) -> Result<Sysno, &'static str> {
+    name.parse()
+        .map_err(|()| "not a system call of x86-64 Linux")
 }
 
 #[cfg(test)]

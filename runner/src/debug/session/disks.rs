@@ -75,7 +75,7 @@ impl DebugSession<'_> {
         let command = encode_request(&["sync".to_owned()]);
         Ok(self.timeline.with_scratch_world(|world| {
             let output = run(world, index, command, QUERY_TIMEOUT_NS, &|_| false)?;
-            let done = output.end.is_some_and(|end| end.ends_with("exit code 0"));
+            let done = output.exit_code() == Some(0);
             let disks = world.inspect(index, |machine| machine.disks().to_vec())?;
             Ok(disks.filter(|_| done))
         })?)
@@ -142,7 +142,7 @@ fn loss(disk: &VirtualDisk, written: Option<&VirtualDisk>) -> DiskLoss {
 }
 
 /// Lets the ext4 reader read a copy of a disk.
-struct DiskReader(VirtualDisk);
+pub(super) struct DiskReader(pub VirtualDisk);
 
 impl Ext4Read for DiskReader {
     fn read(&mut self, from: u64, into: &mut [u8]) -> Result<(), Box<dyn Error + Send + Sync>> {

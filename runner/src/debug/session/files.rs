@@ -46,9 +46,9 @@ impl<'a> GuestFileCache<'a> {
 }
 
 /// An executable or shared library with its symbols and debug information.
-pub(super) struct SymbolizedElf {
+pub(crate) struct SymbolizedElf {
     pub bytes: Rc<Vec<u8>>,
-    loader: Loader,
+    pub loader: Loader,
 }
 
 /// An executable or shared library as mapped into a process.
@@ -70,16 +70,25 @@ impl SymbolizedElf {
         })
     }
 
+    pub fn open(path: &Path) -> Option<Self> {
+        Self::new(Rc::new(std::fs::read(path).ok()?), path)
+    }
+
+    /// Whether the file maps addresses to source lines.
+    pub fn has_lines(&self) -> bool {
+        object::File::parse(&self.bytes[..]).is_ok_and(|file| file.has_debug_symbols())
+    }
+
     /// Computes the load bias from one of the file's executable mappings.
     fn bias(&self, mapped: &CodeMapping) -> Option<u64> {
         let file = object::File::parse(&self.bytes[..]).ok()?;
         let mut segments = file.segments();
         let segment = segments.find(|segment| {
             let (from, length) = segment.file_range();
-            let executed =
-                matches!(segment.flags(), SegmentFlags::Elf { p_flags } if p_flags & 1 != 0);
+
             // Mappings start at a page boundary.
-            executed && (from & !0xfff..from.saturating_add(length)).contains(&mapped.offset)
+            is_executable(segment)
+                && (from & !0xfff..from.saturating_add(length)).contains(&mapped.offset)
         })?;
         let at = segment
             .address()
@@ -97,8 +106,7 @@ impl SymbolizedElf {
                 let function = frame.function.as_ref();
                 let function = function.and_then(|name| Some(name.demangle().ok()?.into_owned()));
                 let location = frame.location.as_ref().and_then(|at| {
-                    // Guest crates are built with their project mapped to `/src`.
-                    let file = at.file?.trim_start_matches("/src/");
+                    let file = source_path(at.file?);
                     Some(format!("{file}:{}", at.line.unwrap_or(0)))
                 });
                 found.push((function, location));
@@ -145,7 +153,22 @@ fn symbol_matches(name: &str, wanted: &str) -> bool {
             .all(|part| segments.next() == Some(part))
 }
 
-fn demangled(name: &str) -> Cow<'_, str> {
+pub(crate) fn is_executable(segment: &object::Segment<'_, '_>) -> bool {
+    matches!(segment.flags(), SegmentFlags::Elf { p_flags } if p_flags & 1 != 0)
+}
+
+/// Guest crates are built with their project mapped to `/src`.
+pub(crate) fn source_path(path: &str) -> &str {
+    path.strip_prefix("/src/").unwrap_or(path)
+}
+
+/// The guest whose crate or binary is installed at `path`.
+pub(super) fn guest_at(path: &str) -> Option<&str> {
+    path.strip_prefix(chaosrun_protocol::node::BIN)?
+        .strip_prefix('/')
+}
+
+pub(crate) fn demangled(name: &str) -> Cow<'_, str> {
     demangle_auto(Cow::from(name), None)
 }
 
@@ -191,14 +214,9 @@ impl DebugSession<'_> {
         if let Some(known) = self.files.binaries.get(&key) {
             return known.clone();
         }
-        let guest = path.strip_prefix(chaosrun_protocol::node::BIN);
-        let guest = guest.and_then(|name| name.strip_prefix('/'));
-        let built = guest.and_then(|guest| (self.files.programs)(guest));
+        let built = guest_at(path).and_then(|guest| (self.files.programs)(guest));
         let binary = match built {
-            Some(path) => {
-                let bytes = std::fs::read(&path).ok();
-                bytes.and_then(|bytes| SymbolizedElf::new(Rc::new(bytes), &path))
-            }
+            Some(path) => SymbolizedElf::open(&path),
             None => self.file(index, path).and_then(|bytes| {
                 // The loader maps the file, so it can be unlinked afterwards.
                 let mut file = tempfile::NamedTempFile::new().ok()?;
@@ -234,19 +252,47 @@ impl DebugSession<'_> {
         mappings.filter_map(module).collect()
     }
 
-    /// Resolves a hexadecimal address, or a symbol in one of the node's programs or else its
-    /// kernel.
-    pub(super) fn resolve_address(&mut self, node: &str, word: &str) -> Result<u64, DebugError> {
+    /// The programs and libraries in use when the nodes are ready, halfway through the run and at its end.
+    pub(crate) fn binaries_on_nodes(&mut self) -> Vec<Rc<SymbolizedElf>> {
+        let (ready, end) = (self.outcome.ready_ns.unwrap_or(0), self.timeline.end_ns());
+        for at_ns in [ready, ready.midpoint(end), end] {
+            for index in 0..self.plan.nodes.len() {
+                let table = self
+                    .seek_to(at_ns)
+                    .and_then(|()| self.process_table(index))
+                    .unwrap_or_default();
+                table
+                    .mapped
+                    .iter()
+                    .for_each(|mapped| drop(self.binary(index, &mapped.file)));
+            }
+        }
+        self.files.binaries.values().flatten().cloned().collect()
+    }
+
+    /// Resolves a hexadecimal address, or a symbol in one of the node's programs or else its kernel. Also returns
+    /// the processes that have the symbol, among all or `only` one.
+    pub(super) fn resolve_address(
+        &mut self,
+        node: &str,
+        word: &str,
+        only: Option<u32>,
+    ) -> Result<(u64, Vec<u32>), DebugError> {
         let digits = word.strip_prefix("0x").unwrap_or(word).replace('_', "");
         if let Ok(address) = u64::from_str_radix(&digits, 16) {
-            return Ok(address);
+            return Ok((address, Vec::new()));
         }
         let index = self.node(node)?;
         let table = self.process_table(index)?;
-        let mut candidates = Vec::new();
-        for process in &table.processes {
+        let (mut candidates, mut owners) = (Vec::new(), Vec::new());
+        for process in table
+            .processes
+            .iter()
+            .filter(|it| only.is_none_or(|only| only == it.process))
+        {
             for module in self.modules(index, process.process, &table) {
                 let symbols = module.binary.find_symbols(word).into_iter();
+                owners.extend((symbols.len() > 0).then_some(process.process));
                 candidates.extend(symbols.map(|(name, at)| (name, at.wrapping_add(module.bias))));
             }
         }
@@ -259,7 +305,7 @@ impl DebugSession<'_> {
             [] => Err(DebugError::unavailable(format!(
                 "no symbol `{word}` with an address on {node}"
             ))),
-            [(_, at)] => Ok(*at),
+            [(_, at)] => Ok((*at, owners)),
             several => {
                 let listed = several.iter().take(MATCHES_MAX);
                 let listed: Vec<String> =

@@ -9,17 +9,20 @@ mod breakpoints;
 mod condition;
 mod connection;
 mod files;
+mod registers;
+mod resume;
+mod thread_locals;
 
 pub(crate) use connection::GdbStream;
 
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
 use std::net::TcpStream;
-use std::num::NonZeroUsize;
+
 use std::rc::Rc;
 
-use chaosrun_vmm::machine::{BreakpointHit, Machine};
-use chaosrun_vmm::{CpuState, WatchSet, Watchpoint};
+use chaosrun_vmm::machine::Machine;
+use chaosrun_vmm::{CpuState, Watchpoint};
 use gdbstub::common::{Signal, Tid};
 use gdbstub::conn::ConnectionExt;
 use gdbstub::outputln;
@@ -32,7 +35,7 @@ use gdbstub::target::ext::base::multithread::{
     MultiThreadSchedulerLockingOps, MultiThreadSingleStep, MultiThreadSingleStepOps,
 };
 use gdbstub::target::ext::base::reverse_exec::{
-    ReplayLogPosition, ReverseCont, ReverseContOps, ReverseStep, ReverseStepOps,
+    ReverseCont, ReverseContOps, ReverseStep, ReverseStepOps,
 };
 use gdbstub::target::ext::breakpoints::{BreakpointsOps, WatchKind};
 use gdbstub::target::ext::exec_file::ExecFileOps;
@@ -41,42 +44,24 @@ use gdbstub::target::ext::monitor_cmd::{ConsoleOutput, MonitorCmd, MonitorCmdOps
 use gdbstub::target::ext::section_offsets::{Offsets, SectionOffsets, SectionOffsetsOps};
 use gdbstub::target::ext::thread_extra_info::{ThreadExtraInfo, ThreadExtraInfoOps};
 use gdbstub::target::{Target, TargetError, TargetResult};
-use gdbstub_arch::x86::X86_64_SSE;
-use gdbstub_arch::x86::reg::{X86_64CoreRegs, X86SegmentRegs};
 
+use super::files::guest_at;
 use super::threads::{GuestThread, ProcessTable};
-use super::vcpu::in_user_mode;
 use super::{DebugError, DebugSession};
 use crate::outcome::text;
+use crate::replay::in_user_mode;
+use breakpoints::WatchedObject;
 use condition::AgentExpression;
-use connection::{GdbConnection, LastPacket};
+use connection::{GdbConnection, LastPacket, TLS_QUERY};
 use files::DebuggedProgram;
-
-/// The hardware register numbers, in gdb's order.
-const GDB_REGISTER_ORDER: [usize; 16] = [0, 3, 1, 2, 6, 7, 5, 4, 8, 9, 10, 11, 12, 13, 14, 15];
+use registers::{GdbRegisters, GuestArch};
+use resume::ResumeAction;
 
 /// The maximum packet size, in bytes.
 const PACKET_MAX: usize = 1 << 17;
 
 /// The maximum number of earlier event times at which to search for a program's load address.
 const BASE_PROBES_MAX: usize = 30;
-
-/// gdb's pending resume request.
-#[derive(Debug, Clone, Copy)]
-enum ResumeAction {
-    Continue {
-        forward: bool,
-    },
-    Step {
-        vcpu: usize,
-        forward: bool,
-    },
-    /// A step of a descheduled thread: runs until an instruction at its current `rip` executes.
-    Resume {
-        rip: u64,
-        forward: bool,
-    },
-}
 
 /// The gdbstub target for one node.
 struct GdbTarget<'s, 'a> {
@@ -85,7 +70,19 @@ struct GdbTarget<'s, 'a> {
     /// The conditions of each breakpoint, by address. A breakpoint triggers if it has none or if
     /// any holds.
     breakpoints: BTreeMap<u64, Vec<AgentExpression>>,
-    /// The aligned ranges that are watched.
+    /// The vCPU of each of gdb's first threads.
+    vcpus: Vec<usize>,
+    /// For each of those, the user thread that gdb last saw in it.
+    last_user_threads: Vec<Option<(u64, u64)>>,
+    /// The write watchpoints, by address and length.
+    write_watches: BTreeMap<(u64, u64), WatchedObject>,
+    /// Whether one of them caused the current stop.
+    is_at_write: bool,
+    /// The address space that gdb last read, to which a new watchpoint belongs.
+    last_read: Option<CpuState>,
+    /// A message to print at the next stop.
+    notice: Option<String>,
+    /// The aligned ranges that are watched for reads.
     watchpoints: Vec<Watchpoint>,
     /// For each entry of `watchpoints`, the address and kind that gdb requested.
     watch_kinds: Vec<(u64, WatchKind)>,
@@ -101,7 +98,7 @@ struct GdbTarget<'s, 'a> {
     /// The files that gdb has opened, by descriptor.
     open: Vec<Option<Rc<Vec<u8>>>>,
     /// The original registers of the vCPUs that gdb has modified.
-    original_registers: BTreeMap<usize, X86_64CoreRegs>,
+    original_registers: BTreeMap<usize, GdbRegisters>,
 }
 
 impl DebugSession<'_> {
@@ -137,8 +134,24 @@ impl DebugSession<'_> {
             // A node that is off or has its own init cannot list its processes.
             false => self.process_table(node).unwrap_or_default(),
         };
+        let cpus = self.vcpu_states(node).unwrap_or_default();
+        let mut vcpus = Vec::from_iter(0..self.plan.nodes[node].vcpus as usize);
+        // gdb starts in the first thread.
+        vcpus.sort_by_key(|vcpu| {
+            (
+                !cpus.get(*vcpu).is_some_and(in_user_mode),
+                Some(*vcpu) != self.focused_vcpu(),
+            )
+        });
+        let program = DebuggedProgram::of(&running, vcpus[0]);
         let mut target = GdbTarget {
             session: self,
+            last_user_threads: vec![None; vcpus.len()],
+            vcpus,
+            write_watches: BTreeMap::new(),
+            is_at_write: false,
+            last_read: None,
+            notice: None,
             node,
             breakpoints: BTreeMap::new(),
             watchpoints: Vec::new(),
@@ -148,7 +161,7 @@ impl DebugSession<'_> {
             base,
             waiting: Vec::new(),
             threads_at_ns: None,
-            program: DebuggedProgram::of(&running),
+            program,
             open: Vec::new(),
             original_registers: BTreeMap::new(),
         };
@@ -162,6 +175,20 @@ impl DebugSession<'_> {
                 "the connection to gdb failed: {error}"
             ))),
         }
+    }
+
+    /// If the session is at a failing call, the guest whose crate or binary makes it; an empty name for any
+    /// other program.
+    pub(crate) fn failing_guest(&mut self, node: &str) -> Option<String> {
+        let (vcpu, table) = (
+            self.focused_vcpu()?,
+            self.process_table(self.node(node).ok()?).ok()?,
+        );
+        Some(
+            guest_at(&table.current_process(Some(vcpu))?.program)
+                .unwrap_or_default()
+                .to_owned(),
+        )
     }
 
     /// Finds the load address of a position-independent executable on a node. It is visible only
@@ -204,66 +231,6 @@ impl DebugSession<'_> {
 }
 
 impl GdbTarget<'_, '_> {
-    /// Performs the pending resume action and returns the stop reason. Returns `None` if
-    /// `keep_running` interrupted it.
-    fn run_until_stop(
-        &mut self,
-        keep_running: &mut dyn FnMut() -> bool,
-    ) -> Result<Option<StopReason<u64>>, DebugError> {
-        self.return_to_run()?;
-        let (forward, vcpu) = match self.action {
-            ResumeAction::Continue { forward } | ResumeAction::Resume { forward, .. } => {
-                (forward, None)
-            }
-            ResumeAction::Step { vcpu, forward } => (forward, Some(vcpu)),
-        };
-        let back = match self.action {
-            ResumeAction::Resume { rip, .. } => Some(rip),
-            ResumeAction::Continue { .. } | ResumeAction::Step { .. } => None,
-        };
-        let stop_points = self.stop_points(back);
-        if let Some(vcpu) = vcpu {
-            let stepped = self.session.step(self.node, vcpu, forward)?;
-            return Ok(Some(match stepped {
-                true => StopReason::SignalWithThread {
-                    tid: vcpu_tid(vcpu),
-                    signal: Signal::SIGTRAP,
-                },
-                false => end_of_recording(forward),
-            }));
-        }
-        let mut interrupted = false;
-        let found = match stop_points.what == WatchSet::default() {
-            true => None,
-            false => {
-                let mut keep_running = || {
-                    interrupted = interrupted || !keep_running();
-                    !interrupted
-                };
-                let timeline = &mut self.session.timeline;
-                timeline.find_hit(self.node, &stop_points, forward, &mut keep_running)?
-            }
-        };
-        let Some(hit) = found else {
-            if interrupted {
-                return Ok(None);
-            }
-            let to = if forward {
-                self.session.timeline.end_ns()
-            } else {
-                0
-            };
-            self.session.timeline.go_to(to)?;
-            return Ok(Some(end_of_recording(forward)));
-        };
-        self.session.timeline.go_to(hit.time.as_nanos())?;
-        if hit.data.is_some() && !forward {
-            // In reverse, stop before the write took effect.
-            self.session.step(self.node, hit.vcpu as usize, false)?;
-        }
-        Ok(Some(self.stop_reason(hit)))
-    }
-
     /// Updates the list of descheduled threads for the current time.
     fn refresh_threads(&mut self) {
         let now = self.session.now_ns();
@@ -292,24 +259,11 @@ impl GdbTarget<'_, '_> {
             return thread.cpu.clone();
         }
         let cpus = self.session.vcpu_states(self.node).ok()?;
-        cpus.into_iter().nth(tid.get() - 1)
+        cpus.into_iter().nth(self.vcpu_of(tid)?)
     }
 
-    /// The action that single-steps a gdb thread.
-    fn step_action(&self, tid: Tid, forward: bool) -> ResumeAction {
-        match self
-            .waiting_thread(tid)
-            .and_then(|thread| thread.cpu.as_ref())
-        {
-            Some(cpu) => ResumeAction::Resume {
-                rip: cpu.rip,
-                forward,
-            },
-            None => ResumeAction::Step {
-                vcpu: tid.get() - 1,
-                forward,
-            },
-        }
+    fn vcpu_of(&self, tid: Tid) -> Option<usize> {
+        self.vcpus.get(tid.get() - 1).copied()
     }
 
     /// Discards the modified copy of the cluster, unless changed registers show that gdb is calling
@@ -318,7 +272,9 @@ impl GdbTarget<'_, '_> {
         if self.session.timeline.is_diverted() {
             let cpus = self.session.vcpu_states(self.node)?;
             let mut left = self.original_registers.iter();
-            if left.all(|(vcpu, before)| cpus.get(*vcpu).map(registers).as_ref() == Some(before)) {
+            if left.all(|(vcpu, before)| {
+                cpus.get(*vcpu).map(GdbRegisters::of).as_ref() == Some(before)
+            }) {
                 self.session.timeline.return_to_run()?;
             }
         }
@@ -341,54 +297,6 @@ impl GdbTarget<'_, '_> {
         // A node that is still booting cannot be modified.
         changed.ok().flatten().ok_or(TargetError::NonFatal)
     }
-
-    fn stop_reason(&self, hit: BreakpointHit) -> StopReason<u64> {
-        let tid = vcpu_tid(hit.vcpu as usize);
-        let data = hit
-            .data
-            .and_then(|data| self.watch_kinds.get(usize::from(data)));
-        match data {
-            Some(&(addr, kind)) => StopReason::Watch { tid, kind, addr },
-            None => StopReason::SwBreak(tid),
-        }
-    }
-}
-
-/// The stop reason for reaching the end, or the start, of the recording.
-fn end_of_recording(forward: bool) -> StopReason<u64> {
-    let pos = match forward {
-        true => ReplayLogPosition::End,
-        false => ReplayLogPosition::Begin,
-    };
-    StopReason::ReplayLog { tid: None, pos }
-}
-
-/// Converts a vCPU's registers to gdb's layout.
-fn registers(cpu: &CpuState) -> X86_64CoreRegs {
-    let [es, cs, ss, ds, fs, gs] = cpu.segments.map(|segment| u32::from(segment.selector));
-    X86_64CoreRegs {
-        regs: GDB_REGISTER_ORDER.map(|register| cpu.gpr[register]),
-        rip: cpu.rip,
-        eflags: cpu.rflags as u32,
-        segments: X86SegmentRegs {
-            cs,
-            ss,
-            ds,
-            es,
-            fs,
-            gs,
-        },
-        xmm: cpu
-            .xmm
-            .map(|[low, high]| u128::from(high) << 64 | u128::from(low)),
-        mxcsr: cpu.mxcsr,
-        ..Default::default()
-    }
-}
-
-/// The gdb thread id of a vCPU. Thread ids start at 1.
-fn vcpu_tid(vcpu: usize) -> Tid {
-    NonZeroUsize::MIN.saturating_add(vcpu)
 }
 
 /// The gdbstub event loop, which runs the node while polling the connection for an interrupt.
@@ -404,6 +312,9 @@ impl<'s, 'a: 's> BlockingEventLoop for GdbEventLoop<'s, 'a> {
         connection: &mut GdbConnection,
     ) -> Result<Event<StopReason<u64>>, WaitForStopReasonError<DebugError, std::io::Error>> {
         let stopped = target.run_until_stop(&mut || matches!(connection.peek(), Ok(None)));
+        if let Some(notice) = target.notice.take() {
+            connection.print(&notice);
+        }
         match stopped.map_err(WaitForStopReasonError::Target)? {
             Some(reason) => Ok(Event::TargetStopped(reason)),
             None => Ok(Event::IncomingData(
@@ -420,7 +331,7 @@ impl<'s, 'a: 's> BlockingEventLoop for GdbEventLoop<'s, 'a> {
 }
 
 impl Target for GdbTarget<'_, '_> {
-    type Arch = X86_64_SSE;
+    type Arch = GuestArch;
     type Error = DebugError;
 
     fn base_ops(&mut self) -> BaseOps<'_, Self::Arch, Self::Error> {
@@ -474,37 +385,49 @@ impl SectionOffsets for GdbTarget<'_, '_> {
 }
 
 impl MultiThreadBase for GdbTarget<'_, '_> {
-    fn read_registers(&mut self, into: &mut X86_64CoreRegs, tid: Tid) -> TargetResult<(), Self> {
+    fn read_registers(&mut self, into: &mut GdbRegisters, tid: Tid) -> TargetResult<(), Self> {
         let cpu = self.cpu(tid).ok_or(TargetError::NonFatal)?;
-        *into = registers(&cpu);
+        *into = GdbRegisters::of(&cpu);
         Ok(())
     }
 
-    fn write_registers(&mut self, from: &X86_64CoreRegs, tid: Tid) -> TargetResult<(), Self> {
+    fn write_registers(&mut self, from: &GdbRegisters, tid: Tid) -> TargetResult<(), Self> {
         // Only a vCPU in user mode can call a function. A descheduled thread's registers are in
         // kernel memory.
         let cpu = self.cpu(tid).filter(in_user_mode);
         let cpu = cpu.filter(|_| self.waiting_thread(tid).is_none());
         let mut cpu = cpu.ok_or(TargetError::NonFatal)?;
-        let before = registers(&cpu);
-        if before == *from {
+        let before = GdbRegisters::of(&cpu);
+        from.apply_to(&mut cpu);
+        if before == GdbRegisters::of(&cpu) {
             return Ok(());
         }
-        for (register, value) in GDB_REGISTER_ORDER.into_iter().zip(from.regs) {
-            cpu.gpr[register] = value;
-        }
-        cpu.rip = from.rip;
-        cpu.rflags = u64::from(from.eflags);
-        cpu.xmm = from.xmm.map(|value| [value as u64, (value >> 64) as u64]);
-        cpu.mxcsr = from.mxcsr;
-        let vcpu = tid.get() - 1;
+        let vcpu = self.vcpu_of(tid).ok_or(TargetError::NonFatal)?;
         let changed = self.modify(|machine| machine.set_cpu_state(vcpu as u32, &cpu))?;
         self.original_registers.entry(vcpu).or_insert(before);
         changed.map_err(|_| TargetError::NonFatal)
     }
 
     fn read_addrs(&mut self, from: u64, data: &mut [u8], tid: Tid) -> TargetResult<usize, Self> {
-        let by = self.cpu(tid).ok_or(TargetError::NonFatal)?;
+        let query = self
+            .packet
+            .borrow()
+            .strip_prefix(TLS_QUERY)
+            .map(<[u8]>::to_vec);
+        if let Some((query, reply)) = query.zip(data.first_chunk_mut()) {
+            *reply = self
+                .thread_local_address(&query)
+                .ok_or(TargetError::NonFatal)?
+                .to_be_bytes();
+            return Ok(reply.len());
+        }
+        // gdb reads a watched value through the thread that wrote it, which may be another process's.
+        let mut watches = self.write_watches.iter().filter(|_| self.is_at_write);
+        let watch = watches.find(|((address, length), _)| from.wrapping_sub(*address) < *length);
+        let by = watch
+            .map(|(_, watch)| watch.space.clone())
+            .or_else(|| self.cpu(tid))
+            .ok_or(TargetError::NonFatal)?;
         // An idle vCPU may have another process's page tables, so also try those of the debugged
         // program.
         let program_cpu = self
@@ -519,6 +442,7 @@ impl MultiThreadBase for GdbTarget<'_, '_> {
                 .timeline
                 .inspect(node, |machine| machine.read_linear(&by, from, data));
             if let Ok(Some(length @ 1..)) = read {
+                self.last_read = Some(by);
                 return Ok(length);
             }
         }
@@ -534,14 +458,14 @@ impl MultiThreadBase for GdbTarget<'_, '_> {
     }
 
     fn list_active_threads(&mut self, is_active: &mut dyn FnMut(Tid)) -> Result<(), DebugError> {
-        let vcpus = self.session.plan.nodes[self.node].vcpus as usize;
-        (0..vcpus).for_each(|vcpu| is_active(vcpu_tid(vcpu)));
         self.refresh_threads();
-        for waiting in &self.waiting {
-            NonZeroUsize::new(waiting.thread as usize)
-                .into_iter()
-                .for_each(&mut *is_active);
+        let waiting = self.waiting.iter().map(|waiting| waiting.thread as usize);
+        let mut all = Vec::from_iter((1..=self.vcpus.len()).chain(waiting));
+        // gdb starts in the first thread, which should not be the kernel.
+        if !self.cpu(Tid::MIN).as_ref().is_some_and(in_user_mode) {
+            all.rotate_left(self.vcpus.len());
         }
+        all.into_iter().filter_map(Tid::new).for_each(is_active);
         Ok(())
     }
 
@@ -558,7 +482,7 @@ impl ThreadExtraInfo for GdbTarget<'_, '_> {
     fn thread_extra_info(&self, tid: Tid, into: &mut [u8]) -> Result<usize, DebugError> {
         let description = match self.waiting_thread(tid) {
             Some(thread) => format!("{}, {}", text::line(&thread.name, 16), thread.activity),
-            None => format!("vCPU {}", tid.get() - 1),
+            None => format!("vCPU {}", self.vcpu_of(tid).unwrap_or(0)),
         };
         let length = description.len().min(into.len());
         into[..length].copy_from_slice(&description.as_bytes()[..length]);
@@ -606,14 +530,17 @@ impl MultiThreadSchedulerLocking for GdbTarget<'_, '_> {
 
 impl MultiThreadSingleStep for GdbTarget<'_, '_> {
     fn set_resume_action_step(&mut self, tid: Tid, _: Option<Signal>) -> Result<(), DebugError> {
-        self.action = self.step_action(tid, true);
+        self.action = ResumeAction::Step { tid, forward: true };
         Ok(())
     }
 }
 
 impl ReverseStep<Tid> for GdbTarget<'_, '_> {
     fn reverse_step(&mut self, tid: Tid) -> Result<(), DebugError> {
-        self.action = self.step_action(tid, false);
+        self.action = ResumeAction::Step {
+            tid,
+            forward: false,
+        };
         Ok(())
     }
 }

@@ -1,32 +1,16 @@
-//! The debugger's commands for one node: registers, memory, disassembly, stepping, watchpoints, and
-//! running programs in the guest.
+//! The debugger's commands for one node: registers, memory, disassembly, stepping and watchpoints.
 
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-use chaosrun_vmm::machine::Machine;
-use chaosrun_vmm::{ActivityState, WatchSet};
+use chaosrun_vmm::machine::{BreakpointSet, Machine};
+use chaosrun_vmm::{ActivityState, CpuState, WatchSet};
 use iced_x86::{Decoder, DecoderOptions, Formatter, IntelFormatter};
 use serde_json::json;
 
-use super::vcpu::{aligned_watchpoints, in_user_mode};
 use super::{DebugError, DebugOutput, DebugSession};
-use crate::guest_exec::{CommandOutput, encode_request, run};
-use crate::outcome::text;
-use crate::outcome::time::human_duration;
+use crate::replay::{WriteWatch, in_user_mode};
 
-/// A script that runs one shell line and saves the environment and working directory for the next.
-/// Each line is a separate command from the host, so no shell process persists.
-const SHELL: &str = r#"state=/run/chaosrun/shell
-[ -f $state ] && . $state && cd "$PWD"
-eval "$1"
-code=$?
-export PWD
-export -p > $state
-exit $code"#;
-/// The time limit of a command in a guest, in nanoseconds of virtual time.
-const COMMAND_TIMEOUT_NS: u64 = 10_000_000_000;
 /// The maximum length of an x86 instruction, in bytes.
 const INSTRUCTION_MAX: usize = 15;
 /// The maximum number of instructions that one command shows or steps.
@@ -92,40 +76,76 @@ impl DebugSession<'_> {
         Ok(DebugOutput::new(out, data))
     }
 
-    /// Reads virtual memory through the node's running vCPU, or else its first, at `address` or
-    /// else at `rip`. The result ends at the first unmapped byte.
+    /// Resolves an address, and finds a state whose page tables map it: that of a vCPU if possible.
+    pub(super) fn locate(
+        &mut self,
+        node: &str,
+        word: &str,
+        process: Option<u32>,
+    ) -> Result<(u64, CpuState), DebugError> {
+        let (address, mut owners) = self.resolve_address(node, word, process)?;
+        let index = self.node(node)?;
+        let mut cpus = self.vcpu_states(index)?;
+        let current = self
+            .focused_vcpu()
+            .filter(|vcpu| *vcpu < cpus.len())
+            .unwrap_or(current_vcpu(&cpus));
+        cpus.swap(0, current);
+        let first_mapping = |machine: &Machine, spaces: Vec<CpuState>| {
+            spaces
+                .into_iter()
+                .find(|space| machine.physical_address(space, address).is_some())
+        };
+        owners.extend(process);
+        let mut found = self
+            .inspect(node, |machine| first_mapping(machine, cpus))?
+            .filter(|_| owners.is_empty());
+        if found.is_none() {
+            let mut threads = self.process_table(index)?.threads;
+            threads.retain(|thread| owners.is_empty() || owners.contains(&thread.process));
+            if let Some(process) = process.filter(|_| threads.is_empty()) {
+                return Err(DebugError::unavailable(format!(
+                    "{node} has no process {process}"
+                )));
+            }
+            threads
+                .sort_by_key(|thread| (thread.runs_on != Some(current), thread.runs_on.is_none()));
+            let spaces = threads
+                .into_iter()
+                .filter_map(|thread| thread.cpu)
+                .collect();
+            found = self.inspect(node, |machine| first_mapping(machine, spaces))?;
+        }
+        found
+            .map(|space| (address, space))
+            .ok_or_else(|| not_mapped(node, address))
+    }
+
+    /// Reads virtual memory up to the first unmapped byte, by default at the running vCPU's `rip`.
     fn read(
         &mut self,
         node: &str,
-        address: Option<u64>,
+        place: Option<(u64, CpuState)>,
         length: usize,
     ) -> Result<(u64, Vec<u8>), DebugError> {
-        let mut bytes = vec![0; length];
-        let read = self.inspect(node, |machine| {
-            let cpus = machine.cpu_states()?;
-            let runs = cpus
-                .iter()
-                .find(|cpu| cpu.activity == ActivityState::Running);
-            let cpu = runs.unwrap_or(&cpus[0]);
-            let from = address.unwrap_or(cpu.rip);
-            let length_read = machine.read_linear(cpu, from, &mut bytes);
-            Ok::<_, chaosrun_vmm::engine::EngineError>((from, length_read))
+        let mut cpus = self.vcpu_states(self.node(node)?)?;
+        let current = cpus.swap_remove(current_vcpu(&cpus));
+        let ((from, space), mut bytes) = (place.unwrap_or((current.rip, current)), vec![0; length]);
+        let length = self.inspect(node, |machine| {
+            machine.read_linear(&space, from, &mut bytes)
         })?;
-        let (from, length_read) =
-            read.map_err(|error| DebugError::unavailable(error.to_string()))?;
-        bytes.truncate(length_read);
-        match bytes.is_empty() {
-            true => Err(DebugError::unavailable(format!(
-                "address {from:#x} is not mapped on {node} at this time"
-            ))),
-            false => Ok((from, bytes)),
+        bytes.truncate(length);
+        if length == 0 {
+            Err(not_mapped(node, from))
+        } else {
+            Ok((from, bytes))
         }
     }
 
     pub(super) fn memory(
         &mut self,
         node: &str,
-        address: u64,
+        address: (u64, CpuState),
         length: u64,
     ) -> Result<DebugOutput, DebugError> {
         let length = usize::try_from(length).unwrap_or(usize::MAX);
@@ -149,7 +169,7 @@ impl DebugSession<'_> {
     pub(super) fn disassemble(
         &mut self,
         node: &str,
-        address: Option<u64>,
+        address: Option<(u64, CpuState)>,
         count: usize,
     ) -> Result<DebugOutput, DebugError> {
         let count = count.min(COUNT_MAX);
@@ -175,12 +195,9 @@ impl DebugSession<'_> {
         forward: bool,
     ) -> Result<DebugOutput, DebugError> {
         let index = self.node(node)?;
-        let cpus = self.vcpu_states(index)?;
-        let runs = cpus
-            .iter()
-            .position(|cpu| cpu.activity == ActivityState::Running);
+        let vcpu = current_vcpu(&self.vcpu_states(index)?);
         for _ in 0..count.min(COUNT_MAX) {
-            if !self.step(index, runs.unwrap_or(0), forward)? {
+            if !self.step(index, vcpu, forward)? {
                 let direction = if forward { "after" } else { "before" };
                 return Err(DebugError::unavailable(format!(
                     "{node} executes no instruction {direction} the current time"
@@ -192,27 +209,11 @@ impl DebugSession<'_> {
         Ok(DebugOutput::new(here.text + &next.text, data))
     }
 
-    /// Seeks to the next or previous hit of a breakpoint or watchpoint.
-    fn seek(
-        &mut self,
-        node: &str,
-        watched: WatchSet,
-        forward: bool,
-    ) -> Result<DebugOutput, DebugError> {
-        let index = self.node(node)?;
-        let found = self
-            .timeline
-            .find_hit(index, &watched.into(), forward, &mut || true)?;
-        let Some(hit) = found else {
-            let when = if forward { "after" } else { "before" };
-            return Err(DebugError::unavailable(format!(
-                "{node} hits no breakpoint or watchpoint {when} the current time"
-            )));
-        };
-        self.timeline.go_to(hit.time.as_nanos())?;
+    /// Describes the current time and the node's registers, after an optional remark.
+    fn stop_output(&mut self, node: &str, remark: &str) -> Result<DebugOutput, DebugError> {
         let (here, registers) = (self.position(), self.registers(node)?);
         let data = json!({ "here": here.data, "processors": registers.data });
-        Ok(DebugOutput::new(here.text + &registers.text, data))
+        Ok(DebugOutput::new(here.text + remark + &registers.text, data))
     }
 
     pub(super) fn run_until_address(
@@ -224,72 +225,76 @@ impl DebugSession<'_> {
             code: vec![address],
             data: Vec::new(),
         };
-        self.seek(node, watched, true)
+        let found = self
+            .timeline
+            .find_hit(self.node(node)?, &watched.into(), true, &mut || true)?;
+        let hit = found.ok_or_else(|| {
+            DebugError::unavailable(format!(
+                "{node} does not execute {address:#x} after the current time"
+            ))
+        })?;
+        self.timeline.go_to(hit.time.as_nanos())?;
+        self.stop_output(node, "")
     }
 
+    /// The `written` command.
     pub(super) fn last_write(
         &mut self,
         node: &str,
-        address: u64,
+        (address, space): (u64, CpuState),
         size: u64,
     ) -> Result<DebugOutput, DebugError> {
-        let data = aligned_watchpoints(address, size, false);
-        if data.len() > WatchSet::DATA_MAX {
-            return Err(DebugError::unavailable(
-                "cannot watch that many bytes at once; use a smaller size or an aligned address",
-            ));
-        }
-        let code = Vec::new();
-        self.seek(node, WatchSet { code, data }, false)
-    }
-
-    /// The `run` command: runs a program on a node in a copy of the cluster, and discards the copy.
-    pub(super) fn run(
-        &mut self,
-        node: &str,
-        command: &[String],
-    ) -> Result<DebugOutput, DebugError> {
-        let index = self.node(node)?;
-        let order = encode_request(command);
-        let output = self
-            .timeline
-            .with_scratch_world(|world| run(world, index, order, COMMAND_TIMEOUT_NS, &|_| false))?;
-        Ok(format_command_output(&output, false))
-    }
-
-    /// Runs one shell line on a node in a copy of the cluster. Files, variables and the working
-    /// directory persist for the next line. The recorded run is unchanged.
-    ///
-    /// # Errors
-    /// The node does not exist, or the simulation failed.
-    pub fn shell(&mut self, node: &str, line: &str) -> Result<DebugOutput, DebugError> {
-        let index = self.node(node)?;
-        let order = encode_request(&["sh", "-c", SHELL, "sh", line].map(str::to_owned));
-        let output = self
-            .timeline
-            .divert(|world| run(world, index, order, COMMAND_TIMEOUT_NS, &|_| false))?;
-        Ok(format_command_output(&output, true))
+        let (index, origin) = (self.node(node)?, self.now_ns());
+        let watches = WriteWatch::covering(&space, address, size);
+        let translate =
+            |machine: &Machine| Vec::from_iter(watches.iter().map(|watch| watch.physical(machine)));
+        let stop = loop {
+            // Skip a write that has just completed, so that repeating the command goes further back.
+            self.timeline.go_to(self.now_ns().saturating_sub(1))?;
+            let pages = self.inspect(node, translate)?;
+            let found = self.timeline.find_stop(
+                index,
+                &BreakpointSet::default(),
+                &watches,
+                false,
+                &mut || true,
+            )?;
+            self.timeline
+                .go_to(found.as_ref().map_or(origin, |stop| stop.at_ns))?;
+            let stop = found.ok_or_else(|| {
+                DebugError::unavailable(format!(
+                    "nothing writes {address:#x} on {node} before the current time. {}",
+                    self.reboot_notice(index).unwrap_or_default()
+                ))
+            })?;
+            // If the address still refers to another page, the kernel is only copying that page.
+            let earlier = self.inspect(node, translate)?;
+            if earlier
+                .iter()
+                .zip(&pages)
+                .all(|(earlier, page)| earlier.is_empty() || earlier == page)
+            {
+                break stop;
+            }
+        };
+        let writer = stop
+            .vcpu
+            .map_or("a device".to_owned(), |vcpu| format!("vCPU {vcpu}"));
+        let mut output = self.stop_output(node, &format!("written by {writer}\n"))?;
+        output.data["writer"] = json!(stop.vcpu);
+        Ok(output)
     }
 }
 
-/// Formats a command's output and exit status. In a shell, a successful status is omitted.
-fn format_command_output(output: &CommandOutput, in_shell: bool) -> DebugOutput {
-    let lines: Vec<Cow<'_, str>> = output.lines().collect();
-    let mut out: String = lines
-        .iter()
-        .map(|line| text::short_line(line) + "\n")
-        .collect();
-    let data = json!({ "lines": lines, "end": output.end });
-    match &output.end {
-        Some(end) if in_shell && end.ends_with("exit code 0") => {}
-        Some(end) => out.push_str(&format!("[{end}]\n")),
-        None => {
-            let within = human_duration(COMMAND_TIMEOUT_NS);
-            out.push_str(&format!(
-                "[the command did not finish within {within}; the node must be up and run \
-                 chaosrun's init]\n"
-            ));
-        }
-    }
-    DebugOutput::new(out, data)
+fn not_mapped(node: &str, address: u64) -> DebugError {
+    DebugError::unavailable(format!(
+        "address {address:#x} is not mapped on {node} at this time"
+    ))
+}
+
+/// The first vCPU that is running, or else the first.
+fn current_vcpu(cpus: &[CpuState]) -> usize {
+    cpus.iter()
+        .position(|cpu| cpu.activity == ActivityState::Running)
+        .unwrap_or(0)
 }

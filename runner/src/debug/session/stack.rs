@@ -11,9 +11,10 @@ use object::{Object, ObjectSection};
 use serde::Serialize;
 
 use super::files::LoadedModule;
-use super::vcpu::in_user_mode;
+use super::threads::{GuestThread, ProcessTable};
 use super::{DebugError, DebugOutput, DebugSession};
 use crate::outcome::text;
+use crate::replay::in_user_mode;
 
 /// The maximum number of frames to unwind.
 const DEPTH_MAX: usize = 200;
@@ -27,6 +28,14 @@ pub struct StackFrame {
     pub function: Option<String>,
     /// The source location as `file:line`, if known.
     pub place: Option<String>,
+}
+
+impl StackFrame {
+    pub(super) fn describe(&self) -> String {
+        let function = self.function.as_deref().unwrap_or(&self.address);
+        let place = self.place.as_ref().map(|place| format!(" at {place}"));
+        text::line(&format!("{function}{}", place.unwrap_or_default()), 400)
+    }
 }
 
 impl DebugSession<'_> {
@@ -48,7 +57,7 @@ impl DebugSession<'_> {
             Some(wanted) => threads.find(|thread| thread.thread == wanted),
             None => threads
                 .filter(|thread| on(thread.runs_on).is_some())
-                .min_by_key(|thread| thread.runs_on),
+                .min_by_key(|thread| (thread.runs_on != self.focused_vcpu(), thread.runs_on)),
         };
         let found = found.ok_or_else(|| {
             DebugError::unavailable(match thread {
@@ -58,10 +67,19 @@ impl DebugSession<'_> {
                 }
             })
         })?;
+        self.unwind_thread(index, found, &table)
+    }
+
+    pub(super) fn unwind_thread(
+        &mut self,
+        index: usize,
+        found: &GuestThread,
+        table: &ProcessTable,
+    ) -> Result<Vec<StackFrame>, DebugError> {
         let cpu = found.cpu.as_ref().ok_or_else(|| {
             DebugError::unavailable("the registers of this thread are not available")
         })?;
-        let modules = self.modules(index, found.process, &table);
+        let modules = self.modules(index, found.process, table);
         let addresses = self
             .timeline
             .inspect(index, |machine| unwind(machine, cpu, &modules))?;
@@ -99,10 +117,7 @@ pub fn format_stack(frames: &[StackFrame]) -> String {
         .map_or(frames.len(), |begins| begins.saturating_sub(1));
     let mut out = String::new();
     for (number, frame) in frames[..count].iter().enumerate() {
-        let function = frame.function.as_deref().unwrap_or(&frame.address);
-        let place = frame.place.as_ref().map(|place| format!(" at {place}"));
-        let line = format!("{function}{}", place.unwrap_or_default());
-        let _ = writeln!(out, "#{number:<3} {}", text::line(&line, 400));
+        let _ = writeln!(out, "#{number:<3} {}", frame.describe());
     }
     out
 }

@@ -10,10 +10,12 @@ use serde::Deserialize;
 use serde_json::json;
 use syscalls::Sysno;
 
-use super::vcpu::in_user_mode;
+use super::exit_guard::{ExitGuard, pause_thread};
 use super::{DebugError, DebugOutput, DebugSession};
 use crate::guest_exec::{AddressSpaceMarker, encode_request, find_address_spaces, run};
 use crate::outcome::text;
+use crate::plan::model::EngineSetting;
+use crate::replay::{SharedProbe, in_user_mode};
 
 /// The time limit for a query to init, in nanoseconds of virtual time.
 pub(super) const QUERY_TIMEOUT_NS: u64 = 5_000_000_000;
@@ -115,6 +117,33 @@ pub(super) struct ProcessTable {
     pub threads: Vec<GuestThread>,
 }
 
+impl ProcessTable {
+    /// The process in whose address space `cpu` is.
+    pub fn process_of(&self, cpu: &CpuState) -> Option<&GuestProcess> {
+        let shares_space = |thread: &&GuestThread| {
+            thread
+                .cpu
+                .as_ref()
+                .is_some_and(|own| own.cr3 >> 12 == cpu.cr3 >> 12)
+        };
+        let thread = self.threads.iter().find(shares_space)?;
+        self.processes
+            .iter()
+            .find(|it| it.process == thread.process)
+    }
+
+    /// The process on the `preferred` vCPU, or else any that is running, or else the first.
+    pub fn current_process(&self, preferred: Option<usize>) -> Option<&GuestProcess> {
+        let thread = self
+            .threads
+            .iter()
+            .min_by_key(|it| (it.runs_on.is_none(), it.runs_on != preferred))?;
+        self.processes
+            .iter()
+            .find(|it| it.process == thread.process)
+    }
+}
+
 impl DebugSession<'_> {
     /// Queries init for a node's processes. The table is empty if the node does not run chaosrun's
     /// init.
@@ -122,14 +151,29 @@ impl DebugSession<'_> {
         let cpus = self.vcpu_states(index)?;
         // In a child of init, this path is init's executable.
         let words = ["/proc/self/exe", "threads"].map(str::to_owned);
+        let is_exact = self.plan.nodes[index].engine != EngineSetting::Kvm;
+        let focus = self
+            .focused_vcpu()
+            .filter(|_| self.plan.nodes[index].name == self.failing_node());
         let (lines, spaces) = self.timeline.with_scratch_world(|world| {
+            if let Some(vcpu) = focus {
+                world.modify(index, |machine| pause_thread(machine, vcpu))?;
+            }
+            world.set_probe(
+                index,
+                SharedProbe::new(ExitGuard::default())
+                    .handle()
+                    .filter(|_| is_exact),
+            );
             let output = run(
                 world,
                 index,
                 encode_request(&words),
                 QUERY_TIMEOUT_NS,
                 &|_| false,
-            )?;
+            );
+            world.set_probe(index, None);
+            let output = output?;
             let lines = output
                 .lines()
                 .filter_map(|line| serde_json::from_str(&line).ok());
@@ -199,7 +243,11 @@ fn thread(record: ThreadRecord, space: Option<u64>, cpus: &[CpuState]) -> GuestT
     let base = registers.as_ref().map_or(0, |registers| registers[FS_BASE]);
     // An idle vCPU keeps the FS base of its last thread, so a matching base alone is not enough.
     let is_running_it = |cpu: &CpuState| {
-        base != 0 && cpu.segments[4].base == base && (in_user_mode(cpu) || record.call.is_none())
+        // Forked processes have the same base.
+        base != 0
+            && cpu.segments[4].base == base
+            && space.is_none_or(|space| space >> 12 == cpu.cr3 >> 12)
+            && (in_user_mode(cpu) || record.call.is_none())
     };
     let runs_on = cpus.iter().position(is_running_it);
     let does = match (runs_on, record.call) {
@@ -225,7 +273,7 @@ fn thread(record: ThreadRecord, space: Option<u64>, cpus: &[CpuState]) -> GuestT
         cpu.segments[2].selector = registers[SS] as u16;
         cpu.segments[4].base = base;
         // init does not report vector registers. Clear them rather than show another thread's.
-        cpu.xmm = Default::default();
+        (cpu.xmm, cpu.ymm_high) = Default::default();
         cpu
     });
     GuestThread {

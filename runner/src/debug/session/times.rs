@@ -5,11 +5,11 @@ use crate::scenario::scalar;
 
 /// The help for an invalid time.
 const TIME_SYNTAX: &str = "expected a time since power-on such as `4.2s`, an offset such as \
-    `+10ms` or `-1s`, or `start`, `ready`, `failure` or `end`";
+    `+10ms` or `-1s`, or `start`, `ready`, `failure`, `call` or `end`";
 
 impl DebugSession<'_> {
     /// Parses a time expression into nanoseconds since power-on.
-    pub(super) fn parse_time(&self, word: &str) -> Result<u64, DebugError> {
+    pub(super) fn parse_time(&mut self, word: &str) -> Result<u64, DebugError> {
         let duration = |text: &str| {
             scalar::duration(text).map_err(|error| {
                 DebugError::unavailable(format!("`{text}` {}; {TIME_SYNTAX}", error.why))
@@ -33,6 +33,19 @@ impl DebugSession<'_> {
                 let failure = self.failure_ns();
                 failure.ok_or_else(|| {
                     DebugError::unavailable("this run has no failure at a specific time")
+                })
+            }
+            "call" => {
+                let failure = self.parse_time("failure")?;
+                self.timeline.go_to(failure)?;
+                let found = self
+                    .seek_failing_call(&self.failing_node())?
+                    .then(|| self.now_ns());
+                self.timeline.go_to(now)?;
+                found.ok_or_else(|| {
+                    DebugError::unavailable(
+                        "no call of a program is known to have caused the failure",
+                    )
                 })
             }
             _ => duration(word),

@@ -3,7 +3,10 @@
 
 use chaosrun_vmm::{CpuState, WatchSet, Watchpoint};
 
+use super::guest_calls::RSP;
 use super::{DebugError, DebugSession};
+use crate::outcome::time::seconds_nanos;
+use crate::replay::{ThreadTransition, in_user_mode};
 
 impl DebugSession<'_> {
     /// The register state of each of a node's vCPUs.
@@ -32,18 +35,19 @@ impl DebugSession<'_> {
     ) -> Result<bool, DebugError> {
         let (start, end) = (self.now_ns(), self.timeline.end_ns());
         let count = self.retired(node, vcpu)?;
+        let boot = self.timeline.boot_span(node).start;
         // The vCPU may be halted or descheduled for long, so search exponentially and then bisect.
         let (mut near, mut by) = (start, 1);
         let mut far = loop {
             let to = match forward {
                 true => start.saturating_add(by).min(end),
-                false => start.saturating_sub(by),
+                false => start.saturating_sub(by).max(boot),
             };
             self.timeline.go_to(to)?;
             if self.retired(node, vcpu).ok() != Some(count) {
                 break to;
             }
-            if to == 0 || to == end {
+            if to == if forward { end } else { boot } {
                 self.timeline.go_to(start)?;
                 return Ok(false);
             }
@@ -60,11 +64,86 @@ impl DebugSession<'_> {
         self.timeline.go_to(far)?;
         Ok(true)
     }
-}
 
-/// Whether a vCPU is at privilege level 3.
-pub(super) fn in_user_mode(cpu: &CpuState) -> bool {
-    cpu.segments[1].selector & 3 == 3
+    /// Like [`Self::step`], but a user thread is followed through system calls, faults and interrupts. Returns
+    /// the vCPU that it is then on.
+    pub(super) fn step_thread(
+        &mut self,
+        node: usize,
+        mut vcpu: usize,
+        forward: bool,
+    ) -> Result<Option<usize>, DebugError> {
+        let (start, first) = (self.now_ns(), self.vcpu_states(node)?.swap_remove(vcpu));
+        let place = (first.cr3 >> 12, first.gpr[RSP]);
+        loop {
+            let before = self.now_ns();
+            if !self.step(node, vcpu, forward)? {
+                break;
+            }
+            if !in_user_mode(&first)
+                || self
+                    .vcpu_states(node)
+                    .is_ok_and(|cpus| in_user_mode(&cpus[vcpu]))
+            {
+                return Ok(Some(vcpu));
+            }
+            self.timeline.go_to(before)?;
+            let limit = if forward { u64::MAX } else { 0 };
+            let found = self.timeline.find_transition(node, limit, move |it| {
+                !it.is_call && (it.cr3 >> 12, it.regs[RSP]) == place
+            })?;
+            let Some(mut transition) = found else { break };
+            self.timeline.go_to(transition.at_ns)?;
+            if forward {
+                self.step(node, transition.vcpu, true)?;
+            } else {
+                let thread = (transition.thread, place.0);
+                let found = self.timeline.find_transition(node, 0, move |it| {
+                    (it.identity.thread, it.cr3 >> 12) == thread
+                })?;
+                let Some(earlier) = found else { break };
+                self.seek_last_user_instruction(node, earlier)?;
+                transition = earlier;
+            }
+            vcpu = transition.vcpu;
+            // After an interrupt or a fault, the thread has not moved yet.
+            if self.vcpu_states(node)?[vcpu].rip != first.rip || self.now_ns() == before {
+                return Ok(Some(vcpu));
+            }
+        }
+        self.timeline.go_to(start)?;
+        Ok(None)
+    }
+
+    /// Seeks to just before a thread next enters the kernel, at or after one of its transitions.
+    pub(super) fn seek_last_user_instruction(
+        &mut self,
+        node: usize,
+        from: ThreadTransition,
+    ) -> Result<(), DebugError> {
+        self.timeline.go_to(from.at_ns)?;
+        if !from.is_call
+            && self.step(node, from.vcpu, true)?
+            && let Some(at_ns) = self.timeline.find_kernel_entry(node, from.vcpu)?
+        {
+            self.timeline.go_to(at_ns)?;
+        }
+        Ok(())
+    }
+
+    /// Says why going backwards ends early, if the node has been restarted.
+    pub(super) fn reboot_notice(&self, node: usize) -> Option<String> {
+        let boot = self
+            .timeline
+            .boot_span(node)
+            .start
+            .checked_sub(1)
+            .filter(|_| !self.timeline.is_diverted())?;
+        let (name, at) = (&self.plan.nodes[node].name, seconds_nanos(boot));
+        Some(format!(
+            "Going backwards stops at the reboot of {name} at {at} s; `goto` reaches earlier times."
+        ))
+    }
 }
 
 /// Splits a range into naturally aligned watchpoints of 1, 2, 4 or 8 bytes, as x86 debug registers

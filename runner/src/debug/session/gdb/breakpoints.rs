@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use chaosrun_vmm::WatchSet;
 use chaosrun_vmm::machine::{BreakpointCondition, BreakpointSet};
+use chaosrun_vmm::{CpuState, WatchSet};
 use gdbstub::target::TargetResult;
 use gdbstub::target::ext::breakpoints::{
     Breakpoints, HwWatchpoint, HwWatchpointOps, SwBreakpoint, SwBreakpointOps, WatchKind,
@@ -13,8 +13,19 @@ use super::super::vcpu::aligned_watchpoints;
 use super::GdbTarget;
 use super::condition::AgentExpression;
 
+/// The limits on write watchpoints.
+const MAX_WATCHED_OBJECTS: usize = 64;
+const MAX_WATCHED_BYTES: u64 = 1 << 16;
+
+/// A write watchpoint. gdb removes and inserts it at every stop, in whichever process that is.
+pub(super) struct WatchedObject {
+    /// The address space in which it was first inserted.
+    pub space: CpuState,
+    pub is_inserted: bool,
+}
+
 impl GdbTarget<'_, '_> {
-    /// All of gdb's breakpoints and watchpoints, plus an unconditional breakpoint at `also`.
+    /// All of gdb's breakpoints and read watchpoints, plus an unconditional breakpoint at `also`.
     pub(super) fn stop_points(&self, also: Option<u64>) -> BreakpointSet {
         let mut breakpoints = self.breakpoints.clone();
         breakpoints.extend(also.map(|address| (address, Vec::new())));
@@ -68,7 +79,27 @@ impl HwWatchpoint for GdbTarget<'_, '_> {
         length: u64,
         kind: WatchKind,
     ) -> TargetResult<bool, Self> {
-        let pieces = aligned_watchpoints(address, length, kind != WatchKind::Write);
+        if kind == WatchKind::Write {
+            let is_known = self.write_watches.contains_key(&(address, length));
+            let fits = is_known
+                || length <= MAX_WATCHED_BYTES && self.write_watches.len() < MAX_WATCHED_OBJECTS;
+            let space = self
+                .last_read
+                .clone()
+                .or_else(|| self.cpu(gdbstub::common::Tid::MIN));
+            let Some(space) = space.filter(|_| fits) else {
+                return Ok(false);
+            };
+            self.write_watches
+                .entry((address, length))
+                .or_insert(WatchedObject {
+                    space,
+                    is_inserted: true,
+                })
+                .is_inserted = true;
+            return Ok(true);
+        }
+        let pieces = aligned_watchpoints(address, length, true);
         if self.watchpoints.len() + pieces.len() > WatchSet::DATA_MAX {
             return Ok(false);
         }
@@ -81,9 +112,15 @@ impl HwWatchpoint for GdbTarget<'_, '_> {
     fn remove_hw_watchpoint(
         &mut self,
         address: u64,
-        _: u64,
+        length: u64,
         kind: WatchKind,
     ) -> TargetResult<bool, Self> {
+        if kind == WatchKind::Write {
+            return Ok(self
+                .write_watches
+                .get_mut(&(address, length))
+                .is_some_and(|watch| std::mem::take(&mut watch.is_inserted)));
+        }
         let before = self.watch_kinds.len();
         let stays: Vec<bool> = self
             .watch_kinds

@@ -7,7 +7,7 @@
 use chaosrun_vmm::CpuState;
 use chaosrun_vmm::machine::Machine;
 
-use super::GDB_REGISTER_ORDER;
+use super::registers::GDB_REGISTER_ORDER;
 
 /// The maximum stack depth.
 const STACK_MAX: usize = 256;

@@ -20,6 +20,11 @@ const FEATURE_QUERY: &[u8] = b"qSupported";
 /// The features that gdbstub does not advertise ("General Query Packets" in gdb's manual).
 const EXTRA_FEATURES: &[u8] = b";ConditionalBreakpoints+";
 
+/// gdbstub does not know this query. It is given [`TLS_SUBSTITUTE`] instead, a memory read whose reply has the
+/// same form, and the target recognizes that by the last packet.
+pub(super) const TLS_QUERY: &[u8] = b"qGetTLSAddr:";
+const TLS_SUBSTITUTE: &[u8] = b"$m0,8#01";
+
 /// The body of the last packet received, shared with the target.
 pub(super) type LastPacket = Rc<RefCell<Vec<u8>>>;
 
@@ -45,6 +50,8 @@ pub(super) struct GdbConnection {
     packet: LastPacket,
     /// Whether the next byte belongs to a packet's body.
     in_packet: bool,
+    /// Bytes for gdbstub that precede the input.
+    substitute: &'static [u8],
 }
 
 impl GdbConnection {
@@ -56,7 +63,19 @@ impl GdbConnection {
             output: Vec::new(),
             packet,
             in_packet: false,
+            substitute: &[],
         }
+    }
+
+    /// Prints a line on gdb's console. Valid only while the target runs.
+    pub fn print(&mut self, line: &str) {
+        let digits: String = line
+            .bytes()
+            .chain([b'\n'])
+            .map(|byte| format!("{byte:02x}"))
+            .collect();
+        let sum = digits.bytes().fold(b'O', u8::wrapping_add);
+        self.output.extend(format!("$O{digits}#{sum:02x}").bytes());
     }
 
     /// Refills the input buffer, blocking until data arrives.
@@ -105,6 +124,9 @@ impl Connection for GdbConnection {
     fn flush(&mut self) -> io::Result<()> {
         if self.packet.borrow().starts_with(FEATURE_QUERY) {
             add_features(&mut self.output);
+        } else if self.packet.borrow().starts_with(TLS_QUERY) && self.output.ends_with(b"$#00") {
+            self.output.clear();
+            self.substitute = TLS_SUBSTITUTE;
         }
         Write::write_all(&mut self.stream, &self.output)?;
         self.output.clear();
@@ -114,6 +136,9 @@ impl Connection for GdbConnection {
 
 impl ConnectionExt for GdbConnection {
     fn read(&mut self) -> io::Result<u8> {
+        if let Some(byte) = self.substitute.split_off_first() {
+            return Ok(*byte);
+        }
         if self.read == self.input.len() {
             // gdb sends nothing until it has our reply.
             self.flush()?;

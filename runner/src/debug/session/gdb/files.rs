@@ -15,7 +15,7 @@ use gdbstub::target::ext::host_io::{
 };
 
 use super::GdbTarget;
-use crate::debug::session::threads::{GuestProcess, ProcessTable};
+use crate::debug::session::threads::ProcessTable;
 
 /// The maximum number of open files.
 const OPEN_MAX: usize = 256;
@@ -30,16 +30,9 @@ pub(super) struct DebuggedProgram {
 }
 
 impl DebuggedProgram {
-    /// Selects the process of the first running thread, or else the node's first process.
-    pub fn of(table: &ProcessTable) -> Option<Self> {
-        let mut threads = table
-            .threads
-            .iter()
-            .filter(|thread| thread.runs_on.is_some());
-        let running_pid = threads.next().map(|thread| thread.process);
-        let mut processes = table.processes.iter();
-        let wanted = |process: &&GuestProcess| running_pid.is_none_or(|pid| pid == process.process);
-        let process = processes.find(wanted)?;
+    /// Selects the process on `vcpu` if possible.
+    pub fn of(table: &ProcessTable, vcpu: usize) -> Option<Self> {
+        let process = table.current_process(Some(vcpu))?;
         // The vector ends with `AT_NULL`, a pair of zeros.
         let words = process.places.as_flattened().iter().chain(&[0, 0]);
         Some(Self {

@@ -1,0 +1,213 @@
+//! System calls that the host makes in a copy of a node, by taking over one of its threads.
+//!
+//! This needs nothing from the guest's programs, and works with the init of every release.
+
+use std::io;
+
+use chaosrun_vmm::CpuState;
+use chaosrun_vmm::machine::{Machine, MachineProbe, ProbedThread};
+use chaosrun_vmm::world::{PowerState, World, WorldCommand};
+use syscalls::Sysno;
+
+use super::threads::QUERY_TIMEOUT_NS;
+use crate::guest_exec::encode_named_request;
+use crate::replay::SharedProbe;
+
+pub(super) const RAX: usize = 0;
+pub(super) const RSP: usize = 4;
+/// The registers of a system call's arguments: RDI, RSI, RDX, R10, R8 and R9.
+pub(super) const ARGUMENTS: [usize; 6] = [7, 6, 2, 10, 8, 9];
+pub(super) const SYSCALL_BYTES: u64 = 2;
+const BUFFER_BYTES: u64 = 256 << 10;
+/// In a child of init, this is init's executable.
+const HELPER: &str = "/proc/self/exe";
+
+/// The call that a thread is making.
+pub(super) fn call_number(thread: &ProbedThread<'_>) -> Option<Sysno> {
+    Sysno::new(thread.regs[RAX] as u32 as usize).filter(|_| thread.is_call)
+}
+
+/// The error number, if a call's result is one.
+pub(super) fn error_number(result: u64) -> Option<i32> {
+    i32::try_from(result.wrapping_neg())
+        .ok()
+        .filter(|number| (1..4096).contains(number))
+}
+
+/// Makes a thread repeat one SYSCALL instruction forever, with the host's requests.
+#[derive(Default)]
+struct CallInjector {
+    /// `None` until the helper starts.
+    thread: Option<u64>,
+    cr3: u64,
+    return_address: Option<u64>,
+    request: Option<(Sysno, Vec<u64>)>,
+    is_executing: bool,
+    result: Option<u64>,
+}
+
+impl MachineProbe for CallInjector {
+    fn on_transition(&mut self, thread: &mut ProbedThread<'_>) {
+        if self.thread.is_none() && call_number(thread) == Some(Sysno::execve) {
+            let path = thread.read(thread.regs[ARGUMENTS[0]], HELPER.len());
+            if thread.identity.program.is_empty() && path.as_deref() == Some(HELPER.as_bytes()) {
+                self.thread = Some(thread.identity.thread);
+            }
+        } else if self.thread == Some(thread.identity.thread) {
+            if thread.is_call {
+                (self.cr3, self.return_address) = (thread.cr3, Some(thread.rip));
+                self.is_executing = self.request.is_some();
+                let (number, arguments) =
+                    self.request.clone().unwrap_or((Sysno::getpid, Vec::new()));
+                thread.regs[RAX] = number as u64;
+                for (register, value) in ARGUMENTS.into_iter().zip(arguments) {
+                    thread.regs[register] = value;
+                }
+            } else if self.return_address == Some(thread.rip) {
+                if std::mem::take(&mut self.is_executing) {
+                    (self.request, self.result) = (None, Some(thread.regs[RAX]));
+                }
+                thread.rip = thread.rip.wrapping_sub(SYSCALL_BYTES);
+            }
+        }
+    }
+}
+
+/// A guest thread under the host's control.
+pub(super) struct GuestCaller<'w> {
+    world: &'w mut World,
+    node: usize,
+    probe: SharedProbe<CallInjector>,
+    /// The address of the guest memory through which data passes.
+    buffer: u64,
+}
+
+impl<'w> GuestCaller<'w> {
+    /// Takes over a thread at its next system call. With `None`, waits for a helper to start.
+    pub fn attach(world: &'w mut World, node: usize, thread: Option<u64>) -> Self {
+        let probe = SharedProbe::new(CallInjector {
+            thread,
+            ..CallInjector::default()
+        });
+        world.set_probe(node, probe.handle());
+        Self {
+            world,
+            node,
+            probe,
+            buffer: 0,
+        }
+    }
+
+    /// Has init start a new process as root, and takes that over.
+    pub fn spawn(world: &'w mut World, node: usize) -> io::Result<Self> {
+        let bytes = encode_named_request("debug-helper", &[HELPER.to_owned()]);
+        for command in [
+            WorldCommand::Resume { node },
+            WorldCommand::Control { node, bytes },
+        ] {
+            world.command(command).map_err(io::Error::other)?;
+        }
+        let mut caller = Self::attach(world, node, None);
+        let protection = (libc::PROT_READ | libc::PROT_WRITE) as u64;
+        let flags = (libc::MAP_PRIVATE | libc::MAP_ANONYMOUS | libc::MAP_POPULATE) as u64;
+        caller.buffer = caller.call(
+            Sysno::mmap,
+            &[0, BUFFER_BYTES, protection, flags, u64::MAX, 0],
+        )?;
+        Ok(caller)
+    }
+
+    pub fn call(&mut self, number: Sysno, arguments: &[u64]) -> io::Result<u64> {
+        self.probe.get().request = Some((number, arguments.to_vec()));
+        let (deadline, mut step_ns) = (self.world.now().after(QUERY_TIMEOUT_NS), 10_000);
+        while self.world.now() < deadline
+            && self.world.status(self.node) == Some(PowerState::Running)
+        {
+            self.world
+                .step(self.world.now().after(step_ns))
+                .map_err(io::Error::other)?;
+            drop(self.world.take_events());
+            step_ns = (2 * step_ns).min(500_000);
+            let mut probe = self.probe.get();
+            if number == Sysno::exit_group && probe.is_executing {
+                return Ok(0);
+            }
+            if let Some(result) = probe.result.take() {
+                return error_number(result)
+                    .map_or(Ok(result), |errno| Err(io::Error::from_raw_os_error(errno)));
+            }
+        }
+        Err(io::Error::other(
+            "the node does not respond; it must be up and use chaosrun's init",
+        ))
+    }
+
+    /// Calls `copy` with the thread's address space, and requires it to transfer `length` bytes.
+    fn transfer(
+        &mut self,
+        length: usize,
+        copy: impl FnOnce(&mut Machine, &CpuState) -> usize,
+    ) -> io::Result<()> {
+        let cr3 = self.probe.get().cr3;
+        let copied = self.world.modify(self.node, |machine| {
+            let space = CpuState {
+                cr3,
+                ..machine.cpu_states().ok()?.swap_remove(0)
+            };
+            Some(copy(machine, &space))
+        });
+        match copied.map_err(io::Error::other)?.flatten() == Some(length) {
+            true => Ok(()),
+            false => Err(io::Error::other("the node is short of memory")),
+        }
+    }
+
+    /// Copies bytes to the buffer, and returns its address.
+    fn put(&mut self, bytes: &[u8]) -> io::Result<u64> {
+        let buffer = self.buffer;
+        self.transfer(bytes.len(), |machine, space| {
+            machine.write_linear(space, buffer, bytes)
+        })?;
+        Ok(buffer)
+    }
+
+    /// Copies a path to the buffer, and returns its address.
+    pub fn put_path(&mut self, path: &[u8]) -> io::Result<u64> {
+        self.put(&[path, &[0]].concat())
+    }
+
+    /// The first bytes of the buffer.
+    pub fn get(&mut self, length: u64) -> io::Result<Vec<u8>> {
+        let (buffer, mut bytes) = (self.buffer, vec![0; length.min(BUFFER_BYTES) as usize]);
+        self.transfer(bytes.len(), |machine, space| {
+            machine.read_linear(space, buffer, &mut bytes)
+        })?;
+        Ok(bytes)
+    }
+
+    /// Makes a call such as `read`, which takes a buffer and its size after `first`, and returns the data.
+    pub fn fill(&mut self, number: Sysno, first: u64) -> io::Result<Vec<u8>> {
+        let length = self.call(number, &[first, self.buffer, BUFFER_BYTES])?;
+        self.get(length)
+    }
+
+    /// Writes an executable file, and ends the process.
+    pub fn install(mut self, path: &str, mut program: &[u8]) -> io::Result<()> {
+        let path = self.put_path(path.as_bytes())?;
+        let file = self.call(Sysno::creat, &[path, 0o755])?;
+        while !program.is_empty() {
+            let length = program.len().min(BUFFER_BYTES as usize);
+            let buffer = self.put(&program[..length])?;
+            let written = self.call(Sysno::write, &[file, buffer, length as u64])?;
+            program = &program[(written as usize).clamp(1, length)..];
+        }
+        self.call(Sysno::close, &[file])?;
+        self.call(Sysno::exit_group, &[0]).map(drop)
+    }
+}
+
+impl Drop for GuestCaller<'_> {
+    fn drop(&mut self) {
+        self.world.set_probe(self.node, None);
+    }
+}
