@@ -12,6 +12,7 @@ use chaosrun_vmm::engine::EngineError;
 
 use crate::executor::TaskError;
 use crate::outcome::event::{RunEvent, RunEventKind};
+use crate::outcome::excerpt::{lead_up, may_explain_failure};
 use crate::outcome::finding::{FaultSchedule, FaultStep};
 use crate::outcome::model::{
     ErrorCause, EvaluationCounts, Evidence, FileLocation, HostTiming, PropertyKind, PropertyResult,
@@ -23,11 +24,6 @@ use crate::plan::model::EngineSetting;
 use crate::plan::{Plan, PlanOrigins, ScenarioLocation};
 use crate::property::no_hang::describe_startup_failures;
 use crate::property::{CheckResult, StartupFailure};
-
-/// The number of events shown directly before a failure.
-const RECENT_EVENTS: usize = 15;
-/// The number of faults and other disturbances shown before those events.
-const EARLIER_DISTURBANCES: usize = 6;
 
 /// The information for a report that is not part of the outcome.
 #[derive(Debug, Clone)]
@@ -98,6 +94,7 @@ fn run_info(plan: &Plan, outcome: &RunOutcome, context: &ReportContext) -> RunIn
         legacy_artifacts: artifacts(plan),
         timelines: 1,
         virtual_time_ns: outcome.end_ns,
+        ready_ns: outcome.ready_ns,
         instructions: outcome.instructions,
         state_hash: outcome
             .chain
@@ -222,7 +219,7 @@ fn failure_events(outcome: &RunOutcome, result: &CheckResult) -> Vec<RunEvent> {
     }
 }
 
-/// The last events before a failure, preceded by the most recent earlier disturbances.
+/// The last events before a failure, preceded by the earlier faults that may matter.
 fn events_before_failure<'a>(outcome: &'a RunOutcome, result: &CheckResult) -> Vec<&'a RunEvent> {
     let last_seq = result.seqs.last().copied();
     let time_ns = result
@@ -233,31 +230,16 @@ fn events_before_failure<'a>(outcome: &'a RunOutcome, result: &CheckResult) -> V
         Some(seq) => event.seq <= seq,
         None => event.vtime_ns <= time_ns,
     };
-    // Published values are so frequent that they would crowd out everything else.
-    let interesting = |event: &&RunEvent| {
-        !matches!(
-            event.kind,
-            RunEventKind::Checkpoint { .. } | RunEventKind::Published { .. }
-        ) && !matches!(&event.kind, RunEventKind::Assertion { antithesis_assert: a } if !a.hit)
-    };
     let mut indented = BTreeSet::new();
     let all: Vec<&RunEvent> = outcome
         .events
         .iter()
         .filter(before)
-        .filter(interesting)
+        .filter(|event| may_explain_failure(event) || Some(event.seq) == last_seq)
         .filter(|event| !is_continuation_line(event, &mut indented) || Some(event.seq) == last_seq)
         .collect();
-    let (early, late) = all.split_at(all.len().saturating_sub(RECENT_EVENTS));
-    let disturbed = early
-        .iter()
-        .rev()
-        .filter(|event| event.is_disturbance())
-        .take(EARLIER_DISTURBANCES);
-    let mut events: Vec<&RunEvent> = disturbed.copied().collect();
-    events.reverse();
-    events.extend(late);
-    events
+    let node = result.moment.as_ref().and_then(|at| at.node.as_deref());
+    lead_up(&all, time_ns.min(outcome.end_ns), node)
 }
 
 /// Whether a console line is blank, or is indented like the line before it. Dropping these lines

@@ -69,8 +69,8 @@ fn seeds_are_reported_in_order_with_a_directory_each() {
             let path = project.path(&format!("out/seed-{seed}/{file}"));
             assert!(path.exists(), "{}", path.display());
         }
-        result.prints(&format!("seed {seed}"));
     }
+    result.prints("same result with 2 more seeds: 2, 3");
     result.prints("3 runs of 1 scenario");
     let chains: BTreeSet<&str> = result
         .reports()

@@ -38,6 +38,21 @@ pub struct Finding {
     pub seen_in_timelines: u64,
 }
 
+impl Finding {
+    /// The last `max` of the preceding events, after up to `max` earlier disturbances.
+    pub(crate) fn last_events(&self, max: usize) -> Vec<&RunEvent> {
+        let (early, late) =
+            (self.nearest_events).split_at(self.nearest_events.len().saturating_sub(max));
+        let mut events: Vec<_> = early
+            .iter()
+            .filter(|event| event.is_disturbance())
+            .collect();
+        events.drain(..events.len().saturating_sub(max));
+        events.extend(late);
+        events
+    }
+}
+
 /// The class of a failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]

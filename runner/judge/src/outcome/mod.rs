@@ -5,6 +5,7 @@
 //! writers render them.
 
 pub mod event;
+pub mod excerpt;
 pub mod finding;
 pub mod heap_size;
 pub mod history;

@@ -357,6 +357,10 @@ pub struct RunInfo {
     pub timelines: u64,
     /// The total virtual time of all timelines, in nanoseconds.
     pub virtual_time_ns: u64,
+    /// The virtual time at which all nodes were ready and the scenario's clock started, in nanoseconds
+    /// since power-on. Absent if they never were.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ready_ns: Option<u64>,
     /// The total instructions retired by all nodes in all timelines.
     pub instructions: u64,
     /// The last link of the state-hash chain, if one was taken.

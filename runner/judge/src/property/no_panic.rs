@@ -23,6 +23,7 @@ use super::observation::{
     InitObservation, NodeChange, Observation, ObservationKind, ProcessExitStatus,
 };
 use super::subject::console_lines;
+use crate::outcome::excerpt::is_boot_noise;
 use crate::outcome::{FindingKind, PropertyKind};
 
 #[doc(hidden)]
@@ -179,6 +180,7 @@ impl Checker for NoPanicChecker {
         if let Some((first, _, context)) = &mut self.first
             && first.node.as_deref() == Some(line.node)
             && context.len() < MAX_CONTEXT_LINES
+            && !is_boot_noise(line.text)
         {
             context.push(line.text.to_owned());
         }

@@ -23,7 +23,7 @@ pub use crate::compat::report_junit::*;
 
 /// Maximum size of one element's text, in bytes. GitLab rejects reports over 30 MB.
 const MAX_ELEMENT_BYTES: usize = text::MAX_BLOCK_BYTES;
-/// Maximum number of preceding events in a failure's text.
+/// Maximum number of preceding events in a failure's text, not counting earlier faults.
 const MAX_EVENTS: usize = 20;
 
 /// The JUnit dialect to write.
@@ -307,8 +307,7 @@ fn event_lines(finding: &Finding) -> Vec<String> {
     if finding.nearest_events.is_empty() {
         return Vec::new();
     }
-    let first = finding.nearest_events.len().saturating_sub(MAX_EVENTS);
-    let events = finding.nearest_events[first..].iter().map(|event| {
+    let events = finding.last_events(MAX_EVENTS).into_iter().map(|event| {
         let node = event.node.as_deref().unwrap_or("-");
         let seconds = time::seconds_micros(event.vtime_ns);
         format!(

@@ -1,9 +1,9 @@
-//! The writer of `report.txt`: the terminal report without colors, plus search statistics per
+//! The writer of `report.txt`: the terminal report without colors or grouping, plus search statistics per
 //! strategy and per round.
 
 use std::fmt::Write;
 
-use super::terminal::{self, TerminalStyle};
+use super::terminal::{self, TerminalDetail, TerminalStyle};
 use crate::outcome::model::ReportDocument;
 use crate::outcome::summary::{
     CallSiteSummary, ExplorationSummary, GoalSummary, RoundSummary, StrategySummary,
@@ -21,7 +21,7 @@ pub fn render(document: &ReportDocument) -> String {
         color: false,
         width: Some(WIDTH),
     };
-    let mut out = terminal::render_listing(document, style, None, usize::MAX);
+    let mut out = terminal::render_listing(document, style, None, TerminalDetail::Full);
     for (report, name) in document.reports.iter().zip(document.unique_names()) {
         if let Some(exploration) = &report.exploration {
             search(&mut out, &text::line(&name, 80), exploration);

@@ -1,7 +1,8 @@
-//! The terminal report: a summary of each run, then each failure with its evidence and replay
-//! command, and the overall result on the last lines.
+//! The terminal report: a summary of each distinct result, then each failure with its evidence and
+//! replay command, and the overall result on the last lines.
 
 mod failure;
+mod groups;
 mod style;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,40 +24,64 @@ const MAX_FAILURES: usize = 20;
 /// The indentation of lines under a run's heading.
 const INDENT: &str = "        ";
 
+/// How much of a document is rendered.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum TerminalDetail {
+    /// Equal runs and findings appear once, and a scenario's passed properties at most once.
+    Grouped,
+    /// Every run appears with all of its properties.
+    Full,
+}
+
 /// Renders a document. If `report_path` is given, the last line points to it.
 pub fn render(
     document: &ReportDocument,
     style: TerminalStyle,
     report_path: Option<&str>,
 ) -> String {
-    render_listing(document, style, report_path, MAX_LISTED)
+    render_listing(document, style, report_path, TerminalDetail::Grouped)
 }
 
-/// Like [`render`], with a custom limit on the passed properties listed per run.
+/// Like [`render`], with a choice of detail.
 pub(super) fn render_listing(
     document: &ReportDocument,
     style: TerminalStyle,
     report_path: Option<&str>,
-    max_passed: usize,
+    detail: TerminalDetail,
 ) -> String {
     let mut out = String::new();
     let names = document.unique_names();
-    for (report, name) in document.reports.iter().zip(&names) {
+    let runs: Vec<_> = (document.reports.iter())
+        .zip(names.iter().map(String::as_str))
+        .collect();
+    let mut titles = BTreeSet::new();
+    for group in groups::equal_runs(&runs, detail) {
+        let (report, name) = group[0];
+        let max_passed = match detail {
+            TerminalDetail::Full => usize::MAX,
+            TerminalDetail::Grouped if group.len() > 1 && report.verdict == Verdict::Fail => 0,
+            TerminalDetail::Grouped if titles.insert(report.title()) => MAX_LISTED,
+            TerminalDetail::Grouped => 0,
+        };
         summary(&mut out, report, name, style, max_passed);
+        groups::other_runs(&mut out, report, &group[1..], style);
+        out.push('\n');
     }
-    let mut shown = 0;
-    for (report, name) in document.reports.iter().zip(&names) {
-        let title = (document.reports.len() > 1).then_some(name.as_str());
-        for finding in &report.findings {
-            shown += 1;
-            if shown <= MAX_FAILURES {
-                failure::finding(&mut out, report, finding, title, style);
-            }
-        }
+    let findings = groups::equal_findings(&runs, detail);
+    for group in findings.iter().take(MAX_FAILURES) {
+        let ((report, name), finding) = group[0];
+        failure::finding(
+            &mut out,
+            report,
+            finding,
+            (runs.len() > 1).then_some(name),
+            style,
+        );
+        groups::other_findings(&mut out, &group[1..], style);
     }
-    if shown > MAX_FAILURES {
+    if findings.len() > MAX_FAILURES {
         let more = time::counted(
-            (shown - MAX_FAILURES) as u64,
+            (findings.len() - MAX_FAILURES) as u64,
             "more finding",
             "more findings",
         );
@@ -95,7 +120,8 @@ pub fn property(result: &PropertyResult, style: TerminalStyle) -> String {
 /// Renders events one per line, with their time and node.
 pub fn events(events: &[&RunEvent], style: TerminalStyle) -> String {
     let column = failure::node_column(events);
-    let line = |event: &&RunEvent| text::inert_colored(&failure::event_line(event, column, style));
+    let line =
+        |event: &&RunEvent| text::inert_colored(&failure::event_line(event, column, None, style));
     events.iter().map(line).collect()
 }
 
@@ -156,10 +182,7 @@ fn summary(
         let line = style.dim(&style.fit(&line, INDENT.len()));
         out.push_str(&format!("{INDENT}{line}\n"));
     }
-    out.push_str(&format!(
-        "{INDENT}{}\n\n",
-        style.dim(&run_statistics(report))
-    ));
+    out.push_str(&format!("{INDENT}{}\n", style.dim(&run_statistics(report))));
 }
 
 /// The width of the name column, which aligns the reasons.
@@ -255,7 +278,7 @@ fn passed(out: &mut String, report: &RunReport, style: TerminalStyle, max_listed
         let line = style.dim(&style.fit(&line, INDENT.len() + 2));
         out.push_str(&format!("{INDENT}  {line}\n"));
     }
-    if listed.len() < measured.len() {
+    if !listed.is_empty() && listed.len() < measured.len() {
         let more = format!("and {} more in report.txt", measured.len() - listed.len());
         out.push_str(&format!("{INDENT}  {}\n", style.dim(&more)));
     }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use super::captures::MAX_CAPTURE_BYTES;
 use crate::outcome::event::{FaultStage, NodeLifecycle, RunEvent, RunEventKind};
+use crate::outcome::excerpt::is_boot_noise;
 use crate::outcome::model::{Evidence, PropertyKind, Verdict};
 use crate::outcome::time::{counted, human_duration, thousands};
 use crate::plan::Plan;
@@ -228,7 +229,7 @@ pub(crate) fn with_startup_details(plan: &Plan, outcome: &RunOutcome) -> Vec<Che
 pub(crate) fn console_tail(console: &[u8]) -> String {
     let end = &console[console.len().saturating_sub(CONSOLE_TAIL)..];
     let text = String::from_utf8_lossy(end);
-    let lines: Vec<&str> = text.lines().collect();
+    let lines: Vec<&str> = text.lines().filter(|line| !is_boot_noise(line)).collect();
     lines[lines.len().saturating_sub(CONSOLE_LINES)..].join("\n")
 }
 
@@ -275,5 +276,7 @@ mod tests {
         );
         assert_eq!(console_tail(b"one"), "one");
         assert_eq!(console_tail(b""), "");
+        let boot = b"[    0.072882] PCI: Fatal: No config space access function found\r\none";
+        assert_eq!(console_tail(boot), "one");
     }
 }

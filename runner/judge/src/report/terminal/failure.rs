@@ -8,7 +8,7 @@ use crate::outcome::model::{Evidence, FileLocation, RunReport};
 use crate::outcome::{text, time};
 use crate::report::schedule::describe;
 
-/// Maximum number of preceding events shown.
+/// Maximum number of preceding events shown, not counting earlier faults.
 const MAX_EVENTS: usize = 16;
 /// Maximum number of lines shown per piece of evidence.
 const MAX_EVIDENCE_LINES: usize = 20;
@@ -47,8 +47,8 @@ pub(super) fn finding(
     for one in &finding.evidence {
         evidence(out, one, MAX_EVIDENCE_LINES, style);
     }
-    events(out, finding, style);
-    schedule(out, &finding.faults, style);
+    events(out, finding, report.run.ready_ns, style);
+    schedule(out, &finding.faults, report.run.ready_ns, style);
     heading(out, "replay command", "", style);
     // The command gets a far higher length limit than other text, because users copy it.
     out.push_str(&format!(
@@ -109,7 +109,7 @@ fn source_locations(out: &mut String, report: &RunReport, finding: &Finding, sty
     }
 }
 
-fn heading(out: &mut String, title: &str, note: &str, style: TerminalStyle) {
+pub(super) fn heading(out: &mut String, title: &str, note: &str, style: TerminalStyle) {
     out.push_str(&format!(
         "  {}{}\n",
         style.paint(TextRole::Note, title),
@@ -140,22 +140,35 @@ pub(super) fn evidence(
     out.push('\n');
 }
 
+/// The columns of a time: since power-on and, if the nodes became ready, on the scenario's clock.
+fn time_columns(at_ns: u64, ready_ns: Option<u64>) -> String {
+    let since_ready = ready_ns.map_or(String::new(), |ready_ns| {
+        let sign = if at_ns < ready_ns { '-' } else { '+' };
+        let seconds = format!("{sign}{}", time::seconds_millis(at_ns.abs_diff(ready_ns)));
+        format!(" {seconds:>8} s")
+    });
+    format!("{:>14} s{since_ready}", time::seconds_micros(at_ns))
+}
+
 /// Appends the events before the failure, with faults highlighted, and then the failure itself.
-fn events(out: &mut String, finding: &Finding, style: TerminalStyle) {
+fn events(out: &mut String, finding: &Finding, ready_ns: Option<u64>, style: TerminalStyle) {
     if finding.nearest_events.is_empty() {
         return;
     }
-    heading(out, "events before the failure", "", style);
-    let first = finding.nearest_events.len().saturating_sub(MAX_EVENTS);
-    let shown: Vec<&RunEvent> = finding.nearest_events[first..].iter().collect();
+    let clocks = ready_ns.map_or(
+        "",
+        |_| "  since power-on, and (+) since all nodes were ready",
+    );
+    heading(out, "events before the failure", clocks, style);
+    let shown = finding.last_events(MAX_EVENTS);
     let column = node_column(&shown);
     for event in shown {
-        out.push_str(&event_line(event, column, style));
+        out.push_str(&event_line(event, column, ready_ns, style));
     }
-    let when = time::seconds_micros(finding.moment.vtime_ns);
+    let when = time_columns(finding.moment.vtime_ns, ready_ns);
     let node = text::line(finding.moment.node.as_deref().unwrap_or("·"), column);
     let end = format!(
-        "{when:>14} s  {node:<column$}  ✗ {}",
+        "{when}  {node:<column$}  ✗ {}",
         text::line(&finding.property, 100)
     );
     out.push_str(&format!(
@@ -170,15 +183,20 @@ pub(super) fn node_column(events: &[&RunEvent]) -> usize {
     events.iter().map(width).max().unwrap_or(1).min(16)
 }
 
-pub(super) fn event_line(event: &RunEvent, column: usize, style: TerminalStyle) -> String {
-    let when = format!("{:>14} s", time::seconds_micros(event.vtime_ns));
+pub(super) fn event_line(
+    event: &RunEvent,
+    column: usize,
+    ready_ns: Option<u64>,
+    style: TerminalStyle,
+) -> String {
+    let when = time_columns(event.vtime_ns, ready_ns);
     let node = text::line(event.node.as_deref().unwrap_or("·"), column);
     let mark = match &event.kind {
         _ if event.is_disturbance() => "↯",
         RunEventKind::Console { .. } => "│",
         _ => "•",
     };
-    let summary = style.fit(&event.summary(), 16 + 2 + column + 2 + 2);
+    let summary = style.fit(&event.summary(), when.len() + 2 + column + 2 + 2);
     let body = format!("{node:<column$}  {mark} {summary}");
     let body = match &event.kind {
         _ if event.is_disturbance() => style.paint(TextRole::Fault, &body),
@@ -188,14 +206,14 @@ pub(super) fn event_line(event: &RunEvent, column: usize, style: TerminalStyle) 
     format!("{}  {body}\n", style.dim(&when))
 }
 
-fn schedule(out: &mut String, faults: &FaultSchedule, style: TerminalStyle) {
+fn schedule(out: &mut String, faults: &FaultSchedule, ready_ns: Option<u64>, style: TerminalStyle) {
     let (title, note) = describe(faults);
     heading(out, title, &format!("  {note}"), style);
     for step in faults.steps.iter().take(MAX_STEPS) {
-        let when = format!("{:>14} s", time::seconds_micros(step.at_ns));
+        let when = time_columns(step.at_ns, ready_ns);
         let fault = style.paint(
             TextRole::Fault,
-            &style.fit(&text::short_line(&step.fault), 18),
+            &style.fit(&text::short_line(&step.fault), when.len() + 2),
         );
         out.push_str(&format!("{}  {fault}\n", style.dim(&when)));
     }

@@ -61,6 +61,42 @@ fn terminal_shows_a_failure_in_colours() {
 }
 
 #[test]
+fn terminal_shows_times_on_both_clocks() {
+    let mut report = sample::failing();
+    report.run.ready_ns = Some(2_500_000_000);
+    let text = terminal::render(&sample::of(report), TerminalStyle::PLAIN, None);
+    for part in [
+        "since power-on, and (+) since all nodes were ready",
+        "4.211003 s   +1.711 s  n3  ✗ election safety",
+        "2.000000 s   -0.500 s  partition",
+    ] {
+        assert!(text.contains(part), "{part}: {text}");
+    }
+}
+
+#[test]
+fn later_events_do_not_displace_the_faults_before_a_failure() {
+    let mut report = sample::failing();
+    let events = &mut report.findings[0].nearest_events;
+    let fault = events
+        .iter()
+        .find(|event| event.is_disturbance())
+        .unwrap()
+        .summary();
+    let other = events
+        .iter()
+        .find(|event| !event.is_disturbance())
+        .unwrap()
+        .clone();
+    events.extend(vec![other; 30]);
+    let document = sample::of(report);
+    let xml = junit::to_string(&document, junit::JunitOptions::default()).unwrap();
+    for text in [terminal::render(&document, TerminalStyle::PLAIN, None), xml] {
+        assert!(text.contains(&fault), "{fault}: {text}");
+    }
+}
+
+#[test]
 fn terminal_of_a_pass_is_short() {
     let text = terminal::render(&sample::of(sample::passing()), TerminalStyle::PLAIN, None);
     assert_report_snapshot!(text);
