@@ -30,6 +30,8 @@ WALL_TIMES = {
     "junit.xml": rb' time="[\d.]+"| timestamp="[^"]+"',
     "report.txt": r"(?<=of virtual time in )[^·\n]+".encode(),
 }
+# `resume` and `merge` do not read the project, so their pages have no lines of guests' source files.
+SOURCE_EXCERPTS = re.compile(rb'id="excerpts">[^<]*')
 COMPRESSED_RUN = re.compile(rb'(<script type="text/plain" id="run-\d+">)([^<]*)')
 
 
@@ -42,6 +44,7 @@ def project(folder: Path) -> Path:
 def masked(file: Path) -> bytes:
     content = file.read_bytes()
     if file.name == "report.html":
+        content = SOURCE_EXCERPTS.sub(b"", content)
         content = COMPRESSED_RUN.sub(lambda run: run[1] + zlib.decompress(base64.b64decode(run[2])), content)
     return re.sub(WALL_TIMES[file.name], b"", content) if file.name in WALL_TIMES else content
 

@@ -247,6 +247,7 @@ impl Sweep<'_> {
             hash: blake3::hash(text.as_bytes()).to_hex().to_string(),
             compiled,
             sources: self.selected.sources.clone(),
+            guest_sources: self.selected.guest_sources.clone(),
             recorded: None,
         };
         let images = self

@@ -14,6 +14,7 @@ use crate::filter::SeedRange;
 use crate::plan::Plan;
 use crate::plan::guest::GuestSource;
 use crate::plan::model::Artifact;
+use crate::report::sources::GuestSourceReader;
 use crate::scenario::diag::{DiagFormat, DiagSeverity, render};
 use crate::scenario::vocab::NEWEST_MODEL;
 
@@ -134,8 +135,10 @@ impl Campaign {
                 .seeds(scenario.plan(), seeds)
                 .is_ok_and(|seeds| seeds.is_empty())
         });
+        let mut reader = GuestSourceReader::default();
         for scenario in &mut selected {
             self.select_engines(&mut scenario.compiled.plan)?;
+            scenario.guest_sources = reader.read(&scenario.compiled);
         }
         tracing::debug!(
             scenarios = selected.len(),

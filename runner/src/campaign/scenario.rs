@@ -10,6 +10,7 @@ use super::error::CampaignError;
 use super::inputs::RecordedInputs;
 use crate::plan::{CompiledPlan, Plan, PlanOrigins};
 use crate::recording::{Recording, SnapshotFile};
+use crate::report::sources::GuestSourceFiles;
 use crate::scenario::source::SourceMap;
 
 /// A compiled scenario, or one variant of a scenario's matrix.
@@ -23,6 +24,8 @@ pub struct SelectedScenario {
     pub(crate) compiled: CompiledPlan,
     /// The files that the plan was compiled from, which derived scenarios include.
     pub(crate) sources: Arc<SourceMap>,
+    /// The guests' source files. A scenario from a recording has none.
+    pub(crate) guest_sources: GuestSourceFiles,
     /// The boot images, if they come from a recording instead of the project.
     pub(crate) recorded: Option<Arc<RecordedInputs>>,
 }
@@ -40,9 +43,12 @@ impl SelectedScenario {
         &self.file
     }
 
-    /// The text that one of the scenario's files had when it was loaded. Findings name them by other paths.
+    /// The text that a scenario file or a guest's source file had when it was loaded. Findings name
+    /// scenario files by other paths.
     pub(super) fn source_text(&self, name: &str) -> Option<String> {
-        self.compiled.origins.texts.get(name).cloned().or_else(|| {
+        let own = self.compiled.origins.texts.get(name).map(String::as_str);
+        let known = own.or_else(|| self.guest_sources.text(name));
+        known.map(str::to_owned).or_else(|| {
             let path = Path::new(name).canonicalize().ok()?;
             let mut files = self.sources.all().iter();
             let file = files.find(|file| file.path.canonicalize().is_ok_and(|own| own == path))?;
@@ -60,6 +66,7 @@ impl SelectedScenario {
             file: checked.path.clone(),
             hash: hash.clone(),
             compiled,
+            guest_sources: GuestSourceFiles::default(),
             recorded: None,
         };
         checked.plans.into_iter().map(select).collect()
@@ -79,6 +86,7 @@ impl SelectedScenario {
             hash,
             compiled: CompiledPlan { plan, origins },
             sources: Arc::default(),
+            guest_sources: GuestSourceFiles::default(),
             recorded: Some(Arc::new(RecordedInputs::restore(
                 campaign, path, recording,
             )?)),

@@ -138,6 +138,24 @@ impl Browser {
         panic!("still false after five minutes: {expression}");
     }
 
+    /// Asserts that the elements, or at least their top 100 pixels, are visible without scrolling.
+    #[track_caller]
+    pub fn assert_on_first_screen(&mut self, selectors: &[&str]) {
+        let hidden = self.run(&format!(
+            "return {}.filter((selector) => {{
+                const box = document.querySelector(selector)?.getBoundingClientRect();
+                return !box?.height || scrollY + box.top + Math.min(box.height, 100) > innerHeight;
+            }})",
+            json!(selectors)
+        ));
+        assert_eq!(
+            hidden,
+            json!([]),
+            "at width {}",
+            self.run("return innerWidth")
+        );
+    }
+
     /// Presses a key on the focused element.
     pub fn press(&mut self, key: &str) {
         let text = (key.chars().count() == 1).then_some(key);

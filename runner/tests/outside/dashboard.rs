@@ -7,7 +7,10 @@ use std::thread::JoinHandle;
 
 use serde_json::{Value, json};
 
-use crate::browser::Browser;
+use crate::browser::{Browser, address};
+
+/// What a search's dashboard and report open on.
+const SEARCH_OVERVIEW: [&str; 3] = ["#findings td", "#growth polyline", "#call-sites p"];
 
 /// A child process that is killed on drop.
 struct Running(Child);
@@ -65,6 +68,9 @@ fn the_dashboard_follows_a_search_from_start_to_report() {
     browser.screenshot("dashboard");
     assert_eq!(browser.errors(&url), [""; 0]);
     // A finding's description appears during the search, and later updates do not re-render it.
+    browser.wait("document.querySelector('#findings .open')");
+    browser.assert_on_first_screen(&SEARCH_OVERVIEW);
+    browser.run("document.querySelectorAll('#findings .open').forEach((row) => row.click())");
     browser.wait("document.querySelector('#findings .story')");
     // A new finding does re-render the section, so this may take several attempts.
     let stays_open = |browser: &mut Browser| {
@@ -98,6 +104,11 @@ fn the_dashboard_follows_a_search_from_start_to_report() {
         "{status}: {:?}",
         rest.join()
     );
+    let report = address(&dir.path().join("out/report.html"));
+    browser.open(&report);
+    browser.wait("document.querySelector('#properties')");
+    browser.assert_on_first_screen(&SEARCH_OVERVIEW);
+    assert_eq!(browser.errors(&report), [""; 0]);
 }
 
 #[test]

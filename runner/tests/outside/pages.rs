@@ -151,6 +151,87 @@ fn tables_sort_and_filter_and_the_timeline_zooms_by_keyboard() {
     browser.screenshot("messages");
 }
 
+/// Redraws the timeline, and returns the number of its labels and the pairs of them that overlap.
+const OVERLAPPING_LABELS: &str = "
+    const context = document.querySelector('#timeline canvas').getContext('2d');
+    const labels = [];
+    context.fillText = (text, x, y) => labels.push({ text, x, y, end: x + context.measureText(text).width });
+    dispatchEvent(new Event('redraw'));
+    delete context.fillText;
+    const overlap = (a, b) => a.x < b.end && b.x < a.end && Math.abs(a.y - b.y) < 11;
+    const pairs = labels.flatMap((a, at) => labels.slice(0, at).map((b) => [a, b]));
+    return [labels.length, pairs.filter(([a, b]) => overlap(a, b))]";
+
+#[test]
+#[ignore = "needs Chromium"]
+fn the_first_screen_shows_the_failure_its_source_its_faults_and_the_timeline() {
+    let mut browser = Browser::new(1280, 800);
+    for (width, height) in [(1280, 800), (390, 844)] {
+        browser.resize(width, height);
+        browser.open(&address(&report().join("report.html")));
+        browser.wait("document.querySelector('#timeline canvas')?.style.height");
+        browser.screenshot(&format!("first-screen-{width}"));
+        browser.assert_on_first_screen(&[
+            "#failure .marked",
+            "#failure .evidence",
+            "#failure .schedule time",
+            "#failure .command",
+            "#timeline canvas",
+        ]);
+        for (selector, expected) in [
+            ("#failure h2", "votes for one candidate"),
+            ("#failure .source", "votes for one candidate"),
+            ("#failure .command", "chaosrun debug "),
+            (".event[aria-selected=true]", "violated: "),
+            ("#story", " fault on "),
+        ] {
+            let text = browser.run(&format!(
+                "return document.querySelector('{selector}').textContent"
+            ));
+            assert!(text.to_string().contains(expected), "{selector}: {text}");
+            assert!(!text.to_string().contains("PCI: Fatal"), "{text}");
+        }
+        let repeats = "const above = document.body.innerText.split('Events before the failure')[0];
+            return above.split(document.querySelector('#failure .reason').textContent).length - 1";
+        assert_eq!(browser.run(repeats), 1);
+        browser.run("document.querySelector('#timeline canvas').focus()");
+        for key in ["f", "+", "0"] {
+            browser.press(key);
+            let labels = browser.run(OVERLAPPING_LABELS);
+            assert!(labels[0].as_u64() > Some(5), "{labels}");
+            assert_eq!(labels[1], json!([]), "{key} at width {width}");
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs Chromium"]
+fn times_switch_to_the_scenarios_clock() {
+    let mut browser = Browser::new(1280, 900);
+    browser.open(&address(&report().join("report.html")));
+    browser.wait("document.querySelector('#timeline canvas')?.style.height");
+    browser.run(
+        "const search = document.querySelector('#timeline input');
+        search.value = 'phase ready';
+        search.dispatchEvent(new Event('input'))",
+    );
+    let read = "dispatchEvent(new Event('redraw'));
+        const text = (selector) => document.querySelector(selector).textContent;
+        const drawn = document.querySelector('#timeline canvas').toDataURL();
+        return [text('.event time'), text('#story .failure time'), drawn, text('#failure .context')]";
+    let before = browser.run(read);
+    browser.run(
+        "const clock = document.querySelector('#clock');
+        clock.value = 'since ready';
+        clock.dispatchEvent(new Event('change'))",
+    );
+    let after = browser.run(read);
+    assert!((0..3).all(|part| before[part] != after[part]));
+    assert_eq!(after[0], "+0.000000 s");
+    let both = format!("since power-on, {} since ready", after[1].as_str().unwrap());
+    assert!(before[3].to_string().contains(&both), "{}", before[3]);
+}
+
 /// Text with markup, terminal escapes and a bidi override, all of which must stay inert.
 const HOSTILE: &str = "</script><script>window.hurt = 1</script>\
     <img src=x onerror='window.hurt = 1'>\u{1b}[2J\u{202e}";

@@ -25,6 +25,9 @@ const WORKING_FILES: [&str; 5] = [
 static WALL_TIMES: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(r#""wall": ?\{[^}]*\}| time(stamp)?="[^"]+"|of virtual time in [^·\n]+"#).unwrap()
 });
+/// `resume` and `merge` do not read the project, so their pages have no lines of guests' source files.
+static SOURCE_EXCERPTS: LazyLock<Regex> =
+    LazyLock::new(|| Regex::new(r#"id="excerpts">[^<]*"#).unwrap());
 static EMBEDDED_RUN: LazyLock<Regex> =
     LazyLock::new(|| Regex::new(r#"id="run-\d+">([^<]*)"#).unwrap());
 
@@ -54,6 +57,7 @@ impl OutputFiles {
                     .unwrap();
                 json
             });
+            let inflated = SOURCE_EXCERPTS.replace_all(&inflated, b"");
             *bytes = WALL_TIMES.replace_all(&inflated, b"").into_owned();
         }
         files

@@ -16,6 +16,7 @@ pub mod json;
 pub mod junit;
 pub mod plain;
 mod schedule;
+pub mod sources;
 pub mod terminal;
 pub mod timeline;
 pub mod triage;

@@ -8,6 +8,8 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
+use crate::outcome::event::{RunEvent, RunEventKind};
+use crate::outcome::excerpt::is_boot_noise;
 use crate::outcome::model::{PropertyResult, RunReport};
 use crate::outcome::text;
 use crate::report::events;
@@ -41,6 +43,10 @@ pub(super) fn timeline(report: &RunReport, dir: &Path) -> (Option<RunTimeline>, 
     let mut problem = None;
     for event in events::read(BufReader::new(file)) {
         match event {
+            Ok(RunEvent {
+                kind: RunEventKind::Console { line },
+                ..
+            }) if is_boot_noise(&line) => {}
             Ok(event) => timeline.add(&event),
             Err(error) => {
                 let describe = || format!("cannot read some events in `{}`: {error}", events.path);

@@ -2,14 +2,14 @@
 // number of events: those that fall onto the same few pixels are one bar.
 
 const OVERVIEW = 30;
-const AXIS = 22;
+/** A row of times, and below it one for the labels of failures and phases. */
+const AXIS = 34;
 const STATE = 15;
 const FAULT = 16;
 const EVENTS = 24;
 const CURVE = 40;
 /** Events that fall into so many pixels are drawn as one. */
 const BAR = 3;
-const LETTER = 6.1;
 /** With more messages than that in view, nobody could follow one. */
 const MAX_LINES = 2_000;
 /** Of several kinds in one bar, the last of these is shown. */
@@ -64,14 +64,14 @@ class Painter {
     context.clearRect(0, 0, layout.width, layout.height);
     context.font = '11px ui-monospace, Menlo, Consolas, monospace';
     context.textBaseline = 'middle';
+    this.letter = context.measureText('0').width;
     this.overview();
     this.axis();
     for (const lane of layout.lanes) this.lane(lane);
     if (scene.withMessages) this.messages();
     for (const place of layout.curves) this.curve(place);
-    this.phases();
-    this.failures();
     if (scene.selected !== null) this.upright(scene.lanes.at[scene.selected], this.colors.ink);
+    this.milestones();
     if (scene.hover) this.hover();
   }
 
@@ -82,14 +82,14 @@ class Painter {
 
   /** Writes as much of a text as there is room for, and nothing if that is next to nothing. */
   write(text, x, y, room, color) {
-    const letters = Math.floor(room / LETTER);
+    const letters = Math.floor(room / this.letter);
     if (letters < Math.min(text.length, 4)) return;
     const cut = text.length > letters ? `${text.slice(0, letters - 1)}…` : text;
     this.context.fillStyle = color;
-    this.context.fillText(cut, x, y);
+    this.context.fillText(cut, x, y, room);
   }
 
-  upright(ns, color, top = OVERVIEW) {
+  upright(ns, color, top = OVERVIEW + AXIS) {
     const x = this.x(ns);
     if (x < this.layout.gutter || x > this.layout.width) return;
     this.rect(Math.round(x), top, 1, this.layout.height - top, color);
@@ -116,20 +116,26 @@ class Painter {
     this.context.strokeStyle = colors.ink;
     this.context.lineWidth = 1.5;
     this.context.strokeRect(left + 0.75, 0.75, Math.max(right - left - 1.5, 3), OVERVIEW - 5.5);
-    this.write('whole run', 4, OVERVIEW / 2 - 2, layout.gutter - 8, colors.soft);
+    this.write(layout.gutter < 80 ? 'run' : 'whole run', 4, OVERVIEW / 2 - 2, layout.gutter - 8, colors.soft);
   }
 
   axis() {
     const { colors, layout, scene } = this;
     const span = scene.view.to - scene.view.from;
-    const rough = (span * 90) / (layout.width - layout.gutter);
+    const rough = (span * 70) / (layout.width - layout.gutter);
     const power = 10 ** Math.floor(Math.log10(rough));
     const step = power * [1, 2, 5, 10].find((factor) => factor * power >= rough);
     const decimals = Math.min(Math.max(0, Math.ceil(-Math.log10(step / 1e9) - 1e-9)), 9);
-    for (let ns = Math.ceil(scene.view.from / step) * step; ns <= scene.view.to; ns += step) {
+    const origin = clockOrigin() ?? 0;
+    let free = 0;
+    for (let ns = origin + Math.ceil((scene.view.from - origin) / step) * step; ns <= scene.view.to; ns += step) {
       const x = Math.round(this.x(ns));
-      this.rect(x, OVERVIEW + AXIS - 4, 1, layout.height, colors.grid);
-      this.write(moment(ns, decimals), x + 3, OVERVIEW + AXIS / 2 - 3, layout.width - x, colors.soft);
+      const text = clockTime(ns, decimals);
+      const end = x + 4 + text.length * this.letter;
+      this.rect(x, OVERVIEW + 2, 1, layout.height, colors.grid);
+      if (x < free || end > layout.width) continue;
+      this.write(text, x + 3, OVERVIEW + 8, end - x, colors.soft);
+      free = end;
     }
   }
 
@@ -267,36 +273,36 @@ class Painter {
     context.restore();
   }
 
-  phases() {
-    for (const [at, name] of this.scene.lanes.phases) {
+  /** The lines of failures and phases. Where labels would overlap, a failure's wins. */
+  milestones() {
+    const { colors, layout, scene } = this;
+    const { failures, phases } = scene.lanes;
+    const words = { ready: 'all nodes ready', quiet: 'quiet period starts' };
+    // A single failure is named above the timeline.
+    const named = (names) => (failures.length === 1 ? 'failure' : `${names[0]}${names.length > 1 ? ` +${names.length - 1}` : ''}`);
+    const taken = [];
+    for (const [at, text, color] of [
+      ...failures.map(({ at, names }) => [at, `✗ ${named(names)}`, colors.violation]),
+      ...phases.filter(([, name]) => name !== 'end').map(([at, name]) => [at, words[name] || name, colors.phase]),
+    ]) {
       const x = this.x(at);
-      if (name === 'end' || x < this.layout.gutter || x > this.layout.width) continue;
-      this.upright(at, this.colors.phase, OVERVIEW + AXIS);
-      const words = { ready: 'all nodes ready', quiet: 'quiet period starts' }[name] || name;
-      this.tag(words, x, OVERVIEW + AXIS - 1, this.colors.phase);
+      if (x < layout.gutter || x > layout.width) continue;
+      this.upright(at, color);
+      this.tag(text, x, OVERVIEW + AXIS - 7, color, taken);
     }
   }
 
-  failures() {
-    let free = 0;
-    for (const { at, names } of this.scene.lanes.failures) {
-      const x = this.x(at);
-      this.upright(at, this.colors.violation);
-      const text = names.length > 1 ? `✗ ${names[0]} +${names.length - 1}` : `✗ ${names[0]}`;
-      if (x < free || x < this.layout.gutter || x > this.layout.width) continue;
-      free = this.tag(text, x, OVERVIEW + AXIS - 1, this.colors.violation);
-    }
-  }
-
-  /** A label at a line, on that side of it on which it fits. Returns where it ends. */
-  tag(text, x, y, color) {
+  /** A label at a line, on a side where it fits and covers none of the ranges in `taken`, to which it is added. */
+  tag(text, x, y, color, taken = []) {
     const short = text.length > 44 ? `${text.slice(0, 43)}…` : text;
     const width = this.context.measureText(short).width + 10;
-    const left = x + width > this.layout.width ? Math.max(x - width, this.layout.gutter) : x;
+    const fits = (start) => start + width <= this.layout.width && taken.every(([from, to]) => start >= to || start + width <= from);
+    const left = [x, Math.max(x - width, 0)].find(fits);
+    if (left === undefined) return;
+    taken.push([left, left + width]);
     this.rect(left, y - 8, width, 15, color);
     this.context.fillStyle = this.colors.page;
     this.context.fillText(short, left + 5, y);
-    return left + width;
   }
 
   /** What is under the pointer, and what the curves were at its moment. */

@@ -25,7 +25,7 @@ function eventList(lanes, chosen) {
     const kind = lanes.kinds[lanes.kind[index]];
     const node = lanes.node[index] < 0 ? '' : lanes.nodes[lanes.node[index]].name;
     const line = h('div', { className: `event ${kind}`, id: `event-${index}`, role: 'option', onclick: () => chosen(index) },
-      h('time', {}, moment(lanes.at[index], 6)),
+      clockLabel(lanes.at[index], 6),
       h('b', {}, node),
       h('i', {}, kind),
       h('span', {}, lanes.texts[lanes.text[index]]));

@@ -18,8 +18,11 @@ const ARMS = {
   transitions: 'faults after changes of state',
 };
 
-/** All runs, a row for each scenario or variant and a square for each seed. `chosen` shows a run. */
-function runsOf(overview, chosen) {
+/**
+ * All runs, a row for each scenario or variant and a square for each seed. `chosen` shows a run. `folded` leaves the
+ * first screen to that run.
+ */
+function runsOf(overview, chosen, folded) {
   const titles = new Map();
   for (const run of overview.runs) titles.set(run.title, [...(titles.get(run.title) || []), run]);
   const buttons = new Map();
@@ -36,13 +39,19 @@ function runsOf(overview, chosen) {
     return h('tr', {},
       h('th', { scope: 'row' }, title),
       h('td', { className: 'squares' }, runs.map(square)),
-      h('td', {}, failed || runs.length === 1 ? sum : 'all passed'));
+      // With one scenario, the page's headline has the count.
+      titles.size === 1 ? null : h('td', {}, failed || runs.length === 1 ? sum : 'all passed'));
   });
   const grid = h('div', { className: 'scrolls' }, h('table', { className: 'grid', 'aria-label': 'Runs' }, h('tbody', {}, rows)));
   const left = overview.left_out
     ? h('p', { className: 'hint' }, `${counted(overview.left_out, 'more run')} omitted to limit the size of this page; see report.json.`)
     : null;
-  const element = section('runs', 'Runs', grid, left, troublesOf(overview, chosen));
+  let troubles = troublesOf(overview, chosen);
+  if (folded && troubles) {
+    const kinds = new Set(overview.runs.flatMap((run) => run.trouble?.what ?? [])).size;
+    troubles = h('details', {}, h('summary', {}, counted(kinds, 'distinct problem')), troubles);
+  }
+  const element = h('section', { id: 'runs', className: folded ? 'folded' : '', 'aria-label': 'Runs' }, grid, troubles, left);
   const mark = (number) => {
     for (const [other, button] of buttons) button.setAttribute('aria-pressed', String(other === number));
   };
@@ -84,19 +93,28 @@ function explorationOf(explored) {
       ...(explored.goals ?? []).map(({ goal, value }) => [goal, value === null ? 'never published' : `${value}`]),
       ['Search seed', explored.seed],
     ]),
-    growthOf(explored.rounds),
     treeOf(explored),
     armsOf(explored.arms),
-    callSitesOf(explored.call_sites ?? []),
+    roundsOf(explored.rounds),
     explored.networks.length ? networksOf(explored.networks) : null);
+}
+
+/** Whether a search still finds new code, and how many of its call sites it has tried. */
+function searchProgress({ rounds, coverage, call_sites: sites = [] }) {
+  const [key, unit] = coverage ? ['coverage', 'edge'] : ['cells', 'distinct state'];
+  return h('div', { className: 'progress' },
+    section('growth', 'Coverage growth', growthOf(rounds, key, unit)),
+    section('call-sites', 'Call sites tried', callSitesOf(sites)));
 }
 
 /** The call sites, with the number of faults that were tried at each. */
 function callSitesOf(rows) {
-  if (!rows.length) return null;
+  if (!rows.length) return h('p', {}, 'The search has recorded no call sites.');
   const tried = rows.filter((row) => row.tried > 0).length;
-  return h('details', {},
-    h('summary', {}, `Faults were tried at ${count(tried)} of ${counted(rows.length, 'call site')}`),
+  const sum = (key) => rows.reduce((total, row) => total + row[key], 0);
+  return [
+    h('p', {}, h('b', {}, `${count(tried)} of ${counted(rows.length, 'call site')}`),
+      `, with ${count(sum('tried'))} of ${counted(sum('faults'), 'possible fault')}`),
     table({
       label: 'Call sites',
       rows,
@@ -104,47 +122,57 @@ function callSitesOf(rows) {
         { title: 'Program', value: (row) => row.program },
         { title: 'Call', value: (row) => row.syscall },
         { title: 'File or port', value: (row) => `${row.file ?? row.port ?? ''}` },
-        { title: 'Site', value: (row) => `${row.site}` },
-        numbers('Possible faults', 'faults'),
-        numbers('Tried', 'tried'),
+        { ...numbers('Tried', 'tried'), cell: (row) => `${count(row.tried)} of ${count(row.faults)}` },
+        { title: 'Site', kind: 'number less', value: (row) => row.site },
       ],
-    }).element);
+    }).element,
+  ];
 }
 
-/** How many states were known after each round, with the rounds that violated something. */
-function growthOf(rounds) {
-  if (rounds.length < 2) return null;
-  const [width, height, left, below] = [720, 200, 52, 24];
-  const most = Math.max(...rounds.map((round) => round.cells), 1);
-  const x = (round) => left + (round / (rounds.length - 1)) * (width - left - 16);
-  const y = (cells) => 12 + (1 - cells / most) * (height - below - 12);
-  const line = rounds.map((round, number) => `${short(x(number), 1)},${short(y(round.cells), 1)}`).join(' ');
-  const failed = rounds.map((round, number) => [round, number]).filter(([round]) => round.failed);
+/** A chart of the field `key` of each round, with the rounds that violated something. */
+function growthOf(rounds, key, unit) {
+  if (!rounds.length) return h('p', {}, 'No round has finished.');
+  const [width, height, left, below] = [440, 150, 56, 24];
+  const values = [0, ...rounds.map((round) => round[key])];
+  const most = values.reduce((a, b) => Math.max(a, b), 1);
+  const x = (round) => left + (round / rounds.length) * (width - left - 16);
+  const y = (value) => 12 + (1 - value / most) * (height - below - 12);
+  const line = values.map((value, round) => `${short(x(round), 1)},${short(y(value), 1)}`).join(' ');
+  const failed = rounds.map((round, index) => [round, index + 1]).filter(([round]) => round.failed);
   const marks = failed.map(([round, number]) => svg('g', { class: 'found' },
-    svg('title', {}, `Round ${number + 1}: ${counted(round.failed, 'branch', 'branches')} violated a property`),
-    svg('circle', { cx: x(number), cy: y(round.cells), r: 5 })));
-  const ticks = [0, Math.round(most / 2), most].map((cells) => svg('g', {},
-    svg('line', { x1: left, x2: width - 16, y1: y(cells), y2: y(cells), class: 'rule' }),
-    svg('text', { x: left - 8, y: y(cells) + 4, 'text-anchor': 'end' }, count(cells))));
+    svg('title', {}, `Round ${number}: ${counted(round.failed, 'branch', 'branches')} violated a property`),
+    svg('circle', { cx: x(number), cy: y(round[key]), r: 4 })));
+  const ticks = [...new Set([0, Math.round(most / 2), most])].map((value) => svg('g', {},
+    svg('line', { x1: left, x2: width - 16, y1: y(value), y2: y(value), class: 'rule' }),
+    svg('text', { x: left - 8, y: y(value) + 4, 'text-anchor': 'end' }, count(value))));
   const ends = [
-    svg('text', { x: left, y: height - 6 }, 'round 1'),
-    svg('text', { x: width - 16, y: height - 6, 'text-anchor': 'end' }, count(rounds.length)),
+    svg('text', { x: left, y: height - 6 }, 'start'),
+    svg('text', { x: width - 16, y: height - 6, 'text-anchor': 'end' }, `round ${count(rounds.length)}`),
   ];
-  const label = `From ${count(rounds[0].cells)} to ${count(most)} states in ${count(rounds.length)} rounds`;
-  const chart = svg('svg', { viewBox: `0 0 ${width} ${height}`, role: 'img', 'aria-label': label },
+  const grew = values.findLastIndex((value, round) => value > values[round - 1]);
+  const chart = svg('svg', { viewBox: `0 0 ${width} ${height}`, role: 'img', 'aria-label': `${unit}s by round` },
     ticks, ends, svg('polyline', { points: line, class: 'growth' }), marks);
-  const list = table({
+  return [
+    h('p', {}, h('b', {}, counted(values.at(-1), unit)),
+      grew < 0 ? '' : `, last grew in round ${count(grew)} of ${count(rounds.length)}`),
+    h('figure', {}, chart, h('figcaption', {}, failed.length ? 'Dots mark rounds with a violation. ' : '',
+      key === 'cells' && values.some((value, round) => value < values[round - 1])
+        ? 'The count drops where the search merged states because there were too many.' : '')),
+  ];
+}
+
+/** The results of each round. */
+function roundsOf(rounds) {
+  if (!rounds.length) return null;
+  return h('details', {}, h('summary', {}, 'Results by round'), table({
     label: 'Rounds',
     rows: rounds.map((round, number) => ({ number: number + 1, ...round })),
     filtered: true,
-    columns: [numbers('Round', 'number'), numbers('States', 'cells'), numbers('New', 'new'), numbers('Violations', 'failed')],
-  });
-  return h('figure', {},
-    h('figcaption', {}, 'Distinct states by round. ', failed.length ? 'Dots mark rounds with a violation. ' : '',
-      rounds.some((round, number) => number && round.cells < rounds[number - 1].cells)
-        ? 'The count drops where the search merged states because there were too many.' : ''),
-    chart,
-    h('details', {}, h('summary', {}, 'Show as a table'), list.element));
+    columns: [
+      numbers('Round', 'number'), numbers('States', 'cells'), numbers('Edges', 'coverage'), numbers('New', 'new'),
+      numbers('Violations', 'failed'),
+    ],
+  }).element);
 }
 
 /**

@@ -30,7 +30,6 @@ function propertiesOf(run, look) {
       { title: 'Kind', kind: 'less', value: (row) => row.kind },
     ],
     detail: (row) => propertyDetail(row, run, look),
-    open: (row) => row === rows[0] && row.verdict === 'fail',
   });
   const search = h('input', { type: 'search', placeholder: 'Filter by name or reason', oninput: change });
   search.setAttribute('aria-label', 'Filter properties');
@@ -55,15 +54,7 @@ function propertiesOf(run, look) {
   const chosen = switches('Results', kinds, on, change);
   change();
   const tools = h('div', { className: 'tools' }, chosen, search);
-  const element = section('properties', 'Properties', tools, list.element, more);
-  /** Opens the property with this name. */
-  function show(name) {
-    const row = rows.find((one) => one.name === name);
-    on.add(row.verdict);
-    change();
-    list.show(row);
-  }
-  return { element, show };
+  return section('properties', 'Properties', tools, list.element, more);
 }
 
 function at(row) {
@@ -85,7 +76,7 @@ function looksTold({ counts, verdict }) {
 /** A moment that can be looked at on the timeline, where there is one. */
 function momentButton(when, look) {
   if (!when) return '';
-  const text = `${moment(when.vtime_ns)}${when.node ? ` on ${when.node}` : ''}`;
+  const text = [clockLabel(when.vtime_ns), when.node ? ` on ${when.node}` : ''];
   if (!look) return text;
   const title = 'Show on the timeline';
   return h('button', { type: 'button', className: 'moment', title, onclick: () => look(when) }, text);
@@ -97,7 +88,7 @@ function propertyDetail(row, run, look) {
   // The evidence of a finding is the property's.
   const evidence = findings.length ? [] : row.evidence;
   return h('div', { className: 'about' },
-    h('p', { className: 'reason' }, row.reason || 'No reason was recorded.'),
+    findings.length ? null : h('p', { className: 'reason' }, row.reason || 'No reason was recorded.'),
     findings.map((finding) => findingDetail(finding, row, run, look)),
     evidenceOf(evidence),
     declarations(row, run.sources));
@@ -142,13 +133,16 @@ function storyOf(finding, look) {
 /** The faults up to a failure. */
 function scheduleOf(faults) {
   const { steps, minimal, original_count } = faults;
-  if (!steps.length) return null;
-  const share = `${count(steps.length)} of ${counted(original_count, 'fault')}`;
-  const title = minimal
-    ? `Minimal fault schedule: ${share}; removing any one made this run stop failing`
-    : `Fault schedule: ${share}; not shown to be minimal`;
-  const lines = steps.map((step) => `${moment(step.at_ns).padStart(10)}  ${step.fault}`);
-  return h('details', { open: minimal }, h('summary', {}, title), h('pre', { tabIndex: 0 }, lines.join('\n')));
+  if (!steps.length) {
+    const why = original_count ? 'The property also fails without any fault' : 'No fault was injected before the failure';
+    return h('div', { className: 'schedule' }, h('h3', {}, why));
+  }
+  const share = `${count(steps.length)} of ${count(original_count)}`;
+  const reduced = original_count > steps.length ? `${share}, not shown to be minimal` : `${count(steps.length)}, not minimized`;
+  const title = minimal ? 'Removing any one made this run stop failing' : null;
+  return h('div', { className: 'schedule' },
+    h('h3', { title }, minimal ? `Necessary faults: ${share}` : `Faults before the failure: ${reduced}`),
+    h('pre', { tabIndex: 0 }, steps.map((step) => [clockLabel(step.at_ns), ` ${step.fault}\n`])));
 }
 
 /** Where a property is declared, with the lines around it if there is the text. */

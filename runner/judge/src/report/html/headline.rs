@@ -1,5 +1,7 @@
 //! One-sentence result summaries for the HTML report.
 
+use std::collections::BTreeSet;
+
 use crate::outcome::model::{ReportDocument, RunReport, Verdict};
 use crate::outcome::text;
 use crate::outcome::time::{counted, thousands};
@@ -27,14 +29,26 @@ pub(super) fn document(document: &ReportDocument) -> PageHeadline {
             format!("{title}{}", if others { " and others" } else { "" })
         }
     };
-    let sentence = match document.reports.as_slice() {
+    let sentence = search(&document.reports).unwrap_or_else(|| match document.reports.as_slice() {
         [one] => run(one),
         several => runs(several),
-    };
+    });
     PageHeadline {
         title: format!("{mark} {tested}"),
         sentence,
     }
+}
+
+/// Summarizes a search that has findings. Its runs only reproduce them, so their count says little.
+fn search(reports: &[RunReport]) -> Option<String> {
+    let search = reports
+        .iter()
+        .find_map(|report| report.exploration.as_ref())?;
+    let findings = reports.iter().flat_map(|report| &report.findings);
+    let failed: BTreeSet<_> = findings.map(|finding| &finding.property).collect();
+    let properties = counted(failed.len() as u64, "property", "properties");
+    let branches = counted(search.branches, "branch", "branches");
+    (!failed.is_empty()).then(|| format!("{properties} failed in a search of {branches}"))
 }
 
 fn runs(reports: &[RunReport]) -> String {

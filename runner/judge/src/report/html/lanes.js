@@ -87,7 +87,9 @@ function failuresOf(report) {
     const names = moments.get(when.vtime_ns) || [];
     moments.set(when.vtime_ns, [...names, name]);
   }
-  const all = [...moments].map(([ns, names]) => ({ at: ns, names }));
+  const firstNecessary = (names) =>
+    report.findings.find((one) => one.faults.minimal && names.includes(one.property))?.faults.steps[0]?.at_ns;
+  const all = [...moments].map(([ns, names]) => ({ at: ns, names, firstNecessary: firstNecessary(names) }));
   return all.sort((a, b) => a.at - b.at);
 }
 
@@ -120,16 +122,17 @@ function picksOf(lanes, kinds, nodes, words) {
 }
 
 /**
- * What is looked at first: the first failure with the last fault that began before it and some events on both sides,
- * or everything if nothing failed.
+ * What is looked at first: the first failure with its necessary faults, or else the last fault before it, and some
+ * events on both sides; or everything if nothing failed.
  */
 function firstView(lanes, failure) {
   if (!failure) return { from: 0, to: lanes.end };
   const before = lanes.faults.filter((fault) => fault.from <= failure.at);
-  const fault = Math.max(0, ...before.map((one) => one.from));
+  const fault = failure.firstNecessary ?? (before.length ? Math.max(...before.map((one) => one.from)) : failure.at);
   const every = Int32Array.from(lanes.at.keys());
   const place = firstFrom(lanes, every, failure.at);
-  const event = lanes.at[Math.max(0, place - 40)] || 0;
+  const [ready] = lanes.phases.find(([at, name]) => name === 'ready' && at < failure.at) ?? [0];
+  const event = Math.max(lanes.at[Math.max(0, place - 40)] || 0, ready);
   const past = Math.max(failure.at - Math.min(fault, event), lanes.end / 500, 1e6) * 1.1;
   const from = Math.max(0, failure.at - past);
   return { from, to: Math.min(lanes.end, failure.at + past / 3) };

@@ -7,7 +7,7 @@ let last = null;
 /** The parts of the page by name: each element, and the data of which it was made. */
 const parts = new Map();
 // Placeholders fix the order, since workers can appear before the first results.
-for (const name of ['summary', 'findings', 'runs', 'run', 'workers', 'exploration', 'assertions']) put(name, null, () => null);
+for (const name of ['summary', 'findings', 'progress', 'runs', 'run', 'workers', 'exploration', 'assertions']) put(name, null, () => null);
 
 /** Asks for news, again if the connection is lost. */
 function follow() {
@@ -43,6 +43,7 @@ function show(news) {
   // An update of the workers alone must not restart the measurement of the speed.
   put('summary', { ...news, fleet: null }, summaryOf);
   put('findings', findings, findingsOf);
+  put('progress', exploration, searchProgress);
   put('exploration', exploration, explorationOf);
   put('assertions', news.assertions, assertionsOf);
 }
@@ -94,7 +95,9 @@ function replace(before, after) {
   const focused = before.contains(document.activeElement) ? document.activeElement : before;
   for (let at = focused; at !== before; at = at.parentElement) way.unshift([...at.parentElement.children].indexOf(at));
   const caret = focused.selectionStart;
+  const offsets = [...before.querySelectorAll('.scrolls')].map((list) => [list.scrollLeft, list.scrollTop]);
   before.replaceWith(after);
+  after.querySelectorAll('.scrolls').forEach((list, index) => list.scrollTo(...(offsets[index] ?? [0, 0])));
   const now = way.reduce((at, index) => at && at.children[index], after);
   if (!way.length || !now) return;
   now.focus({ preventScroll: true });
@@ -122,20 +125,22 @@ function speed(branches, ended) {
   return `, ${short(((branches - before.branches) * 1000) / (now - before.now), 1)} per second`;
 }
 
-/** The properties that were violated. */
+/** The properties that were violated. Expanded rows stay so when another one is added. */
 function findingsOf(findings) {
   if (!findings.length) return '';
+  const expanded = parts.get('findings').element.querySelectorAll('tr:has(.open[aria-expanded="true"]) > .name');
+  const open = new Set([...expanded].map((cell) => cell.textContent));
   return section('findings', 'Findings', table({
     label: 'Findings',
     rows: findings,
     columns: [
       { title: 'Property', kind: 'name', value: (row) => row.property },
-      numbers('Time', 'at_ns', (ns) => moment(ns)),
-      numbers('First in round', 'round'),
+      numbers('Since power-on', 'at_ns', (ns) => moment(ns)),
+      { ...numbers('First in round', 'round'), kind: 'number less' },
       { title: 'Strategy', kind: 'less', value: (row) => ARMS[row.arm] || row.arm },
     ],
     detail: findingTold,
-    open: (row) => row === findings[0],
+    open: (row) => open.has(row.property),
   }).element);
 }
 

@@ -12,6 +12,7 @@ pub use crate::compat::report_html_live::*;
 const PAGE: &str = include_str!("live.html");
 const SCRIPT: &str = concat!(
     include_str!("dom.js"),
+    include_str!("clock.js"),
     include_str!("tables.js"),
     include_str!("history.js"),
     include_str!("cycle.js"),

@@ -7,18 +7,23 @@ const details = h('div', { id: 'run', 'aria-live': 'off' });
 function begin() {
   document.getElementById('verdict').append(badge(overview.verdict));
   let runs = null;
+  const { exploration } = overview;
+  if (exploration) {
+    const open = ({ run, property }) => choose(overview.runs.find((one) => one.number === run), true, property);
+    main.append(searchFindings(overview.findings, open), searchProgress(exploration));
+  }
   if (overview.runs.length > 1) {
-    runs = runsOf(overview, (run) => choose(run, true));
-    main.prepend(runs.element);
+    runs = runsOf(overview, (run) => choose(run, true), true);
+    main.append(runs.element);
   }
   main.append(details);
   // How it was found is for those who know what was.
-  if (overview.exploration) main.append(explorationOf(overview.exploration), assertionsOf(overview.assertions));
+  if (exploration) main.append(explorationOf(exploration), assertionsOf(overview.assertions));
   const named = () => overview.runs.find((run) => location.hash === `#run=${run.number}`);
-  const choose = async (run, asked) => {
+  const choose = async (run, asked, property) => {
     if (runs) runs.mark(run.number);
     if (asked) history.replaceState(null, '', `#run=${run.number}`);
-    await showRun(run);
+    await showRun(run, property);
     if (asked) details.scrollIntoView({ block: 'start' });
   };
   addEventListener('hashchange', () => named() && choose(named(), true));
@@ -34,8 +39,23 @@ function begin() {
   onPaper();
 }
 
-/** Shows one run, if its details are in the page. */
-async function showRun(about) {
+/** The table of a search's findings. `open` shows one. */
+function searchFindings(rows, open) {
+  if (!rows.length) return '';
+  const link = (row) => h('button', { type: 'button', className: 'to', onclick: () => open(row) }, row.property);
+  return section('findings', 'Findings', table({
+    label: 'Findings',
+    rows,
+    columns: [
+      { title: 'Property', kind: 'name', value: (row) => row.property, cell: link },
+      { ...numbers('Faults', 'faults'), cell: (row) => `${count(row.faults)}${row.minimal ? ' necessary' : ''}` },
+      numbers('Timelines', 'timelines'),
+    ],
+  }).element);
+}
+
+/** Shows one run, if its details are in the page, opened on a failed property. */
+async function showRun(about, property) {
   const title = overview.runs.length > 1 ? h('h2', { className: 'run' }, badge(about.verdict), ` ${about.name}, seed ${about.seed}`) : null;
   if (!about.shown) {
     const trouble = about.trouble ? `${about.trouble.what}: ${about.trouble.why}. ` : '';
@@ -44,53 +64,45 @@ async function showRun(about) {
     return;
   }
   const run = await unpacked(`run-${about.number}`);
+  runClock.readyNs = run.report.run.ready_ns ?? null;
   const timeline = timelineOf(run);
   const look = (when) => timeline.look(when);
   const properties = propertiesOf(run, look);
+  const failure = failureSection(run, about.title, timeline);
+  const summary = summaryOf(run, about, failure);
+  const error = (one) => h('li', {}, h('b', {}, one.message), one.help ? h('p', {}, one.help) : null);
+  const errors = run.report.errors.length ? h('ul', { className: 'errors' }, run.report.errors.map(error)) : '';
+  const parts = failure
+    ? [failure.element, errors, timeline.element, failure.story, summary, properties]
+    : [title || '', errors, summary, properties, timeline.element];
   details.replaceChildren(
-    title || '',
-    summaryOf(run, about, look, properties),
-    properties.element,
-    timeline.element,
+    ...parts,
     machinesOf(run.report),
     scenarioOf(run),
     originsOf(run.report));
+  if (failure) failure.show(property);
 }
 
-/** What was tested, what failed and when, and how to see it again. */
-function summaryOf(run, about, look, properties) {
+/** What was tested, and with which faults. */
+function summaryOf(run, about, failure) {
   const { report } = run;
-  const failed = report.properties.filter((property) => property.verdict === 'fail');
-  const failure = (property) => {
-    const finding = report.findings.find((one) => one.property === property.name);
-    const when = momentButton(property.moment || (finding && finding.moment), look);
-    return h('li', {},
-      h('button', { type: 'button', className: 'to', onclick: () => properties.show(property.name) }, property.name),
-      ' ', when, h('p', {}, finding ? finding.summary : property.reason));
-  };
-  const error = (one) => h('li', {}, h('b', {}, one.message), one.help ? h('p', {}, one.help) : null);
   const notes = [...report.notes, ...(report.run.caveats || []).map((caveat) => `Not deterministic by design: ${caveat}`)];
-  const lists = [
-    failed.length ? h('ul', { className: 'failures' }, failed.slice(0, 5).map(failure)) : null,
-    failed.length > 5 ? h('p', {}, `and ${counted(failed.length - 5, 'more property', 'more properties')}, below`) : null,
-    report.errors.length ? h('ul', { className: 'errors' }, report.errors.map(error)) : null,
-  ];
   const assertions = report.properties.filter((property) => property.origin === 'sdk');
   const never = assertions.filter((property) => property.counts.passed + property.counts.failed === 0).length;
   const reached = never ? `, ${count(never)} never reached` : ', all reached';
   return h('section', { className: 'summary', 'aria-label': 'Summary' },
+    failure ? h('h2', {}, 'Run') : null,
     overview.runs.length > 1 ? h('p', { className: 'sentence' }, about.sentence) : null,
     h('p', { className: 'tested' }, h('b', {}, about.title), ` ${report.run.description || ''}`),
-    lists,
     facts([
       ['Nodes', count(report.nodes.length)],
       ['Virtual time', duration(report.run.virtual_time_ns)],
+      ['All nodes ready', runClock.readyNs === null ? null : `${moment(runClock.readyNs)} since power-on`],
       ['Seed', report.run.seed],
       ['SDK assertions', assertions.length ? `${count(assertions.length)}${reached}` : 'none'],
       ['Faults', ...faultsOf(run)],
     ]),
-    h('h3', {}, 'Command to rerun'),
-    command(report.run.command),
+    failure ? null : [h('p', {}, h('b', {}, 'Command to rerun')), command(report.run.command)],
     notes.length ? h('ul', { className: 'notes' }, notes.map((note) => h('li', {}, note))) : null);
 }
 

@@ -6,6 +6,7 @@
 
 mod attachments;
 mod embed;
+mod failure;
 mod headline;
 pub mod live;
 
@@ -31,6 +32,8 @@ pub const MAX_BYTES: usize = 5_000_000;
 const MAX_FRAME_BYTES: usize = 1_000_000;
 /// Maximum number of runs listed. Failed runs take priority.
 const MAX_RUNS: usize = 4_000;
+/// Maximum number of rows in a search's table of findings.
+const MAX_SEARCH_FINDINGS: usize = 200;
 /// Maximum number of runs that get an event timeline.
 const MAX_TIMELINES: usize = 24;
 /// The number of timelines that are loaded in parallel.
@@ -42,6 +45,7 @@ const PAGE: &str = include_str!("page.html");
 const STYLE: &str = include_str!("style.css");
 const SCRIPT: &str = concat!(
     include_str!("dom.js"),
+    include_str!("clock.js"),
     include_str!("tables.js"),
     include_str!("history.js"),
     include_str!("cycle.js"),
@@ -52,6 +56,7 @@ const SCRIPT: &str = concat!(
     include_str!("events.js"),
     include_str!("timeline.js"),
     include_str!("explored.js"),
+    include_str!("failure.js"),
     include_str!("main.js"),
 );
 
@@ -64,7 +69,7 @@ pub fn write(document: &ReportDocument, dir: &Path, out: impl Write) -> io::Resu
     write_with_sources(document, dir, &|_| None, out)
 }
 
-/// Returns the text of a scenario file that a report names, if it is in memory.
+/// Returns the text of a scenario file or a guest's source file that a report names, if it is in memory.
 pub type LoadedSources<'a> = &'a (dyn Fn(&str) -> Option<String> + Sync);
 
 /// Like [`write()`], but opens only the scenario files that `loaded` lacks.
@@ -90,6 +95,7 @@ pub fn write_with_sources(
         "style" => STYLE.to_owned(),
         "script" => SCRIPT.to_owned(),
         "overview" => embed::json_block(&overview),
+        "excerpts" => embed::json_block(&failure::excerpts(&document.reports, loaded)),
         "runs" => parts.clone(),
         other => unreachable!("unknown template placeholder `{other}`"),
     };
@@ -144,6 +150,7 @@ fn overview(document: &ReportDocument, dir: &Path, order: &[usize], shown: &[usi
         .find_map(|report| report.exploration.as_ref());
     json!({
         "exploration": explored.map(|explored| embed::sanitize(json!(explored))),
+        "findings": explored.map(|_| search_findings(document, &listed)),
         "assertions": explored.map(|_| embed::sanitize(attachments::assertions(dir))),
         "version": text::line(&document.chaosrun_version, 40),
         "verdict": document.verdict,
@@ -151,6 +158,22 @@ fn overview(document: &ReportDocument, dir: &Path, order: &[usize], shown: &[usi
         "runs": listed.iter().map(run).collect::<Vec<_>>(),
         "left_out": order.len() - listed.len(),
     })
+}
+
+/// The rows of a search's table of findings, for the runs at the indices `listed`.
+fn search_findings(document: &ReportDocument, listed: &[usize]) -> Value {
+    let rows = listed.iter().flat_map(|&index| {
+        document.reports[index].findings.iter().map(move |finding| {
+            json!({
+                "run": index,
+                "property": text::short_line(&finding.property),
+                "faults": finding.faults.steps.len(),
+                "minimal": finding.faults.minimal,
+                "timelines": finding.seen_in_timelines,
+            })
+        })
+    });
+    rows.take(MAX_SEARCH_FINDINGS).collect()
 }
 
 /// Renders a data block for as many runs as fit, and returns the blocks with the indices of those
@@ -218,6 +241,7 @@ fn detail(
 ) -> io::Result<Option<String>> {
     let mut data = json!({
         "report": embed::sanitize(report_json(report)?),
+        "commands": embed::sanitize(failure::commands(report, dir)),
         "sources": attachments::sources(report, loaded),
     });
     if with_events {

@@ -77,7 +77,7 @@ function pointersOf(timeline) {
     const message = timeline.withMessages && messageAt(timeline, x, y);
     if (message) return { ns, y, text: messageTold(message, lanes) };
     const lane = layout.lanes.find((one) => y >= one.y && y < one.y + one.height);
-    if (!lane) return { ns, y, text: moment(ns, 6) };
+    if (!lane) return { ns, y, text: clockTime(ns, 6) };
     const { states } = lanes.nodes[lane.number];
     const row = lane.rows[Math.floor((y - lane.y - STATE) / FAULT)];
     const reach = ((timeline.view.to - timeline.view.from) * 6) / layout.width;
@@ -88,14 +88,14 @@ function pointersOf(timeline) {
     }
     const fault = row && row.find((one) => one.from - reach <= ns && ns <= (one.to || one.from) + reach);
     if (fault) return { ns, y, text: faultTold(fault), index: markOf(fault) };
-    if (row) return { ns, y, text: moment(ns, 6) };
+    if (row) return { ns, y, text: clockTime(ns, 6) };
     const own = picks.each[lane.number];
     const place = firstFrom(lanes, own, ns);
     const near = [own[place - 1], own[place]].filter((index) => index !== undefined);
     near.sort((a, b) => Math.abs(lanes.at[a] - ns) - Math.abs(lanes.at[b] - ns));
     const [index] = near;
-    if (index === undefined || Math.abs(lanes.at[index] - ns) > reach * 3) return { ns, y, text: moment(ns, 6) };
-    return { ns, y, index, text: `${moment(lanes.at[index], 6)} ${lanes.texts[lanes.text[index]]}` };
+    if (index === undefined || Math.abs(lanes.at[index] - ns) > reach * 3) return { ns, y, text: clockTime(ns, 6) };
+    return { ns, y, index, text: `${clockTime(lanes.at[index], 6)} ${lanes.texts[lanes.text[index]]}` };
   }
 
   /** The event that tells of a fault's beginning. */
@@ -129,7 +129,7 @@ function messageAt({ lanes, view, layout }, x, y) {
 /** A message in a line. */
 function messageTold({ at, arrival, from, to, text }, { nodes, texts }) {
   const end = arrival === null ? 'dropped' : `took ${duration(arrival - at)}`;
-  return `${moment(at, 6)} ${nodes[from].name} → ${nodes[to].name}  ${texts[text]}, ${end}`;
+  return `${clockTime(at, 6)} ${nodes[from].name} → ${nodes[to].name}  ${texts[text]}, ${end}`;
 }
 
 /** A fault in a line. */

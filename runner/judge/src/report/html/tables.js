@@ -43,7 +43,7 @@ function table({ columns, rows, detail, open, label, filtered }) {
       toggle.setAttribute('aria-expanded', String(!second.hidden));
     }
     if (open && open(row)) flip();
-    return { row, all: [first, second], flip };
+    return { row, all: [first, second] };
   }
 
   function sort(column) {
@@ -104,12 +104,6 @@ function table({ columns, rows, detail, open, label, filtered }) {
   return {
     element: filtered || rows.length <= FEW_ROWS ? scrolls : h('div', {}, tools(), scrolls),
     filter,
-    /** Opens a row. */
-    show(row) {
-      const one = made.find((other) => other.row === row);
-      if (one.all[1].hidden) one.flip();
-      one.all[0].scrollIntoView({ block: 'center' });
-    },
   };
 }
 

@@ -112,8 +112,16 @@ fn a_flood_of_events_stays_under_the_bound() {
 fn a_sweep_of_many_seeds_stays_under_the_bound_and_shows_failures() {
     let mut reports = vec![sample::passing(); 20_000];
     reports.push(sample::failing());
+    reports[20_000].exploration = None;
     let page = page(&ReportDocument::new("0.1.0", reports), Path::new("nowhere"));
     assert!(page.len() <= MAX_BYTES, "{} bytes", page.len());
     assert!(page.contains("id=\"run-20000\""));
     assert!(page.contains("1 of 20,001 runs failed"));
+}
+
+#[test]
+fn a_search_is_summarized_by_its_findings() {
+    let page = page(&sample::of(sample::failing()), Path::new("nowhere"));
+    assert!(page.contains("<h1>1 property failed in a search of "));
+    assert!(page.contains(r#""faults":2,"minimal":true,"property":"election safety","run":0"#));
 }

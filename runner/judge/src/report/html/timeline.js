@@ -7,7 +7,7 @@ const QUIET_KINDS = ['value'];
 function timelineOf(run) {
   if (!run.timeline) {
     const why = run.trouble || 'This page does not include the events of this run. See events.jsonl in its directory.';
-    return { element: section('timeline', 'Timeline', h('p', { className: 'callout' }, why)), look() {} };
+    return { element: section('timeline', 'Timeline', h('p', { className: 'callout' }, why)), look() {}, showFailure() {} };
   }
   return new Timeline(run);
 }
@@ -27,13 +27,13 @@ class Timeline {
     this.found = h('span', { className: 'found' });
     this.search = h('input', { type: 'search', placeholder: 'Search events  ( / )', oninput: () => this.filter() });
     this.search.setAttribute('aria-label', 'Search events');
-    this.element = section('timeline', 'Timeline', this.tools(), this.canvas, this.told, this.list.element,
-      this.notes(run));
+    this.element = section('timeline', 'Timeline', this.viewTools(), this.canvas, this.filterTools(),
+      this.list.element, this.told, this.notes(run));
     this.listen();
     this.filter();
   }
 
-  tools() {
+  viewTools() {
     const button = (text, label, onclick) => h('button', { type: 'button', title: label, 'aria-label': label, onclick }, text);
     const zooms = h('div', { className: 'switches' },
       button('−', 'Zoom out', () => this.zoom(2)),
@@ -42,6 +42,10 @@ class Timeline {
     if (this.lanes.failures.length) {
       zooms.append(button('✗ Failure', 'Show the next failure', () => this.nextFailure()));
     }
+    return h('div', { className: 'tools view' }, zooms, clockSwitch());
+  }
+
+  filterTools() {
     const numbers = this.lanes.kinds.map(() => 0);
     for (const kind of this.lanes.kind) numbers[kind]++;
     const kinds = this.lanes.kinds
@@ -51,7 +55,7 @@ class Timeline {
     const messages = h('button', { type: 'button', 'aria-pressed': 'false', onclick: () => this.toggleMessages(messages) },
       'Messages ', h('small', {}, count(this.lanes.messages.length)));
     const changed = () => this.filter();
-    return h('div', { className: 'tools' }, zooms,
+    return h('div', { className: 'tools' },
       switches('Event types', kinds, this.kinds, changed),
       nodes.length > 1 ? switches('Nodes', nodes, this.nodes, changed) : null,
       this.lanes.messages.length ? messages : null,
@@ -138,7 +142,7 @@ class Timeline {
     const margin = near ? span / 20 : 0;
     if (at < this.view.from + margin || at > this.view.to - margin) this.show(at - span / 2, at + span / 2);
     const node = this.lanes.node[index] < 0 ? '' : `${this.lanes.nodes[this.lanes.node[index]].name}  `;
-    this.told.textContent = `${moment(at, 6)}  ${node}${this.lanes.texts[this.lanes.text[index]]}`;
+    this.told.replaceChildren(clockLabel(at, 6), `  ${node}${this.lanes.texts[this.lanes.text[index]]}`);
     this.list.select(index);
     this.draw();
   }
@@ -158,7 +162,16 @@ class Timeline {
   nextFailure() {
     const { failures } = this.lanes;
     this.failure = this.failure === undefined ? 0 : (this.failure + 1) % failures.length;
-    this.view = firstView(this.lanes, failures[this.failure]);
+    this.showFailure({ vtime_ns: failures[this.failure].at });
+  }
+
+  /** Zooms to a failure, and scrolls the list to the last event up to it. */
+  showFailure({ vtime_ns: at }) {
+    const { all } = this.picks;
+    this.view = firstView(this.lanes, this.lanes.failures.find((failure) => failure.at === at));
+    this.selected = all[firstFrom(this.lanes, all, at + 1) - 1] ?? null;
+    this.told.replaceChildren();
+    if (this.selected !== null) this.list.select(this.selected);
     this.draw();
   }
 

@@ -1,0 +1,143 @@
+// The top of a failed run's page: what failed, where in the source, after which faults, and how to debug it.
+
+// @ts-check
+/* global h, clockTime, command, evidenceOf, moment, runClock, scheduleOf, sourceText, storyOf */
+/* exported failureSection */
+
+/**
+ * @typedef {{ vtime_ns: number, node: ?string }} TimelinePoint
+ * @typedef {{ file: string, line: number, function?: ?string }} FileLocation
+ * @typedef {FileLocation & { first: number, lines: string[] }} SourceExcerpt
+ * @typedef {{ label: string, text: string }} Evidence
+ */
+
+/**
+ * @typedef {Object} PropertyResult
+ * @property {string} name
+ * @property {string} verdict
+ * @property {string} reason
+ * @property {?TimelinePoint} moment
+ * @property {?FileLocation} declared_at
+ * @property {?FileLocation} guest_location
+ * @property {Evidence[]} evidence
+ */
+
+/**
+ * @typedef {Object} RunDetails
+ * @property {Object} report
+ * @property {{ seed: string, command: string }} report.run
+ * @property {PropertyResult[]} report.properties
+ * @property {{ property: string, summary: string, evidence: Evidence[], faults: Object }[]} report.findings
+ * @property {Record<string, { lines: string[] }>} sources The scenario's files.
+ * @property {string[][][]} commands Pairs of title and command line, for each finding.
+ */
+
+/** @type {SourceExcerpt[]} */
+const GUEST_EXCERPTS = JSON.parse(document.getElementById('excerpts')?.textContent ?? '[]');
+
+/**
+ * Describes one failed property at a time. The earliest is the default, since later ones often follow from it.
+ * @param {RunDetails} run
+ * @param {string} title The scenario's name.
+ * @param {{ look(when: TimelinePoint): void, showFailure(when: TimelinePoint): void }} timeline
+ * @returns {?{ element: HTMLElement, story: HTMLElement, show(name?: string): void }}
+ */
+function failureSection(run, title, timeline) {
+  /** @type {(property: PropertyResult) => number} */
+  const time = (property) => property.moment?.vtime_ns ?? Number.MAX_VALUE;
+  const failed = run.report.properties.filter((one) => one.verdict === 'fail').sort((a, b) => time(a) - time(b));
+  if (!failed.length) return null;
+  const [heading, body, story] = [h('h2', { id: 'failure-title' }), h('div', {}), h('div', { id: 'story' })];
+  const choice = h('select', { 'aria-label': 'Failed property', hidden: failed.length === 1 },
+    failed.map(({ name }, index) => h('option', { value: name }, `${index + 1} of ${failed.length}: ${name}`)));
+  choice.addEventListener('change', () => show(choice.value));
+  const expand = h('button', { type: 'button', className: 'expand', 'aria-pressed': 'false' }, 'Expand');
+  const element = h('section', { id: 'failure', 'aria-labelledby': 'failure-title' },
+    h('div', { className: 'heading' }, heading, choice, expand), body);
+  expand.addEventListener('click', () => {
+    expand.setAttribute('aria-pressed', element.classList.toggle('expanded'));
+    revealFailure(body);
+  });
+
+  /** @param {string} [name] */
+  function show(name) {
+    const property = failed.find((one) => one.name === name) ?? failed[0];
+    const index = run.report.findings.findIndex((one) => one.property === property.name);
+    const finding = run.report.findings[index];
+    const { evidence } = finding ?? property;
+    heading.textContent = choice.value = property.name;
+    body.replaceChildren(
+      h('p', { className: 'reason' }, finding?.summary ?? property.reason),
+      h('p', { className: 'context' }, failureTime(property.moment), `${title}, seed ${run.report.run.seed}`),
+      h('div', { className: 'panels' },
+        sourcePanel(property, run),
+        evidence.length ? h('div', { className: 'evidence', tabIndex: 0 }, evidenceOf(evidence)) : null,
+        finding ? scheduleOf(finding.faults) : null),
+      commandTabs(run.commands[index] ?? [['Rerun', run.report.run.command]]));
+    story.replaceChildren((finding && storyOf(finding, timeline.look.bind(timeline))) ?? '');
+    revealFailure(body);
+    if (property.moment) timeline.showFailure(property.moment);
+  }
+  return { element, story, show };
+}
+
+/**
+ * Scrolls the panels to the failing line and to the last faults.
+ * @param {HTMLElement} body
+ */
+function revealFailure(body) {
+  for (const block of body.querySelectorAll('pre')) {
+    const marked = block.querySelector('.marked');
+    if (marked instanceof HTMLElement) {
+      block.scrollTop = marked.offsetTop - (block.clientHeight - marked.offsetHeight) / 2;
+    } else if (block.closest('.schedule')) {
+      block.scrollTop = block.scrollHeight;
+    }
+  }
+}
+
+/** @param {?TimelinePoint} when */
+function failureTime(when) {
+  if (!when) return '';
+  const { readyNs } = runClock;
+  const scenario = readyNs === null ? '' : `, ${clockTime(when.vtime_ns, 3, readyNs)} since ready (scenario clock)`;
+  return `${moment(when.vtime_ns, 6)} since power-on${scenario} · ${when.node ? `on ${when.node} · ` : ''}`;
+}
+
+/**
+ * The failing line of a guest, or else the property's declaration in the scenario.
+ * @param {PropertyResult} property
+ * @param {RunDetails} run
+ * @returns {?HTMLElement}
+ */
+function sourcePanel({ guest_location: asserted, declared_at: declared, reason }, { sources }) {
+  const guest = GUEST_EXCERPTS.find(({ file, line }) =>
+    (asserted ? asserted.file === file && asserted.line === line : reason.includes(` panicked at ${file}:${line}:`)));
+  const where = asserted ?? guest ?? declared;
+  if (!where) return null;
+  const first = guest?.first ?? Math.max(where.line - 5, 1);
+  const lines = where === declared ? sources[where.file]?.lines.slice(first - 1, where.line + 5) : guest?.lines;
+  const title = `${where.file}:${where.line}${where.function ? ` in ${where.function}` : ''}`;
+  if (!lines) return h('div', { className: 'location' }, h('h3', {}, title));
+  const indent = Math.min(...lines.map((line) => line.search(/\S/)).filter((column) => column >= 0));
+  return h('div', { className: 'excerpt' },
+    h('h3', { title }, title), sourceText(lines.map((line) => line.slice(indent)), first, where.line));
+}
+
+/**
+ * Shows one command at a time.
+ * @param {string[][]} commands Pairs of title and command line.
+ * @returns {HTMLElement}
+ */
+function commandTabs(commands) {
+  const shown = h('div', {});
+  const tabs = commands.map(([title], index) => h('button', { type: 'button', onclick: () => select(index) }, title));
+  /** @param {number} chosen */
+  function select(chosen) {
+    tabs.forEach((tab, index) => tab.setAttribute('aria-pressed', index === chosen));
+    shown.replaceChildren(command(commands[chosen][1]));
+  }
+  select(0);
+  const group = h('div', { className: 'switches', role: 'group', 'aria-label': 'Commands' }, tabs);
+  return h('div', { className: 'commands' }, group, shown);
+}
