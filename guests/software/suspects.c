@@ -98,6 +98,11 @@ APART void *deposit(void *unused) {
     return unused;
 }
 
+APART void busy(void) {
+    __asm__ volatile("mov $5000000, %%ecx; 1: dec %%ecx; jnz 1b" : : : "ecx", "cc");
+    violate();
+}
+
 static void in_threads(void *(*work)(void *), int count) {
     pthread_t threads[2];
     for (int i = 0; i < count; i++) pthread_create(&threads[i], NULL, work, NULL);
@@ -113,6 +118,7 @@ int main(int count, char **words) {
     if (!strcmp(mode, "clerk")) in_threads(clerk, 1);
     if (!strcmp(mode, "crash")) in_threads(crash, 1);
     if (!strcmp(mode, "restart")) restart();
+    if (!strcmp(mode, "busy")) busy();
     if (!strcmp(mode, "race")) {
         in_threads(deposit, 2);
         if (balance != 2) violate();

@@ -202,7 +202,8 @@ fn gdb_command_line(target: &str, symbols: Option<&GuestSymbols>) -> String {
             words.extend(["-ex".to_owned(), here]);
         }
     }
-    words.extend(["-ex".to_owned(), target.to_owned()]);
+    // A reply can require a replay, which takes longer than gdb's default of two seconds.
+    words.extend(["-ex", "set remotetimeout 600", "-ex", target].map(str::to_owned));
     shell_line(&words)
 }
 

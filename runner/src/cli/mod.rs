@@ -48,6 +48,7 @@ mod node_files;
 mod outputs;
 mod pack;
 mod plan;
+mod profile;
 mod progress;
 mod recorded;
 mod remote;
@@ -121,6 +122,7 @@ enum CliCommand {
     Replay(replay::ReplayArgs),
     Debug(debug::DebugArgs),
     Shell(shell::ShellArgs),
+    Profile(profile::ProfileArgs),
     Files(node_files::NodeFilesArgs),
     Coverage(coverage::CoverageArgs),
     Triage(triage::TriageArgs),
@@ -164,6 +166,7 @@ impl CliCommand {
             Self::Replay(args) => args.run(),
             Self::Debug(args) => args.run(),
             Self::Shell(args) => args.run(),
+            Self::Profile(args) => args.run(),
             Self::Files(args) => args.run(),
             Self::Coverage(args) => args.run(),
             Self::Triage(args) => args.run(),

@@ -15,6 +15,7 @@ mod guest_calls;
 mod node_files;
 mod output;
 mod preemptions;
+mod profile;
 mod programs;
 mod stack;
 mod strace;
@@ -80,8 +81,8 @@ pub struct DebugSession<'a> {
     files: GuestFileCache<'a>,
     /// A static busybox, for nodes that lack a program.
     pub(crate) busybox: Option<&'a [u8]>,
-    /// The time and vCPU of the failing call, once it has been found.
-    focus: Option<(u64, usize)>,
+    /// The time, node and vCPU of the failing call, once it has been found.
+    focus: Option<(u64, usize, usize)>,
 }
 
 impl<'a> DebugSession<'a> {
@@ -252,10 +253,9 @@ impl<'a> DebugSession<'a> {
     }
 
     /// The vCPU of the failing call, while the session is there.
-    fn focused_vcpu(&self) -> Option<usize> {
-        self.focus
-            .filter(|(at_ns, _)| *at_ns == self.now_ns())
-            .map(|(_, vcpu)| vcpu)
+    fn focused_vcpu(&self, node: usize) -> Option<usize> {
+        let (at_ns, own, vcpu) = self.focus?;
+        (at_ns == self.now_ns() && own == node).then_some(vcpu)
     }
 
     fn node(&self, name: &str) -> Result<usize, DebugError> {

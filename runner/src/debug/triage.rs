@@ -7,7 +7,7 @@ use std::io::{self, BufWriter, Write};
 
 use super::session::{DebugSession, format_stack};
 use crate::outcome::finding::Finding;
-use crate::outcome::model::{ReportDocument, RunReport};
+use crate::outcome::model::{Evidence, ReportDocument, RunReport};
 use crate::outcome::summary::ReportAttachment;
 use crate::report::events::EventWriter;
 use crate::report::html;
@@ -54,6 +54,18 @@ impl BugReport<'_> {
             path: name.to_owned(),
             content_type: "application/jsonl".to_owned(),
         }];
+        for finding in self
+            .report
+            .findings
+            .iter_mut()
+            .filter(|it| it.property == self.property)
+        {
+            if let Some(stack) = backtrace(&mut self.session, finding) {
+                finding
+                    .evidence
+                    .insert(0, Evidence::new("backtrace", stack));
+            }
+        }
         let document = ReportDocument::new(env!("CARGO_PKG_VERSION"), vec![self.report]);
         html::write(&document, scratch.path(), out)
     }

@@ -139,6 +139,7 @@ fn every_command_that_executes_guests_keeps_only_its_own_directories() {
         ("replay bare.kdl", 0),
         ("debug first -c nodes", 0),
         ("shell first n1", 0),
+        ("profile first n1 --from start --to 1ms --folded stacks", 0),
         ("files first n1 / --at start -o copy", 2),
         ("coverage first --lcov lcov.info", 4),
         ("triage first --format html", 0),

@@ -143,7 +143,7 @@ fn watchpoints_agree_with_single_steps_for_aliases_the_kernel_and_devices() {
 
 #[test]
 fn gdb_opens_at_a_json_assertion_and_steps_over_system_calls() {
-    let suspect = Suspect::new("clerk", r#"cpu "v3""#, "");
+    let suspect = Suspect::new("clerk", "", "");
     let mut script = vec![
         "backtrace",
         "print ticket",
@@ -203,7 +203,7 @@ fn gdb_and_triage_show_the_instruction_that_crashed() {
 
 #[test]
 fn strace_shows_threads_arguments_and_results_without_changing_the_run() {
-    let suspect = Suspect::new("clerk", r#"cpu "v3""#, "");
+    let suspect = Suspect::new("clerk", "", "");
     let answers = suspect.json(
         "debug out",
         "state\nstrace n --from start -e write -p suspects\nstate",
@@ -394,4 +394,23 @@ fn causes_names_the_threads_and_functions_of_a_race() {
     );
     let answer = &suspect.json(&format!("whatif out {}", rest.lines().nth(1).unwrap()), "")[0];
     assert_eq!(answer["verdict_changes"][0]["before"], "fail", "{answer}");
+}
+
+#[test]
+fn a_profile_attributes_time_to_call_stacks() {
+    let suspect = Suspect::new("busy", "", "");
+    let profile = &suspect.json("profile out n --from start --folded stacks", "")[0];
+    let folded = fs::read_to_string(suspect.path("stacks")).unwrap();
+    let line = folded
+        .lines()
+        .find_map(|line| line.strip_prefix("suspects;")?.split_once(";main;busy "));
+    let (samples, period) = (
+        line.expect(&folded).1.parse::<u64>().unwrap(),
+        profile["period_ns"].as_u64().unwrap(),
+    );
+    // The loop executes ten million instructions.
+    assert!(
+        (samples * period).abs_diff(10_000_000) < 300_000 && folded.contains("[kernel]"),
+        "{folded}"
+    );
 }

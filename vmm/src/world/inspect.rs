@@ -62,8 +62,8 @@ impl World {
         }
     }
 
-    /// How often a node has been powered on, and the last time. That time is exact only until the node's clock
-    /// drift changes.
+    /// How often a node has been powered on, and the last time. That time is exact only until the node's
+    /// clock drift changes.
     pub fn last_power_on(&self, node: usize) -> Option<(u64, VirtTime)> {
         let node = self.nodes.get(node)?;
         Some((node.state.incarnations, node.world_time(VirtTime(0))))

@@ -80,7 +80,7 @@ codes! {
          time.",
         "Follow the message. `nodes`, `threads` and `where` show what is available.";
     "debug::unwritable", "an output file cannot be written",
-        "The file that `--output` or `--lcov` names could not be created or filled.",
+        "The file that `--output`, `--lcov` or `--folded` names could not be created or filled.",
         "Name a file, not a directory, and check the permissions and the free space.";
     "debug::unknown", "invalid debugger command",
         "The command or one of its arguments is not recognized.",

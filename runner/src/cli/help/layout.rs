@@ -26,6 +26,7 @@ pub(super) const GROUPS: &[(&str, &[&str])] = &[
             "shell",
             "files",
             "coverage",
+            "profile",
             "history",
         ],
     ),
@@ -271,6 +272,11 @@ const LAYOUTS: &[(&str, &[Section], &str)] = &[
     (
         "coverage",
         &[(MAIN, "lcov runs include json"), REPLAY_EXECUTION],
+        "",
+    ),
+    (
+        "profile",
+        &[(MAIN, "from to folded json"), REPLAY_EXECUTION],
         "",
     ),
     ("info", &[(MAIN, "scenario events json")], "no-build"),

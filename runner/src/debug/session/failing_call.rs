@@ -13,7 +13,7 @@ use super::guest_calls::call_number;
 use super::strace::written_data;
 use super::{DebugError, DebugSession};
 use crate::outcome::event::RunEventKind;
-use crate::replay::{ThreadTransition, in_user_mode};
+use crate::replay::ThreadTransition;
 
 /// How long before a failure its cause is sought.
 const LOOK_BACK_NS: u64 = 500_000_000;
@@ -97,10 +97,16 @@ impl DebugSession<'_> {
                 if write.is_none() {
                     // The native SDKs call the host directly.
                     self.timeline.go_to(now)?;
-                    self.focus = self.last_active_vcpu(index)?.map(|vcpu| (now, vcpu));
-                    return Ok(self
-                        .vcpu_states(index)
-                        .is_ok_and(|cpus| cpus.iter().any(in_user_mode)));
+                    let caller = self.last_active_vcpu(index)?;
+                    // If init made the call, the program's line was not found.
+                    let threads = self
+                        .focus_on(index, caller)
+                        .process_table(index)
+                        .unwrap_or_default()
+                        .threads;
+                    let caller =
+                        caller.filter(|_| threads.iter().any(|thread| thread.runs_on == caller));
+                    return Ok(self.focus_on(index, caller).focus.is_some());
                 }
                 write
             }
@@ -118,8 +124,13 @@ impl DebugSession<'_> {
             Some(transition) => self.seek_last_user_instruction(index, transition)?,
             None => self.timeline.go_to(now)?,
         }
-        self.focus = found.map(|transition| (self.now_ns(), transition.vcpu));
+        self.focus_on(index, found.map(|transition| transition.vcpu));
         Ok(found.is_some())
+    }
+
+    fn focus_on(&mut self, node: usize, vcpu: Option<usize>) -> &mut Self {
+        self.focus = vcpu.map(|vcpu| (self.now_ns(), node, vcpu));
+        self
     }
 
     /// The vCPU that executed the instruction before the current time.

@@ -120,7 +120,7 @@ impl SymbolizedElf {
     }
 
     /// The names and file addresses of the symbols that match `wanted`, as in [`symbol_matches`].
-    fn find_symbols(&self, wanted: &str) -> Vec<(String, u64)> {
+    pub fn find_symbols(&self, wanted: &str) -> Vec<(String, u64)> {
         let Ok(file) = object::File::parse(&self.bytes[..]) else {
             return Vec::new();
         };
@@ -270,8 +270,8 @@ impl DebugSession<'_> {
         self.files.binaries.values().flatten().cloned().collect()
     }
 
-    /// Resolves a hexadecimal address, or a symbol in one of the node's programs or else its kernel. Also returns
-    /// the processes that have the symbol, among all or `only` one.
+    /// Resolves a hexadecimal address, or a symbol in one of the node's programs or else its kernel. Also
+    /// returns the processes that have the symbol, among all or `only` one.
     pub(super) fn resolve_address(
         &mut self,
         node: &str,
@@ -297,7 +297,8 @@ impl DebugSession<'_> {
             }
         }
         if candidates.is_empty() {
-            candidates = self.kernel_symbols(index, word);
+            candidates = self.kernel_symbols(index);
+            candidates.retain(|(name, _)| name == word);
         }
         candidates.sort_by_key(|(name, at)| (*at, name.len()));
         candidates.dedup_by_key(|(_, at)| *at);
@@ -319,7 +320,7 @@ impl DebugSession<'_> {
         }
     }
 
-    fn kernel_symbols(&mut self, index: usize, word: &str) -> Vec<(String, u64)> {
+    pub(super) fn kernel_symbols(&mut self, index: usize) -> Vec<(String, u64)> {
         let Some(names) = self.file(index, KALLSYMS) else {
             return Vec::new();
         };
@@ -327,7 +328,7 @@ impl DebugSession<'_> {
         let parse_line = |line: &str| {
             let mut words = line.split_ascii_whitespace();
             let at = u64::from_str_radix(words.next()?, 16).ok()?;
-            (words.nth(1)? == word).then(|| (word.to_owned(), at))
+            Some((words.nth(1)?.to_owned(), at))
         };
         let names = String::from_utf8_lossy(&names);
         names.lines().filter_map(parse_line).collect()

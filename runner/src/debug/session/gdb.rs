@@ -82,6 +82,8 @@ struct GdbTarget<'s, 'a> {
     last_read: Option<CpuState>,
     /// A message to print at the next stop.
     notice: Option<String>,
+    /// The result of [`Self::find_static_loader_hook`], once it is known. gdb reads that word as zero.
+    loader_hook: Option<Option<u64>>,
     /// The aligned ranges that are watched for reads.
     watchpoints: Vec<Watchpoint>,
     /// For each entry of `watchpoints`, the address and kind that gdb requested.
@@ -140,7 +142,7 @@ impl DebugSession<'_> {
         vcpus.sort_by_key(|vcpu| {
             (
                 !cpus.get(*vcpu).is_some_and(in_user_mode),
-                Some(*vcpu) != self.focused_vcpu(),
+                Some(*vcpu) != self.focused_vcpu(node),
             )
         });
         let program = DebuggedProgram::of(&running, vcpus[0]);
@@ -152,6 +154,7 @@ impl DebugSession<'_> {
             is_at_write: false,
             last_read: None,
             notice: None,
+            loader_hook: None,
             node,
             breakpoints: BTreeMap::new(),
             watchpoints: Vec::new(),
@@ -180,10 +183,8 @@ impl DebugSession<'_> {
     /// If the session is at a failing call, the guest whose crate or binary makes it; an empty name for any
     /// other program.
     pub(crate) fn failing_guest(&mut self, node: &str) -> Option<String> {
-        let (vcpu, table) = (
-            self.focused_vcpu()?,
-            self.process_table(self.node(node).ok()?).ok()?,
-        );
+        let node = self.node(node).ok()?;
+        let (vcpu, table) = (self.focused_vcpu(node)?, self.process_table(node).ok()?);
         Some(
             guest_at(&table.current_process(Some(vcpu))?.program)
                 .unwrap_or_default()
@@ -420,6 +421,15 @@ impl MultiThreadBase for GdbTarget<'_, '_> {
                 .ok_or(TargetError::NonFatal)?
                 .to_be_bytes();
             return Ok(reply.len());
+        }
+        if data.len() == 8 {
+            let hook = self
+                .loader_hook
+                .unwrap_or_else(|| self.find_static_loader_hook());
+            if *self.loader_hook.insert(hook) == Some(from) {
+                data.fill(0);
+                return Ok(8);
+            }
         }
         // gdb reads a watched value through the thread that wrote it, which may be another process's.
         let mut watches = self.write_watches.iter().filter(|_| self.is_at_write);

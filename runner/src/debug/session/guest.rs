@@ -86,10 +86,7 @@ impl DebugSession<'_> {
         let (address, mut owners) = self.resolve_address(node, word, process)?;
         let index = self.node(node)?;
         let mut cpus = self.vcpu_states(index)?;
-        let current = self
-            .focused_vcpu()
-            .filter(|vcpu| *vcpu < cpus.len())
-            .unwrap_or(current_vcpu(&cpus));
+        let current = self.focused_vcpu(index).unwrap_or(current_vcpu(&cpus));
         cpus.swap(0, current);
         let first_mapping = |machine: &Machine, spaces: Vec<CpuState>| {
             spaces

@@ -11,6 +11,7 @@ use object::{Object, ObjectSection};
 use serde::Serialize;
 
 use super::files::LoadedModule;
+use super::guest_calls::RSP;
 use super::threads::{GuestThread, ProcessTable};
 use super::{DebugError, DebugOutput, DebugSession};
 use crate::outcome::text;
@@ -57,7 +58,7 @@ impl DebugSession<'_> {
             Some(wanted) => threads.find(|thread| thread.thread == wanted),
             None => threads
                 .filter(|thread| on(thread.runs_on).is_some())
-                .min_by_key(|thread| (thread.runs_on != self.focused_vcpu(), thread.runs_on)),
+                .min_by_key(|thread| (thread.runs_on != self.focused_vcpu(index), thread.runs_on)),
         };
         let found = found.ok_or_else(|| {
             DebugError::unavailable(match thread {
@@ -80,9 +81,14 @@ impl DebugSession<'_> {
             DebugError::unavailable("the registers of this thread are not available")
         })?;
         let modules = self.modules(index, found.process, table);
-        let addresses = self
-            .timeline
-            .inspect(index, |machine| unwind(machine, cpu, &modules))?;
+        let addresses = self.timeline.inspect(index, |machine| {
+            unwind(
+                machine,
+                cpu,
+                &unwinder_for(&modules),
+                &mut CacheX86_64::new(),
+            )
+        })?;
         let addresses = addresses.unwrap_or_default().into_iter();
         Ok(addresses
             .flat_map(|address| symbolize(&modules, address))
@@ -122,9 +128,10 @@ pub fn format_stack(frames: &[StackFrame]) -> String {
     out
 }
 
-/// Unwinds a thread's stack into code addresses, innermost first.
-fn unwind(machine: &Machine, cpu: &CpuState, modules: &[LoadedModule]) -> Vec<u64> {
-    let mut unwinder = UnwinderX86_64::<Vec<u8>>::new();
+pub(super) type ProcessUnwinder = UnwinderX86_64<Vec<u8>>;
+
+pub(super) fn unwinder_for(modules: &[LoadedModule]) -> ProcessUnwinder {
+    let mut unwinder = ProcessUnwinder::new();
     for module in modules {
         if let Some(sections) = sections(module) {
             let unwind_info =
@@ -132,6 +139,16 @@ fn unwind(machine: &Machine, cpu: &CpuState, modules: &[LoadedModule]) -> Vec<u6
             unwinder.add_module(unwind_info);
         }
     }
+    unwinder
+}
+
+/// Unwinds a thread's stack into code addresses, innermost first.
+pub(super) fn unwind(
+    machine: &Machine,
+    cpu: &CpuState,
+    unwinder: &ProcessUnwinder,
+    cache: &mut CacheX86_64,
+) -> Vec<u64> {
     let mut read = |address: u64| {
         let mut word = [0; 8];
         match machine.read_linear(cpu, address, &mut word) {
@@ -139,11 +156,11 @@ fn unwind(machine: &Machine, cpu: &CpuState, modules: &[LoadedModule]) -> Vec<u6
             _ => Err(()),
         }
     };
-    const RSP: usize = 4;
+
     const RBP: usize = 5;
     let registers = UnwindRegsX86_64::new(cpu.rip, cpu.gpr[RSP], cpu.gpr[RBP]);
-    let mut cache = CacheX86_64::new();
-    let mut frames = unwinder.iter_frames(cpu.rip, registers, &mut cache, &mut read);
+
+    let mut frames = unwinder.iter_frames(cpu.rip, registers, cache, &mut read);
     let mut addresses = Vec::new();
     while let Ok(Some(frame)) = frames.next() {
         addresses.push(frame.address_for_lookup());
@@ -177,7 +194,7 @@ fn sections(module: &LoadedModule) -> Option<ExplicitModuleSectionInfo<Vec<u8>>>
 }
 
 /// The stack frames at an address of a process, including inlined functions, innermost first.
-fn symbolize(modules: &[LoadedModule], address: u64) -> Vec<StackFrame> {
+pub(super) fn symbolize(modules: &[LoadedModule], address: u64) -> Vec<StackFrame> {
     let module = modules
         .iter()
         .find(|module| (module.from..module.to).contains(&address));

@@ -181,12 +181,7 @@ impl DebugSession<'_> {
 
     pub(super) fn strace(&mut self, options: &StraceOptions) -> Result<DebugOutput, DebugError> {
         let (node, origin) = (self.node(&options.node)?, self.now_ns());
-        let span = self.parse_time(&options.from)?..self.parse_time(&options.to)?;
-        if span.is_empty() {
-            return Err(DebugError::unavailable(
-                "`--from` must be earlier than `--to`",
-            ));
-        }
+        let span = self.parse_interval(&options.from, &options.to)?;
         let output = self.trace_calls(node, span, options);
         self.timeline.go_to(origin)?;
         output

@@ -149,12 +149,14 @@ impl DebugSession<'_> {
     /// init.
     pub(super) fn process_table(&mut self, index: usize) -> Result<ProcessTable, DebugError> {
         let cpus = self.vcpu_states(index)?;
+        // Without an entry for system calls there are no programs, and init would answer after the boot.
+        if cpus[0].msrs.lstar == 0 {
+            return Ok(ProcessTable::default());
+        }
         // In a child of init, this path is init's executable.
         let words = ["/proc/self/exe", "threads"].map(str::to_owned);
         let is_exact = self.plan.nodes[index].engine != EngineSetting::Kvm;
-        let focus = self
-            .focused_vcpu()
-            .filter(|_| self.plan.nodes[index].name == self.failing_node());
+        let focus = self.focused_vcpu(index);
         let (lines, spaces) = self.timeline.with_scratch_world(|world| {
             if let Some(vcpu) = focus {
                 world.modify(index, |machine| pause_thread(machine, vcpu))?;

@@ -1,5 +1,7 @@
 //! The debugger's syntax for points in time, and seeking from event to event.
 
+use std::ops::Range;
+
 use super::{DebugError, DebugOutput, DebugSession, event_matches};
 use crate::scenario::scalar;
 
@@ -50,6 +52,17 @@ impl DebugSession<'_> {
             }
             _ => duration(word),
         }
+    }
+
+    pub(super) fn parse_interval(
+        &mut self,
+        from: &str,
+        to: &str,
+    ) -> Result<Range<u64>, DebugError> {
+        let span = self.parse_time(from)?..self.parse_time(to)?.min(self.timeline.end_ns());
+        Some(span).filter(|span| !span.is_empty()).ok_or_else(|| {
+            DebugError::unavailable("`--from` must be earlier than `--to` and the end of the run")
+        })
     }
 
     /// The `next` and `back` commands: seeks to the nearest event that contains `text`.

@@ -65,8 +65,8 @@ impl DebugSession<'_> {
         Ok(true)
     }
 
-    /// Like [`Self::step`], but a user thread is followed through system calls, faults and interrupts. Returns
-    /// the vCPU that it is then on.
+    /// Like [`Self::step`], but a user thread is followed through system calls, faults and interrupts.
+    /// Returns the vCPU that it is then on.
     pub(super) fn step_thread(
         &mut self,
         node: usize,

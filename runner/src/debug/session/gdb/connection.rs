@@ -20,8 +20,8 @@ const FEATURE_QUERY: &[u8] = b"qSupported";
 /// The features that gdbstub does not advertise ("General Query Packets" in gdb's manual).
 const EXTRA_FEATURES: &[u8] = b";ConditionalBreakpoints+";
 
-/// gdbstub does not know this query. It is given [`TLS_SUBSTITUTE`] instead, a memory read whose reply has the
-/// same form, and the target recognizes that by the last packet.
+/// gdbstub does not know this query. It is given [`TLS_SUBSTITUTE`] instead, a memory read whose reply has
+/// the same form, and the target recognizes that by the last packet.
 pub(super) const TLS_QUERY: &[u8] = b"qGetTLSAddr:";
 const TLS_SUBSTITUTE: &[u8] = b"$m0,8#01";
 

@@ -113,6 +113,23 @@ impl HostIo for GdbTarget<'_, '_> {
 }
 
 impl GdbTarget<'_, '_> {
+    /// The address of `_r_debug.r_brk` if the current program is static. gdb takes the section that this
+    /// points into for the dynamic linker, and never stops there when it steps backwards.
+    pub(super) fn find_static_loader_hook(&mut self) -> Option<u64> {
+        const R_BRK: u64 = 16;
+        let table = self.session.process_table(self.node).ok()?;
+        let process = table
+            .current_process(self.vcpus.first().copied())
+            .filter(|it| it.places.contains(&[libc::AT_BASE, 0]))?;
+        self.session
+            .modules(self.node, process.process, &table)
+            .iter()
+            .find_map(|module| {
+                let (_, address) = module.binary.find_symbols("_r_debug").pop()?;
+                address.wrapping_add(module.bias).checked_add(R_BRK)
+            })
+    }
+
     fn opened(&self, number: u32) -> HostIoResult<Rc<Vec<u8>>, Self> {
         let file = self.open.get(number as usize).cloned().flatten();
         file.ok_or(HostIoError::Errno(HostIoErrno::EBADF))
