@@ -20,7 +20,6 @@ use crate::campaign::OpenRecording;
 use crate::debug::session::{DebugError, DebugOutput, DebugSession};
 use crate::export::ExportKind;
 use crate::outcome::text::shell_line;
-use crate::report::terminal::TerminalStyle;
 
 /// Step through a recording forwards and backwards, or attach gdb.
 ///
@@ -89,10 +88,14 @@ impl DebugArgs {
         let opened = self.recorded.open_with_shell(may_run)?;
         let variable = |name: &str| std::env::var(name).ok();
         let style = style(self.color, terminal_width(), variable);
-        let mut session = start_session(&opened, style)?;
-        // At the prompt, one Ctrl-C must not end a session that took long to start.
-        if !(reads_commands && std::io::stdin().is_terminal()) {
+        let mut session = opened.debug(style)?;
+        // At the prompt, Ctrl-C only cuts the replay short, and the session covers the part that has run.
+        let is_interactive = reads_commands && std::io::stdin().is_terminal();
+        if !is_interactive {
             interrupt::exit_on_signal();
+        }
+        if interrupt::take() && !is_interactive {
+            return Ok(Exit::Inconclusive);
         }
         if let Some(listener) = listener {
             let node = self.node.unwrap_or_else(|| session.failing_node());
@@ -120,19 +123,7 @@ impl DebugArgs {
     }
 }
 
-/// Replays a recording once, taking snapshots, and returns a session positioned at its first
-/// failure.
-pub(super) fn start_session(
-    opened: &OpenRecording,
-    style: TerminalStyle,
-) -> Result<DebugSession<'_>, Failure> {
-    let session = opened.debug(style)?;
-    // Ctrl-C only cuts the replay short. The session continues with the part that has run.
-    interrupt::take();
-    Ok(session)
-}
-
-/// Like [`start_session`], at a given time and without color.
+/// Replays a recording, and returns a session at `time` or else at its first failure.
 pub(super) fn session_at<'a>(
     opened: &'a OpenRecording,
     time: Option<&str>,

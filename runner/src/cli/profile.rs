@@ -35,7 +35,9 @@ impl ProfileArgs {
             .recorded
             .campaign(ExportKind::Report.file(self.folded.as_ref()));
         let opened = campaign.open_recording(&self.recorded.recording)?;
-        let profile = session_at(&opened, None)?.profile(&self.node, &self.from, &self.to);
+        let mut session = session_at(&opened, None)?;
+        super::interrupt::exit_on_signal();
+        let profile = session.profile(&self.node, &self.from, &self.to);
         let profile = profile
             .map_err(|source| command_failed("profile", source))
             .or_exit(Exit::Usage)?;

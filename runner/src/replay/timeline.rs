@@ -19,6 +19,7 @@ use chaosrun_vmm::time::VirtTime;
 use chaosrun_vmm::world::{InFlightInfo, World, WorldError};
 
 use crate::host_memory::{notify, resident_bytes, shortage, snapshot_budget};
+use crate::plan::Plan;
 use crate::run::snapshot::RunSnapshot;
 use crate::run::{
     NoopObserver, RunEndReason, RunError, RunObserver, RunOutcome, RunSetup, Simulation,
@@ -94,6 +95,7 @@ fn snapshot_time(snapshot: &RunSnapshot<'_>) -> u64 {
 
 /// A finished run that can be inspected at any virtual time. Times are nanoseconds since power-on.
 pub struct ReplayTimeline<'a> {
+    plan: &'a Plan,
     simulation: Simulation<'a>,
     snapshots: TimelineSnapshots<'a>,
     /// The start time of each window. The last entry is the end of the run.
@@ -151,6 +153,7 @@ impl<'a> ReplayTimeline<'a> {
         simulation.takes_hashes = false;
         simulation.restore(&snapshots.all[0], None)?;
         let timeline = Self {
+            plan,
             simulation,
             snapshots,
             windows,

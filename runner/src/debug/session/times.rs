@@ -41,10 +41,10 @@ impl DebugSession<'_> {
                 let failure = self.parse_time("failure")?;
                 self.timeline.go_to(failure)?;
                 let found = self
-                    .seek_failing_call(&self.failing_node())?
-                    .then(|| self.now_ns());
+                    .seek_failing_call(&self.failing_node())
+                    .map(|found| found.then(|| self.now_ns()));
                 self.timeline.go_to(now)?;
-                found.ok_or_else(|| {
+                found?.ok_or_else(|| {
                     DebugError::unavailable(
                         "no call of a program is known to have caused the failure",
                     )

@@ -3,9 +3,12 @@
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use chaosrun_vmm::engine::EngineError;
 use chaosrun_vmm::machine::MachineProbe;
+use chaosrun_vmm::world::WorldError;
 
 use super::ReplayTimeline;
+use crate::plan::model::EngineSetting;
 use crate::run::{NoopObserver, RunError};
 
 /// The length of a search's first span. Most searches end nearby, and probes can be slow.
@@ -41,6 +44,23 @@ impl ReplayTimeline<'_> {
         probe: P,
         is_done: &mut dyn FnMut(&P) -> bool,
     ) -> Result<SharedProbe<P>, RunError> {
+        // The same error from within a run would poison the world.
+        if let Some(spec) = self
+            .plan
+            .nodes
+            .get(node)
+            .filter(|spec| spec.engine == EngineSetting::Kvm)
+        {
+            let source = EngineError::Lacks {
+                engine: "kvm",
+                what: "breakpoints or tracing; use the exact engine",
+            };
+            return Err(WorldError::Engine {
+                node: spec.name.clone(),
+                source,
+            }
+            .into());
+        }
         self.go_to(span.start)?;
         let (probe, start) = (
             SharedProbe::new(probe),

@@ -101,8 +101,9 @@ pub(in crate::debug::session) fn written_data(
     max: usize,
 ) -> Option<Vec<u8>> {
     let kind = signature(call_number(thread)?)
-        .bytes()
-        .nth(1)
+        .as_bytes()
+        .get(1)
+        .copied()
         .filter(|kind| b"wv".contains(kind))?;
     outgoing(thread, kind, 1, max)
 }
