@@ -7,6 +7,7 @@ use chaosrun_vmm::SOURCES;
 use chaosrun_vmm::engine::EngineKind;
 use chaosrun_vmm::machine::{Machine, MachineError};
 use chaosrun_vmm::model::MachineModel;
+use chaosrun_vmm::ram::RAM_MAX;
 use miette::Diagnostic;
 use thiserror::Error;
 
@@ -172,6 +173,9 @@ impl BootSession {
         limits: &MachineLimits,
     ) -> Result<Self, CampaignError> {
         let options = campaign.options().engine;
+        if snapshot.hardware.memory <= RAM_MAX {
+            campaign.check_memory("the machine", &[snapshot.hardware.memory], |_| false)?;
+        }
         let (machine, log) = match snapshot.resume(options) {
             Ok(resumed) => resumed,
             Err(MachineSnapshotError::Machine(source @ MachineError::Engine(_))) => {

@@ -162,6 +162,17 @@ fn unusable_machine_snapshots_are_refused_by_name() {
         fs::write(dir.path("bad"), &good[..at]).unwrap();
         assert_exit(&dir.run(&["boot", "bad"]), 2, &["`bad`"]);
     }
+    let mut huge = chaosrun::recording::MachineSnapshot::from_bytes(&good)
+        .unwrap()
+        .unwrap();
+    huge.hardware.memory = 1 << 40;
+    huge.write(&dir.path("huge")).unwrap();
+    let refused = dir
+        .command(&["boot", "huge"])
+        .env("CHAOSRUN_MEMORY", "1GiB")
+        .output()
+        .unwrap();
+    assert_exit(&refused, 69, &["the machine", "memory"]);
     let nowhere = ["boot", guest, "--for", "5ms", "--keep", "no/such/kept"];
     assert_exit(&dir.run(&nowhere), 69, &["boot::unwritable"]);
 }

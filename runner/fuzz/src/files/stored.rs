@@ -168,6 +168,10 @@ fn resume_machine(header: &str, _: &[u8]) -> FuzzResult {
     let snapshot = MachineSnapshot::read(MACHINE.rewrite(header, &MACHINE.rest)?.path())?
         .ok_or("another format")?;
     let _ = snapshot.hardware.title();
+    // Such a size is valid, and `chaosrun boot` compares it with the host's memory.
+    if (64 << 20..=chaosrun_vmm::ram::RAM_MAX).contains(&snapshot.hardware.memory) {
+        return Err("too large for a fuzzer".into());
+    }
     snapshot.resume(EngineOptions::default())?;
     Ok(())
 }
