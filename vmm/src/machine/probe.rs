@@ -17,7 +17,7 @@ use crate::trace::ThreadIdentity;
 /// An observer of one node on the exact engine; see [`World::set_probe`](crate::world::World::set_probe).
 ///
 /// It does not affect the run, unless it sets breakpoints or changes a thread's registers. Times are
-/// nanoseconds of world time. The part of a boot that all nodes of an image share is not observed.
+/// nanoseconds of world time. A boot that is restored from the cache is not observed.
 pub trait MachineProbe: Send {
     /// The breakpoints and watchpoints to set, as by [`Machine::watch`].
     fn breakpoints(&self) -> Option<&BreakpointSet> {
@@ -119,7 +119,7 @@ impl MachinePlatform {
         user: &UserContext<'_>,
         is_call: bool,
     ) -> Option<([u64; 16], u64)> {
-        let attached = self.probe.as_ref().filter(|_| self.state.introduced)?;
+        let attached = self.probe.as_ref()?;
         let mut probe = attached.lock();
         at.stop |= probe.logs_blocks();
         let mut thread = ProbedThread {

@@ -69,12 +69,7 @@ impl Machine {
                     .map_or(until, |end| end.min(until));
                 let next_check = self.platform.state.attention.next();
                 let until = until.min(next_check);
-                match self
-                    .platform
-                    .probe
-                    .clone()
-                    .filter(|_| self.platform.state.introduced)
-                {
+                match self.platform.probe.clone() {
                     Some(probe) => self.run_probed_timeslice(&probe, timeslice, deadline, until)?,
                     None => self.run_timeslice(timeslice, deadline, until)?,
                 }

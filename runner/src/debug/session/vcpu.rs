@@ -92,7 +92,10 @@ impl DebugSession<'_> {
             let found = self.timeline.find_transition(node, limit, move |it| {
                 !it.is_call && (it.cr3 >> 12, it.regs[RSP]) == place
             })?;
-            let Some(mut transition) = found else { break };
+            let Some(mut transition) = found else {
+                // The thread ends, or the kernel is not Linux.
+                return Ok(self.step(node, vcpu, forward)?.then_some(vcpu));
+            };
             self.timeline.go_to(transition.at_ns)?;
             if forward {
                 self.step(node, transition.vcpu, true)?;
