@@ -35,7 +35,8 @@ impl CleanPath {
         if path.contains(&0) {
             return Err(bad("it has a zero byte"));
         }
-        if path == super::cpio::TRAILER {
+        // Parent directories get entries too.
+        if path.split(|&byte| byte == b'/').next() == Some(super::cpio::TRAILER) {
             return Err(bad("this name marks the end of an archive"));
         }
         for component in path.split(|&byte| byte == b'/') {

@@ -165,6 +165,7 @@ fn malformed_paths_are_refused() {
         "./a",
         "a\0b",
         "TRAILER!!!",
+        "/TRAILER!!!/u/x",
         &long_name,
         &long_path,
     ] {
