@@ -47,7 +47,8 @@ APART void writes(void) {
     balance = 1;
     wait(NULL);
     *other = 3;
-    assert(pwrite(shared, (void *)other, 8, 0) == 8);
+    /* One byte, because a longer REP MOVSB can be split into two writes. */
+    assert(pwrite(shared, (void *)other, 1, 0) == 1);
     *other = 4;
     assert(pwrite(disk, (void *)other, 4096, 0) == 4096);
     assert(pread(disk, (void *)word, 4096, 0) == 4096);

@@ -103,8 +103,8 @@ fn watchpoints_agree_with_single_steps_for_aliases_the_kernel_and_devices() {
     assert_eq!(writes.len(), changes.len());
     for (write, (old, new)) in writes.iter().zip(changes) {
         assert_eq!(write["writer"].is_null(), new == 4, "{write}");
-        // An instruction takes one nanosecond.
-        let (at, back) = (&write["here"]["at_ns"], if new == 4 { 2 } else { 1 });
+        // An instruction takes one nanosecond. The kernel's REP MOVSB and the device can take two.
+        let (at, back) = (&write["here"]["at_ns"], 1 + u8::from(matches!(new, 3 | 4)));
         let seen = suspect.json(
             "debug out",
             &format!("goto {at}ns\nmem {word}\ngoto -{back}ns\nmem {word}"),
