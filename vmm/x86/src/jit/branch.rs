@@ -13,8 +13,10 @@ use super::encode::HostOperand;
 use super::patch::{PageCheck, PatchSite, StaticTarget, to_page_end};
 use super::pinned::STACK;
 use super::select::JitOp;
+use super::stubs::probe_jump_cache;
 use super::{JumpCache, field};
 use crate::coverage::edge_id;
+use crate::cpu::slot;
 use crate::lower::OperandForm;
 use crate::memory::PAGE_SIZE;
 use crate::op::Op;
@@ -63,7 +65,14 @@ impl Emitter<'_> {
             }
             JitOp::JumpTo { memory } => {
                 self.target(index, memory);
-                self.jump_indirect();
+                if memory && usize::from(op.base / 8) == slot::RIP {
+                    // A PLT entry has a single target.
+                    self.jump_indirect();
+                } else {
+                    // A switch or an interpreter has many, which the host predicts best with one jump per site.
+                    probe_jump_cache(&mut self.asm);
+                    asm!(self, jmp extern self.stubs.search);
+                }
             }
             JitOp::CallTo { memory } => {
                 self.target(index, memory);
@@ -268,7 +277,7 @@ pub(super) fn landing_slot(asm: &mut Asm) {
         ; mov edx, Rd(STACK)
         ; shr edx, 4
         ; add edx, Rd(STACK)
-        ; and edx, (JumpCache::COUNT as i32 - 1) * 8
+        ; and edx, (JumpCache::RETURNS as i32 - 1) * 8
     );
 }
 

@@ -1,6 +1,7 @@
 //! Per-CPU caches for indirect control flow in JIT code: the return cache and the jump cache (like
 //! QEMU's TB jump cache).
 
+use super::store::StoreInner;
 use crate::memory::PAGE_SIZE;
 
 /// The return cache and jump cache of one CPU. They hold addresses of JIT code, which are the same
@@ -19,11 +20,11 @@ pub(crate) struct JumpCache {
     /// The return cache: the landing pads of calls, indexed by a hash of the guest stack address of
     /// the return address. An entry is only a prediction, since the guest can return anywhere, so
     /// every landing pad verifies the return address.
-    pub(super) returns: [*const u8; Self::COUNT],
+    pub(super) returns: [*const u8; Self::RETURNS],
     /// The jump cache: recently used blocks, indexed by a hash of their linear address (see
     /// [`Self::slot`]). A hit must be verified against the store address that is currently mapped
     /// at that linear address.
-    pub(super) targets: [JumpTarget; Self::COUNT],
+    pub(super) targets: [JumpTarget; Self::TARGETS],
 }
 
 /// A compiled block in the code store. Only 64-bit code is compiled.
@@ -46,10 +47,12 @@ const NO_TARGET: JumpTarget = JumpTarget {
 };
 
 impl JumpCache {
-    /// The number of entries in each cache; a power of two.
-    pub(super) const COUNT: usize = 2048;
-    /// The shift of the XOR fold that hashes an address.
-    pub(super) const FOLD: i8 = 9;
+    /// The number of entries in the return cache; a power of two.
+    pub(super) const RETURNS: usize = 2048;
+    /// The number of entries in the jump cache; a power of two. A server has thousands of hot targets.
+    pub(super) const TARGETS: usize = 8192;
+    /// The multiplier of the Fibonacci hash of an address.
+    pub(super) const HASH: u32 = 0x9e37_79b9;
 
     pub(crate) const fn new() -> Self {
         Self {
@@ -57,8 +60,8 @@ impl JumpCache {
             binding_epoch: 0,
             traces_seen: 0,
             last: NO_TARGET,
-            returns: [std::ptr::null(); Self::COUNT],
-            targets: [NO_TARGET; Self::COUNT],
+            returns: [std::ptr::null(); Self::RETURNS],
+            targets: [NO_TARGET; Self::TARGETS],
         }
     }
 
@@ -75,22 +78,22 @@ impl JumpCache {
 
     /// Redirects jump cache entries to the traces built since the last call, which saves the jump
     /// through their first blocks.
-    pub(super) fn retarget_to_traces(&mut self, traces: &[JumpTarget]) {
-        for trace in traces
-            .iter()
-            .skip(std::mem::replace(&mut self.traces_seen, traces.len()))
+    pub(super) fn retarget_to_traces(&mut self, store: &StoreInner) {
+        let seen = std::mem::replace(&mut self.traces_seen, store.trace_log.len());
+        let Some(new @ [_, ..]) = store.trace_log.get(seen..) else {
+            return;
+        };
+        // A trace's linear address, and so its slot, is unknown. Filter the entries by page offset.
+        let offset = |target: &JumpTarget| target.store_addr as usize % PAGE_SIZE as usize;
+        let mut starts_trace = [false; PAGE_SIZE as usize];
+        new.iter()
+            .for_each(|trace| starts_trace[offset(trace)] = true);
+        for target in self
+            .targets
+            .iter_mut()
+            .filter(|target| starts_trace[offset(target)])
         {
-            // The page's linear address is unknown, but it does not affect the lowest bits of the
-            // slot index.
-            let apart = PAGE_SIZE as usize >> Self::FOLD;
-            let slots = self
-                .targets
-                .iter_mut()
-                .skip(Self::slot(trace.store_addr.into()) % apart)
-                .step_by(apart);
-            slots
-                .filter(|target| target.store_addr == trace.store_addr)
-                .for_each(|target| *target = *trace);
+            *target = store.target(target.store_addr).unwrap_or(*target);
         }
     }
 
@@ -111,6 +114,6 @@ impl JumpCache {
 
     /// The jump cache slot of a linear address. JIT code computes the same hash.
     fn slot(linear: u64) -> usize {
-        (linear >> Self::FOLD ^ linear) as usize & (Self::COUNT - 1)
+        (linear as u32).wrapping_mul(Self::HASH) as usize >> (32 - Self::TARGETS.ilog2())
     }
 }

@@ -43,9 +43,9 @@ pub(super) struct SharedStubs {
     pub far: usize,
     /// Continues at the guest address in RAX.
     pub search: usize,
-    /// Exits to [`link::out_of_budget`] with the arguments in R11 and RDX.
+    /// Exits to [`link::run_fallback`] with the arguments in R11 and RDX.
     pub fallback: usize,
-    /// R11 and RDX the arguments of [`link::out_of_budget`].
+    /// Exits to [`link::out_of_budget`] with the arguments in R11 and RDX.
     pub out_of_budget: usize,
     /// Exits to [`trace::hot`] with the arguments in R11 and RDX.
     pub hot: usize,
@@ -191,13 +191,11 @@ fn search(asm: &mut Asm, code_miss: usize, vectors: VectorStubs) {
 
 /// Jumps to the block at guest address RAX if the jump cache has it (see `JumpCache::slot`) and its
 /// page has a code entry. Otherwise falls through. Clobbers RCX and RDX.
-fn probe_jump_cache(asm: &mut Asm) {
+pub(super) fn probe_jump_cache(asm: &mut Asm) {
     dynasm!(asm
         ; .arch x64
-        ; mov edx, eax
-        ; shr edx, JumpCache::FOLD
-        ; xor edx, eax
-        ; and edx, JumpCache::COUNT as i32 - 1
+        ; imul edx, eax, JumpCache::HASH as i32
+        ; shr edx, 32 - JumpCache::TARGETS.ilog2() as i8
         ; shl edx, TARGET.trailing_zeros() as i8
         ; mov ecx, eax
         ; and ecx, IN_PAGE

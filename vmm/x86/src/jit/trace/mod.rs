@@ -30,7 +30,7 @@ use guards::Trace;
 use path::TraceSelector;
 
 /// The interval, in instructions, at which a CPU redirects its jump cache to new traces.
-const RETARGET_INTERVAL: u64 = 1 << 23;
+const RETARGET_INTERVAL: u64 = 1 << 24;
 
 /// The amount that one execution adds to a block's counter, which makes the block hot at 256. A low
 /// JIT `threshold` gives a large step, so that traces are built early too.
@@ -90,7 +90,7 @@ impl Cpu {
             // If the store has been flushed meanwhile, the generation check clears these entries
             // before they are used.
             let store = self.code().jit.store().clone();
-            self.jump_cache.retarget_to_traces(&store.inner().trace_log);
+            self.jump_cache.retarget_to_traces(&store.inner());
         }
     }
 }
