@@ -76,8 +76,8 @@ pub(crate) struct Tlb {
     fast_stores: IndexSet,
     /// The number of entries in use, per privilege.
     counts: [usize; 2],
-    /// The sum of the hashes of all entries.
-    digest: u64,
+    /// The sums of the hashes of the non-global and of the global entries.
+    digests: [u64; 2],
     /// One bit per [`region`] that may contain large pages.
     large: u64,
     /// The fast TLB for each privilege, allocated when JIT code first runs at that privilege.
@@ -95,7 +95,7 @@ impl Tlb {
             local: IndexSet::NONE,
             fast_stores: IndexSet::NONE,
             counts: [0; 2],
-            digest: 0,
+            digests: [0; 2],
             large: 0,
             fast_tlb: [None, None],
         })
@@ -105,13 +105,15 @@ impl Tlb {
     #[inline]
     fn set(&mut self, position: usize, entry: TlbEntry, span: u8) {
         if let Some(old) = self.entry_snapshot(position) {
-            self.digest = self.digest.wrapping_sub(old.digest());
+            let digest = &mut self.digests[usize::from(self.spans[position] & GLOBAL != 0)];
+            *digest = digest.wrapping_sub(old.digest());
             self.counts[privilege(position)] -= 1;
             self.clear_fast_entry(position);
         }
         (self.entries[position], self.spans[position]) = (entry, span);
         if let Some(new) = self.entry_snapshot(position) {
-            self.digest = self.digest.wrapping_add(new.digest());
+            let digest = &mut self.digests[usize::from(span & GLOBAL != 0)];
+            *digest = digest.wrapping_add(new.digest());
             self.counts[privilege(position)] += 1;
             self.large |= large(entry.tag, span);
         }
@@ -146,7 +148,19 @@ impl Tlb {
 
     /// Flushes the non-global entries.
     pub(crate) fn flush_address_space(&mut self) {
-        self.each(|tlb| &tlb.local, |tlb, position| tlb.set(position, NONE, 0));
+        // Every process switch removes hundreds, so this avoids `set`, which reads and hashes each.
+        self.digests[0] = 0;
+        while let Some((word, mut members)) = self.local.pop_word() {
+            self.used.remove_from_word(word, members);
+            self.fast_stores.remove_from_word(word, members);
+            while members != 0 {
+                let position = word * 64 + members.trailing_zeros() as usize;
+                members &= members - 1;
+                self.counts[privilege(position)] -= 1;
+                self.entries[position] = NONE;
+                self.clear_fast_entry(position);
+            }
+        }
     }
 
     /// Whether the TLB is large enough to be worth flushing, which a CPU may do at any time (Intel

@@ -18,6 +18,11 @@ impl Cpu {
         bytes: &mut [u8],
         unit: usize,
     ) -> ExecResult<()> {
+        if let Some((length, next)) = self.split_at_page(linear, bytes.len(), unit) {
+            let (first, second) = bytes.split_at_mut(length);
+            self.load_units(linear, first, unit)?;
+            return self.load_units(next, second, unit);
+        }
         if let Some(offset) =
             self.contiguous_offset(linear, bytes.len() as u64, AccessKind::Read)?
         {
@@ -50,6 +55,10 @@ impl Cpu {
             return Ok(());
         }
         self.probe_units(linear, bytes.len() as u64, unit)?;
+        if let Some((length, next)) = self.split_at_page(linear, bytes.len(), unit) {
+            self.store_units(linear, &bytes[..length], unit)?;
+            return self.store_units(next, &bytes[length..], unit);
+        }
         for (position, chunk) in bytes.chunks(unit).enumerate() {
             let mut value = [0; 8];
             value[..chunk.len()].copy_from_slice(chunk);
@@ -65,6 +74,10 @@ impl Cpu {
     }
 
     pub(super) fn probe_units(&mut self, linear: u64, length: u64, unit: usize) -> ExecResult<()> {
+        if let Some((first, next)) = self.split_at_page(linear, length as usize, unit) {
+            self.probe_units(linear, first as u64, unit)?;
+            return self.probe_units(next, length - first as u64, unit);
+        }
         if self
             .contiguous_offset(linear, length, AccessKind::Write)?
             .is_some()
@@ -76,6 +89,14 @@ impl Cpu {
             self.probe_write(at, (length - start).min(unit as u64))?;
         }
         Ok(())
+    }
+
+    /// If a page boundary lies between two units of an area, as it often does in Linux's XSAVE areas, returns
+    /// the bytes before it and its address. Each part then needs only one translation.
+    fn split_at_page(&self, linear: u64, length: usize, unit: usize) -> Option<(usize, u64)> {
+        let first = (PAGE_SIZE - linear % PAGE_SIZE) as usize;
+        (first < length && first.is_multiple_of(unit))
+            .then(|| (first, self.wrap_linear(linear.wrapping_add(first as u64))))
     }
 
     /// Returns the RAM offset of an area that lies in one page of RAM and needs no per-access

@@ -85,10 +85,13 @@ impl Emitter<'_> {
                 if is_near && site.calls() {
                     aside!(self, pop rcx);
                 }
-                let link = if is_near {
-                    self.stubs.near
-                } else {
-                    self.stubs.far
+                let link = match site.target {
+                    StaticTarget::Near(_) => self.stubs.near,
+                    StaticTarget::Position(_) => {
+                        aside!(self, mov rdx, QWORD site.retry as i64);
+                        self.stubs.far_at_position
+                    }
+                    StaticTarget::Anywhere => self.stubs.far,
                 };
                 aside!(self, mov r11, QWORD std::ptr::from_ref(site) as i64; jmp extern link);
             }

@@ -41,6 +41,9 @@ pub(super) struct SharedStubs {
     pub near: usize,
     /// Resolves a jump to the address in RAX in another page. R11 points to its patch site.
     pub far: usize,
+    /// Like `far`, for a target at a known page offset. RCX is the value that failed the page check, and RDX
+    /// the address at which to retry the check.
+    pub far_at_position: usize,
     /// Continues at the guest address in RAX.
     pub search: usize,
     /// Exits to [`link::run_fallback`] with the arguments in R11 and RDX.
@@ -88,6 +91,7 @@ fn build() -> Option<SharedStubs> {
         .map(|how| stub(&|asm| access::emit_tlb_miss_stub(asm, how, vectors)));
     let code_miss = stub(&|asm| access::emit_code_miss_stub(asm, vectors));
     let search = stub(&|asm| search(asm, code_miss, vectors));
+    let far = stub(&|asm| far(asm, code_miss, vectors));
     let takes = [
         (JitFeature::Xmm, JitFeature::Sse),
         (JitFeature::Ymm, JitFeature::Avx),
@@ -108,7 +112,8 @@ fn build() -> Option<SharedStubs> {
         vectors: takes,
         ret: stub(&|asm| ret(asm, tlb_miss[MemAccess::Read as usize], search)),
         near: stub(&|asm| exit_to(asm, link::near as *const (), vectors)),
-        far: stub(&|asm| far(asm, code_miss, vectors)),
+        far,
+        far_at_position: stub(&|asm| far_at_position(asm, code_miss, far)),
         search,
         fallback: stub(&|asm| exit_to(asm, link::run_fallback as *const (), vectors)),
         out_of_budget: stub(&|asm| exit_to(asm, link::out_of_budget as *const (), vectors)),
@@ -214,6 +219,15 @@ pub(super) fn probe_jump_cache(asm: &mut Asm) {
         ; jmp QWORD [rdi + rdx + field::JUMP_TARGETS + ENTRY]
         ; unknown:
     );
+}
+
+/// After a process switch, a jump is usually chained and lacks only its page's code entry. This adds the
+/// entry without reading the patch site, which is rarely in the host's caches.
+fn far_at_position(asm: &mut Asm, code_miss: usize, far: usize) {
+    // RCX ends a page unless a return has reached the landing pad of a different call.
+    dynasm!(asm ; .arch x64 ; inc ecx ; test ecx, IN_PAGE ; jnz extern far);
+    try_page(asm, code_miss);
+    dynasm!(asm ; .arch x64 ; jz extern far ; jmp rdx);
 }
 
 fn far(asm: &mut Asm, code_miss: usize, vectors: VectorStubs) {

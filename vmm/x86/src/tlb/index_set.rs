@@ -23,6 +23,19 @@ impl IndexSet {
         set_bit(&mut self.filled[word / 64], word, self.words[word] != 0);
     }
 
+    /// Removes the first nonzero word, and returns its index and bits.
+    pub(super) fn pop_word(&mut self) -> Option<(usize, u64)> {
+        let word = self.first_from(0)? / 64;
+        let members = self.words[word];
+        self.remove_from_word(word, members);
+        Some((word, members))
+    }
+
+    pub(super) fn remove_from_word(&mut self, word: usize, members: u64) {
+        self.words[word] &= !members;
+        set_bit(&mut self.filled[word / 64], word, self.words[word] != 0);
+    }
+
     /// The smallest member at or after `position`. Unlike an iterator, this allows changing the set
     /// between calls.
     #[inline]

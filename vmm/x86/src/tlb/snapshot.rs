@@ -95,7 +95,7 @@ impl Tlb {
 
     /// Feeds the architecturally relevant content to `sink`.
     pub(crate) fn hash_into(&self, sink: &mut dyn FnMut(&[u8])) {
-        sink(&self.digest.to_le_bytes());
+        sink(&self.digests[0].wrapping_add(self.digests[1]).to_le_bytes());
     }
 }
 
@@ -119,12 +119,42 @@ mod tests {
     }
 
     #[test]
+    fn an_address_space_flush_equals_never_having_had_the_entries() {
+        let local = Vec::from_iter((0..300).map(|n| (n * 7, n)));
+        let [mut flushed, wanted] = [&local[..], &[]].map(|pages| {
+            let mut tlb = holding(pages);
+            for page in [7, 8, 4095] {
+                tlb.insert(
+                    AccessKind::Write,
+                    true,
+                    page * PAGE_SIZE,
+                    0,
+                    12 | GLOBAL,
+                    true,
+                );
+            }
+            tlb
+        });
+        flushed.flush_address_space();
+        let state = |tlb: &Tlb| {
+            (
+                tlb.save(),
+                tlb.digests,
+                tlb.counts,
+                Vec::from_iter(tlb.fast_stores.all_from(0)),
+            )
+        };
+        assert_eq!(state(&flushed), state(&wanted));
+        assert_eq!(flushed.find(AccessKind::Write, true, 0), None);
+    }
+
+    #[test]
     fn digest_depends_only_on_the_entries() {
         let wanted = holding(&[(1, 5), (2, 6)]);
         let displaced = 1 + ENTRIES as u64;
         assert_eq!(
-            holding(&[(2, 6), (displaced, 9), (1, 5)]).digest,
-            wanted.digest
+            holding(&[(2, 6), (displaced, 9), (1, 5)]).digests,
+            wanted.digests
         );
         for other in [
             &[(1, 6), (2, 5)][..],
@@ -132,9 +162,12 @@ mod tests {
             &[(displaced, 5), (2, 6), (3, 7)],
         ] {
             let mut other = holding(other);
-            assert_ne!(other.digest, wanted.digest);
+            assert_ne!(other.digests, wanted.digests);
             other.restore(&wanted.save());
-            assert_eq!((other.digest, other.save()), (wanted.digest, wanted.save()));
+            assert_eq!(
+                (other.digests, other.save()),
+                (wanted.digests, wanted.save())
+            );
             assert!(
                 other.is_consistent(|_| true, |_| false),
                 "restored write entries must be marked slow"
