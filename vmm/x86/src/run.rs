@@ -468,7 +468,7 @@ impl Cpu {
                 .jit
                 .original_ops(block, unsafe { BasicBlock::ops(block) });
             // SAFETY: as above.
-            unsafe { code::truncate(block, &all, count, ram, mode) }
+            unsafe { code::truncate(block, all, count, ram, mode) }
         };
         self.budget -= i64::from(len);
         let flow = dispatch(self, cut.start());

@@ -211,14 +211,14 @@ impl TruncatedBlock {
 }
 
 /// Returns ops that execute the first `count` instructions of `block` and then return to the run
-/// loop. `count` must be less than the block's length. `all` holds the block's ops with their
+/// loop. `count` must be less than the block's length. `ops` holds the block's ops with their
 /// interpreter handlers.
 ///
 /// # Safety
 /// `block` must point to a block in the cache.
 pub(crate) unsafe fn truncate(
     block: *const BasicBlock,
-    all: &[Op],
+    mut ops: Vec<Op>,
     count: u8,
     ram: *const u8,
     mode: CpuMode,
@@ -227,9 +227,9 @@ pub(crate) unsafe fn truncate(
     let block = unsafe { &*block };
     let skipped = block.len - count;
     // `rest` counts down from the block's length to zero; a fused pair skips one value.
-    if let Some(position) = all.iter().position(|op| op.rest == skipped) {
-        let mut ops = all[..position].to_vec();
-        let at = all[position].at;
+    if let Some(position) = ops.iter().position(|op| op.rest == skipped) {
+        let at = ops[position].at;
+        ops.truncate(position);
         ops.push(Op {
             at,
             rest: skipped,

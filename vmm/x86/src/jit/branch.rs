@@ -13,7 +13,7 @@ use super::encode::HostOperand;
 use super::patch::{PageCheck, PatchSite, StaticTarget, to_page_end};
 use super::pinned::STACK;
 use super::select::JitOp;
-use super::stubs::probe_jump_cache;
+use super::stubs::probe_first_slot;
 use super::{JumpCache, field};
 use crate::coverage::edge_id;
 use crate::cpu::slot;
@@ -69,8 +69,8 @@ impl Emitter<'_> {
                     // A PLT entry has a single target.
                     self.jump_indirect();
                 } else {
-                    // A switch or an interpreter has many, which the host predicts best with one jump per site.
-                    probe_jump_cache(&mut self.asm);
+                    // A switch or an interpreter has many, so it looks them up without chaining.
+                    probe_first_slot(&mut self.asm);
                     asm!(self, jmp extern self.stubs.search);
                 }
             }

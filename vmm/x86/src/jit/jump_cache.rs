@@ -49,8 +49,8 @@ const NO_TARGET: JumpTarget = JumpTarget {
 impl JumpCache {
     /// The number of entries in the return cache; a power of two.
     pub(super) const RETURNS: usize = 2048;
-    /// The number of entries in the jump cache; a power of two. A server has thousands of hot targets.
-    pub(super) const TARGETS: usize = 8192;
+    /// The number of entries in the jump cache; a power of two. A `Cpu` must still fit on the stack.
+    pub(super) const TARGETS: usize = 2048;
     /// The multiplier of the Fibonacci hash of an address.
     pub(super) const HASH: u32 = 0x9e37_79b9;
 
@@ -99,13 +99,16 @@ impl JumpCache {
 
     /// Caches a block of the guest page at linear address `page`.
     pub(crate) fn insert(&mut self, page: u64, target: JumpTarget) {
-        self.targets[Self::slot(page | (u64::from(target.store_addr) % PAGE_SIZE))] = target;
+        let slot = Self::slot(page | (u64::from(target.store_addr) % PAGE_SIZE));
+        // Keep the previous entry in the neighboring slot, so that two hot targets cannot evict each other.
+        self.targets[slot ^ 1] = std::mem::replace(&mut self.targets[slot], target);
     }
 
     /// Looks up the block at `linear`, and returns it if its store address is `store_addr`.
     #[inline]
     pub(crate) fn target(&self, linear: u64, store_addr: u64) -> Option<JumpTarget> {
-        let known = [&self.last, &self.targets[Self::slot(linear)]];
+        let slot = Self::slot(linear);
+        let known = [&self.last, &self.targets[slot], &self.targets[slot ^ 1]];
         known
             .into_iter()
             .find(|target| u64::from(target.store_addr) == store_addr && store_addr >= PAGE_SIZE)

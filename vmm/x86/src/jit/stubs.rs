@@ -196,12 +196,27 @@ fn search(asm: &mut Asm, code_miss: usize, vectors: VectorStubs) {
 
 /// Jumps to the block at guest address RAX if the jump cache has it (see `JumpCache::slot`) and its
 /// page has a code entry. Otherwise falls through. Clobbers RCX and RDX.
-pub(super) fn probe_jump_cache(asm: &mut Asm) {
+fn probe_jump_cache(asm: &mut Asm) {
+    probe_first_slot(asm);
+    dynasm!(asm ; .arch x64 ; xor edx, TARGET as i32);
+    probe_slot(asm);
+}
+
+/// Like [`probe_jump_cache`], without the neighboring slot.
+pub(super) fn probe_first_slot(asm: &mut Asm) {
     dynasm!(asm
         ; .arch x64
         ; imul edx, eax, JumpCache::HASH as i32
         ; shr edx, 32 - JumpCache::TARGETS.ilog2() as i8
         ; shl edx, TARGET.trailing_zeros() as i8
+    );
+    probe_slot(asm);
+}
+
+/// Probes the jump cache entry at byte offset RDX.
+fn probe_slot(asm: &mut Asm) {
+    dynasm!(asm
+        ; .arch x64
         ; mov ecx, eax
         ; and ecx, IN_PAGE
         ; xor ecx, DWORD [rdi + rdx + field::JUMP_TARGETS]
@@ -225,9 +240,11 @@ pub(super) fn probe_jump_cache(asm: &mut Asm) {
 /// entry without reading the patch site, which is rarely in the host's caches.
 fn far_at_position(asm: &mut Asm, code_miss: usize, far: usize) {
     // RCX ends a page unless a return has reached the landing pad of a different call.
-    dynasm!(asm ; .arch x64 ; inc ecx ; test ecx, IN_PAGE ; jnz extern far);
+    dynasm!(asm ; .arch x64 ; inc ecx ; test ecx, IN_PAGE ; jnz >foreign);
     try_page(asm, code_miss);
-    dynasm!(asm ; .arch x64 ; jz extern far ; jmp rdx);
+    dynasm!(asm ; .arch x64 ; jz extern far ; jmp rdx ; foreign:);
+    probe_jump_cache(asm);
+    dynasm!(asm ; .arch x64 ; jmp extern far);
 }
 
 fn far(asm: &mut Asm, code_miss: usize, vectors: VectorStubs) {

@@ -4,6 +4,8 @@
 mod raise;
 mod walk;
 
+use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
+
 use crate::cpu::{Cpu, PendingFault};
 use crate::memory::PAGE_SIZE;
 use crate::tlb::{self, AccessKind};
@@ -412,6 +414,12 @@ impl Cpu {
             linear % PAGE_SIZE,
             "translation must preserve the page offset"
         );
+        if kind != AccessKind::Execute {
+            // A page that missed the TLB is rarely in the host's caches. Fetch it while the TLB is updated.
+            //
+            // SAFETY: a prefetch never faults, whatever the address.
+            unsafe { _mm_prefetch::<_MM_HINT_T0>(self.ram.wrapping_add(offset as usize).cast()) };
+        }
         self.check_shared_access(offset, kind, user)?;
         let fast = kind != AccessKind::Write || self.memory().is_dirty_data(offset) && !tracked;
         self.tlb.insert(kind, user, linear, offset, span, fast);

@@ -320,6 +320,42 @@ fn access_across_pages_reports_the_page_that_faults() {
 }
 
 #[test]
+fn a_save_area_across_pages_is_written_whole_or_not_at_all() {
+    for has_second in [true, false] {
+        let (mut m, p) = TestMachine::kernel(|a| {
+            a.fxsave(ptr(rbx))?;
+            a.xorps(xmm0, xmm0)?;
+            a.xorps(xmm1, xmm1)?;
+            a.fxrstor(ptr(rbx))?;
+            a.hlt()
+        });
+        m.map(APART, 0x6_0000 | page::P | page::W);
+        m.map(
+            APART + 4096,
+            if has_second {
+                0x5_0000 | page::P | page::W
+            } else {
+                0
+            },
+        );
+        m.change(|state| {
+            // XMM0 is at offset 160, so XMM1 starts the second page.
+            state.gpr[reg::RBX] = APART + 4096 - 176;
+            (state.xmm[0], state.xmm[1]) = ([1, 2], [3, 4]);
+        });
+        if has_second {
+            m.halt();
+            assert_eq!((m.peek64(0x6_0ff8), m.peek64(0x5_0000)), (2, 3));
+            assert_eq!(m.cpu.state().xmm[..2], [[1, 2], [3, 4]]);
+        } else {
+            let e = m.event();
+            assert_eq!(e.summary(), (vector::PF, Some(WRITE), p.at(0)));
+            assert_eq!((e.cr2, m.peek64(0x6_0ff8)), (APART + 4096, 0));
+        }
+    }
+}
+
+#[test]
 fn access_across_pages_joins_frames_that_are_apart() {
     let (mut m, _) = TestMachine::kernel(|a| {
         a.mov(rax, 0x1122_3344_5566_7788u64)?;
