@@ -7,10 +7,8 @@
 //! interleaved across the backends.
 
 use std::collections::BTreeMap;
-use std::io::{BufRead, BufReader, Read};
 use std::path::Path;
-use std::process::{Command, Stdio};
-use std::sync::mpsc::{self, RecvTimeoutError};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use chaosrun_vmm::CpuModel;
@@ -19,7 +17,7 @@ use chaosrun_vmm::machine::{Machine, MachineConfig, MachineStop};
 
 mod programs;
 
-use chaosrun_testkit::{guest, packages};
+use chaosrun_testkit::{bench, guest, packages};
 
 /// The allocator of the chaosrun binary, so that the figures apply to the binary.
 #[global_allocator]
@@ -73,9 +71,6 @@ const QEMU_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// The measured backends. `QEMU` uses `-icount`; `TCG` is QEMU without it.
 const BACKENDS: [&str; 5] = ["chaosrun", "interpreted", "QEMU", "native", "TCG"];
-
-/// Mitigations depend on the CPU model, so they are off in all VMs.
-const CMDLINE: &str = "console=ttyS0 panic=-1 quiet mitigations=off";
 
 /// The workload directory's name in the guest.
 const GUEST_DIR: &str = "works";
@@ -158,7 +153,7 @@ impl Suite {
         match backend {
             "chaosrun" => Some(self.chaosrun(EngineOptions::default().compile_after)),
             "interpreted" => Some(self.chaosrun(0)),
-            "QEMU" => self.qemu(&["-icount", "shift=0,sleep=off"]),
+            "QEMU" => self.qemu(&bench::ICOUNT),
             "native" => Some(self.native()),
             _ => self.qemu(&[]),
         }
@@ -168,7 +163,7 @@ impl Suite {
         let mut config = MachineConfig {
             initrd: Some(&self.initrd),
             memory: self.memory() << 20,
-            cmdline: CMDLINE.to_owned(),
+            cmdline: bench::CMDLINE.to_owned(),
             engine_options: EngineOptions {
                 compile_after,
                 ..EngineOptions::default()
@@ -206,16 +201,8 @@ impl Suite {
     fn qemu(&self, more: &[&str]) -> Option<Times> {
         let (mut watch, mut first) = (Stopwatch::new(&self.workloads), 0);
         loop {
-            let mut command = Command::new("qemu-system-x86_64");
-            command
-                .args(["-M", "microvm,acpi=on", "-accel", "tcg"])
-                .args(["-m", &self.memory().to_string()])
-                .args(["-cpu", if self.v3 { "max" } else { "Nehalem" }])
-                .args(["-nographic", "-no-reboot", "-nodefaults"])
-                .args(["-serial", "stdio", "-kernel", "kernel", "-initrd", "initrd"])
-                .args(["-append", &format!("{CMDLINE} FIRST={first}")])
-                .args(more)
-                .current_dir(&self.dir);
+            let mut command = bench::qemu(self.memory(), self.v3, &format!("FIRST={first}"));
+            command.args(more).current_dir(&self.dir);
             if watch.follow(&mut command)? {
                 // QEMU also exits with 0 after a failed workload or a kernel panic.
                 assert!(watch.has_ended, "QEMU exited before the last workload");
@@ -393,26 +380,7 @@ impl<'a> Stopwatch<'a> {
     /// Reads the command's stdout until it exits, and returns whether it succeeded within the
     /// timeout. Returns `None` if the command cannot be started.
     fn follow(&mut self, command: &mut Command) -> Option<bool> {
-        let command = command.stdin(Stdio::null()).stdout(Stdio::piped());
-        let mut child = command.spawn().ok()?;
-        let output = BufReader::new(
-            child
-                .stdout
-                .take()
-                .expect("the stream is piped")
-                .take(1 << 20),
-        );
-        let (sender, lines) = mpsc::channel();
-        let pass_on = move |line| sender.send(line);
-        std::thread::spawn(|| output.lines().map_while(Result::ok).try_for_each(pass_on));
-        loop {
-            match lines.recv_timeout(QEMU_TIMEOUT) {
-                Ok(line) => self.line(&line),
-                Err(RecvTimeoutError::Timeout) => child.kill().expect("kill the child"),
-                Err(RecvTimeoutError::Disconnected) => break,
-            }
-        }
-        Some(child.wait().expect("wait for the child").success())
+        bench::follow(command, QEMU_TIMEOUT, |_, line| self.line(line))
     }
 
     fn finish(self) -> Times {

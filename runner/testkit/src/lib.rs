@@ -2,6 +2,7 @@
 
 #![allow(missing_docs, reason = "test support, not a public interface")]
 
+pub mod bench;
 pub mod cxx;
 pub mod elf;
 pub mod guest;

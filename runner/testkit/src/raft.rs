@@ -41,8 +41,15 @@ pub fn world(compiled: &CompiledPlan, tape: &Tape, resources: HostResources<'_>)
 
 /// Compiles a scenario whose crate paths are relative to `guests/`.
 pub fn compiled(text: &str) -> CompiledPlan {
-    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../guests");
-    let mut loaded = load_text(text, ScenarioSyntax::Kdl, "speed.kdl", &dir);
+    compiled_in(
+        text,
+        &Path::new(env!("CARGO_MANIFEST_DIR")).join("../../guests"),
+    )
+}
+
+/// Compiles a scenario whose paths are relative to `dir`.
+pub fn compiled_in(text: &str, dir: &Path) -> CompiledPlan {
+    let mut loaded = load_text(text, ScenarioSyntax::Kdl, "speed.kdl", dir);
     let files = HostFiles {
         kernels: Default::default(),
         presence_only: false,

@@ -15,7 +15,8 @@ mod cargo;
 pub(super) mod init;
 mod recipe;
 pub(super) mod sources;
-pub(super) mod workload;
+#[doc(hidden)]
+pub mod workload;
 
 #[cfg(test)]
 mod tests;

@@ -19,7 +19,8 @@ use crate::store::ArtifactStore;
 /// Names a prebuilt executable, for hosts without cargo.
 const PREBUILT: &str = "CHAOSRUN_WORKLOAD";
 
-pub(crate) fn program(
+/// The executable for `client`. It is public only for benchmarks, and is not a stable interface.
+pub fn program(
     store: &ArtifactStore,
     client: WorkloadClient,
     model: u32,
