@@ -1,8 +1,13 @@
 //! `chaosrun triage RECORDING`: prints a bug report for a recorded failure.
 
+use std::path::PathBuf;
+
+use clap::builder::{PathBufValueParser, TypedValueParser};
+
 use super::progress::say;
 use super::recorded::RecordingArgs;
 use super::{Exit, Failure, OrExit, print};
+use crate::report::sources::GuestSourceReader;
 
 /// Write a bug report for a recorded failure.
 #[derive(Debug, clap::Args)]
@@ -18,6 +23,14 @@ pub(super) struct TriageArgs {
     /// Short for `--format json`.
     #[arg(long, conflicts_with = "format")]
     json: bool,
+    /// The guests' source tree, from which the HTML page shows the failing lines.
+    #[arg(long, value_name = "DIR", requires = "format")]
+    #[arg(value_parser = PathBufValueParser::new().try_map(readable_directory))]
+    sources: Option<PathBuf>,
+}
+
+fn readable_directory(path: PathBuf) -> std::io::Result<PathBuf> {
+    path.read_dir().map(|_| path)
 }
 
 /// The output formats of `chaosrun triage`.
@@ -40,6 +53,10 @@ struct TriageWriteError(#[from] std::io::Error);
 
 impl TriageArgs {
     pub(super) fn run(self) -> Result<Exit, Failure> {
+        // Opening the recording enters the sandbox, which cannot read the sources.
+        let sources = self
+            .sources
+            .map(|directory| GuestSourceReader::default().read_directory(&directory));
         let opened = self.recorded.open()?;
         let Some(report) = opened.triage(self.property.as_deref())? else {
             say("chaosrun: no matching property failed in this recording");
@@ -54,7 +71,8 @@ impl TriageArgs {
             TriageFormat::Markdown => print(&report.into_markdown()),
             TriageFormat::Json => print(&report.into_json()),
             TriageFormat::Html => {
-                let written = report.write_html(std::io::stdout().lock());
+                let written =
+                    report.write_html(&sources.unwrap_or_default(), std::io::stdout().lock());
                 written
                     .map_err(TriageWriteError)
                     .or_exit(Exit::HostCannot)?;

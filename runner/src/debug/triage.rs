@@ -5,12 +5,14 @@
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
 
-use super::session::{DebugSession, format_stack};
+use super::session::{DebugSession, StackFrame, format_stack};
+use crate::outcome::FileLocation;
 use crate::outcome::finding::Finding;
 use crate::outcome::model::{Evidence, ReportDocument, RunReport};
 use crate::outcome::summary::ReportAttachment;
 use crate::report::events::EventWriter;
 use crate::report::html;
+use crate::report::sources::GuestSourceFiles;
 use crate::report::triage::TriageReport;
 
 /// A replayed failure that can be rendered as Markdown, JSON or HTML.
@@ -36,11 +38,11 @@ impl BugReport<'_> {
         self.render(|triage| serde_json::to_string_pretty(triage).unwrap_or_default() + "\n")
     }
 
-    /// Writes the run's self-contained HTML report.
+    /// Writes the run's self-contained HTML report, with the lines of `sources` around the failure.
     ///
     /// # Errors
     /// `out` or a temporary file cannot be written.
-    pub fn write_html(mut self, out: impl Write) -> io::Result<()> {
+    pub fn write_html(mut self, sources: &GuestSourceFiles, out: impl Write) -> io::Result<()> {
         // The HTML writer reads the events from a file.
         let scratch = tempfile::tempdir()?;
         let name = "events.jsonl";
@@ -63,17 +65,28 @@ impl BugReport<'_> {
             if let Some(stack) = backtrace(&mut self.session, finding) {
                 finding
                     .evidence
-                    .insert(0, Evidence::new("backtrace", stack));
+                    .insert(0, Evidence::new("backtrace", format_stack(&stack)));
+                // Crashes and some assertions name no source file, but the stack may.
+                let has_source = |location: &FileLocation| sources.text(&location.file).is_some();
+                let mut properties = self.report.properties.iter_mut();
+                if let Some(property) = properties.find(|it| it.name == self.property)
+                    && !property.guest_location.as_ref().is_some_and(has_source)
+                    && let Some(location) = stack.iter().filter_map(frame_location).find(has_source)
+                {
+                    property.guest_location = Some(location);
+                }
             }
         }
         let document = ReportDocument::new(env!("CARGO_PKG_VERSION"), vec![self.report]);
-        html::write(&document, scratch.path(), out)
+        let loaded = |name: &str| sources.text(name).map(str::to_owned);
+        html::write_with_sources(&document, scratch.path(), &loaded, out)
     }
 
     fn render(mut self, format: impl FnOnce(&TriageReport<'_>) -> String) -> String {
         let mut findings = self.report.findings.iter();
         let finding = findings.find(|finding| finding.property == self.property);
         let stack = finding.and_then(|finding| backtrace(&mut self.session, finding));
+        let stack = stack.as_deref().map(format_stack);
         let triage = finding.and_then(|finding| {
             TriageReport::new(&self.report, finding, stack.as_deref(), &self.commands)
         });
@@ -82,9 +95,17 @@ impl BugReport<'_> {
 }
 
 /// The backtrace of the program that reported the failure or crashed, if there is one.
-fn backtrace(session: &mut DebugSession<'_>, finding: &Finding) -> Option<String> {
+fn backtrace(session: &mut DebugSession<'_>, finding: &Finding) -> Option<Vec<StackFrame>> {
     let node = finding.moment.node.as_deref()?;
     session.seek_to(finding.moment.vtime_ns).ok()?;
     session.seek_failing_call(node).ok()?.then_some(())?;
-    Some(format_stack(&session.stack(node, None).ok()?))
+    session.stack(node, None).ok()
+}
+
+fn frame_location(frame: &StackFrame) -> Option<FileLocation> {
+    let (file, line) = frame.place.as_ref()?.rsplit_once(':')?;
+    Some(FileLocation {
+        function: frame.function.clone(),
+        ..FileLocation::new(file, line.parse().ok()?)
+    })
 }

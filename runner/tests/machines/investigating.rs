@@ -199,6 +199,19 @@ fn gdb_and_triage_show_the_instruction_that_crashed() {
         &suspect.text("triage out", ""),
         &["## Stack trace", "#0   crash at"],
     );
+    let sources = concat!(env!("CARGO_MANIFEST_DIR"), "/../guests/software");
+    for (directory, has_source) in [(sources, true), (".", false)] {
+        let page = suspect.text(
+            &format!("triage out --format html --sources '{directory}'"),
+            "",
+        );
+        assert_eq!(page.contains("*nowhere = 1;"), has_source);
+    }
+    suspect.assert_refused(
+        "triage out --format html --sources missing",
+        "",
+        "No such file",
+    );
 }
 
 #[test]

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
 use chaosrun_language::plan::CompiledPlan;
@@ -65,6 +65,11 @@ impl GuestSourceReader {
         GuestSourceFiles(roots.collect())
     }
 
+    /// Reads the source files below a directory that the user has named.
+    pub fn read_directory(&mut self, directory: &Path) -> GuestSourceFiles {
+        GuestSourceFiles(Vec::from_iter(self.root(directory, None)))
+    }
+
     fn root(&mut self, path: &Path, guest_path: Option<&str>) -> Option<GuestSourceRoot> {
         // An empty path is the working directory.
         let host_path = Path::new(".").join(path).canonicalize().ok()?;
@@ -81,7 +86,17 @@ impl GuestSourceFiles {
     /// The text of the file that a guest calls `name`: a path in the guest if it is absolute, and
     /// otherwise the end of a path on the host. Returns `None` if the name is ambiguous.
     pub fn text(&self, name: &str) -> Option<&str> {
-        let name = Path::new(name.trim_start_matches("./"));
+        // Paths from debug information often contain `..`.
+        let name = &Path::new(name)
+            .components()
+            .fold(PathBuf::new(), |mut path, part| {
+                match part {
+                    Component::CurDir => {}
+                    Component::ParentDir if path.file_name().is_some() => _ = path.pop(),
+                    _ => path.push(part),
+                }
+                path
+            });
         let mut found = BTreeSet::new();
         for root in &self.0 {
             let copied = root

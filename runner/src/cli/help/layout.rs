@@ -243,7 +243,7 @@ const LAYOUTS: &[(&str, &[Section], &str)] = &[
     ),
     (
         "triage",
-        &[(MAIN, "format property json"), REPLAY_EXECUTION],
+        &[(MAIN, "format property sources json"), REPLAY_EXECUTION],
         "",
     ),
     (

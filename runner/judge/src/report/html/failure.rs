@@ -17,7 +17,7 @@ const CONTEXT_LINES: usize = 5;
 
 /// The file and line in a guest's source at which a property failed.
 fn location(property: &PropertyResult) -> Option<(&str, usize)> {
-    if property.kind == PropertyKind::NoPanic {
+    if property.kind == PropertyKind::NoPanic && property.guest_location.is_none() {
         let mut parts = property.reason.split_once(" panicked at ")?.1.split(':');
         return Some((parts.next()?, parts.next()?.parse().ok()?));
     }
@@ -81,13 +81,16 @@ pub(super) fn commands(report: &RunReport, dir: &Path) -> Value {
             };
             let is_assertion = failed(report)
                 .any(|one| one.name == finding.property && one.origin == PropertyOrigin::Sdk);
-            let triage = if is_assertion {
-                "Backtrace"
+            let (triage, as_page) = if is_assertion {
+                ("Backtrace", " --format html --sources . > triage.html")
             } else {
-                "Bug report"
+                ("Bug report", "")
             };
             commands.push(("Debug", format!("chaosrun debug {recording}")));
-            commands.push((triage, format!("chaosrun triage {recording}{property}")));
+            commands.push((
+                triage,
+                format!("chaosrun triage {recording}{property}{as_page}"),
+            ));
             if !finding.faults.minimal && !finding.faults.steps.is_empty() {
                 commands.push((
                     "Minimize",
