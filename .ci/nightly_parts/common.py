@@ -9,10 +9,12 @@ from pathlib import Path
 from typing import NoReturn
 
 ROOT = Path(__file__).resolve().parents[2]
-WORK = ROOT / "target" / "nightly"
+TARGET = ROOT / os.environ.get("CARGO_TARGET_DIR", "target")
+WORK = TARGET / "nightly"
 
 # The released commits, oldest first. docs/COMPATIBILITY.md has what each promises.
-RELEASES = ["a544e72", "678e370"]
+RELEASE_LIST = ROOT / "runner/tests/released/releases.txt"
+RELEASES = RELEASE_LIST.read_text().split()
 
 # The exit code of a part that cannot run here.
 SKIPPED = 77
@@ -74,6 +76,6 @@ def release(commit: str) -> Path:
 
 
 def current() -> Path:
-    """The chaosrun of the checkout, built as the tests build it."""
-    run("cargo", "test", "--workspace", "--release", "--no-run", "--test", "tidy")
-    return ROOT / "target" / "release" / "chaosrun"
+    """The chaosrun of the checkout."""
+    run("cargo", "build", "--release", "--bin=chaosrun")
+    return TARGET / "release" / "chaosrun"

@@ -17,11 +17,13 @@ use serde::{Deserialize, Serialize};
 #[serde(try_from = "u32", into = "u32")]
 #[non_exhaustive]
 pub enum MachineModel {
-    /// The behaviour of release 678e370.
+    /// The behavior of release 678e370.
     #[default]
     V1,
-    /// The model of new runs; docs/COMPATIBILITY.md lists its differences.
+    /// The behavior of release e4ee711a.
     V2,
+    /// The model of new runs. docs/COMPATIBILITY.md lists the differences between models.
+    V3,
 }
 
 /// A model number that this build does not implement.
@@ -33,30 +35,27 @@ pub enum MachineModel {
 pub struct UnknownModel(pub u32);
 
 impl MachineModel {
+    /// All models, oldest first. `.ci/release` extends this list.
+    const ALL: &[Self] = &[Self::V1, Self::V2, Self::V3];
+
     /// The model of new runs.
-    pub const NEWEST: Self = Self::V2;
+    pub const NEWEST: Self = Self::ALL[Self::ALL.len() - 1];
 
     /// The number by which files and scenarios name the model.
     pub const fn number(self) -> u32 {
-        match self {
-            Self::V1 => 1,
-            Self::V2 => 2,
-        }
+        self as u32 + 1
     }
 
     /// Whether the model has been released. An unreleased one may differ between two builds.
     pub const fn is_released(self) -> bool {
-        match self {
-            Self::V1 => true,
-            Self::V2 => false,
-        }
+        self.number() < Self::NEWEST.number()
     }
 
     /// The CPU of this model: x86-64-v3 with `avx2`, otherwise x86-64-v2.
     pub fn cpu(self, avx2: bool) -> CpuModel {
-        match (self, avx2) {
-            (Self::V1 | Self::V2, false) => CpuModel::default(),
-            (Self::V1 | Self::V2, true) => CpuModel::v3(),
+        match avx2 {
+            false => CpuModel::default(),
+            true => CpuModel::v3(),
         }
     }
 
@@ -65,7 +64,7 @@ impl MachineModel {
     pub(crate) const fn hash_salt(self) -> u128 {
         match self {
             Self::V1 => 0,
-            Self::V2 => 2,
+            _ => self.number() as u128,
         }
     }
 
@@ -110,11 +109,8 @@ impl TryFrom<u32> for MachineModel {
     type Error = UnknownModel;
 
     fn try_from(number: u32) -> Result<Self, UnknownModel> {
-        match number {
-            1 => Ok(Self::V1),
-            2 => Ok(Self::V2),
-            _ => Err(UnknownModel(number)),
-        }
+        let known = Self::ALL.iter().find(|model| model.number() == number);
+        known.copied().ok_or(UnknownModel(number))
     }
 }
 
@@ -140,7 +136,7 @@ mod tests {
         for number in 1..=newest {
             let model = MachineModel::try_from(number).unwrap();
             assert_eq!(model.number(), number);
-            assert!(model.is_released() || number == newest, "{model}");
+            assert_eq!(model.is_released(), number < newest, "{model}");
         }
         for number in [0, newest + 1] {
             assert_eq!(MachineModel::try_from(number), Err(UnknownModel(number)));

@@ -1,8 +1,8 @@
 #!/bin/bash
 # Usage: make.sh CHAOSRUN COMMIT
 #
-# Has the chaosrun of a release write one file of each format that it knows into the folder COMMIT. Run it
-# once for each release, and never change the result: ../cli/released.rs opens it with every later build.
+# Has the chaosrun of a release write one file of each format that it knows into the folder COMMIT. .ci/release
+# runs it once for each release. Never change the result: the tests open it with every later build.
 set -euo pipefail
 chaosrun=$(realpath -- "${1:?usage: make.sh CHAOSRUN COMMIT}")
 here=$(realpath -- "$(dirname -- "$0")")
@@ -11,7 +11,8 @@ target=$here/${2:?usage: make.sh CHAOSRUN COMMIT}
 # The files name the folder that they were made in.
 work=/tmp/chaosrun-fixtures
 mkdir -- "$work" "$target"
-trap 'rm -rf -- "$work"' EXIT
+# A partial set of fixtures would be mistaken for a whole one.
+trap '(($? == 0)) || rm -rf -- "$target"; rm -rf -- "$work"' EXIT
 cd -- "$work"
 export XDG_CACHE_HOME=$work/cache
 cp -- "$here"/{scenario,plan}.kdl .
@@ -27,12 +28,25 @@ fails() { "$chaosrun" "$@" || (($? == 1)); }
 fails scenario.kdl --out run
 cp -- {scenario,plan}.kdl guest.elf plan.json boot.{dlog,console} run/{report.json,events.jsonl} "$target"
 
-# The first release has no other formats.
-"$chaosrun" help reproduce >/dev/null 2>&1 || exit 0
 cp run/recording.crr plain.crr
 "$chaosrun" pack run -o packed.crr
 "$chaosrun" snapshot take scenario.kdl --at 100ms -o run.snap
 "$chaosrun" boot ./guest.elf --memory 32MiB --for 500us --keep machine.snap
 fails explore scenario.kdl --out search --rounds 2 --branches 2 --stop-after 0
 cp --parents -- {plain,packed}.crr {run,machine}.snap search/checkpoint.json \
-    search/findings/*/{recording.crr,scenario.kdl} "$target"
+    search/start.snap search/findings/*/{recording.crr,scenario.kdl} "$target"
+
+islands=(explore scenario.kdl --islands 2 --branches 2 --epoch-instructions 1 --rounds 2 --stop-after 0)
+fails "${islands[@]}" --out islands
+for shard in 1 2; do
+    fails scenario.kdl --seeds 1..2 --partition $shard/2 --out sweep-shards/$shard
+    fails "${islands[@]}" --no-exchange --partition $shard/2 --out search-shards/$shard
+done
+fails merge sweep-shards --out merged
+cp merged/report.json merged.json
+fails scenario.kdl --findings known --out stored
+# This needs root and KVM.
+"$chaosrun" trace live --output trace.jsonl --events pio --no-children -- \
+    "$chaosrun" boot ./guest.elf --memory 32MiB --engine kvm --for 100us
+cp --parents --recursive -- islands/{checkpoint.json,start.snap,islands} {sweep,search}-shards/*/shard \
+    merged.json known trace.jsonl "$target"

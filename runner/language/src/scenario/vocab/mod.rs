@@ -33,7 +33,7 @@ pub(crate) use workload::GENERATORS;
 pub use crate::compat::scenario_vocab::*;
 
 /// The machine model of a scenario that pins none.
-pub const NEWEST_MODEL: u32 = 2;
+pub const NEWEST_MODEL: u32 = 3;
 
 /// The kind of item that a name refers to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
