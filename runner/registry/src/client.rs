@@ -1,36 +1,28 @@
 //! Requests to one repository of a registry, with authentication and retries.
-//!
-//! `oci_client::Client` is not used: it hides `Retry-After` and `Link`, buffers documents without a limit,
-//! and sends credentials to another origin if that origin redirects to itself.
 
 use std::cell::OnceCell;
 use std::fs::File;
-use std::io::{Seek, SeekFrom, Write};
+use std::io::{Read, Seek, SeekFrom, Write};
 use std::net::IpAddr;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use oci_client::secrets::RegistryAuth;
-use oci_client::{Reference, manifest};
-use reqwest::header::{ACCEPT, HeaderMap, LINK, WWW_AUTHENTICATE};
-use reqwest::{RequestBuilder, Response, StatusCode, Url};
+use oci_spec::distribution::Reference;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
+use ureq::http::header::{HeaderMap, LINK, WWW_AUTHENTICATE};
+use ureq::http::{Response, StatusCode};
+use ureq::{Agent, Body};
+use url::{Url, form_urlencoded};
 
 use crate::credentials::{RegistryLogin, find_login};
 use crate::error::one_line;
 use crate::host::HostVariables;
-use crate::http::{http_client, read_body, send};
+use crate::http::{RegistryRequest, http_client, read_body, send};
+use crate::manifest::MANIFEST_TYPES;
 use crate::name::ContentDigest;
 use crate::retry::{BACKOFF, PullFailure, retry_after};
 
 const MAX_TAG_PAGES: usize = 20;
-const MEDIA_TYPES: [&str; 5] = [
-    manifest::OCI_IMAGE_INDEX_MEDIA_TYPE,
-    manifest::OCI_IMAGE_MEDIA_TYPE,
-    manifest::IMAGE_MANIFEST_LIST_MEDIA_TYPE,
-    manifest::IMAGE_MANIFEST_MEDIA_TYPE,
-    "application/json",
-];
 
 pub(crate) struct RepositoryClient<'a> {
     host: &'a HostVariables,
@@ -38,25 +30,21 @@ pub(crate) struct RepositoryClient<'a> {
     note: &'a dyn Fn(&str),
     /// The URL that ends in `/v2/NAME/`.
     base: String,
-    http: reqwest::Client,
+    http: Agent,
     login: OnceCell<Option<RegistryLogin>>,
-    auth: RegistryAuth,
+    authorization: Option<String>,
     /// What a server's error message must not repeat.
     secrets: Vec<String>,
 }
 
 impl<'a> RepositoryClient<'a> {
-    pub fn new(
-        host: &'a HostVariables,
-        image: &'a Reference,
-        note: &'a dyn Fn(&str),
-    ) -> Result<Self, PullFailure> {
+    pub fn new(host: &'a HostVariables, image: &'a Reference, note: &'a dyn Fn(&str)) -> Self {
         let scheme = if is_plain_http(host, image.registry()) {
             "http"
         } else {
             "https"
         };
-        Ok(Self {
+        Self {
             host,
             image,
             note,
@@ -65,18 +53,16 @@ impl<'a> RepositoryClient<'a> {
                 image.resolve_registry(),
                 image.repository()
             ),
-            http: http_client(host)?,
+            http: http_client(),
             login: OnceCell::new(),
-            auth: RegistryAuth::Anonymous,
+            authorization: None,
             secrets: Vec::new(),
-        })
+        }
     }
 
     /// The manifest or index with a tag or digest, verified against the digest.
-    pub async fn manifest(&mut self, name: &str) -> Result<Vec<u8>, PullFailure> {
-        let (headers, body) = self
-            .document(&format!("{}manifests/{name}", self.base))
-            .await?;
+    pub fn manifest(&mut self, name: &str) -> Result<Vec<u8>, PullFailure> {
+        let (headers, body) = self.document(&format!("{}manifests/{name}", self.base))?;
         let announced = headers
             .get("docker-content-digest")
             .and_then(|value| value.to_str().ok());
@@ -99,11 +85,11 @@ impl<'a> RepositoryClient<'a> {
     }
 
     /// The tags on the first pages of the repository's list.
-    pub async fn tags(&mut self) -> Result<Vec<String>, PullFailure> {
+    pub fn tags(&mut self) -> Result<Vec<String>, PullFailure> {
         let mut tags = Vec::new();
         let mut url = format!("{}tags/list", self.base);
         for _ in 0..MAX_TAG_PAGES {
-            let (headers, body) = self.document(&url).await?;
+            let (headers, body) = self.document(&url)?;
             let page: Value = serde_json::from_slice(&body).unwrap_or_default();
             let names = page["tags"].as_array().into_iter().flatten();
             tags.extend(names.filter_map(Value::as_str).map(str::to_owned));
@@ -116,7 +102,7 @@ impl<'a> RepositoryClient<'a> {
     }
 
     /// Appends a verified blob of exactly `size` bytes to `file`.
-    pub async fn blob(
+    pub fn blob(
         &mut self,
         digest: &ContentDigest,
         size: u64,
@@ -125,18 +111,17 @@ impl<'a> RepositoryClient<'a> {
         let start = file.stream_position()?;
         let wrong =
             |what: &str| PullFailure::Content(format!("blob {digest} does not match its {what}"));
-        self.with_retries(async |client| {
+        self.with_retries(|client| {
             file.seek(SeekFrom::Start(start))?;
-            let mut response = client
-                .get(&format!("{}blobs/{digest}", client.base))
-                .await?;
-            let (mut left, mut hasher) = (size, Sha256::new());
-            while let Some(chunk) = response.chunk().await? {
+            let response = client.get(&format!("{}blobs/{digest}", client.base), true)?;
+            let mut body = response.into_body().into_reader();
+            let (mut left, mut hasher, mut buffer) = (size, Sha256::new(), vec![0; 1 << 16]);
+            while let length @ 1.. = body.read(&mut buffer).map_err(ureq::Error::from)? {
                 left = left
-                    .checked_sub(chunk.len() as u64)
+                    .checked_sub(length as u64)
                     .ok_or_else(|| wrong("size"))?;
-                hasher.update(&chunk);
-                file.write_all(&chunk)?;
+                hasher.update(&buffer[..length]);
+                file.write_all(&buffer[..length])?;
             }
             match left {
                 0 if ContentDigest::finish(hasher) == *digest => Ok(()),
@@ -144,23 +129,21 @@ impl<'a> RepositoryClient<'a> {
                 _ => Err(wrong("size")),
             }
         })
-        .await
     }
 
-    async fn document(&mut self, url: &str) -> Result<(HeaderMap, Vec<u8>), PullFailure> {
-        self.with_retries(async |client| {
-            let response = client.get(url).await?;
-            Ok((response.headers().clone(), read_body(response).await?))
+    fn document(&mut self, url: &str) -> Result<(HeaderMap, Vec<u8>), PullFailure> {
+        self.with_retries(|client| {
+            let response = client.get(url, false)?;
+            Ok((response.headers().clone(), read_body(response)?))
         })
-        .await
     }
 
-    async fn with_retries<T>(
+    fn with_retries<T>(
         &mut self,
-        mut attempt: impl AsyncFnMut(&mut Self) -> Result<T, PullFailure>,
+        mut attempt: impl FnMut(&mut Self) -> Result<T, PullFailure>,
     ) -> Result<T, PullFailure> {
         for backoff in BACKOFF {
-            let failure = match attempt(self).await {
+            let failure = match attempt(self) {
                 Ok(value) => return Ok(value),
                 Err(failure) => failure,
             };
@@ -171,54 +154,50 @@ impl<'a> RepositoryClient<'a> {
                 "{}: {failure}; retrying in {pause:.0?}",
                 self.image
             ));
-            tokio::time::sleep(pause).await;
+            std::thread::sleep(pause);
         }
-        attempt(self).await
+        attempt(self)
     }
 
     /// One request to the registry, which is repeated once if it is challenged.
-    async fn get(&mut self, url: &str) -> Result<Response, PullFailure> {
-        let mut response = send(self.request(url)).await?;
+    fn get(&mut self, url: &str, is_blob: bool) -> Result<Response<Body>, PullFailure> {
+        let request = |client: &Self| {
+            let request = RegistryRequest {
+                accept: MANIFEST_TYPES.join(", "),
+                authorization: client.authorization.clone(),
+                is_blob,
+                ..RegistryRequest::get(url)?
+            };
+            send(&client.http, client.host, request)
+        };
+        let (answerer, mut response) = request(self)?;
         // A server that the registry redirects to has no claim to the credentials.
-        let own = Url::parse(url).is_ok_and(|url| url.origin() == response.url().origin());
+        let own = Url::parse(url).is_ok_and(|url| url.origin() == answerer.origin());
         if response.status() == StatusCode::UNAUTHORIZED && own {
-            self.auth = self.answer_challenge(response.headers()).await?;
-            response = send(self.request(url)).await?;
+            self.authorization = self.answer_challenge(response.headers())?;
+            (_, response) = request(self)?;
         }
-        self.check_status(response).await
+        self.check_status(response)
     }
 
-    fn request(&self, url: &str) -> RequestBuilder {
-        let request = self.http.get(url).header(ACCEPT, MEDIA_TYPES.join(", "));
-        match &self.auth {
-            RegistryAuth::Anonymous => request,
-            RegistryAuth::Basic(user, password) => request.basic_auth(user, Some(password)),
-            RegistryAuth::Bearer(token) => request.bearer_auth(token),
-        }
-    }
-
-    async fn answer_challenge(&mut self, headers: &HeaderMap) -> Result<RegistryAuth, PullFailure> {
+    /// The `Authorization` header that a challenge asks for, if there are credentials or a token for it.
+    fn answer_challenge(&mut self, headers: &HeaderMap) -> Result<Option<String>, PullFailure> {
         let login = self
             .login
             .get_or_init(|| find_login(self.host, self.image, self.note))
             .clone();
-        self.secrets.extend(match login.clone() {
+        let mut basic = None;
+        match login.clone() {
             Some(RegistryLogin::Password(user, password)) => {
-                vec![
-                    BASE64_STANDARD.encode(format!("{user}:{password}")),
-                    password,
-                ]
+                let encoded = BASE64_STANDARD.encode(format!("{user}:{password}"));
+                basic = Some(format!("Basic {encoded}"));
+                self.secrets.extend([encoded, password]);
             }
-            Some(RegistryLogin::IdentityToken(token)) => vec![token],
-            None => vec![],
-        });
+            Some(RegistryLogin::IdentityToken(token)) => self.secrets.push(token),
+            None => {}
+        }
         let Some(realm) = bearer_parameter(headers, "realm") else {
-            return Ok(match login {
-                Some(RegistryLogin::Password(user, password)) => {
-                    RegistryAuth::Basic(user, password)
-                }
-                _ => RegistryAuth::Anonymous,
-            });
+            return Ok(basic);
         };
         if self.base.starts_with("https:") && !realm.starts_with("https:") {
             return Err(PullFailure::Content(
@@ -230,21 +209,19 @@ impl<'a> RepositoryClient<'a> {
             format!("repository:{}:pull", self.image.repository()),
         )];
         fields.extend(bearer_parameter(headers, "service").map(|service| ("service", service)));
-        let request = match login {
-            None => self.http.get(realm).query(&fields),
-            Some(RegistryLogin::Password(user, password)) => self
-                .http
-                .get(realm)
-                .query(&fields)
-                .basic_auth(user, Some(password)),
-            Some(RegistryLogin::IdentityToken(token)) => {
-                fields.push(("grant_type", "refresh_token".into()));
-                fields.push(("client_id", "chaosrun".into()));
-                fields.push(("refresh_token", token));
-                self.http.post(realm).form(&fields)
-            }
-        };
-        let body = read_body(self.check_status(send(request).await?).await?).await?;
+        let mut request = RegistryRequest::get(&realm)?;
+        request.authorization = basic;
+        if let Some(RegistryLogin::IdentityToken(token)) = login {
+            fields.push(("grant_type", "refresh_token".into()));
+            fields.push(("client_id", "chaosrun".into()));
+            fields.push(("refresh_token", token));
+            let mut form = form_urlencoded::Serializer::new(String::new());
+            request.form = Some(form.extend_pairs(fields).finish());
+        } else {
+            request.url.query_pairs_mut().extend_pairs(fields);
+        }
+        let (_, response) = send(&self.http, self.host, request)?;
+        let body = read_body(self.check_status(response)?)?;
         let answer: Value = serde_json::from_slice(&body).unwrap_or_default();
         let token = ["token", "access_token"]
             .iter()
@@ -254,16 +231,16 @@ impl<'a> RepositoryClient<'a> {
                 PullFailure::Content("the registry's token service sent no valid token".into())
             })?;
         self.secrets.push(token.into());
-        Ok(RegistryAuth::Bearer(token.into()))
+        Ok(Some(format!("Bearer {token}")))
     }
 
-    async fn check_status(&self, response: Response) -> Result<Response, PullFailure> {
+    fn check_status(&self, response: Response<Body>) -> Result<Response<Body>, PullFailure> {
         let status = response.status();
         if status.is_success() {
             return Ok(response);
         }
         let retry_after = retry_after(response.headers());
-        let body = read_body(response).await.unwrap_or_default();
+        let body = read_body(response).unwrap_or_default();
         let body: Value = serde_json::from_slice(&body).unwrap_or_default();
         let mut detail = String::new();
         if let Some(message) = body["errors"][0]["message"].as_str() {

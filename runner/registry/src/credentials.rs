@@ -5,7 +5,7 @@
 use std::path::{Path, PathBuf};
 
 use base64::prelude::{BASE64_STANDARD_NO_PAD, Engine};
-use oci_client::Reference;
+use oci_spec::distribution::Reference;
 use serde_json::Value;
 
 use crate::host::{HostVariables, query, read_settings};

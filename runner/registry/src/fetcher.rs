@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use oci_client::Reference;
+use oci_spec::distribution::Reference;
 
 use crate::client::RepositoryClient;
 use crate::engine::{ContainerEngine, EngineImage};
@@ -217,21 +217,12 @@ impl<'a> ImageFetcher<'a> {
             why: one_line(&failure.to_string()),
             help: failure.help(image.registry()),
         };
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build();
-        let runtime =
-            runtime.map_err(|error| failed(PullFailure::permanent(&error.to_string())))?;
-        let mut client = RepositoryClient::new(&self.host, image, self.note).map_err(failed)?;
-        let top = runtime
-            .block_on(top_manifest(&mut client, image, digest))
-            .map_err(failed)?;
+        let mut client = RepositoryClient::new(&self.host, image, self.note);
+        let top = top_manifest(&mut client, image, digest).map_err(failed)?;
         let digest = ContentDigest::of(&top);
         get_or_create(self.archive("pulled", &digest), |path| {
             let progress = |size: &str| (self.note)(&format!("pulling {image} ({size})"));
-            runtime
-                .block_on(write_archive(&mut client, top, path, &progress))
-                .map_err(failed)
+            write_archive(&mut client, top, path, &progress).map_err(failed)
         })?;
         Ok(digest)
     }

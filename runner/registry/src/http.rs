@@ -1,88 +1,120 @@
-//! HTTP with proxies, timeouts and redirects that keep credentials at their origin.
+//! Requests whose redirects keep credentials at their origin.
 
+use std::io::Read;
 use std::time::Duration;
 
-use reqwest::header::{AUTHORIZATION, LOCATION};
-use reqwest::redirect::Policy;
-use reqwest::{Client, NoProxy, Proxy, RequestBuilder, Response};
+use ureq::http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, LOCATION};
+use ureq::http::{Request, Response};
+use ureq::{Agent, Body, Timeout};
+use url::Url;
 
+use crate::agent::{TIMEOUT, http_config};
 use crate::host::{HostVariables, MAX_DOCUMENT_BYTES};
+use crate::proxy::proxy_for;
 use crate::retry::PullFailure;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
-/// The timeout for the headers, for the body of a document, and for each read of a blob.
-const TIMEOUT: Duration = Duration::from_secs(60);
 const MAX_REDIRECTS: usize = 10;
 
-pub(crate) fn http_client(host: &HostVariables) -> Result<Client, PullFailure> {
-    #[allow(deprecated, reason = "the replacement needs a large C library")]
-    let _ = rustls::crypto::ring::default_provider().install_default();
-    let mut builder = Client::builder()
-        .user_agent(concat!("chaosrun/", env!("CARGO_PKG_VERSION")))
-        .connect_timeout(CONNECT_TIMEOUT)
-        .read_timeout(TIMEOUT)
-        .redirect(Policy::none())
-        .no_proxy();
-    let variable = |name: &str| host.text(name).or_else(|| host.text(&name.to_uppercase()));
-    let direct = format!(
-        "localhost,127.0.0.0/8,{}",
-        variable("no_proxy").unwrap_or_default()
-    );
-    let proxies = [
-        variable("http_proxy").map(Proxy::http),
-        variable("https_proxy").map(Proxy::https),
-        variable("all_proxy").map(Proxy::all),
-    ];
-    for proxy in proxies.into_iter().flatten() {
-        let proxy = proxy.map_err(|_| {
-            PullFailure::permanent("http_proxy, https_proxy or all_proxy is not a URL")
-        })?;
-        builder = builder.proxy(proxy.no_proxy(NoProxy::from_string(&direct)));
-    }
-    Ok(builder.build()?)
+/// A request to a registry or its token service.
+pub(crate) struct RegistryRequest {
+    pub url: Url,
+    pub accept: String,
+    pub authorization: Option<String>,
+    /// The encoded form of a POST request.
+    pub form: Option<String>,
+    /// Whether the body is large, so that only each read has a timeout.
+    pub is_blob: bool,
 }
 
-/// Sends a request and follows redirects. reqwest would drop the credentials only for the hop that
-/// changes the origin, and send them again on the next one.
-pub(crate) async fn send(request: RequestBuilder) -> Result<Response, PullFailure> {
-    let (client, request) = request.build_split();
-    let mut request = request?;
+impl RegistryRequest {
+    pub fn get(url: &str) -> Result<Self, PullFailure> {
+        Ok(Self {
+            url: url.parse().map_err(|error| {
+                PullFailure::Content(format!("the registry named an invalid URL: {error}"))
+            })?,
+            accept: "*/*".into(),
+            authorization: None,
+            form: None,
+            is_blob: false,
+        })
+    }
+}
+
+pub(crate) fn http_client() -> Agent {
+    let config = http_config()
+        .timeout_connect(Some(CONNECT_TIMEOUT))
+        .timeout_recv_response(Some(TIMEOUT))
+        .http_status_as_error(false)
+        .max_redirects(0);
+    config.build().into()
+}
+
+/// Sends a request and follows redirects. Returns the response with the URL that gave it. Once a redirect
+/// has changed the origin, no later hop gets the credentials.
+pub(crate) fn send(
+    agent: &Agent,
+    host: &HostVariables,
+    mut request: RegistryRequest,
+) -> Result<(Url, Response<Body>), PullFailure> {
     for _ in 0..=MAX_REDIRECTS {
-        let response = client
-            .execute(request.try_clone().expect("no body is a stream"))
-            .await?;
+        let response = send_once(agent, host, &request)?;
         let location = response
             .headers()
             .get(LOCATION)
             .filter(|_| response.status().is_redirection());
-        let Some(next) = location.and_then(|value| request.url().join(value.to_str().ok()?).ok())
+        let Some(next) = location.and_then(|value| request.url.join(value.to_str().ok()?).ok())
         else {
-            return Ok(response);
+            return Ok((request.url, response));
         };
-        if next.origin() != request.url().origin() {
-            request.headers_mut().remove(AUTHORIZATION);
-            *request.body_mut() = None;
+        if next.origin() != request.url.origin() {
+            request.authorization = None;
+            request.form.iter_mut().for_each(String::clear);
         }
-        *request.url_mut() = next;
+        request.url = next;
     }
     Err(PullFailure::permanent("too many redirects"))
 }
 
-/// The body of a manifest or another small document.
-pub(crate) async fn read_body(mut response: Response) -> Result<Vec<u8>, PullFailure> {
-    let read = async {
-        let mut body = Vec::new();
-        while let Some(chunk) = response.chunk().await? {
-            body.extend_from_slice(&chunk);
-            if body.len() > MAX_DOCUMENT_BYTES {
-                return Err(PullFailure::Content(
-                    "the registry sent a document larger than 4 MiB".into(),
-                ));
-            }
-        }
-        Ok(body)
+fn send_once(
+    agent: &Agent,
+    host: &HostVariables,
+    request: &RegistryRequest,
+) -> Result<Response<Body>, PullFailure> {
+    let mut head = Request::get(request.url.as_str()).header(ACCEPT, &request.accept);
+    if let Some(credentials) = &request.authorization {
+        head = head.header(AUTHORIZATION, credentials);
+    }
+    let head = head.body(()).map_err(ureq::Error::from)?;
+    let mut head = agent
+        .configure_request(head)
+        .proxy(proxy_for(host, &request.url)?)
+        .timeout_recv_body((!request.is_blob).then_some(TIMEOUT))
+        .build();
+    let Some(form) = &request.form else {
+        return Ok(agent.run(head)?);
     };
-    tokio::time::timeout(TIMEOUT, read)
-        .await
-        .map_err(|_| PullFailure::permanent("the transfer timed out"))?
+    *head.method_mut() = ureq::http::Method::POST;
+    let encoding = ureq::http::HeaderValue::from_static("application/x-www-form-urlencoded");
+    head.headers_mut().insert(CONTENT_TYPE, encoding);
+    Ok(agent.run(head.map(|()| form.as_str()))?)
+}
+
+/// The body of a manifest or another small document.
+pub(crate) fn read_body(response: Response<Body>) -> Result<Vec<u8>, PullFailure> {
+    let mut body = Vec::new();
+    let reader = response.into_body().into_reader();
+    let read = reader
+        .take(MAX_DOCUMENT_BYTES as u64 + 1)
+        .read_to_end(&mut body);
+    match read.map_err(ureq::Error::from) {
+        Err(ureq::Error::Timeout(Timeout::RecvBody)) => {
+            Err(PullFailure::permanent("the transfer timed out"))
+        }
+        Err(error) => Err(error.into()),
+        Ok(length) if length > MAX_DOCUMENT_BYTES => Err(PullFailure::Content(
+            "the registry sent a document larger than 4 MiB".into(),
+        )),
+        Ok(_) => Ok(body),
+    }
 }

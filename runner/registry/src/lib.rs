@@ -4,6 +4,7 @@
 //! pulled from a registry is pinned in a lock file. A tag that a local container engine has is not pinned:
 //! the engine is asked every time, so that a rebuilt image takes effect at once.
 
+mod agent;
 mod client;
 mod credentials;
 mod engine;
@@ -12,7 +13,9 @@ mod fetcher;
 mod host;
 mod http;
 mod lock;
+mod manifest;
 mod name;
+mod proxy;
 mod pull;
 mod retry;
 mod store;
@@ -21,3 +24,9 @@ mod tests;
 
 pub use error::RegistryError;
 pub use fetcher::{ImageFetcher, PullPolicy};
+
+/// Items for chaosrun's other crates. They can change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::agent::http_config;
+}

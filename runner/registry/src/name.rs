@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use oci_client::Reference;
+use oci_spec::distribution::Reference;
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
 
@@ -90,7 +90,7 @@ pub(crate) fn parse_reference(
     {
         return Err(invalid("the name must be lowercase".into()));
     }
-    if reqwest::Url::parse(&format!("https://{}", image.registry())).is_err() {
+    if url::Url::parse(&format!("https://{}", image.registry())).is_err() {
         return Err(invalid("the registry's address or port is invalid".into()));
     }
     let digest = image.digest().map(|digest| digest.to_owned().try_into());

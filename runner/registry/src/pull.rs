@@ -8,16 +8,15 @@ use std::io::{self, Seek, Write};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use oci_client::Reference;
-use oci_client::manifest::{
-    IMAGE_CONFIG_MEDIA_TYPE, IMAGE_DOCKER_CONFIG_MEDIA_TYPE, ImageIndexEntry, OCI_IMAGE_MEDIA_TYPE,
-    OciImageIndex, OciImageManifest,
-};
+use oci_spec::distribution::Reference;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::client::RepositoryClient;
 use crate::host::MAX_DOCUMENT_BYTES;
+use crate::manifest::{
+    CONFIG_TYPES, ContentDescriptor, OCI_MANIFEST_TYPE, PulledIndex, PulledManifest,
+};
 use crate::name::ContentDigest;
 use crate::retry::PullFailure::{self, Content, Missing};
 
@@ -29,20 +28,20 @@ const TAGS_SHOWN: usize = 10;
 const BLOCK: usize = 512;
 
 /// The manifest or index of `digest`, or else of the image's tag.
-pub(crate) async fn top_manifest(
+pub(crate) fn top_manifest(
     client: &mut RepositoryClient<'_>,
     image: &Reference,
     digest: Option<&ContentDigest>,
 ) -> Result<Vec<u8>, PullFailure> {
     let name = digest.map_or(image.tag().unwrap_or("latest").into(), ToString::to_string);
-    match client.manifest(&name).await {
+    match client.manifest(&name) {
         Err(failure) if failure.status() == Some(404) => {}
         other => return other,
     }
     if digest.is_some() {
         return Err(Missing(format!("the registry does not have {name}")));
     }
-    let mut tags = client.tags().await.unwrap_or_default();
+    let mut tags = client.tags().unwrap_or_default();
     if tags.is_empty() {
         return Err(Missing("the registry has no such image".into()));
     }
@@ -73,25 +72,20 @@ pub(crate) async fn top_manifest(
 }
 
 /// Writes the image that `top` describes or lists.
-pub(crate) async fn write_archive(
+pub(crate) fn write_archive(
     client: &mut RepositoryClient<'_>,
     top: Vec<u8>,
     path: &Path,
     progress: &dyn Fn(&str),
 ) -> Result<(), PullFailure> {
-    let bytes = platform_manifest(client, top).await?;
-    let manifest: OciImageManifest = parse(&bytes, "manifest")?;
+    let bytes = platform_manifest(client, top)?;
+    let manifest: PulledManifest = parse(&bytes, "manifest")?;
     let blobs = blobs_of(&manifest)?;
     let total: u64 = blobs.iter().map(|(_, size)| size).sum();
     progress(&format!("{:.1} MiB", total as f64 / f64::from(1 << 20)));
 
     let digest = ContentDigest::of(&bytes);
-    let media_type = Value::from(
-        manifest
-            .media_type
-            .as_deref()
-            .unwrap_or(OCI_IMAGE_MEDIA_TYPE),
-    );
+    let media_type = Value::from(manifest.media_type.as_deref().unwrap_or(OCI_MANIFEST_TYPE));
     let index = format!(
         r#"{{"schemaVersion":2,"manifests":[{{"mediaType":{media_type},"digest":"{digest}","size":{}}}]}}"#,
         bytes.len()
@@ -107,7 +101,7 @@ pub(crate) async fn write_archive(
     }
     for (position, (digest, size)) in blobs.into_iter().enumerate() {
         let start = start_entry(file, &digest.layout_path(), size)?;
-        client.blob(&digest, size, file).await?;
+        client.blob(&digest, size, file)?;
         if position == 0 {
             let mut config = vec![0; size as usize];
             file.read_exact_at(&mut config, start)?;
@@ -141,7 +135,7 @@ pub(crate) fn has_blob(archive: &Path, digest: &ContentDigest) -> io::Result<boo
     Ok(entries.any(|entry| entry.path_bytes() == digest.layout_path().as_bytes()))
 }
 
-async fn platform_manifest(
+fn platform_manifest(
     client: &mut RepositoryClient<'_>,
     mut bytes: Vec<u8>,
 ) -> Result<Vec<u8>, PullFailure> {
@@ -150,7 +144,7 @@ async fn platform_manifest(
             return Ok(bytes);
         }
         let digest = select_platform(&parse(&bytes, "index")?)?;
-        bytes = client.manifest(&digest.to_string()).await?;
+        bytes = client.manifest(&digest.to_string())?;
     }
     Err(Content(format!(
         "its indexes are nested more than {MAX_INDEX_DEPTH} deep"
@@ -158,7 +152,7 @@ async fn platform_manifest(
 }
 
 /// The entry that needs the fewest CPU features, or else one without a platform.
-fn select_platform(index: &OciImageIndex) -> Result<ContentDigest, PullFailure> {
+fn select_platform(index: &PulledIndex) -> Result<ContentDigest, PullFailure> {
     let mut others = BTreeSet::new();
     let mut candidates = Vec::new();
     for entry in index.manifests.iter().filter(|entry| is_image(entry)) {
@@ -183,23 +177,18 @@ fn select_platform(index: &OciImageIndex) -> Result<ContentDigest, PullFailure> 
 }
 
 /// False for attestations, signatures and other artifacts.
-fn is_image(entry: &ImageIndexEntry) -> bool {
+fn is_image(entry: &ContentDescriptor) -> bool {
     let mut annotations = entry.annotations.iter().flatten();
     entry.artifact_type.as_deref().is_none_or(is_image_config)
         && !annotations.any(|(key, _)| key == "vnd.docker.reference.type")
 }
 
 fn is_image_config(media_type: &str) -> bool {
-    [
-        IMAGE_CONFIG_MEDIA_TYPE,
-        IMAGE_DOCKER_CONFIG_MEDIA_TYPE,
-        "application/octet-stream",
-    ]
-    .contains(&media_type)
+    CONFIG_TYPES.contains(&media_type)
 }
 
 /// The digests and sizes of the configuration and then of the distinct layers.
-fn blobs_of(manifest: &OciImageManifest) -> Result<Vec<(ContentDigest, u64)>, PullFailure> {
+fn blobs_of(manifest: &PulledManifest) -> Result<Vec<(ContentDigest, u64)>, PullFailure> {
     let config = &manifest.config;
     if !is_image_config(&config.media_type) {
         return Err(Content(format!(

@@ -1,11 +1,11 @@
 //! Why a request to a registry failed, and whether to repeat it.
 
-use std::error::Error;
 use std::io;
 use std::time::{Duration, SystemTime};
 
-use reqwest::StatusCode;
-use reqwest::header::{DATE, HeaderMap, RETRY_AFTER};
+use ureq::Timeout;
+use ureq::http::StatusCode;
+use ureq::http::header::{DATE, HeaderMap, RETRY_AFTER};
 
 /// The pauses before the second and later attempts, unless the registry names one.
 pub(crate) const BACKOFF: [Duration; 4] = [
@@ -36,26 +36,29 @@ pub(crate) enum PullFailure {
     Cache(#[from] io::Error),
 }
 
-impl From<reqwest::Error> for PullFailure {
-    /// Keeps only the innermost cause, because the outer ones quote URLs, which may be signed.
-    fn from(error: reqwest::Error) -> Self {
-        let cause = std::iter::successors(error.source(), |&cause| cause.source()).last();
-        let kind = cause
-            .and_then(|cause| cause.downcast_ref::<io::Error>())
-            .map(io::Error::kind);
-        let dropped = matches!(
-            kind,
-            Some(io::ErrorKind::ConnectionReset | io::ErrorKind::UnexpectedEof)
-        );
-        let stage = if error.is_connect() {
-            "cannot connect"
-        } else {
-            "the transfer failed"
+impl From<ureq::Error> for PullFailure {
+    /// Never quotes a URL, which may be signed.
+    fn from(error: ureq::Error) -> Self {
+        use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
+        let transient = match &error {
+            ureq::Error::Io(cause) => matches!(
+                cause.kind(),
+                BrokenPipe | ConnectionAborted | ConnectionReset | UnexpectedEof
+            ),
+            ureq::Error::Timeout(stage) => !matches!(stage, Timeout::Resolve | Timeout::Connect),
+            ureq::Error::Protocol(_) => true,
+            _ => false,
         };
-        Self::Network {
-            why: cause.map_or(stage.into(), |cause| format!("{stage}: {cause}")),
-            transient: dropped || !(error.is_connect() || error.is_builder()),
-        }
+        let stage = match transient {
+            true => "the transfer failed",
+            false => "cannot connect",
+        };
+        let why = match error {
+            ureq::Error::BadUri(_) => format!("{stage}: the URL is not supported"),
+            ureq::Error::Io(cause) => format!("{stage}: {cause}"),
+            other => format!("{stage}: {other}"),
+        };
+        Self::Network { why, transient }
     }
 }
 

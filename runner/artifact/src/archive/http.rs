@@ -1,16 +1,13 @@
 //! HTTP downloads with retries. Proxies come from the usual environment variables.
 
 use std::io::{self, Read};
-use std::sync::Arc;
 use std::time::Duration;
 
+use chaosrun_registry::internal::http_config;
 use ureq::Agent;
-use ureq::tls::{RootCerts, TlsConfig};
 
 use crate::error::ArtifactError;
 
-/// The timeout for connecting and for each read.
-const TIMEOUT: Duration = Duration::from_secs(60);
 /// The pauses before the second and later attempts. Debian's snapshot archive throttles bursts.
 const BACKOFF: [Duration; 3] = [
     Duration::from_millis(200),
@@ -22,22 +19,7 @@ pub(super) struct HttpClient(Agent);
 
 impl HttpClient {
     pub fn new() -> Self {
-        #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
-        use_built_in_resolvers();
-        #[allow(
-            deprecated,
-            reason = "the replacement needs a large C library, and downloads are signed"
-        )]
-        let provider = rustls::crypto::ring::default_provider();
-        let tls = TlsConfig::builder()
-            .root_certs(RootCerts::PlatformVerifier)
-            .unversioned_rustls_crypto_provider(Arc::new(provider));
-        let config = Agent::config_builder()
-            .user_agent(concat!("chaosrun/", env!("CARGO_PKG_VERSION")))
-            .timeout_connect(Some(TIMEOUT))
-            .timeout_per_read(Some(TIMEOUT))
-            .tls_config(tls.build());
-        Self(config.build().into())
+        Self(http_config().build().into())
     }
 
     /// The body at `url`, or `None` for status 404. `progress` gets the bytes received so far.
@@ -91,21 +73,6 @@ impl HttpClient {
         }
         Ok(body)
     }
-}
-
-/// Stops a statically linked chaosrun from loading the host's NSS modules, which are built for
-/// another C library.
-#[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
-pub(crate) fn use_built_in_resolvers() {
-    use std::ffi::{c_char, c_int};
-    unsafe extern "C" {
-        fn __nss_configure_lookup(database: *const c_char, services: *const c_char) -> c_int;
-    }
-    static ONCE: std::sync::Once = std::sync::Once::new();
-    ONCE.call_once(|| {
-        // SAFETY: This is the declaration in <nss.h>, and both strings are terminated and static.
-        unsafe { __nss_configure_lookup(c"hosts".as_ptr(), c"files dns".as_ptr()) };
-    });
 }
 
 fn is_transient(error: &ureq::Error) -> bool {

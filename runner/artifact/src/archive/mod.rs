@@ -8,7 +8,7 @@
 mod apt;
 mod catalog;
 pub(super) mod deb;
-pub(crate) mod http;
+mod http;
 mod index;
 mod keys;
 pub(crate) mod mirror;

@@ -47,8 +47,6 @@ fn locate(
 ) -> Result<Option<PathBuf>, ArtifactLookupError> {
     let note = |text: &str| ArtifactProgress::detect().note(text);
     let fetcher = || {
-        #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
-        crate::archive::http::use_built_in_resolvers();
         let store = ArtifactStore::open(ArtifactProgress::Silent);
         let store = store.map_err(|error| ArtifactLookupError::Missing(error.to_string()))?;
         Ok::<_, ArtifactLookupError>(ImageFetcher::new(&store.root().join("images"), &note))
