@@ -47,7 +47,7 @@ def generate(tree: Path, guest: str) -> list[list[str]]:
     listing = output(source, "cargo", "run", "--quiet", "-p", "chaosrun-mutator", "--", *files)
     (source / root).write_text(f"#![allow(warnings)]\n{(source / root).read_text()}{GUARD}")
     target = "--lib" if root == "lib.rs" else "--bins"
-    options = ["--quiet", "--release", "--no-run", "--message-format=json-render-diagnostics"]
+    options = ["--quiet", "--profile=chaosrun", "--no-run", "--message-format=json-render-diagnostics"]
     messages = map(json.loads, output(source, "cargo", "test", target, *options).splitlines())
     (tests,) = [message["executable"] for message in messages if message.get("executable")]
     if run_test(tests, "_faults", "0") != 0:

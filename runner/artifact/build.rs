@@ -12,7 +12,7 @@ use std::{env, fs};
 #[path = "src/guest/recipe.rs"]
 mod recipe;
 
-use recipe::{CargoRecipe, VOIDSTAR_FILE};
+use recipe::{CargoRecipe, GUEST_PROFILE, VOIDSTAR_FILE};
 
 /// The inputs of the embedded programs, relative to the workspace root.
 const PARTS: &[&str] = &[
@@ -40,6 +40,9 @@ const DEFERRED_PARTS: &[&str] = &[
     "sdk/helpers/chaosrun_lite.h",
 ];
 
+/// The directory with the sources of each released machine model, as `model-N.tar.zst`.
+const RELEASED: &str = "guests/init/released";
+
 fn main() {
     let variable = |name: &str| env::var_os(name).expect("cargo sets this variable");
     let package = PathBuf::from(variable("CARGO_MANIFEST_DIR"));
@@ -50,7 +53,7 @@ fn main() {
     // Several checkouts may share one target directory.
     println!("cargo::rerun-if-env-changed=CARGO_MANIFEST_DIR");
     println!("cargo::rerun-if-changed=src/guest/recipe.rs");
-    for part in PARTS.iter().chain(DEFERRED_PARTS) {
+    for part in PARTS.iter().chain(DEFERRED_PARTS).chain([&RELEASED]) {
         println!("cargo::rerun-if-changed={}", root.join(part).display());
     }
     println!("cargo::rerun-if-env-changed=CHAOSRUN_INIT");
@@ -73,13 +76,31 @@ fn main() {
         ("chaosrun-init", "guests/init", init),
         ("chaosrun-guest", "guests/tools", tool),
     ] {
-        let path = prebuilt.unwrap_or_else(|| build(root, package, bin, &out.join("init")));
+        let path = prebuilt.unwrap_or_else(|| build(root, package, bin, &guest_target(&out)));
         let program = fs::read(&path).expect("the program exists");
         fs::write(out.join(bin), program).expect("OUT_DIR can be written");
     }
     fs::write(out.join("sdk.rs"), sdk(root)).expect("OUT_DIR can be written");
     let sources = embedded(root, PARTS.iter().chain(DEFERRED_PARTS).copied());
     fs::write(out.join("init.rs"), sources).expect("OUT_DIR can be written");
+    fs::write(out.join("released.rs"), released(root)).expect("OUT_DIR can be written");
+}
+
+/// The target directory of the embedded programs. It is beside `OUT_DIR`'s profile, so that clippy and other
+/// profiles reuse them.
+fn guest_target(out: &Path) -> PathBuf {
+    let build = out.ancestors().find(|dir| dir.ends_with("build"));
+    let target = build.and_then(|build| build.ancestors().nth(2));
+    target.unwrap_or(out).join("guests")
+}
+
+/// A Rust expression that lists the contents of the released models' archives, starting with model 1.
+fn released(root: &Path) -> String {
+    let paths = (1..).map(|model| root.join(format!("{RELEASED}/model-{model}.tar.zst")));
+    let entries = paths
+        .take_while(|path| path.is_file())
+        .map(|path| format!("include_bytes!({path:?}),\n"));
+    format!("&[\n{}]", entries.collect::<String>())
 }
 
 /// The given files and all files below the given directories, sorted by path.
@@ -125,6 +146,7 @@ fn build(root: &Path, package: &str, bin: &str, target: &Path) -> PathBuf {
         package_dir: &root.join(package),
         root,
         bin,
+        profile: GUEST_PROFILE,
         target,
         symbols: false,
     };

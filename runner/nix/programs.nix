@@ -32,6 +32,7 @@ let
     common
     // {
       pname = "chaosrun-guests";
+      buildType = "chaosrun";
       cargoBuildFlags = lib.concatMap (guest: [ "--package=chaosrun-${guest}" ]) [
         "demo"
         "guest"
@@ -96,6 +97,7 @@ let
     common
     // {
       pname = "chaosrun-sdk";
+      buildType = "chaosrun";
       cargoBuildFlags = [ "--package=chaosrun-sdk-c" ];
       postInstall = ''
         mv $out/lib/libchaosrun_sdk_c.a $out/lib/libchaosrun.a
@@ -135,6 +137,7 @@ in
         "protocol"
         "vmm"
         "x86"
+        "x86-tests"
       ]
     }
   '';

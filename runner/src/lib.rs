@@ -51,31 +51,32 @@
 //! | [`allocator`] | The global allocator of the `chaosrun` binary. Other programs may install it. |
 //! | [`cli`] | The command line. Only this module prints results and handles Ctrl-C. |
 
-pub mod allocator;
 pub mod boot;
 pub mod campaign;
 pub mod cli;
 mod compat;
-pub mod crash_report;
 pub mod dashboard;
 pub mod debug;
 pub mod doctor;
-pub mod executor;
-pub mod explore;
 mod export;
 pub mod filter;
-pub mod guest_exec;
-pub mod host_memory;
-mod kdl_writer;
 pub mod recording;
-pub mod replay;
-pub mod run;
 pub mod starter;
-mod validation;
+
+/// A single simulation: run loop, fault injector and checkers. Start at [`run::run`].
+pub mod run {
+    pub use chaosrun_simulator::run::*;
+
+    #[doc(hidden)]
+    pub use crate::compat::run::*;
+}
 
 pub use chaosrun_artifact as artifact;
 pub use chaosrun_judge::{outcome, property, report};
 pub use chaosrun_language::{plan, scenario};
+pub use chaosrun_simulator::{
+    allocator, crash_report, executor, explore, guest_exec, host_memory, replay,
+};
 
 #[doc(hidden)]
 pub use crate::compat::root::*;

@@ -2,8 +2,8 @@
  *
  * Link with the static library of the crate chaosrun-sdk-c:
  *
- *     cargo build --release -p chaosrun-sdk-c
- *     cc program.c -Isdk/include target/release/libchaosrun_sdk_c.a -lpthread -ldl -lm
+ *     cargo build --profile chaosrun -p chaosrun-sdk-c
+ *     cc program.c -Isdk/include target/chaosrun/libchaosrun_sdk_c.a -lpthread -ldl -lm
  *
  * In a chaosrun VM, messages go to the host. Elsewhere they are appended as JSON lines to the file that
  * the environment variable CHAOSRUN_SDK_LOCAL_OUTPUT names, or discarded if it is not set. If

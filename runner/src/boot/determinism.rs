@@ -5,6 +5,7 @@ use std::fs::File;
 use std::io::BufReader;
 use std::path::Path;
 
+use chaosrun_simulator::internal::{push_link, same_link};
 use chaosrun_vmm::dlog::{self, DlogIgnore, DlogReader};
 use chaosrun_vmm::machine::StateHash;
 use miette::Diagnostic;
@@ -16,7 +17,6 @@ use crate::campaign::error::Classify;
 use crate::campaign::{Campaign, CampaignError, ErrorClass};
 use crate::debug::dlog_diff;
 use crate::replay::compare::{MachineRun, MachineRunDifference};
-use crate::run::hash_chain::{push_link, same_link};
 
 /// The runs differ or cannot be compared.
 #[derive(Debug, Error, Diagnostic)]

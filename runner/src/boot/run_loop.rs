@@ -4,12 +4,12 @@
 use std::fmt;
 use std::sync::atomic::Ordering;
 
+use chaosrun_simulator::internal::shortage;
 use chaosrun_vmm::engine::EngineError;
 use chaosrun_vmm::machine::{Machine, MachineStop, StateHash};
 use chaosrun_vmm::time::VirtTime;
 
 use crate::campaign::Campaign;
-use crate::host_memory::shortage;
 use crate::property::no_panic::KERNEL_PANIC;
 use crate::recording::MachineEventLog;
 
@@ -222,10 +222,7 @@ impl StreamMatcher {
             return;
         }
         self.tail.extend(chunk);
-        self.found = self
-            .tail
-            .windows(self.text.len())
-            .any(|window| window == self.text);
+        self.found = memchr::memmem::find(&self.tail, self.text.as_ref()).is_some();
         let keep = self.tail.len().min(self.text.len() - 1);
         self.tail.drain(..self.tail.len() - keep);
     }

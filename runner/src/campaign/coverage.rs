@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use chaosrun_simulator::internal::SharedProbe;
+
 use super::debugger::{ReplayInterrupter, replay_failed};
 use super::{CampaignError, OpenRecording};
 use crate::debug::coverage::{ExecutedCode, SourceCoverage};
 use crate::debug::session::SymbolizedElf;
 use crate::plan::Plan;
 use crate::plan::fault::{FaultEffect, ProcessAction};
-use crate::replay::SharedProbe;
 use crate::report::terminal::TerminalStyle;
 use crate::run;
 

@@ -6,6 +6,10 @@ use std::error::Error;
 use std::io;
 use std::path::Path;
 
+use chaosrun_simulator::internal::{
+    EpochExecutor, EpochReport, EpochRequest, EpochResult, EpochSchedule, IslandProgress,
+    IslandState, Portfolio, pack, unpack,
+};
 use serde_bytes::ByteBuf;
 use serde_json::value::RawValue;
 use serde_json::{from_str, to_string};
@@ -13,15 +17,11 @@ use serde_json::{from_str, to_string};
 use super::output::OutputDir;
 pub use super::remote::codec::JobKind;
 use super::remote::codec::{ExecutorSetup, PortableRequest, frame};
-use crate::executor::wire::{pack, unpack};
 use crate::executor::{
     BranchExecutor, BranchRequest, BranchResult, ClusterSpec, Executor, RootState, RunExecutor,
     RunRequest, StopCheck, TrialExecutor, execute_all,
 };
-use crate::explore::islands::{
-    EpochExecutor, EpochRequest, EpochResult, EpochSchedule, IslandProgress, IslandState,
-};
-use crate::explore::search::{EpochReport, Portfolio, Search, SearchSettings};
+use crate::explore::search::{Search, SearchSettings};
 use crate::outcome::model::RunReport;
 use crate::plan::Plan;
 use crate::plan::model::ExploreSpec;

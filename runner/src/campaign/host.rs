@@ -1,6 +1,7 @@
 //! Checks that this host can run a plan (memory, CPU pinning, KVM), and the choice of engine for nodes
 //! with `engine "auto"`.
 
+use chaosrun_simulator::internal::{MemoryRefused, MonitorHooks, check_memory, start_monitor};
 use chaosrun_vmm::affinity::{self, AffinityError};
 use chaosrun_vmm::engine::EngineKind;
 use miette::Diagnostic;
@@ -10,8 +11,6 @@ use super::context::{Campaign, notify_process};
 use super::error::{CampaignError, Classify, ErrorClass};
 use crate::artifact::node_image::NodeImage;
 use crate::doctor;
-use crate::host_memory;
-use crate::host_memory::{MemoryRefused, MonitorHooks};
 use crate::plan::Plan;
 use crate::plan::kernel::KernelName;
 use crate::plan::model::{EngineSetting, NodeSpec};
@@ -58,12 +57,12 @@ impl Campaign {
         ram: &[u64],
         runs_linux: impl Fn(usize) -> bool,
     ) -> Result<(), CampaignError> {
-        host_memory::check_memory(subject, ram, runs_linux).map_err(|error| match error {
+        check_memory(subject, ram, runs_linux).map_err(|error| match error {
             MemoryRefused::TooLarge { .. } => CampaignError::new(ErrorClass::Host, error),
             MemoryRefused::Variable(_) => CampaignError::new(ErrorClass::Usage, error),
         })?;
         self.subscribe();
-        host_memory::start_monitor(MonitorHooks {
+        start_monitor(MonitorHooks {
             print: notify_process,
             exit: self.options().exit_when_out_of_memory,
         });
@@ -160,7 +159,7 @@ fn check_pinning(plan: &Plan) -> Result<(), CampaignError> {
 /// version banner.
 pub(crate) fn is_linux(kernel: &[u8]) -> bool {
     const BANNER: &[u8] = b"Linux version ";
-    !kernel.starts_with(b"\x7fELF") || kernel.windows(BANNER.len()).any(|part| part == BANNER)
+    !kernel.starts_with(b"\x7fELF") || memchr::memmem::find(kernel, BANNER).is_some()
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
+use chaosrun_simulator::internal::lock;
 use miette::Diagnostic;
 use thiserror::Error;
 
@@ -18,7 +19,7 @@ use super::search::STOP_AFTER_REACHED;
 use super::shard::{MANIFEST_FILE, MANIFEST_FORMAT, ShardManifest, is_result, run_file};
 use super::sweep::Sweep;
 use super::{Campaign, RunOptions, RunResults, SeedChoice, SelectedScenario, recompile, snapshot};
-use crate::executor::{Executor, RequestQueue, Response, RunRequest, lock};
+use crate::executor::{Executor, RequestQueue, Response, RunRequest};
 use crate::filter::SeedRange;
 use crate::outcome::model::{ErrorCause, RunReport, ToolError};
 use crate::plan::Plan;

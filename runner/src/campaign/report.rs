@@ -3,10 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use chaosrun_simulator::internal::{
+    CONSOLE_TAIL, console_tail, flood_errors, network_summaries, program_ended,
+    with_startup_details,
+};
+
 use crate::replay::compare::{HashDivergence, ReplayResult};
-use crate::run::flood_errors;
 use crate::run::injector::fault_to_kdl;
-use crate::run::notes::{CONSOLE_TAIL, console_tail, program_ended, with_startup_details};
 use crate::run::{RunEndReason, RunOutcome};
 use chaosrun_vmm::engine::EngineError;
 
@@ -73,7 +76,7 @@ pub fn build_report(
     add_errors(&mut report, plan, outcome);
     report.notes.clone_from(&outcome.notes);
     report.nodes = nodes(plan, outcome);
-    report.networks = crate::run::network_summaries(plan, &outcome.counters);
+    report.networks = network_summaries(plan, &outcome.counters);
     report.faults_injected.clone_from(&outcome.faults);
     report.finish()
 }

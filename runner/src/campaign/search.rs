@@ -13,6 +13,7 @@ mod session;
 pub use resume::ResumeOptions;
 pub(super) use resume::start_snapshot;
 
+use chaosrun_simulator::internal::{MAX_ISLANDS, is_shortage};
 use miette::Diagnostic;
 use thiserror::Error;
 
@@ -29,11 +30,9 @@ use super::sweep::{Sweep, SweepResult, mark_interrupted};
 use crate::executor::TaskError;
 use crate::explore::UNLIMITED_ROUNDS;
 use crate::explore::checkpoint::{self, SearchCheckpoint};
-use crate::explore::islands::MAX_ISLANDS;
 use crate::explore::search::Search;
 use crate::explore::strategy::Strategy;
 use crate::explore::summary::summary;
-use crate::host_memory::is_shortage;
 use crate::outcome::model::{ErrorCause, RunReport, ToolError};
 use crate::plan::default_explore;
 use crate::plan::model::{

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use chaosrun_simulator::internal::execute_runs;
 use chaosrun_vmm::engine::EngineOptions;
 use chaosrun_vmm::tape::Tape;
 use chaosrun_vmm::world::BootCache;
@@ -25,7 +26,7 @@ use super::{recompile, repeats};
 use crate::artifact::node_image::NodeImage;
 use crate::dashboard::runs::{self, SweepEntry, SweepHeader, SweepProgressWriter};
 use crate::executor::{ClusterSpec, RunRange, TaskError};
-use crate::executor::{RunExecutor, RunRequest, execute_runs};
+use crate::executor::{RunExecutor, RunRequest};
 use crate::outcome::Verdict;
 use crate::outcome::model::{ErrorCause, HostTiming, RunReport, SkippedProperty, ToolError};
 use crate::outcome::text::shell_line;

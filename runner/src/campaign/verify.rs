@@ -1,5 +1,6 @@
 //! The determinism check: runs a scenario several times with one seed and compares the outcomes.
 
+use chaosrun_simulator::internal::execute_runs;
 use miette::Diagnostic;
 use thiserror::Error;
 
@@ -9,7 +10,7 @@ use super::event::CampaignEvent;
 use super::monitor::{BatchMonitor, MonitorOptions};
 use super::remote::{Dispatcher, WorkerFleet};
 use super::scenario::SelectedScenario;
-use crate::executor::{ClusterSpec, RunExecutor, RunRequest, TaskError, execute_runs};
+use crate::executor::{ClusterSpec, RunExecutor, RunRequest, TaskError};
 use crate::plan::Plan;
 use crate::replay::compare::difference;
 use crate::run::{RunEndReason, RunOutcome};

@@ -1,7 +1,10 @@
 //! `chaosrun artifact list|build|clean`: inspects and manages the artifact cache.
 
+use std::path::PathBuf;
+
 use super::progress::say;
 use super::{Exit, Failure, OrExit, interrupt};
+use crate::artifact::internal::write_bundle;
 use crate::artifact::{
     ArtifactProgress, ArtifactStore, BootSnapshotStore, CacheUsage, DiskCache, KernelArtifact,
 };
@@ -33,6 +36,12 @@ enum ArtifactCommand {
     },
     /// Remove everything from the cache.
     Clean,
+    /// Build the guest programs that a package of chaosrun contains.
+    #[command(hide = true)]
+    Bundle {
+        /// The file to write.
+        output: PathBuf,
+    },
 }
 
 impl ArtifactArgs {
@@ -42,6 +51,9 @@ impl ArtifactArgs {
             ArtifactCommand::List { json } => list(&store, json),
             ArtifactCommand::Build { names } => build(&store, &names),
             ArtifactCommand::Clean => clean(&store),
+            ArtifactCommand::Bundle { output } => write_bundle(&store, &output)
+                .map(|()| Exit::Passed)
+                .map_err(|error| Failure::new(class_of_artifact(&error).into(), error)),
         }
     }
 }

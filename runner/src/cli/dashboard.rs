@@ -7,13 +7,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::sync::atomic::Ordering;
 
+use chaosrun_simulator::internal::lock;
 use miette::Diagnostic;
 use thiserror::Error;
 
 use super::progress::say;
 use super::{Exit, Failure, OrExit, interrupt};
 use crate::dashboard::{DashboardError, DashboardServer, WatchedDir};
-use crate::executor::lock;
 
 /// Each server holds a few file descriptors.
 const MAX_SERVERS: usize = 128;

@@ -4,13 +4,13 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use chaosrun_simulator::internal::MAX_ISLANDS;
 use clap::builder::PossibleValuesParser;
 
 use super::run::CommonRunArgs;
 use super::{Exit, Failure, units};
 use crate::campaign::SearchOptions;
 use crate::explore::UNLIMITED_ROUNDS;
-use crate::explore::islands::MAX_ISLANDS;
 use crate::plan::model::{CoverageSource, ExploreMode, SearchTechnique};
 
 /// Search scenarios for runs that violate a property.

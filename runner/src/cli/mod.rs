@@ -311,6 +311,9 @@ fn is_subcommand(word: &OsStr) -> bool {
 }
 
 #[cfg(test)]
+mod crash_tests;
+
+#[cfg(test)]
 mod tests {
     use super::*;
 

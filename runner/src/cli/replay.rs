@@ -1,12 +1,13 @@
 //! `chaosrun replay RECORDING`: replays a recording and prints its events.
 
+use chaosrun_simulator::internal::is_shortage;
+
 use super::color::ColorChoice;
 use super::outputs::style;
 use super::progress::say;
 use super::recorded::RecordingArgs;
 use super::{Exit, Failure, print, terminal_width};
 use crate::campaign::recording::run_label;
-use crate::host_memory::is_shortage;
 use crate::outcome::event::RunEvent;
 use crate::outcome::time::{counted, human_duration};
 use crate::report::terminal;

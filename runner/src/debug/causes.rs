@@ -8,13 +8,14 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
+use chaosrun_simulator::internal::execute_runs;
 use chaosrun_vmm::tape::{Stream, Tape};
 
 use super::faults::RecordedFault;
 use super::root_cause::{self, BranchPoint, RootCause, SearchWindow};
 use crate::executor::{
     BatchObserver, BranchExecutor, BranchRequest, ClusterSpec, Executor, ExecutorError, PathStep,
-    RunRequest, SegmentTape, StopCheck, execute_all, execute_runs,
+    RunRequest, SegmentTape, StopCheck, execute_all,
 };
 use crate::explore::strategy::Strategy;
 use crate::outcome::event::RunEvent;

@@ -3,10 +3,10 @@
 
 use std::path::Path;
 
+use chaosrun_simulator::internal::NodeBuilder;
 use chaosrun_vmm::tape::Tape;
 
 use crate::explore::reproducer::ScheduledFault;
-use crate::kdl_writer::NodeBuilder;
 use crate::outcome::event::RunEventKind;
 use crate::plan::fault::FaultPlan;
 use crate::plan::{NameOnlyResolver, Plan, compile};

@@ -13,14 +13,13 @@ mod parser;
 mod partition;
 mod seeds;
 mod selection;
-mod shard;
 
+pub(crate) use chaosrun_simulator::internal::ShardId;
 pub use error::FilterError;
 pub use expression::{FilterPredicate, FilterSubject, Filterset};
 pub use partition::{Partition, PartitionError};
 pub use seeds::{SeedRange, SeedRangeError};
 pub use selection::{ScenarioSelector, SelectionArgs};
-pub(crate) use shard::ShardId;
 
 #[doc(hidden)]
 pub use crate::compat::filter::*;

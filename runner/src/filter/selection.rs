@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use super::ShardId;
 use super::error::FilterError;
 use super::expression::{FilterSubject, Filterset};
 use super::partition::{Partition, PartitionArg};
-use super::shard::ShardId;
 use crate::plan::Plan;
 use crate::plan::model::ShardBy;
 

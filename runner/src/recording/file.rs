@@ -4,9 +4,8 @@
 //! little-endian `u64` length, that many bytes of Zstandard-compressed JSON, and the bundle's
 //! payload if it is embedded.
 
-use std::fs::{File, Permissions};
-use std::io::{self, Read, Write};
-use std::os::unix::fs::PermissionsExt;
+use std::fs::File;
+use std::io::{self, Read};
 use std::path::Path;
 
 use chaosrun_vmm::envelope::{EnvelopeError, EnvelopeFormat};
@@ -14,7 +13,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::{BundleError, Recording, objects};
-use crate::report::write::PARTIAL_PREFIX;
+pub(crate) use chaosrun_simulator::internal::write_atomically;
 
 /// Raise the version whenever the fields of [`Recording`] change.
 const FORMAT: EnvelopeFormat = EnvelopeFormat {
@@ -106,24 +105,6 @@ pub(super) fn decode<T: DeserializeOwned>(
     let packed = zstd::Decoder::new(packed)?;
     packed.take(MAX_JSON_BYTES).read_to_end(&mut text)?;
     Ok((serde_json::from_slice(&text)?, rest))
-}
-
-/// Writes a temporary file and renames it to `path`, so that readers see the old or the new content
-/// in full.
-pub(crate) fn write_atomically(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    if let Some(exported) = chaosrun_sandbox::exporter::write(path, bytes) {
-        return exported;
-    }
-    let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty());
-    // Temporary files default to mode 0600. Use the umask instead, as the reports do.
-    let mut file = tempfile::Builder::new()
-        .prefix(PARTIAL_PREFIX)
-        .permissions(Permissions::from_mode(0o666))
-        .tempfile_in(dir.unwrap_or(Path::new(".")))?;
-    file.write_all(bytes)?;
-    file.as_file().sync_all()?;
-    file.persist(path).map_err(|error| error.error)?;
-    Ok(())
 }
 
 /// Reads a recording.

@@ -63,5 +63,8 @@ pub(crate) fn zeros_until(file: &File, offset: u64, size: u64) -> u64 {
 }
 
 fn is_zeros(bytes: &[u8]) -> bool {
-    bytes.iter().all(|&byte| byte == 0)
+    // Comparing slices calls `memcmp`, which is fast although this crate is not optimized.
+    static ZEROS: [u8; 4096] = [0; 4096];
+    let mut chunks = bytes.chunks(ZEROS.len());
+    chunks.all(|chunk| *chunk == ZEROS[..chunk.len()])
 }

@@ -204,6 +204,7 @@ impl<'a> CargoBuild<'a> {
             package_dir: &self.dir,
             root: &self.sources.root,
             bin: &self.wanted.bin,
+            profile: sources::profile(&self.sources.root),
             target,
             symbols: true,
             extra_flags: flags,

@@ -12,6 +12,9 @@ use std::process::Command;
 /// The target triple of guest programs.
 const TARGET: &str = "x86_64-unknown-linux-gnu";
 
+/// The cargo profile of guests, in a workspace that defines it. Others are built with `release`.
+pub const GUEST_PROFILE: &str = "chaosrun";
+
 /// The settings of one cargo build.
 #[derive(Debug, Clone, Copy)]
 pub struct CargoRecipe<'a> {
@@ -21,6 +24,8 @@ pub struct CargoRecipe<'a> {
     pub root: &'a Path,
     /// The name of the binary target.
     pub bin: &'a str,
+    /// The name of the cargo profile.
+    pub profile: &'a str,
     /// cargo's target directory.
     pub target: &'a Path,
     /// Whether to include debug information. The machine code is the same either way.
@@ -32,10 +37,12 @@ pub struct CargoRecipe<'a> {
 impl CargoRecipe<'_> {
     /// Adds the arguments and environment of this build to a `cargo` command.
     pub fn configure(&self, command: &mut Command) {
+        let setting = |key: &str| format!("CARGO_PROFILE_{}_{key}", self.profile.to_uppercase());
         clean_environment(command);
         command
             .current_dir(self.package_dir)
-            .args(["build", "--release", "--target", TARGET, "--bin", self.bin])
+            .args(["build", "--profile", self.profile])
+            .args(["--target", TARGET, "--bin", self.bin])
             .args(["--color", "never"])
             .arg("--manifest-path")
             .arg(self.package_dir.join("Cargo.toml"))
@@ -44,11 +51,11 @@ impl CargoRecipe<'_> {
             .env("CARGO_ENCODED_RUSTFLAGS", self.flags().join("\x1f"))
             // Every node would copy the symbols at every boot.
             .env(
-                "CARGO_PROFILE_RELEASE_STRIP",
+                setting("STRIP"),
                 if self.symbols { "none" } else { "symbols" },
             )
             .env(
-                "CARGO_PROFILE_RELEASE_DEBUG",
+                setting("DEBUG"),
                 if self.symbols { "full" } else { "false" },
             )
             .env("CARGO_INCREMENTAL", "0")
@@ -57,7 +64,7 @@ impl CargoRecipe<'_> {
 
     /// The path of the built executable.
     pub fn executable(&self) -> PathBuf {
-        self.target.join(TARGET).join("release").join(self.bin)
+        self.target.join(TARGET).join(self.profile).join(self.bin)
     }
 
     /// The rustc flags. If several remapped prefixes match, rustc uses the last one.

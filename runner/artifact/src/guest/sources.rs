@@ -11,7 +11,7 @@ use toml::{Table, Value};
 
 use chaosrun_language::plan::artifacts::ArtifactLookupError;
 
-use super::recipe::clean_environment;
+use super::recipe::{GUEST_PROFILE, clean_environment};
 use crate::generated::is_generated_dir;
 use crate::process;
 use crate::tree::{TreeHashDetail, hash_tree, reason};
@@ -64,6 +64,15 @@ pub fn sources(dir: &Path, hashed: bool) -> Result<CrateSources, ArtifactLookupE
         root,
         blake3,
     })
+}
+
+/// The cargo profile that builds the guests of the workspace at `root`.
+pub(super) fn profile(root: &Path) -> &'static str {
+    let manifest = manifest(root).unwrap_or_default();
+    match table(&manifest, "profile").is_some_and(|all| all.contains_key(GUEST_PROFILE)) {
+        true => GUEST_PROFILE,
+        false => "release",
+    }
 }
 
 fn hash(dir: &Path, root: &Path, name: &str) -> Result<String, ArtifactLookupError> {
@@ -421,6 +430,15 @@ mod tests {
             };
             assert_eq!(hash, before, "{path}");
         }
+    }
+
+    #[test]
+    fn guests_use_their_own_profile_if_there_is_one() {
+        let root = project();
+        assert_eq!(profile(root.path()), "release");
+        let manifest = "[workspace]\n[profile.chaosrun]\ninherits = \"release\"\n";
+        fs::write(root.path().join("Cargo.toml"), manifest).unwrap();
+        assert_eq!(profile(root.path()), "chaosrun");
     }
 
     #[test]

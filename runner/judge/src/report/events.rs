@@ -23,8 +23,7 @@ impl<W: Write> EventWriter<W> {
     /// # Errors
     /// Returns any I/O error from the underlying writer.
     pub fn write(&mut self, event: &RunEvent) -> io::Result<()> {
-        serde_json::to_writer(&mut self.out, &json::bounded(event)?)?;
-        self.out.write_all(b"\n")?;
+        self.out.write_all(&line(event)?)?;
         self.written += 1;
         Ok(())
     }
@@ -37,6 +36,13 @@ impl<W: Write> EventWriter<W> {
         self.out.flush()?;
         Ok(self.written)
     }
+}
+
+/// Encodes an event. This is not generic, so that it is optimized with this crate.
+fn line(event: &RunEvent) -> io::Result<Vec<u8>> {
+    let mut line = serde_json::to_vec(&json::bounded(event)?)?;
+    line.push(b'\n');
+    Ok(line)
 }
 
 /// The longest line that [`read`] accepts, in bytes.

@@ -7,6 +7,8 @@
 use std::convert::Infallible;
 use std::path::Path;
 
+use chaosrun_simulator::internal::execute_runs;
+
 use crate::campaign::error::Classify;
 use crate::campaign::finding::FindingCandidate;
 use crate::campaign::output::finding_dirs::FindingDirs;
@@ -15,7 +17,7 @@ use crate::campaign::remote::Dispatcher;
 use crate::campaign::{Campaign, CampaignError, CampaignEvent, ErrorClass, SearchEvent};
 use crate::executor::{
     ClusterSpec, ExecutorError, RunExecutor, RunRequest, TrialBatchResult, TrialExecutor,
-    TrialRequest, execute_runs,
+    TrialRequest,
 };
 use crate::explore::burst::CrashBurst;
 use crate::explore::minimize::{BatchOutcome, Minimized, minimize};

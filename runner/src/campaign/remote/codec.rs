@@ -5,21 +5,20 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use chaosrun_simulator::internal::{
+    EpochReport, EpochRequest, EpochResult, MAX_CAPTURE_BYTES, pack, require, unpack,
+};
 use chaosrun_vmm::engine::{CoverageScope, EngineOptions};
 use chaosrun_vmm::tape::Tape;
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 
 use crate::campaign::output::capture_names;
-use crate::executor::wire::{pack, unpack};
 use crate::executor::{
     BranchRequest, BranchResult, ExecutorError, Request, RunRequest, TrialRequest,
 };
-use crate::explore::islands::{EpochRequest, EpochResult};
-use crate::explore::search::EpochReport;
 use crate::plan::Plan;
-use crate::run::{MAX_CAPTURE_BYTES, RunEndReason, RunOutcome};
-use crate::validation::require;
+use crate::run::{RunEndReason, RunOutcome};
 
 /// The type of a job's request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -6,14 +6,12 @@ use std::sync::{Condvar, Mutex};
 use std::time::{Duration, Instant};
 
 use chaosrun_distributed::{JobEvent, RemoteJob};
+use chaosrun_simulator::internal::{NO_PROGRESS, lock, pack};
 
 use super::WorkerFleet;
 use super::codec::{ExecutorSetup, JobInput, PortableRequest, frame};
 use crate::campaign::{BootMode, clock};
-use crate::executor::wire::pack;
-use crate::executor::{
-    ClusterSpec, Executor, NO_PROGRESS, RequestQueue, Response, execute_all, lock,
-};
+use crate::executor::{ClusterSpec, Executor, RequestQueue, Response, execute_all};
 use crate::plan::Plan;
 
 /// How often cancellation and the number of workers are checked.

@@ -9,6 +9,7 @@ use chaosrun_distributed::{
     ArtifactId, DistributedError, JobLease, ServerOptions, WorkerClient, WorkerClientOptions,
 };
 use chaosrun_sandbox::SandboxPolicy;
+use chaosrun_simulator::internal::{EpochExecutor, concurrent_runs, lock, unpack};
 use chaosrun_vmm::world::BootCache;
 use tempfile::TempDir;
 
@@ -17,13 +18,11 @@ use super::{build_identity, check_engines, classified, note_sink};
 use crate::artifact::node_image::NodeImage;
 use crate::campaign::sandbox::allow_server;
 use crate::campaign::{Campaign, CampaignError, clock};
-use crate::executor::wire::unpack;
 use crate::executor::{
     BranchExecutor, CacheHint, ClusterSpec, Executor, RequestQueue, Response, RunExecutor,
-    TrialExecutor, lock,
+    TrialExecutor,
 };
-use crate::explore::islands::EpochExecutor;
-use crate::host_memory::{concurrent_runs, snapshot_budget};
+use crate::host_memory::snapshot_budget;
 use crate::outcome::text::short_line;
 use crate::plan::Plan;
 use crate::recording::Bundle;

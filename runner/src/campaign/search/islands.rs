@@ -8,6 +8,10 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Condvar, Mutex, PoisonError};
 
+use chaosrun_simulator::internal::{
+    EXCHANGE_LAG, EpochId, EpochReport, EpochRequest, EpochResult, EpochSchedule, IslandProgress,
+    IslandState, lock,
+};
 use serde_bytes::ByteBuf;
 
 use crate::campaign::error::Classify;
@@ -18,14 +22,9 @@ use crate::campaign::site::JobSite;
 use crate::campaign::sweep::Sweep;
 use crate::campaign::{CampaignError, ErrorClass};
 
-use crate::executor::{
-    Executor, ExecutorError, RequestQueue, Response, RootState, StopCheck, lock,
-};
+use crate::executor::{Executor, ExecutorError, RequestQueue, Response, RootState, StopCheck};
 use crate::explore::driver::RoundCallback;
-use crate::explore::islands::{
-    EXCHANGE_LAG, EpochId, EpochRequest, EpochResult, EpochSchedule, IslandProgress, IslandState,
-};
-use crate::explore::search::{EpochReport, Search};
+use crate::explore::search::Search;
 use crate::run::{RunError, RunProgress};
 
 /// The extension of the file with an epoch's report, which is written last.

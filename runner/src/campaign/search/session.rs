@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use chaosrun_protocol::port::COVERAGE_KERNEL;
+use chaosrun_simulator::internal::{EpochExecutor, IslandProgress, Portfolio};
 use chaosrun_vmm::engine::{CoverageScope, EngineOptions};
 
 use super::failed;
@@ -17,8 +18,7 @@ use crate::campaign::{CampaignError, CampaignEvent, SearchEvent, clock};
 use crate::executor::{BranchExecutor, ClusterSpec, ExecutorError, RootState, StopCheck};
 use crate::explore::checkpoint::{self, SearchCheckpoint, plan_hash};
 use crate::explore::driver::{RoundCallback, drive_search};
-use crate::explore::islands::{EpochExecutor, IslandProgress};
-use crate::explore::search::{Portfolio, Search, SearchSettings};
+use crate::explore::search::{Search, SearchSettings};
 use crate::explore::strategy::Strategy;
 use crate::host_memory::snapshot_budget;
 use crate::outcome::time::counted;

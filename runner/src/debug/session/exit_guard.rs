@@ -3,11 +3,11 @@
 
 use std::collections::BTreeMap;
 
+use chaosrun_simulator::internal::in_user_mode;
 use chaosrun_vmm::machine::{Machine, MachineProbe, ProbedThread};
 use syscalls::Sysno;
 
 use super::guest_calls::{RAX, SYSCALL_BYTES, call_number};
-use crate::replay::in_user_mode;
 
 /// Makes threads retry forever the calls that would end them.
 #[derive(Default)]

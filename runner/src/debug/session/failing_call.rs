@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use chaosrun_simulator::internal::ThreadTransition;
 use chaosrun_vmm::machine::{MachineProbe, ProbedThread};
 use serde_json::Value;
 use syscalls::Sysno;
@@ -13,7 +14,6 @@ use super::guest_calls::call_number;
 use super::strace::written_data;
 use super::{DebugError, DebugSession};
 use crate::outcome::event::RunEventKind;
-use crate::replay::ThreadTransition;
 
 /// How long before a failure its cause is sought.
 const LOOK_BACK_NS: u64 = 500_000_000;

@@ -21,6 +21,7 @@ use std::net::TcpStream;
 
 use std::rc::Rc;
 
+use chaosrun_simulator::internal::in_user_mode;
 use chaosrun_vmm::machine::Machine;
 use chaosrun_vmm::{CpuState, Watchpoint};
 use gdbstub::common::{Signal, Tid};
@@ -49,7 +50,6 @@ use super::files::guest_at;
 use super::threads::{GuestThread, ProcessTable};
 use super::{DebugError, DebugSession};
 use crate::outcome::text;
-use crate::replay::in_user_mode;
 use breakpoints::WatchedObject;
 use condition::AgentExpression;
 use connection::{GdbConnection, LastPacket, TLS_QUERY};

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
+use chaosrun_simulator::internal::{WriteWatch, in_user_mode};
 use chaosrun_vmm::machine::{BreakpointSet, Machine};
 use chaosrun_vmm::{ActivityState, CpuState, WatchSet};
 use iced_x86::{Decoder, DecoderOptions, Formatter, IntelFormatter};
 use serde_json::json;
 
 use super::{DebugError, DebugOutput, DebugSession};
-use crate::replay::{WriteWatch, in_user_mode};
 
 /// The maximum length of an x86 instruction, in bytes.
 const INSTRUCTION_MAX: usize = 15;

@@ -4,6 +4,7 @@
 
 use std::io;
 
+use chaosrun_simulator::internal::SharedProbe;
 use chaosrun_vmm::CpuState;
 use chaosrun_vmm::machine::{Machine, MachineProbe, ProbedThread};
 use chaosrun_vmm::world::{PowerState, World, WorldCommand};
@@ -11,7 +12,6 @@ use syscalls::Sysno;
 
 use super::threads::QUERY_TIMEOUT_NS;
 use crate::guest_exec::encode_named_request;
-use crate::replay::SharedProbe;
 
 pub(super) const RAX: usize = 0;
 pub(super) const RSP: usize = 4;

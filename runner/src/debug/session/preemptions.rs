@@ -3,12 +3,12 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use chaosrun_simulator::internal::in_user_mode;
 use chaosrun_vmm::machine::{MachineProbe, ProbedSlice};
 use serde::Serialize;
 
 use super::{DebugError, DebugSession, StackFrame};
 use crate::outcome::text;
-use crate::replay::in_user_mode;
 use crate::run::RandomDecision;
 
 /// The interval at which vCPUs are sampled around the switch, in instructions.

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
+use chaosrun_simulator::internal::ThreadTransition;
 use chaosrun_vmm::machine::{MachineProbe, ProbedThread};
 use serde::Serialize;
 use serde_json::json;
@@ -16,7 +17,6 @@ use super::guest_calls::{GuestCaller, RAX, RSP, call_number, error_number};
 use super::{DebugError, DebugOutput, DebugSession};
 use crate::outcome::text;
 use crate::outcome::time::{human_duration, seconds_nanos};
-use crate::replay::ThreadTransition;
 pub(super) use arguments::written_data;
 
 /// The guest's process and thread ID.

@@ -5,6 +5,7 @@
 
 use std::fmt::Write;
 
+use chaosrun_simulator::internal::{SharedProbe, in_user_mode};
 use chaosrun_vmm::CpuState;
 use serde::Deserialize;
 use serde_json::json;
@@ -15,7 +16,6 @@ use super::{DebugError, DebugOutput, DebugSession};
 use crate::guest_exec::{AddressSpaceMarker, encode_request, find_address_spaces, run};
 use crate::outcome::text;
 use crate::plan::model::EngineSetting;
-use crate::replay::{SharedProbe, in_user_mode};
 
 /// The time limit for a query to init, in nanoseconds of virtual time.
 pub(super) const QUERY_TIMEOUT_NS: u64 = 5_000_000_000;

@@ -1,5 +1,6 @@
 //! How the gdb stub steps and continues, in both directions.
 
+use chaosrun_simulator::internal::{StopCause, WriteWatch, in_user_mode};
 use chaosrun_vmm::{CpuState, WatchSet};
 use gdbstub::common::{Signal, Tid};
 use gdbstub::stub::MultiThreadStopReason as StopReason;
@@ -8,7 +9,6 @@ use gdbstub::target::ext::breakpoints::WatchKind;
 
 use super::GdbTarget;
 use crate::debug::session::DebugError;
-use crate::replay::{StopCause, WriteWatch, in_user_mode};
 
 /// gdb's pending resume request.
 #[derive(Debug, Clone, Copy)]

@@ -1,0 +1,107 @@
+//! The inputs from which a local executor builds the simulated cluster of each of its workers.
+
+use chaosrun_vmm::engine::EngineOptions;
+use chaosrun_vmm::tape::Tape;
+use chaosrun_vmm::world::{BootCache, ThreadPool, World, WorldSnapshot};
+
+use super::interface::ExecutorError;
+use super::task::{RunRange, RunTask, TaskError};
+use crate::artifact::node_image::NodeImage;
+use crate::plan::Plan;
+use crate::run::cluster::{self, HostResources};
+use crate::run::{
+    BranchRunner, ReadyCache, ReadySnapshot, RunEndReason, RunSetup, load_ready_snapshot,
+};
+
+/// Everything that is needed to build a cluster and run it until it is ready.
+#[derive(Clone, Copy)]
+pub struct ClusterSpec<'a> {
+    /// The plan.
+    pub plan: &'a Plan,
+    /// The images that its nodes boot.
+    pub images: &'a [NodeImage],
+    /// The tape from power-on until the cluster is ready.
+    pub tape: &'a Tape,
+    /// Options for the nodes' engines, such as coverage.
+    pub engine_options: EngineOptions,
+    /// The cache of boot snapshots.
+    pub boots: &'a BootCache,
+    /// The cache of ready clusters, if any. Executors read it but never add to it.
+    pub ready: Option<&'a dyn ReadyCache>,
+}
+
+impl<'a> ClusterSpec<'a> {
+    /// A whole run of the cluster, without packet captures.
+    #[doc(hidden)]
+    pub fn run_task(&self) -> RunTask<'a> {
+        RunTask {
+            plan: self.plan,
+            images: self.images,
+            tape: self.tape,
+            engine_options: self.engine_options,
+            captures: None,
+            boots: self.boots,
+            jumps: None,
+            leg: self.ready.map_or(RunRange::Whole, RunRange::Ready),
+        }
+    }
+
+    /// Builds the cluster at power-on.
+    pub(super) fn world(&self) -> Result<World, TaskError> {
+        Ok(cluster::world(
+            self.plan,
+            self.images,
+            self.tape,
+            self.host_resources(),
+        )?)
+    }
+
+    /// Builds the ready cluster from the cache, if an earlier run has stored it there.
+    pub(super) fn cached_ready_snapshot(&self) -> Option<(World, ReadySnapshot)> {
+        load_ready_snapshot(
+            self.ready?,
+            self.plan,
+            self.images,
+            self.tape,
+            self.host_resources(),
+        )
+    }
+
+    /// Builds another world from a snapshot of the cluster.
+    pub(super) fn fork(&self, from: &WorldSnapshot) -> Result<World, TaskError> {
+        let Self {
+            plan, images, tape, ..
+        } = *self;
+        Ok(cluster::fork(
+            plan,
+            images,
+            tape,
+            self.host_resources(),
+            from,
+        )?)
+    }
+
+    /// Creates a runner for one of the cluster's worlds.
+    pub(super) fn runner(&self, world: World) -> BranchRunner<'a> {
+        let Self { plan, tape, .. } = *self;
+        BranchRunner::new(RunSetup { plan, tape, world })
+    }
+
+    fn host_resources(&self) -> HostResources<'static> {
+        HostResources {
+            engine_options: self.engine_options,
+            captures: None,
+            crew: ThreadPool::default(),
+            boots: self.boots.clone(),
+        }
+    }
+}
+
+/// The result of creating an executor whose cluster ended with `end` before it was ready. Being stopped is
+/// an error of the executor; any other end is the scenario's own result.
+pub(super) fn never_ready<T>(end: RunEndReason) -> Result<Result<T, RunEndReason>, ExecutorError> {
+    match end {
+        RunEndReason::Stopped(reason) => Err(ExecutorError::Stopped(reason)),
+        end => Ok(Err(end)),
+    }
+}

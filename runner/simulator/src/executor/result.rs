@@ -1,0 +1,210 @@
+//! The serializable result of a branch (a continuation of a run from a snapshot), and its
+//! construction from the output of a worker's simulation.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+
+use chaosrun_vmm::engine::EdgeHit;
+use chaosrun_vmm::tape::Tape;
+use serde::{Deserialize, Serialize};
+
+use super::assertions::AssertionCounts;
+use super::interface::{ExecutorError, Request};
+use super::request::BranchRequest;
+use crate::outcome::summary::NetworkSummary;
+use crate::outcome::{PropertyKind, Verdict};
+use crate::property::{CheckResult, ReachabilityTally};
+use crate::run::observed::ObservedState;
+use crate::run::{
+    BranchOutcome, BranchSnapshot, DrawRanges, PeakState, RandomDecision, RunEndReason, SiteVisit,
+};
+use crate::validation::require;
+
+impl Request for BranchRequest {
+    type Output = BranchResult;
+    type Error = ExecutorError;
+}
+
+/// The result of a branch. It contains no machine state, only hashes of it.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct BranchResult {
+    /// The [state hash](BranchSnapshot::state_hash) at the start of the branch.
+    pub start_hash: u64,
+    /// The state hash at the end of the branch.
+    pub state_hash: u64,
+    /// What happened in the branch.
+    pub summary: BranchSummary,
+    /// The tape in effect at the end, which differs from the requested one after a fork of the plan.
+    pub tape: Tape,
+    /// Whether the checkers saw everything that happened: see [`BranchOutcome::unjudged`].
+    pub fully_checked: bool,
+    /// The properties whose verdict is inconclusive at the end of the branch.
+    pub inconclusive: BTreeSet<String>,
+    /// The individual random decisions, if the request asked for them.
+    pub decisions: Vec<RandomDecision>,
+    /// The call sites, if the request asked for them.
+    #[serde(default)]
+    pub sites: Vec<SiteVisit>,
+    /// The states in which published numbers turned around.
+    #[serde(default)]
+    pub peaks: Vec<PeakState>,
+}
+
+/// The feedback that a search receives from one branch.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct BranchSummary {
+    /// When the branch ended, in nanoseconds of virtual time since power-on.
+    pub at_ns: u64,
+    /// Whether the run has ended, so that no branch can continue from here.
+    pub over: bool,
+    /// Whether the run ended because it reached its full duration.
+    pub complete: bool,
+    /// Which `sometimes` and `reachable` properties have been satisfied.
+    pub tally: ReachabilityTally,
+    /// The guests' assertions on the whole path from power-on.
+    pub assertions: AssertionCounts,
+    /// The properties that are certainly violated, each with the time of its violation.
+    pub failures: BTreeMap<String, u64>,
+    /// Why the branch was not fully checked, if so: a reason from [`BranchOutcome::unjudged`], or a history
+    /// that could not be decided.
+    pub unjudged: Option<String>,
+    /// The properties that are inconclusive although the run is complete.
+    pub undecided: Vec<String>,
+    /// The guests' observable state at the end.
+    pub sights: ObservedState,
+    /// The edges hit during the branch, if coverage is enabled.
+    pub coverage: Vec<EdgeHit>,
+    /// The decisions drawn during the branch.
+    pub drawn: DrawRanges,
+    /// The number of crashes that an ambush could still inject from the end.
+    pub crashes: u64,
+    /// The network traffic during the branch.
+    pub traffic: Vec<NetworkSummary>,
+    /// The number of faults injected since the cluster became ready.
+    pub faults: u64,
+    /// The instructions that all nodes executed during the branch.
+    pub instructions: u64,
+    /// The number of steps counted, if the branch was a PCT pass.
+    pub steps: u32,
+}
+
+impl BranchResult {
+    /// Whether `property` was violated, or `None` if a violation may have gone unnoticed.
+    #[must_use]
+    pub fn violates(&self, property: &str) -> Option<bool> {
+        let violated = self.summary.failures.contains_key(property);
+        (violated || self.fully_checked).then_some(violated)
+    }
+
+    /// Splits the outcome of a branch from `start` into its result and its final snapshot.
+    ///
+    /// # Errors
+    /// The branch was stopped before its end.
+    pub(super) fn new<'a>(
+        start: &BranchSnapshot<'_>,
+        outcome: BranchOutcome<'a>,
+    ) -> Result<(Self, BranchSnapshot<'a>), ExecutorError> {
+        let BranchOutcome {
+            end,
+            moment: snapshot,
+            verdicts,
+            unjudged,
+            drawn,
+            crashes,
+            sights,
+            coverage,
+            traffic,
+            faults,
+            instructions,
+            steps,
+        } = outcome;
+        if let Some(RunEndReason::Stopped(reason)) = end {
+            return Err(ExecutorError::Stopped(reason));
+        }
+        let at_ns = snapshot.at_ns();
+        let complete = end == Some(RunEndReason::Complete);
+        let mut tally = ReachabilityTally::default();
+        match complete {
+            true => tally.add(&verdicts),
+            false => tally.add_branch(&verdicts),
+        }
+        let inconclusive = verdicts
+            .iter()
+            .filter(|one| one.verdict == Verdict::Inconclusive);
+        // An unreached property may be reached in another branch, which the tally accounts for.
+        let undecided = inconclusive
+            .clone()
+            .filter(|one| complete && !one.unreached);
+        let result = Self {
+            start_hash: start.state_hash(),
+            state_hash: snapshot.state_hash(),
+            tape: snapshot.tape().clone(),
+            fully_checked: unjudged.is_none(),
+            inconclusive: inconclusive.map(|one| one.name.clone()).collect(),
+            decisions: Vec::new(),
+            sites: Vec::new(),
+            peaks: Vec::new(),
+            summary: BranchSummary {
+                at_ns,
+                over: end.is_some(),
+                complete,
+                tally,
+                assertions: AssertionCounts::from_results(&verdicts),
+                failures: failures(&verdicts, at_ns),
+                unjudged: unjudged.or_else(|| undecided.clone().find_map(undecided_history)),
+                undecided: undecided.map(|one| one.name.clone()).collect(),
+                sights,
+                coverage,
+                drawn,
+                crashes,
+                traffic,
+                faults,
+                instructions,
+                steps,
+            },
+        };
+        Ok((result, snapshot))
+    }
+
+    /// Checks that a deserialized result could be that of `request`.
+    #[doc(hidden)]
+    pub fn validate(&self, request: &BranchRequest) -> io::Result<()> {
+        let summary = &self.summary;
+        let is_inside = |start_ns| (start_ns..=request.segment.until_ns).contains(&summary.at_ns);
+        require(
+            request.start_ns.is_none_or(is_inside),
+            "the result ends outside the time of its branch",
+        )?;
+        require(
+            summary.drawn.values().all(|range| !range.is_empty()),
+            "the result has an empty range of draws",
+        )?;
+        self.sites
+            .iter()
+            .try_for_each(|site| site.validate(summary.at_ns))
+    }
+}
+
+/// The violated properties with the times of their violations, or `end_ns` for those that have no time.
+fn failures(results: &[CheckResult], end_ns: u64) -> BTreeMap<String, u64> {
+    let violated = results.iter().filter(|result| result.is_violated());
+    let with_time = violated.map(|result| {
+        let at_ns = result
+            .moment
+            .as_ref()
+            .map_or(end_ns, |point| point.vtime_ns);
+        (result.name.clone(), at_ns)
+    });
+    with_time.collect()
+}
+
+/// The error for an undecided property, if it checks a history. A history is checked only at the end of the
+/// run, so one that stays undecided can hide any violation.
+fn undecided_history(result: &CheckResult) -> Option<String> {
+    let is_history = matches!(
+        result.kind,
+        PropertyKind::Linearizable | PropertyKind::AppendList | PropertyKind::History
+    );
+    is_history.then(|| format!("`{}` could not be decided: {}", result.name, result.reason))
+}

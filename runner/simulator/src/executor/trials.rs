@@ -1,0 +1,211 @@
+//! The local executor for the minimizer's trials: variants of one plan that differ only after the cluster
+//! is ready.
+//!
+//! The cluster is started once. Every trial restores that snapshot into a world whose JIT is already warm,
+//! which takes a fraction of the time of a run from power-on.
+
+use std::ops::ControlFlow;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use chaosrun_vmm::tape::Tape;
+use chaosrun_vmm::world::{ThreadPool, World};
+use serde::{Deserialize, Serialize};
+
+use super::batch::{BatchClient, or_no_worker};
+use super::cluster::{ClusterSpec, never_ready};
+use super::interface::{Executor, ExecutorError, Request, RequestQueue, Response, StopCheck};
+use super::pool::{CancelObserver, Disposition, Worker, run_workers};
+use super::result::BranchResult;
+use crate::plan::Plan;
+use crate::run::{BranchRunner, ReadySnapshot, RunEndReason, RunObserver, RunSetup};
+
+/// A request to run a variant of the executor's plan from the ready cluster.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct TrialRequest {
+    /// The variant. It must have the same nodes and networks as the executor's plan.
+    pub plan: Plan,
+    /// The tape that supplies the random decisions.
+    pub tape: Tape,
+    /// The maximum duration, in nanoseconds after the cluster is ready.
+    pub most_ns: u64,
+}
+
+impl Request for TrialRequest {
+    type Output = BranchResult;
+    type Error = ExecutorError;
+}
+
+/// The result of searching a batch of trials for one that violates a property.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TrialBatchResult {
+    /// The index of the first trial that violates the property.
+    pub found: Option<usize>,
+    /// The instructions executed by the trials up to and including that one, or by all if there is none.
+    pub instructions: u64,
+    /// Whether one of those trials could not be run, was [not fully checked](BranchResult::fully_checked), or
+    /// left the property inconclusive.
+    pub in_doubt: bool,
+}
+
+impl TrialBatchResult {
+    /// Runs `trials` until the first one that violates `property` is known. `None` stands for a trial that
+    /// cannot be run. Trials after the first violation are cancelled and do not count, so the result does not
+    /// depend on the number of workers.
+    #[doc(hidden)]
+    pub fn find_first(
+        executor: &mut dyn Executor<TrialRequest>,
+        trials: &[Option<TrialRequest>],
+        property: &str,
+        stop: StopCheck<'_>,
+    ) -> Result<Self, ExecutorError> {
+        let runnable: Vec<&TrialRequest> = trials.iter().flatten().collect();
+        let first_violation = AtomicUsize::new(usize::MAX);
+        let client = BatchClient {
+            start: &|id| runnable[id].clone(),
+            progress: &|id, _| match first_violation.load(Ordering::Relaxed) < id {
+                true => Some("an earlier trial failed".to_owned()),
+                false => stop(),
+            },
+            check: &|id, response: &Response<TrialRequest>| match response {
+                Ok(result) if result.violates(property) != Some(true) => ControlFlow::Continue(()),
+                Ok(_) => {
+                    first_violation.fetch_min(id, Ordering::Relaxed);
+                    ControlFlow::Break(())
+                }
+                Err(_) => ControlFlow::Break(()),
+            },
+            reduce: &|_, response| response,
+        };
+        let mut responses = client
+            .run(runnable.len(), |queue| executor.execute(queue))
+            .into_iter();
+        let mut batch = Self {
+            found: None,
+            instructions: 0,
+            in_doubt: false,
+        };
+        for (index, trial) in trials.iter().enumerate() {
+            if trial.is_none() {
+                batch.in_doubt = true;
+                continue;
+            }
+            let result = or_no_worker(responses.next().flatten())?;
+            let violates = result.violates(property);
+            batch.instructions = batch
+                .instructions
+                .saturating_add(result.summary.instructions);
+            batch.in_doubt |= violates.is_none() || result.inconclusive.contains(property);
+            if violates == Some(true) {
+                batch.found = Some(index);
+                break;
+            }
+        }
+        // A cancelled trial does not count, but one that broke its world is still an error.
+        let mut errors = responses.flatten().filter_map(Result::err);
+        let failure = errors.find(|error| matches!(error, ExecutorError::Failed(_)));
+        failure.map_or(Ok(batch), Err)
+    }
+}
+
+/// Executes [`TrialRequest`]s for one cluster on local threads.
+pub struct TrialExecutor {
+    /// Each worker's world, or `None` after it has failed.
+    worlds: Vec<Option<World>>,
+    ready: ReadySnapshot,
+}
+
+impl TrialExecutor {
+    /// Runs the cluster until it is ready, and creates `jobs` workers. The inner error says how the run ended
+    /// if the cluster never became ready.
+    ///
+    /// # Errors
+    /// A world cannot be built or fails, or `stop` returned a reason.
+    pub fn new(
+        spec: ClusterSpec<'_>,
+        jobs: usize,
+        stop: StopCheck<'_>,
+    ) -> Result<Result<Self, RunEndReason>, ExecutorError> {
+        let (world, ready) = match spec.cached_ready_snapshot() {
+            Some(cached) => cached,
+            None => {
+                let mut runner = spec.runner(spec.world()?);
+                match runner.start_shared(&mut CancelObserver(|_| stop()))? {
+                    Ok(ready) => (runner.into_world(), ready),
+                    Err(end) => return never_ready(end),
+                }
+            }
+        };
+        let mut worlds = vec![Some(world)];
+        for _ in 1..jobs {
+            worlds.push(Some(spec.fork(ready.checkpoint())?));
+        }
+        Ok(Ok(Self { worlds, ready }))
+    }
+
+    /// Finds the first of `trials` that violates `property`, running several at once. `None` stands for a
+    /// trial that cannot be run.
+    ///
+    /// # Errors
+    /// A world failed, or `stop` returned a reason.
+    pub fn first(
+        &mut self,
+        trials: &[Option<TrialRequest>],
+        property: &str,
+        stop: StopCheck<'_>,
+    ) -> Result<TrialBatchResult, ExecutorError> {
+        TrialBatchResult::find_first(self, trials, property, stop)
+    }
+}
+
+impl Executor<TrialRequest> for TrialExecutor {
+    fn execute(&mut self, queue: &dyn RequestQueue<TrialRequest, Response<TrialRequest>>) {
+        let ready = &self.ready;
+        let mut workers = Vec::from_iter(
+            self.worlds
+                .iter_mut()
+                .map(|world| TrialWorker { world, ready }),
+        );
+        let threads = workers.len().min(queue.remaining());
+        run_workers(&mut workers, threads, queue);
+    }
+}
+
+struct TrialWorker<'w> {
+    world: &'w mut Option<World>,
+    ready: &'w ReadySnapshot,
+}
+
+impl Worker<TrialRequest> for TrialWorker<'_> {
+    type Output = BranchResult;
+    type Error = ExecutorError;
+
+    fn run(
+        &mut self,
+        request: &TrialRequest,
+        _: &ThreadPool,
+        observer: &mut dyn RunObserver,
+    ) -> Response<TrialRequest> {
+        let TrialRequest {
+            plan,
+            tape,
+            most_ns,
+        } = request;
+        let world = self
+            .world
+            .take()
+            .expect("an executor is not reused after a failure");
+        let mut runner = BranchRunner::new(RunSetup { plan, tape, world });
+        let start = runner.start_at(self.ready)?;
+        let until_ns = start.at_ns().saturating_add(*most_ns).min(runner.end_ns());
+        let outcome = runner.run_branch_with_forks(&start, tape, until_ns, observer)?;
+        *self.world = Some(runner.into_world());
+        Ok(BranchResult::new(&start, outcome)?.0)
+    }
+
+    fn after(&self, _: &Response<TrialRequest>) -> Disposition {
+        match self.world {
+            Some(_) => Disposition::Continue,
+            None => Disposition::Retire,
+        }
+    }
+}

@@ -1,0 +1,381 @@
+//! Reproducers: the seeds, faults and decisions that turn a scenario into a failing run, and their
+//! rendering as a scenario file that includes the original.
+
+use std::path::{Component, Path, PathBuf};
+
+use chaosrun_vmm::trace::TRAP_STOP_NS;
+use kdl::KdlEntry;
+
+use crate::kdl_writer::{self, NodeBuilder};
+use crate::outcome::event::{InjectedFault, RunEventKind};
+use crate::plan::Plan;
+use crate::plan::model::{DecisionSpec, ForkSpec, RedrawSpec, RunSpec};
+use crate::run::RunOutcome;
+use crate::run::injector::{ARM_AHEAD_NS, ENVIRONMENT, FaultCall, SEQUENCE};
+use crate::scenario::scalar::duration_range;
+use crate::scenario::units::duration;
+
+/// The default `wall-limit` of a run, in nanoseconds. A shorter limit is not copied to a
+/// reproducer, where it could only cut the failure short.
+const WALL_LIMIT_NS: u64 = 600_000_000_000;
+
+/// An explicit fault with a fixed start time or trigger.
+#[derive(Debug, Clone, PartialEq)]
+pub struct ScheduledFault {
+    /// The start time, in nanoseconds after the cluster is ready. A fault at a system call waits for its
+    /// call from this time on.
+    pub at_ns: u64,
+    /// The fault, with all random parameters resolved.
+    pub fault: InjectedFault,
+    /// A trigger that replaces the start time. `at_ns` is then only the expected time.
+    pub cue: Option<ReproducerTrigger>,
+}
+
+/// Output of a node that starts a fault.
+#[derive(Debug, Clone, PartialEq)]
+pub struct ReproducerTrigger {
+    /// The event or console pattern, in the syntax of the scenario language's `after`.
+    pub what: String,
+    /// The node that produces the output.
+    pub node: String,
+    /// The delay between the output and the fault, in nanoseconds.
+    pub delay_ns: u64,
+}
+
+impl ScheduledFault {
+    /// A fault that starts `at_ns` nanoseconds after the cluster is ready.
+    #[must_use]
+    pub const fn at(at_ns: u64, fault: InjectedFault) -> Self {
+        Self {
+            at_ns,
+            fault,
+            cue: None,
+        }
+    }
+
+    /// The fault inside its trigger, as an entry of a `faults` block.
+    pub(super) fn to_kdl(&self) -> NodeBuilder {
+        let trigger = match (&self.cue, FaultCall::of(&self.fault)) {
+            (None, Some(call)) => call
+                .to_kdl()
+                .prop("start", (self.at_ns > 0).then(|| duration(self.at_ns))),
+            (None, None) => NodeBuilder::new("at").arg(duration(self.at_ns)),
+            (Some(cue), _) => {
+                let signal = KdlEntry::parse(&cue.what);
+                NodeBuilder::new("after")
+                    .entry(signal.unwrap_or_else(|_| KdlEntry::new(cue.what.as_str())))
+                    .prop("on", cue.node.as_str())
+                    .prop("delay", duration(cue.delay_ns))
+            }
+        };
+        trigger.child(kdl_writer::fault(&self.fault)).inline()
+    }
+
+    /// The faults that a run injected, in order.
+    #[must_use]
+    pub fn from_outcome(outcome: &RunOutcome) -> Vec<Self> {
+        let ready_ns = outcome.ready_ns.unwrap_or(0);
+        let mut faults: Vec<Self> = Vec::new();
+        for event in &outcome.events {
+            let RunEventKind::Fault(record) = &event.kind else {
+                continue;
+            };
+            let (fault, at_ns) = (&record.fault, event.vtime_ns.saturating_sub(ready_ns));
+            let may_end_early = |fault: &InjectedFault| match fault.name.as_str() {
+                "partition" => has_source(fault, SEQUENCE),
+                "throttle" => has_source(fault, ENVIRONMENT),
+                _ => false,
+            };
+            let is_same = |begun: &InjectedFault| {
+                may_end_early(begun)
+                    && (&begun.name, &begun.affected_nodes) == (&fault.name, &fault.affected_nodes)
+            };
+            if fault.is_start() {
+                let ahead_ns = FaultCall::of(fault).map_or(0, |_| TRAP_STOP_NS + ARM_AHEAD_NS);
+                faults.push(Self::at(at_ns.saturating_sub(ahead_ns), fault.clone()));
+            } else if may_end_early(fault)
+                && let Some(ns) = fault
+                    .details
+                    .named
+                    .get("lasted_ns")
+                    .and_then(|ns| ns.as_u64())
+                && let Some(step) = faults.iter_mut().rfind(|begun| is_same(&begun.fault))
+            {
+                // The next step of the sequence, or a crash of the slow node, may have ended it early.
+                step.fault = step.fault.clone().lasting(ns);
+            }
+        }
+        faults
+    }
+
+    /// Rounds the start time and all durations down to multiples of `to_ns`. A duration that would
+    /// become zero is left unchanged.
+    #[must_use]
+    pub fn rounded(&self, to_ns: u64) -> Self {
+        let down = |ns: u64| ns / to_ns * to_ns;
+        let mut fault = self.fault.clone();
+        if let Some(ns) = fault.max_duration_ns.map(down).filter(|ns| *ns > 0) {
+            fault = fault.lasting(ns);
+        }
+        for value in fault.details.named.values_mut() {
+            let times = value.as_str().and_then(|text| duration_range(text).ok());
+            let Some((min, max)) = times.map(|(min, max)| (down(min), down(max))) else {
+                continue;
+            };
+            if min > 0 {
+                *value = match min == max {
+                    true => duration(min),
+                    false => format!("{}..{}", duration(min), duration(max)),
+                }
+                .into();
+            }
+        }
+        Self {
+            at_ns: down(self.at_ns),
+            fault,
+            cue: self.cue.clone(),
+        }
+    }
+}
+
+pub(super) fn has_source(fault: &InjectedFault, source: &str) -> bool {
+    fault
+        .details
+        .named
+        .get("source")
+        .is_some_and(|own| own == source)
+}
+
+/// The changes to a scenario that select one specific run of it.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Reproducer {
+    /// Explicit faults that replace the scenario's. With `None`, the scenario's faults are drawn as
+    /// usual.
+    pub faults: Option<Vec<ScheduledFault>>,
+    /// Nodes that are removed from the cluster.
+    pub left_out: Vec<String>,
+    /// The run's seed.
+    pub seed: u64,
+    /// The times at which seeds change, with the new seeds.
+    pub forks: Vec<ForkSpec>,
+    /// Individual decisions with fixed values.
+    pub decisions: Vec<DecisionSpec>,
+    /// Individual decisions that are redrawn with other seeds.
+    pub redraws: Vec<RedrawSpec>,
+    /// The run's duration, in nanoseconds after the cluster is ready.
+    pub duration_ns: u64,
+}
+
+impl Reproducer {
+    /// The reproducer of a timeline as the search ran it: the plan's own random faults, with a
+    /// seed, forks and redraws.
+    #[must_use]
+    pub fn drawn(plan: &Plan, seed: u64, forks: &[ForkSpec], redraws: &[RedrawSpec]) -> Self {
+        Self {
+            faults: None,
+            left_out: Vec::new(),
+            seed,
+            forks: forks.to_vec(),
+            redraws: redraws.to_vec(),
+            decisions: plan.run.decisions.clone(),
+            duration_ns: plan.run.duration_ns,
+        }
+    }
+}
+
+/// Renders a scenario called `name` that includes the file `original`, whose plan is `plan`, and
+/// applies `reproducer`. The include path is relative to `dir`. `comment` becomes the file's
+/// header.
+#[must_use]
+pub fn scenario_text(
+    name: &str,
+    comment: &str,
+    plan: &Plan,
+    original: &Path,
+    dir: &Path,
+    reproducer: &Reproducer,
+) -> String {
+    let without = match reproducer.faults {
+        Some(_) => "explore,faults,run",
+        None => "explore,run",
+    };
+    let include = NodeBuilder::new("include")
+        .arg(relative_path(original, dir).to_string_lossy())
+        .prop(
+            "variant",
+            Some(plan.variant.as_str()).filter(|name| !name.is_empty()),
+        )
+        .prop("without", without);
+    let left_out =
+        (reproducer.left_out.iter()).map(|node| NodeBuilder::new("leave-out").arg(node.as_str()));
+    let quiet_ns = (plan.run.duration_ns).saturating_sub(plan.faults.quiet_from_ns);
+    let faults = reproducer.faults.as_ref().map(|steps| {
+        NodeBuilder::new("faults")
+            .children(steps.iter().map(ScheduledFault::to_kdl))
+            .child(NodeBuilder::new("quiet").arg(duration(quiet_ns)))
+            .after_blank_line()
+    });
+    NodeBuilder::new("scenario")
+        .arg(name)
+        .prop("schema", 1)
+        .child(include)
+        .child(NodeBuilder::new("model").arg(plan.model))
+        .children(left_out)
+        .children(faults)
+        .child(run_node(&plan.run, reproducer).after_blank_line())
+        .into_file(comment)
+}
+
+/// Adapts a text from [`scenario_text`] to a file in `dir` that is called `name` and includes `original`.
+/// Returns `None` if it is not such a text.
+#[doc(hidden)]
+pub fn relocate(text: &str, name: &str, original: &Path, dir: &Path) -> Option<String> {
+    let set_argument = |node: &mut kdl::KdlNode, value: &str| {
+        let text = format!(" {}", crate::kdl_writer::entry_text(None, value));
+        *node.entry_mut(0)? = KdlEntry::parse(&text).ok()?;
+        Some(())
+    };
+    // The language's parser limits nesting, and the library's does not.
+    let mut diags = crate::scenario::diag::Diags::default();
+    crate::scenario::kdl::parse(text, 0, &mut diags);
+    if diags.has_errors() {
+        return None;
+    }
+    let mut document = kdl::KdlDocument::parse(text).ok()?;
+    let scenario = document.get_mut("scenario")?;
+    set_argument(scenario, name)?;
+    let include = scenario.children_mut().as_mut()?.get_mut("include")?;
+    set_argument(include, &relative_path(original, dir).to_string_lossy())?;
+    Some(document.to_string())
+}
+
+fn run_node(run: &RunSpec, reproducer: &Reproducer) -> NodeBuilder {
+    let Reproducer {
+        faults: _,
+        left_out: _,
+        seed,
+        forks,
+        decisions,
+        redraws,
+        duration_ns,
+    } = reproducer;
+    let fork = |fork: &ForkSpec| {
+        NodeBuilder::new("fork")
+            .arg(duration(fork.at_ns))
+            .prop("faults", fork.faults)
+            .prop("inputs", fork.inputs)
+            .prop("schedule", fork.schedule)
+            .prop("steps", fork.steps)
+            .prop("storms", fork.storms)
+            .prop("ambushes", fork.ambushes)
+            .prop("vary", fork.vary)
+            .prop("sequences", fork.sequences)
+            .children(
+                fork.probe
+                    .map(|probe| NodeBuilder::new("probe").args(probe)),
+            )
+            .inline()
+    };
+    let decide = |decision: &DecisionSpec| {
+        NodeBuilder::new("decide")
+            .arg(decision.stream.as_str())
+            .prop("number", decision.number)
+            .prop("value", decision.value)
+    };
+    let redraw = |redraw: &RedrawSpec| {
+        NodeBuilder::new("redraw")
+            .arg(redraw.stream.as_str())
+            .prop("number", redraw.number)
+            .prop("count", redraw.count)
+            .prop("seed", redraw.seed)
+    };
+    let wall_limit = (run.wall_limit_ns > WALL_LIMIT_NS).then(|| duration(run.wall_limit_ns));
+    NodeBuilder::new("run")
+        .prop("duration", duration(*duration_ns))
+        .prop("seed", *seed)
+        .prop("hash-every", duration(run.hash_every_ns))
+        .prop("stop-on-failure", (!run.stop_on_failure).then_some(false))
+        .prop("wall-limit", wall_limit)
+        .children(forks.iter().map(fork))
+        .children(decisions.iter().map(decide))
+        .children(redraws.iter().map(redraw))
+}
+
+/// The path of `file` relative to `dir`, or `file` itself if either does not exist.
+fn relative_path(file: &Path, dir: &Path) -> PathBuf {
+    let whole = |path: &Path| path.canonicalize().ok();
+    let (Some(file), Some(dir)) = (whole(file), whole(dir)) else {
+        return file.to_owned();
+    };
+    let both = file.components().zip(dir.components());
+    let shared = both.take_while(|(a, b)| a == b).count();
+    let up = dir.components().skip(shared).map(|_| Component::ParentDir);
+    up.chain(file.components().skip(shared)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_scenarios_own_decisions_are_preserved() {
+        let run = RunSpec {
+            duration_ns: 1_000_000_000,
+            seed_first: 1,
+            seed_last: 1,
+            hash_every_ns: 100_000_000,
+            stop_on_failure: true,
+            wall_limit_ns: 0,
+            forks: Vec::new(),
+            decisions: Vec::new(),
+            redraws: Vec::new(),
+        };
+        let reproducer = Reproducer {
+            decisions: vec![DecisionSpec {
+                stream: "n1/sdk/".to_owned(),
+                number: 3,
+                value: 7,
+            }],
+            ..Reproducer::default()
+        };
+        let text = super::run_node(&run, &reproducer).to_string();
+        assert!(
+            text.contains(r#"decide "n1/sdk/" number=3 value=7"#),
+            "{text}"
+        );
+        assert_eq!(text.matches('{').count(), text.matches('}').count());
+    }
+
+    #[test]
+    fn all_times_of_a_fault_are_rounded_unless_they_would_become_zero() {
+        let fault = InjectedFault::new("disk-slow", "disk", &["n1"])
+            .with("by", "10526473ns..42105894ns")
+            .with("chance", "37%")
+            .with("jitter", "37315us")
+            .lasting(1_414_000_001);
+        let at_ns = 16_237_000_123;
+        let rounded = |to_ns| ScheduledFault::at(at_ns, fault.clone()).rounded(to_ns);
+        let few = rounded(10_000_000);
+        assert_eq!(few.at_ns, 16_230_000_000);
+        assert_eq!(
+            kdl_writer::fault(&few.fault).to_string(),
+            r#"disk-slow target="n1" by="10ms..40ms" chance="37%" jitter="30ms" for="1410ms""#
+        );
+        // A duration of zero would be a different fault.
+        let by = &rounded(100_000_000).fault.details.named["by"];
+        assert_eq!(by, "10526473ns..42105894ns");
+    }
+
+    #[test]
+    fn relative_paths_go_up_and_down() {
+        let place = tempfile::tempdir().unwrap();
+        let dir = place.path().join("out/findings/001");
+        std::fs::create_dir_all(&dir).unwrap();
+        let file = place.path().join("a.kdl");
+        std::fs::write(&file, "").unwrap();
+        assert_eq!(relative_path(&file, &dir), Path::new("../../../a.kdl"));
+        assert_eq!(relative_path(&file, place.path()), Path::new("a.kdl"));
+        let missing = place.path().join("b.kdl");
+        assert_eq!(relative_path(&missing, &dir), missing);
+    }
+}

@@ -1,0 +1,624 @@
+//! The search as a pure state machine: chooses which snapshot to fork next and with which mutation,
+//! and which results enter the corpus. It runs no machines.
+//!
+//! Its state is a function of its settings and of the branch results. A sliding window of one
+//! round's worth of branches is planned at all times. Results are admitted strictly in planning
+//! order, and each one plans one more branch. So neither the number of workers nor their speed
+//! affects the search, and no worker waits for the end of a round. All randomness comes from one
+//! stream of the search's own seed.
+
+mod branch;
+mod corpus;
+pub(crate) mod exchange;
+mod inconclusive;
+pub(crate) mod portfolio;
+mod recent;
+mod settings;
+mod sites;
+mod validate;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use chaosrun_vmm::tape::{Stream, StreamState, Tape};
+use serde::{Deserialize, Serialize};
+
+use super::budget::{BudgetSplit, LONG_BRANCH_FACTOR, RoundSplit};
+use super::goal::TimeLeft;
+use super::islands::IslandProgress;
+use super::strategy::{Strategy, StrategyBandit};
+use super::tree::{ROOT, SearchTree, TreeNodeId};
+use crate::executor::{AssertionCounts, BranchSummary};
+use crate::outcome::summary::NetworkSummary;
+use crate::plan::model::SearchTechnique;
+use crate::property::ReachabilityTally;
+use crate::run::observed::ObservedState;
+use crate::run::{PeakState, SiteVisit, TapePolicy};
+pub use branch::{PlannedBranch, Witness};
+pub use corpus::Corpus;
+use corpus::Novelty;
+pub(crate) use exchange::Discoveries;
+pub use inconclusive::InconclusiveBranches;
+pub(crate) use portfolio::Portfolio;
+use recent::RecentBranches;
+pub use settings::SearchSettings;
+use settings::{QUIET_ODDS, round_up};
+
+#[doc(hidden)]
+pub use crate::compat::explore_search::*;
+
+/// The maximum number of witnesses stored for one violated property.
+const MAX_WITNESSES: usize = 3;
+/// After each of its branches, a long ambush run continues with probability 1 in this. Its crashes
+/// are spent by then.
+const AMBUSH_CONTINUE_ODDS: u64 = 4;
+/// Short branches are shortened to about this many instructions.
+const SHORT_BRANCH_INSTRUCTIONS: u128 = 100_000_000;
+
+/// The violations of one property.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PropertyViolations {
+    /// The first timeline that violated it.
+    pub first: Witness,
+    /// A few later timelines whose first forks differ, and which may therefore have other causes.
+    pub others: Vec<Witness>,
+    /// The number of branches that violated it.
+    pub branches: u64,
+}
+
+impl PropertyViolations {
+    const fn new(first: Witness) -> Self {
+        Self {
+            first,
+            others: Vec::new(),
+            branches: 0,
+        }
+    }
+
+    /// Whether `witness` belongs in [`Self::others`].
+    fn wants(&self, witness: &Witness) -> bool {
+        let is_related = |known: &Witness| known.forks.first() == witness.forks.first();
+        self.others.len() + 1 < MAX_WITNESSES
+            && !is_related(&self.first)
+            && !self.others.iter().any(is_related)
+    }
+}
+
+/// A run that continues over several rounds whether or not it finds anything new. Many bugs take
+/// longer than one branch to develop and show no novelty meanwhile.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+struct LongRun {
+    /// The tree node that it has reached.
+    at: TreeNodeId,
+    /// The strategy that started it.
+    #[serde(rename = "arm")]
+    strategy: Strategy,
+}
+
+/// The statistics of one round.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RoundStats {
+    /// Cells reached for the first time.
+    pub new_cells: u64,
+    /// Assertion outcomes seen for the first time.
+    pub new_outcomes: u64,
+    /// Coverage edges hit for the first time.
+    pub new_ways: u64,
+    /// Branches with any novelty, even if only a higher hit count.
+    pub fruitful: u64,
+    /// Branches that violated a property.
+    pub failed: u64,
+    /// The total number of cells at the end of the round.
+    pub cells: u64,
+    /// Guest instructions executed by the round's branches.
+    pub instructions: u64,
+    /// Virtual time covered by the round's branches, in nanoseconds.
+    pub virtual_ns: u64,
+}
+
+impl RoundStats {
+    fn add_novelty(&mut self, novelty: Novelty) {
+        self.new_ways += novelty.edges;
+        self.new_cells += u64::from(novelty.cell);
+        self.new_outcomes += novelty.outcomes;
+        self.fruitful += u64::from(novelty.count() > 0);
+    }
+}
+
+/// The complete, serializable state of a search. Run the [planned](Self::planned) branches and
+/// [admit](Self::admit) their results in order to advance it.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Search {
+    /// The parameters.
+    pub settings: SearchSettings,
+    /// The paths to all snapshots that were ever worth forking from.
+    pub tree: SearchTree,
+    /// The statistics of the completed rounds.
+    pub rounds: Vec<RoundStats>,
+    /// The statistics of each strategy.
+    pub arms: StrategyBandit,
+    /// The violated properties, by name.
+    pub found: BTreeMap<String, PropertyViolations>,
+    /// The branches that were not fully checked.
+    pub gaps: InconclusiveBranches,
+    /// Which `sometimes` and `reachable` properties any branch has satisfied.
+    pub tally: ReachabilityTally,
+    /// The guests' assertions, counted over all branches.
+    pub assertions: AssertionCounts,
+    /// Network traffic, summed over all branches.
+    pub traffic: Vec<NetworkSummary>,
+    /// The number of branches admitted.
+    pub branches: u64,
+    /// The states, edges and goal values seen so far, with the snapshots that reached them.
+    pub corpus: Corpus,
+    recent: RecentBranches,
+    /// The planning window, in the order in which results are admitted.
+    planned: VecDeque<PlannedBranch>,
+    /// The statistics of the current round.
+    round: RoundStats,
+    /// The long runs in progress. Fresh runs have numbers below `settings.branches`.
+    #[serde(rename = "runners")]
+    long_runs: BTreeMap<u64, LongRun>,
+    #[serde(rename = "shares")]
+    budget: BudgetSplit,
+    #[serde(default)]
+    portfolio: Portfolio,
+    draws: StreamState,
+    /// Set if this search plans no branches itself, but combines the reports of islands.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[doc(hidden)]
+    pub islands: Option<IslandProgress>,
+    /// The workers that gave wrong results after some of theirs had been admitted unchecked.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    #[doc(hidden)]
+    pub suspects: BTreeSet<String>,
+}
+
+impl Search {
+    /// Starts a search whose root is the ready cluster at `ready_ns`, with the state `observed`. Its only
+    /// technique is the corpus.
+    #[must_use]
+    pub fn new(
+        settings: SearchSettings,
+        tape: Tape,
+        ready_ns: u64,
+        observed: &ObservedState,
+    ) -> Self {
+        Self::with_portfolio(
+            settings,
+            Portfolio::default(),
+            None,
+            tape,
+            ready_ns,
+            observed,
+        )
+    }
+
+    #[doc(hidden)]
+    pub fn with_portfolio(
+        settings: SearchSettings,
+        portfolio: Portfolio,
+        islands: Option<IslandProgress>,
+        tape: Tape,
+        ready_ns: u64,
+        observed: &ObservedState,
+    ) -> Self {
+        let draws = Tape::new(settings.seed).stream("search").state().clone();
+        let mut search = Self {
+            corpus: Corpus::new(&settings.goals, ready_ns, observed),
+            settings,
+            tree: SearchTree::new(tape, ready_ns),
+            rounds: Vec::new(),
+            arms: StrategyBandit::default(),
+            found: BTreeMap::new(),
+            gaps: InconclusiveBranches::default(),
+            tally: ReachabilityTally::default(),
+            assertions: AssertionCounts::default(),
+            traffic: Vec::new(),
+            branches: 0,
+            recent: RecentBranches::default(),
+            planned: VecDeque::new(),
+            round: RoundStats::default(),
+            long_runs: BTreeMap::new(),
+            budget: BudgetSplit::default(),
+            portfolio,
+            draws,
+            islands,
+            suspects: BTreeSet::new(),
+        };
+        if islands.is_none() {
+            (0..search.settings.branches).for_each(|_| search.plan());
+        }
+        search
+    }
+
+    /// The branches to run, in order. There are always `settings.branches` of them, or none with islands.
+    #[must_use]
+    pub fn planned(&self) -> &VecDeque<PlannedBranch> {
+        &self.planned
+    }
+
+    /// Whether the last admitted branch completed a round, or none has been admitted.
+    #[must_use]
+    pub fn is_between_rounds(&self) -> bool {
+        self.branches.is_multiple_of(self.settings.branches)
+    }
+
+    /// The number of consecutive most recent rounds without novelty.
+    #[must_use]
+    pub fn plateau(&self) -> u64 {
+        self.rounds
+            .iter()
+            .rev()
+            .take_while(|round| round.fruitful == 0)
+            .count() as u64
+    }
+
+    /// The statistics of all rounds, including one that is incomplete.
+    pub(super) fn all_rounds(&self) -> impl Iterator<Item = &RoundStats> {
+        self.rounds
+            .iter()
+            .chain((self.round != RoundStats::default()).then_some(&self.round))
+    }
+
+    fn plan(&mut self) {
+        let mut draws = Tape::new(self.settings.seed).resume(&self.draws);
+        let branch = self.choose_branch(&mut draws);
+        self.planned.push_back(branch);
+        self.draws = draws.state().clone();
+    }
+
+    fn corpus_branch(&mut self, draws: &mut Stream) -> PlannedBranch {
+        let all = self.settings.branches;
+        let slot = (self.branches + self.planned.len() as u64 - self.portfolio.planned) % all;
+        let RoundSplit { fresh, long } = match self.settings.arms.is_empty() {
+            true => RoundSplit {
+                fresh: all,
+                long: 0,
+            },
+            false => self.budget.split(all),
+        };
+        let long_run = match slot < fresh {
+            true => Some(slot),
+            false => (slot < fresh + long).then_some(all + slot),
+        };
+        self.next_branch(long_run, draws)
+    }
+
+    /// Continues or starts the given long run, or plans a short branch if there is none.
+    fn next_branch(&mut self, long_run: Option<u64>, draws: &mut Stream) -> PlannedBranch {
+        if let Some(LongRun { at, strategy }) =
+            long_run.and_then(|number| self.long_runs.remove(&number))
+        {
+            let node = self.tree.get(at);
+            let is_quiet = |at_ns| at_ns > self.settings.quiet_ns;
+            let entered_quiet = is_quiet(node.at_ns) && !is_quiet(self.tree.get(node.parent).at_ns);
+            let odds = match strategy {
+                Strategy::Fresh => 1,
+                Strategy::Ambushes => AMBUSH_CONTINUE_ODDS,
+                _ if entered_quiet => QUIET_ODDS,
+                _ => 1,
+            };
+            if draws.below(odds) == 0 {
+                return self.branch(at, node.tape.clone(), strategy, long_run);
+            }
+        }
+        match long_run {
+            Some(number) if number < self.settings.branches => self.fresh_branch(number, draws),
+            _ => self.mutated_branch(long_run, draws),
+        }
+    }
+
+    /// The first branch of a run with new seeds.
+    fn fresh_branch(&self, long_run: u64, draws: &mut Stream) -> PlannedBranch {
+        let tape = &self.tree.get(ROOT).tape;
+        // The very first branch is the scenario's own run, with its seed unchanged.
+        let is_first = self.branches == 0 && self.planned.is_empty();
+        let tape = match is_first && self.portfolio.sites.island() == 0 {
+            true => tape.clone(),
+            false => Strategy::Fresh.mutate(tape, draws),
+        };
+        self.branch(ROOT, tape, Strategy::Fresh, Some(long_run))
+    }
+
+    /// Draws a strategy and a snapshot, and mutates the snapshot's tape.
+    fn mutated_branch(&mut self, long_run: Option<u64>, draws: &mut Stream) -> PlannedBranch {
+        let strategies = &self.settings.arms;
+        let mut strategy = self
+            .arms
+            .draw(strategies, draws)
+            .unwrap_or(Strategy::Everything);
+        if strategy == Strategy::Decisions {
+            match self.recent.draw_mutant(draws) {
+                Some(mutant) => {
+                    return PlannedBranch { long_run, ..mutant };
+                }
+                None => strategy = strategies[0],
+            }
+        }
+        let pct_pass = (strategy == Strategy::Pct)
+            .then(|| self.recent.draw_pct_pass(draws))
+            .flatten();
+        let preferred = match strategy {
+            Strategy::Pct => pct_pass.map(|(from, _)| from),
+            Strategy::Ambushes => self.recent.draw_crash_candidate(draws),
+            Strategy::Storms if long_run.is_some() && draws.below(4) != 0 => {
+                Some(self.healthy_start())
+            }
+            _ => None,
+        };
+        let from =
+            preferred.unwrap_or_else(|| self.corpus.choose(&self.tree, &self.settings, draws));
+        let mut tape = self.tree.get(from).tape.clone();
+        if from == ROOT && strategy == Strategy::Storms {
+            // Otherwise every storm from the root would meet the same cluster, for example with the
+            // same first leader.
+            tape = Strategy::Fresh.mutate(&tape, draws);
+        }
+        let mut tape = strategy.mutate(&tape, draws);
+        if strategy == Strategy::Pct {
+            tape.set_pct_steps(pct_pass.map_or(0, |(_, steps)| steps));
+        }
+        self.branch(from, tape, strategy, long_run)
+    }
+
+    /// An early tree node of a fresh run. Corpus entries descend from few timelines and were
+    /// selected for being unusual, but many bugs need a cluster that is healthy when the storm
+    /// begins.
+    fn healthy_start(&self) -> TreeNodeId {
+        let half_ns = self.tree.get(ROOT).at_ns.midpoint(self.settings.quiet_ns);
+        let fresh = self
+            .planned
+            .iter()
+            .filter(|branch| branch.arm == Strategy::Fresh);
+        fresh
+            .map(|branch| branch.from)
+            .filter(|at| self.tree.get(*at).depth < self.settings.depth)
+            .find(|at| self.tree.get(*at).at_ns < half_ns)
+            .unwrap_or(ROOT)
+    }
+
+    fn branch(
+        &self,
+        from: TreeNodeId,
+        tape: Tape,
+        strategy: Strategy,
+        long_run: Option<u64>,
+    ) -> PlannedBranch {
+        let factor = match (strategy, long_run) {
+            (Strategy::Ambushes, _) => LONG_BRANCH_FACTOR / 2,
+            (_, Some(_)) => LONG_BRANCH_FACTOR,
+            (_, None) => 1,
+        };
+        let busy_ns = self.portfolio.busy_stretch_ns;
+        let length_ns = factor.saturating_mul(busy_ns.unwrap_or(self.settings.stretch_ns));
+        let until = self.tree.get(from).at_ns.saturating_add(length_ns);
+        // A short branch is only continued with another tape, so it may end off the grid.
+        let until = match busy_ns.is_some() && long_run.is_none() {
+            true => until,
+            false => round_up(until, self.settings.grid_ns),
+        };
+        PlannedBranch {
+            from,
+            tape,
+            until_ns: until.min(self.settings.end_ns),
+            arm: strategy,
+            long_run,
+            technique: None,
+            probes: 0,
+        }
+    }
+
+    /// Admits the result of the first planned branch, and plans one more. Returns the new tree node
+    /// if the branch's end was added to the tree.
+    pub fn admit(&mut self, summary: &BranchSummary) -> Option<TreeNodeId> {
+        self.admit_with(summary, &[], &[])
+    }
+
+    pub(super) fn admit_with(
+        &mut self,
+        summary: &BranchSummary,
+        sites: &[SiteVisit],
+        peaks: &[PeakState],
+    ) -> Option<TreeNodeId> {
+        let branch = self
+            .planned
+            .pop_front()
+            .expect("the planning window is never empty");
+        // Other techniques leave no snapshots for the corpus, so they must not use up its novelty.
+        let mut novelty = match branch.technique {
+            None => self.corpus.record_coverage(summary),
+            Some(_) => Novelty::default(),
+        };
+        let sites = if summary.failures.is_empty() {
+            sites
+        } else {
+            &[]
+        };
+        let new_sites = self.portfolio.sites.record(self.branches, &branch, sites);
+        if let Some(technique) = &branch.technique {
+            let stats = self.portfolio.stats.entry(technique.clone()).or_default();
+            stats.add(
+                summary.instructions,
+                new_sites,
+                !summary.failures.is_empty(),
+            );
+            self.round.fruitful += u64::from(new_sites > 0);
+        }
+        self.record_failures(&branch, summary);
+        let schedule = branch.tape.schedule();
+        // The branch started a PCT pass, rather than continuing one.
+        if schedule.1.is_some() && schedule != self.tree.get(branch.from).tape.schedule() {
+            self.recent.add_pct_pass(branch.from, summary.steps);
+        }
+        let can_continue =
+            summary.failures.is_empty() && !summary.over && branch.technique.is_none();
+        let node_id = can_continue
+            .then(|| self.add_to_corpus(&branch, summary, &mut novelty))
+            .flatten();
+        if branch.technique.is_none()
+            && summary.failures.is_empty()
+            && self.portfolio.uses(SearchTechnique::Corpus)
+        {
+            self.offer_peaks(&branch, summary, peaks, &mut novelty);
+            let length_ns = u128::from(
+                summary
+                    .at_ns
+                    .saturating_sub(self.tree.get(branch.from).at_ns),
+            );
+            let affordable_ns =
+                length_ns * SHORT_BRANCH_INSTRUCTIONS / u128::from(summary.instructions.max(1));
+            self.portfolio.busy_stretch_ns = u64::try_from(affordable_ns)
+                .ok()
+                .filter(|ns| (1..self.settings.stretch_ns).contains(ns));
+        }
+        self.record_stats(&branch, summary, novelty);
+        self.round.cells = self.corpus.cells() as u64;
+        if self.is_between_rounds() {
+            self.rounds.push(std::mem::take(&mut self.round));
+        }
+        self.plan();
+        node_id
+    }
+
+    fn time_left(&self, at_ns: u64) -> TimeLeft {
+        let (ready_ns, end_ns) = (self.tree.get(ROOT).at_ns, self.settings.end_ns);
+        TimeLeft {
+            ns: end_ns.saturating_sub(at_ns),
+            total_ns: end_ns.saturating_sub(ready_ns),
+        }
+    }
+
+    /// Offers states from the middle of a branch to the corpus. Their snapshots are derived on demand.
+    fn offer_peaks(
+        &mut self,
+        branch: &PlannedBranch,
+        summary: &BranchSummary,
+        peaks: &[PeakState],
+        novelty: &mut Novelty,
+    ) {
+        let inside = self.tree.get(branch.from).at_ns.saturating_add(1)..summary.at_ns;
+        for peak in peaks.iter().filter(|peak| inside.contains(&peak.at_ns)) {
+            let (at_ns, left, mut own) =
+                (peak.at_ns, self.time_left(peak.at_ns), Novelty::default());
+            let part = BranchSummary {
+                at_ns,
+                sights: peak.state.clone(),
+                faults: summary.faults,
+                ..BranchSummary::default()
+            };
+            self.corpus.offer(&part, &mut own, left, || {
+                self.tree.add(branch.from, branch.tape.clone(), at_ns)
+            });
+            novelty.cell |= own.cell;
+            novelty.goal_progress |= own.goal_progress;
+        }
+    }
+
+    /// Adds the end of a branch to the tree if the corpus accepts it or a long run continues from
+    /// it.
+    fn add_to_corpus(
+        &mut self,
+        branch: &PlannedBranch,
+        summary: &BranchSummary,
+        novelty: &mut Novelty,
+    ) -> Option<TreeNodeId> {
+        let left = self.time_left(summary.at_ns);
+        let mut add = || {
+            self.tree
+                .add(branch.from, branch.tape.clone(), summary.at_ns)
+        };
+        let node_id = self.corpus.offer(summary, novelty, left, &mut add);
+        let at = node_id.or_else(|| branch.long_run.map(|_| add()))?;
+        if let Some(long_run) = branch.long_run {
+            let strategy = branch.arm;
+            self.long_runs.insert(long_run, LongRun { at, strategy });
+        }
+        if self.tree.get(at).depth < self.settings.depth {
+            self.recent.add_crash_candidate(at, summary.crashes);
+        }
+        if novelty.count() > 0 {
+            self.recent
+                .add_interesting(branch, &summary.drawn, &self.settings.arms);
+        }
+        Some(at)
+    }
+
+    /// Adds a branch to the statistics.
+    fn record_stats(&mut self, branch: &PlannedBranch, summary: &BranchSummary, novelty: Novelty) {
+        let (round, failed) = (&mut self.round, !summary.failures.is_empty());
+        self.branches += 1;
+        round.instructions = round.instructions.saturating_add(summary.instructions);
+        round.virtual_ns = round.virtual_ns.saturating_add(
+            summary
+                .at_ns
+                .saturating_sub(self.tree.get(branch.from).at_ns),
+        );
+        round.add_novelty(novelty);
+        round.failed += u64::from(failed);
+        self.tally.merge(&summary.tally);
+        self.assertions.merge(&summary.assertions);
+        self.add_traffic(&summary.traffic);
+        if branch.technique.is_some() {
+            return;
+        }
+        if branch.arm != Strategy::Fresh {
+            self.budget
+                .record(branch.long_run.is_some(), novelty.count() > 0);
+        }
+        self.arms
+            .record(branch.arm, summary.instructions, novelty.count(), failed);
+    }
+
+    fn add_traffic(&mut self, traffic: &[NetworkSummary]) {
+        if self.traffic.is_empty() {
+            self.traffic = traffic.to_vec();
+        } else {
+            let both = self.traffic.iter_mut().zip(traffic);
+            both.for_each(|(total, added)| total.add(added));
+        }
+    }
+
+    fn record_failures(&mut self, branch: &PlannedBranch, summary: &BranchSummary) {
+        let (tree, round) = (&self.tree, self.rounds.len() as u64 + 1);
+        let witness = |at_ns| Witness::from_branch(branch, tree, at_ns, round);
+        self.gaps.record(summary, || witness(summary.at_ns));
+        for (property, at_ns) in &summary.failures {
+            let witness = witness(*at_ns);
+            let found = self
+                .found
+                .entry(property.clone())
+                .or_insert_with(|| PropertyViolations::new(witness.clone()));
+            found.branches += 1;
+            if found.wants(&witness) {
+                found.others.push(witness);
+            }
+        }
+    }
+
+    /// The tree nodes from which a future branch may start. Snapshots of other nodes can be
+    /// dropped.
+    #[must_use]
+    pub fn in_use(&self) -> BTreeSet<TreeNodeId> {
+        let candidates = self.corpus.node_ids().chain(self.recent.node_ids());
+        let long_runs = self.long_runs.values().map(|long_run| long_run.at);
+        let planned = self.planned.iter().map(|branch| branch.from);
+        candidates
+            .chain(self.portfolio.sites.node_ids())
+            .chain(long_runs)
+            .chain(planned)
+            .chain([ROOT])
+            .collect()
+    }
+
+    /// The branches that stand for violations, and for what could not be checked.
+    fn witnesses(&self) -> impl Iterator<Item = &Witness> {
+        let failed = self
+            .found
+            .values()
+            .flat_map(|found| found.others.iter().chain([&found.first]));
+        failed.chain(self.gaps.first.iter().map(|(witness, _)| witness))
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,27 @@
+//! Items for the crate `chaosrun`. They can change in any release.
+
+pub use crate::atomic_file::write_atomically;
+pub use crate::executor::batch::lock;
+pub use crate::executor::interface::NO_PROGRESS;
+pub use crate::executor::runs::execute_runs;
+pub use crate::executor::wire::{pack, unpack};
+pub use crate::explore::islands::MAX_ISLANDS;
+pub use crate::explore::islands::epoch::{EpochExecutor, EpochRequest, EpochResult, IslandState};
+pub use crate::explore::islands::schedule::{EXCHANGE_LAG, EpochId, EpochSchedule, IslandProgress};
+pub use crate::explore::search::exchange::EpochReport;
+pub use crate::explore::search::portfolio::Portfolio;
+pub use crate::host_memory::estimate::{MemoryRefused, check_memory, concurrent_runs};
+pub use crate::host_memory::monitor::{MonitorHooks, is_shortage, shortage, start_monitor};
+pub use crate::kdl_writer::NodeBuilder;
+pub use crate::replay::timeline::hits::{StopCause, WriteWatch};
+pub use crate::replay::timeline::observe::SharedProbe;
+pub use crate::replay::timeline::transitions::{ThreadTransition, in_user_mode};
+pub use crate::run::hash_chain::{push_link, same_link};
+pub use crate::run::logs::captures::MAX_CAPTURE_BYTES;
+pub use crate::run::logs::notes::{
+    CONSOLE_TAIL, console_tail, notes, program_ended, with_startup_details,
+};
+pub use crate::run::monitor::evidence::flood_errors;
+pub use crate::run::outcome::network_summaries;
+pub use crate::shard::ShardId;
+pub use crate::validation::require;

@@ -1,0 +1,24 @@
+//! The part of chaosrun that works while guests run: the run loop, the fault injector, the executor and the
+//! search. It is a crate of its own so that it can be optimized without the rest.
+//!
+//! Use these modules through the crate `chaosrun`, which re-exports them.
+
+pub mod allocator;
+mod atomic_file;
+mod compat;
+pub mod crash_report;
+pub mod executor;
+pub mod explore;
+pub mod guest_exec;
+pub mod host_memory;
+#[doc(hidden)]
+pub mod internal;
+mod kdl_writer;
+pub mod replay;
+pub mod run;
+mod shard;
+mod validation;
+
+use chaosrun_artifact as artifact;
+use chaosrun_judge::{outcome, property, report};
+use chaosrun_language::{plan, scenario};

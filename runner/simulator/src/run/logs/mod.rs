@@ -1,0 +1,13 @@
+//! The logs that a run keeps for its report: console output, events, packet captures and notes.
+//!
+//! Each log has a size limit, because guests can produce any amount of output. Truncating a log never
+//! changes a verdict: the checkers see the output before it is dropped here.
+
+pub(crate) mod captures;
+pub(super) mod console;
+pub(super) mod excerpt;
+pub(super) mod fault_log;
+mod hints;
+mod new_errors;
+pub(crate) mod notes;
+pub(super) mod recorder;

@@ -1,0 +1,100 @@
+//! One simulation, run from power-on to a [`RunOutcome`]. Its inputs are a *plan* (a compiled
+//! scenario) and a *tape* (the seeded source of random decisions). It drives a *world*, the VMM's
+//! simulated cluster.
+//!
+//! The run loop advances the world by one window of virtual time and delivers the window's events to
+//! the controller. The controller passes them to the checkers, the monitors, the logs and the
+//! [fault injector](injector), and returns commands for the world. Nothing here reads the host's
+//! clock; a [`RunObserver`] may, and may stop the run.
+//!
+//! To execute a plan, build its [`tape`] and its [world](cluster::world), and call [`run`]. The module
+//! [`snapshot`] saves and restores runs. docs/design/simulation.md describes the design.
+
+mod activity;
+mod branch;
+mod call_sites;
+pub mod cluster;
+mod collect;
+mod controller;
+mod decisions;
+#[doc(hidden)]
+pub mod fuzz;
+pub(crate) mod hash_chain;
+pub mod injector;
+pub(crate) mod logs;
+pub(crate) mod monitor;
+pub mod observed;
+pub(crate) mod outcome;
+mod peaks;
+mod simulation;
+pub mod snapshot;
+mod tape_policy;
+
+pub use branch::{BranchOutcome, BranchRunner, DrawRanges};
+pub use call_sites::SiteVisit;
+pub use collect::CollectedFile;
+pub use decisions::{DecisionKind, RandomDecision};
+pub use logs::recorder::BUILT_IN_EVENTS;
+pub use outcome::{FailedToStart, RunEndReason, RunOutcome};
+pub use peaks::PeakState;
+pub use simulation::{NoopObserver, RunError, RunObserver, RunProgress, RunSetup, run};
+pub use snapshot::{
+    BranchSnapshot, ReadyCache, ReadySnapshot, SnapshotRequest, StoredRun, load_ready_snapshot,
+};
+pub(crate) use tape_policy::SiteProbe;
+
+pub(crate) use simulation::Simulation;
+pub(crate) use tape_policy::TapePolicy;
+
+use crate::plan::Plan;
+use chaosrun_vmm::model::{MachineModel, UnknownModel};
+use chaosrun_vmm::tape::{Tape, TapeRedraw};
+
+#[doc(hidden)]
+pub use crate::compat::run::*;
+
+/// The machine model of a plan.
+///
+/// # Errors
+/// Fails if the plan names a model that is newer than this version of chaosrun.
+pub fn model(plan: &Plan) -> Result<MachineModel, UnknownModel> {
+    MachineModel::try_from(plan.model)
+}
+
+/// Builds the tape for running a plan with `seed`, including the plan's overrides and boot seed.
+#[must_use]
+pub fn tape(plan: &Plan, seed: u64) -> Tape {
+    // An unknown model is rejected when the world is created, so the default is never used for a
+    // run.
+    let mut tape = Tape::new(seed).with_model(model(plan).unwrap_or_default());
+    for decision in &plan.run.decisions {
+        tape.set(&decision.stream, decision.number, decision.value);
+    }
+    for redraw in &plan.run.redraws {
+        tape.redraw(TapeRedraw {
+            stream: redraw.stream.clone(),
+            numbers: redraw.number..redraw.number.saturating_add(redraw.count),
+            seed: redraw.seed,
+        });
+    }
+    if let Some(first) = plan.ready.seed {
+        tape.set_boot_seed(first);
+    }
+    tape
+}
+
+/// A fingerprint of the sources of the VMM and of this module. A stored run can be loaded only by a
+/// build with the same fingerprint, because another build might not have reached the same state.
+#[must_use]
+pub fn build_id() -> String {
+    format!("{}{}", chaosrun_vmm::SOURCES, env!("CHAOSRUN_DRIVING"))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_language_and_the_machines_agree_on_the_newest_model() {
+        let newest = crate::scenario::vocab::NEWEST_MODEL;
+        assert_eq!(super::MachineModel::NEWEST.number(), newest);
+    }
+}

@@ -1,0 +1,9 @@
+//! Monitors that the controller feeds with each node's activity: readiness, start-up failures,
+//! reboots, the rate of SDK messages, and output that was lost before the checkers saw it.
+
+pub(crate) mod evidence;
+pub(super) mod lifecycle;
+pub(super) mod rate_limit;
+pub(super) mod readiness;
+pub(super) mod start_order;
+pub(super) mod startup;

@@ -1,0 +1,1 @@
+//! This crate has only a manifest, which `.ci/unify-features` explains.
