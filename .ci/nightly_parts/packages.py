@@ -1,10 +1,26 @@
-"""Both ways to install chaosrun give a program that finds the bug of `chaosrun new`, outside the checkout."""
+"""Both ways to install chaosrun give a program that finds the bug of `chaosrun new`, outside the checkout.
+The packaged one also needs no compiler for workloads and released machine models."""
 
 import json
+import os
+import re
+import tarfile
 import tempfile
+import tomllib
 from pathlib import Path
 
 from .common import ROOT, WORK, require, run
+
+# Redis without a disk loses its data in a power loss.
+WORKLOAD = """scenario "workload" schema=1 {
+    model MODEL
+    guest "redis" { packages "redis-server"; command "redis-server" "--protected-mode" "no"; }
+    node "db" { guest "redis"; }
+    workload "set" client="redis" on="db"
+    faults { at "1s" { power-loss "db" restart-after="100ms"; }; quiet "5s"; }
+    run duration="8s" seed=1
+}
+"""
 
 
 def finds_the_bug(program: Path, work: Path) -> None:
@@ -18,6 +34,30 @@ def finds_the_bug(program: Path, work: Path) -> None:
     run(program, "reproduce", "chaosrun-out/demo", cwd=work / "demo", env=environment)
 
 
+def needs_no_compiler(program: Path, work: Path) -> None:
+    (work / "workload.kdl").write_text(WORKLOAD.replace("    model MODEL\n", ""))
+    (work / "pinned.kdl").write_text(WORKLOAD.replace("MODEL", "2"))
+    (work / "first.kdl").write_text('scenario "first" schema=1 { model 1; node "n"; run duration="1s"; }')
+    blocked = work / "bin"
+    blocked.mkdir()
+    for name in ["cargo", "rustc"]:
+        (blocked / name).symlink_to("/bin/false")
+    environment = {"XDG_CACHE_HOME": str(work / "cache"), "PATH": f"{blocked}:{os.environ['PATH']}"}
+    for scenario, code in [("workload.kdl", 1), ("pinned.kdl", 1), ("first.kdl", 0)]:
+        run(program, scenario, cwd=work, env=environment, code=code)
+
+
+def binstall_finds(archive: Path) -> None:
+    """Expands the templates of `cargo binstall` as it would on this host."""
+    settings = tomllib.loads((ROOT / "runner/Cargo.toml").read_text())["package"]["metadata"]["binstall"]
+    version = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["version"]
+    values = {"repo": "", "version": version, "target-arch": "x86_64", "os-name": "linux", "bin": "chaosrun"}
+    url, path = (re.sub(r"{ (\S+) }", lambda it: values[it[1]], settings[key]) for key in ["pkg-url", "bin-dir"])
+    require(url.endswith(f"/{archive.name}"), f"{url} names {archive.name}")
+    with tarfile.open(archive) as files:
+        require(path in files.getnames(), f"{archive.name} has {path}")
+
+
 def check() -> None:
     with tempfile.TemporaryDirectory() as temporary:
         work = Path(temporary)
@@ -29,3 +69,6 @@ def check() -> None:
         (deb,) = (ROOT / "target/package").glob("*.deb")
         run("dpkg-deb", "--extract", deb, work / "deb")
         finds_the_bug(work / "deb/usr/bin/chaosrun", work / "packaged")
+        needs_no_compiler(work / "deb/usr/bin/chaosrun", work / "packaged")
+        (archive,) = (ROOT / "target/package").glob("*.tar.gz")
+        binstall_finds(archive)

@@ -88,5 +88,11 @@ pub use process::kill_all as end_programs;
 pub use progress::ArtifactProgress;
 pub use store::ArtifactStore;
 
+/// Items for chaosrun's other crates. They can change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::guest::bundle::write_bundle;
+}
+
 #[doc(hidden)]
 pub use crate::compat::root::*;

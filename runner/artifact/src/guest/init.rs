@@ -1,7 +1,7 @@
 //! The init, `chaosrun-guest` and `libvoidstar.so` of each machine model.
 //!
 //! Each model's init speaks that model's protocol, and recordings that do not embed their init need
-//! the same bytes again. So the sources of each released init are archived (`.ci/freeze-init`), and
+//! the same bytes again. So the sources of each released init are archived (`.ci/release`), and
 //! built on demand once the built-in init has changed.
 
 use std::borrow::Cow;
@@ -10,10 +10,8 @@ use std::fs;
 use std::io::{self, Read};
 use std::path::Path;
 
-use chaosrun_vmm::model::MachineModel;
-
-use super::INIT;
 use super::recipe::{CargoRecipe, VOIDSTAR_FILE, configure_voidstar};
+use super::{INIT, bundle, sources};
 use crate::cache::ProducedArtifact;
 use crate::error::ArtifactError;
 use crate::process;
@@ -39,7 +37,7 @@ pub(crate) static INIT_PROGRAM: BuiltinProgram = BuiltinProgram {
     embedded: INIT,
 };
 
-/// Exists only in models with [`MachineModel::has_separate_guest_tool`].
+/// Exists only in models with `MachineModel::has_separate_guest_tool`.
 pub(crate) static GUEST_TOOL: BuiltinProgram = BuiltinProgram {
     name: "guest",
     package: "guests/tools",
@@ -53,13 +51,22 @@ pub(crate) static VOIDSTAR: BuiltinProgram = BuiltinProgram {
     embedded: include_bytes!(concat!(env!("OUT_DIR"), "/libvoidstar.so")),
 };
 
-/// The archived sources of a released model's init.
+/// The archived sources of a released model's programs.
 fn archive(model: u32) -> Option<&'static [u8]> {
-    match MachineModel::try_from(model) {
-        Ok(MachineModel::V1) => Some(include_bytes!(
-            "../../../../guests/init/released/model-1.tar.zst"
-        )),
-        _ => None,
+    const ARCHIVES: &[&[u8]] = include!(concat!(env!("OUT_DIR"), "/released.rs"));
+    ARCHIVES.get((model as usize).checked_sub(1)?).copied()
+}
+
+impl BuiltinProgram {
+    /// The program's name in the cache and in a bundle.
+    pub(super) fn name(&self, model: u32) -> String {
+        format!("{}-model-{model}", self.name)
+    }
+
+    /// Whether these sources include the program.
+    pub(super) fn is_in(&self, files: &BTreeMap<String, String>) -> bool {
+        let directory = format!("{}/src/", self.package);
+        files.keys().any(|path| path.starts_with(&directory))
     }
 }
 
@@ -79,16 +86,25 @@ pub(crate) fn for_model(
     if same_sources(&files, SOURCES) {
         return Ok(program.embedded.into());
     }
-    let (name, recipe) = (
-        format!("{}-model-{model}", program.name),
-        blake3::hash(archive).to_hex(),
-    );
-    let path = store.obtain(&name, &recipe, &|context| {
-        build(program, &files, model, context)
+    let bytes = match bundle::find(&program.name(model))? {
+        Some(bundled) => bundled,
+        None => from_archive(store, program, model, archive)?,
+    };
+    Ok(bytes.into())
+}
+
+/// Builds a released model's program, unless the cache has it.
+fn from_archive(
+    store: &ArtifactStore,
+    program: &BuiltinProgram,
+    model: u32,
+    archive: &[u8],
+) -> Result<Vec<u8>, ArtifactError> {
+    let recipe = blake3::hash(archive).to_hex();
+    let path = store.obtain(&program.name(model), &recipe, &|context| {
+        build(program, &sources_of(model), model, context)
     })?;
-    Ok(fs::read(&path)
-        .map_err(ArtifactError::io("read", &path))?
-        .into())
+    fs::read(&path).map_err(ArtifactError::io("read", &path))
 }
 
 /// The sources of a machine model's guest programs and SDKs.
@@ -182,6 +198,7 @@ fn build(
             package_dir: &root.join(program.package),
             root: &root,
             bin: &bin,
+            profile: sources::profile(&root),
             target: &context.scratch.join("target"),
             symbols: false,
             extra_flags: &[],
@@ -202,7 +219,25 @@ fn build(
 
 #[cfg(test)]
 mod tests {
+    use chaosrun_vmm::model::MachineModel;
+
     use super::*;
+    use crate::progress::ArtifactProgress;
+
+    /// `same_sources` cannot see what the workspace manifest changes, such as the profile or features.
+    #[test]
+    #[ignore = "builds the programs of every release"]
+    fn released_models_get_the_programs_that_their_archives_build() {
+        let store = ArtifactStore::open(ArtifactProgress::Silent).unwrap();
+        for model in 1..MachineModel::NEWEST.number() {
+            let programs = [&INIT_PROGRAM, &GUEST_TOOL, &VOIDSTAR].into_iter();
+            for program in programs.filter(|program| program.is_in(&sources_of(model))) {
+                let built = from_archive(&store, program, model, archive(model).unwrap());
+                let used = for_model(&store, program, model).unwrap();
+                assert!(*used == built.unwrap(), "{}", program.name(model));
+            }
+        }
+    }
 
     #[test]
     fn exactly_the_released_models_have_an_archived_init() {

@@ -11,6 +11,7 @@ use crate::process;
 use crate::source::BuildContext;
 use crate::store::ArtifactStore;
 
+pub(super) mod bundle;
 mod cargo;
 pub(super) mod init;
 mod recipe;

@@ -1,5 +1,5 @@
-//! The `chaosrun-workload` executable. Its database drivers take minutes to compile, so it is built on first
-//! use, from embedded sources and with only the client that a scenario needs.
+//! The `chaosrun-workload` executable. Its database drivers take minutes to compile, so unless it is
+//! bundled, it is built on first use, from embedded sources and with only the client that a scenario needs.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -7,6 +7,7 @@ use std::path::PathBuf;
 
 use chaosrun_language::plan::workload::WorkloadClient;
 
+use super::bundle;
 use super::init::{require_cargo, sources_of, write_sources};
 use super::recipe::CargoRecipe;
 use crate::cache::ProducedArtifact;
@@ -25,16 +26,33 @@ pub fn program(
     client: WorkloadClient,
     model: u32,
 ) -> Result<Vec<u8>, ArtifactError> {
-    let path = match std::env::var_os(PREBUILT).filter(|path| !path.is_empty()) {
-        Some(path) => PathBuf::from(path),
-        None => {
-            let files = layout(model);
-            let recipe = blake3::hash(format!("{files:?}").as_bytes()).to_hex();
-            let name = format!("workload-{}-model-{model}", client.name());
-            store.obtain(&name, &recipe, &|context| build(&files, client, context))?
-        }
-    };
-    fs::read(&path).map_err(ArtifactError::io("read", &path))
+    let read = |path: PathBuf| fs::read(&path).map_err(ArtifactError::io("read", &path));
+    if let Some(path) = std::env::var_os(PREBUILT).filter(|path| !path.is_empty()) {
+        return read(path.into());
+    }
+    let name = name(client, model);
+    if let Some(program) = bundle::find(&name)? {
+        return Ok(program);
+    }
+    let files = layout(model);
+    let recipe = blake3::hash(format!("{files:?}").as_bytes()).to_hex();
+    read(store.obtain(&name, &recipe, &|context| build(&files, client, context))?)
+}
+
+/// The clients of a machine model: those for which its program has a feature.
+pub(super) fn clients(model: u32) -> Vec<WorkloadClient> {
+    let manifest = layout(model).remove("Cargo.toml").unwrap_or_default();
+    let manifest: toml::Table = toml::from_str(&manifest).unwrap_or_default();
+    let features = manifest.get("features").and_then(toml::Value::as_table);
+    let names = features.into_iter().flat_map(toml::Table::keys);
+    names
+        .filter_map(|name| toml::Value::from(name.as_str()).try_into().ok())
+        .collect()
+}
+
+/// The program's name in the cache and in a bundle.
+pub(super) fn name(client: WorkloadClient, model: u32) -> String {
+    format!("workload-{}-model-{model}", client.name())
 }
 
 /// The files to build. The SDK moves below the program's workspace root, because cargo hashes the absolute
@@ -70,6 +88,7 @@ fn build(
         package_dir: &root,
         root: &root,
         bin: "chaosrun-workload",
+        profile: "release",
         target: &directory.join("target"),
         symbols: false,
         extra_flags: &[],
@@ -104,4 +123,10 @@ fn build(
         version: client.name().to_owned(),
         tree: None,
     })
+}
+
+#[test]
+fn the_clients_of_a_model_are_those_of_its_sources() {
+    assert_eq!(clients(1), []);
+    assert_eq!(clients(2).len(), 10);
 }
