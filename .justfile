@@ -8,15 +8,15 @@ list:
 # Check formatting and run clippy.
 check:
     cargo fmt --all --check
-    cargo clippy --workspace --all-targets -- -D warnings
+    cargo clippy --workspace --all-targets --release -- -D warnings
 
-# Run all tests, or those that the cargo arguments select: `just test -p chaosrun-vmm`.
+# Run the default tier, or those that the cargo arguments select: `just test -p chaosrun-vmm`.
 test *which='--workspace':
-    cargo test --release {{ which }}
+    cargo t {{ which }}
 
 # Check file sizes, wording, layering and unused items.
 tidy:
-    cargo test --release --package chaosrun --test tidy
+    cargo t --test tidy
 
 # Run everything that must pass before a change is merged.
 ci:
@@ -40,13 +40,13 @@ fuzz *arguments:
 
 # Fuzz the JIT against the interpreter for this many seconds of CPU time.
 hunt seconds='7200':
-    CHAOSRUN_HUNT_SECONDS={{ seconds }} cargo test --release --package chaosrun-x86 --test system -- jit_fuzz --ignored --nocapture
+    CHAOSRUN_HUNT_SECONDS={{ seconds }} cargo test --release --test system -- jit_fuzz --ignored --nocapture
 
 # Regenerate the schemas and the reference in docs/SCENARIOS.md.
 docs:
-    cargo run --release --package chaosrun -- schema --write schemas
-    UPDATE_DOCS=1 cargo test --release --package chaosrun-language --test scenario reference
+    cargo run --release -- schema --write schemas
+    UPDATE_DOCS=1 cargo test --release --test scenario reference
 
 # Regenerate the golden hash chains that all hosts must agree on. Say in the commit why they changed.
 golden:
-    CHAOSRUN_WRITE_GOLDEN=1 cargo test --release --package chaosrun-x86 --test system golden::
+    CHAOSRUN_WRITE_GOLDEN=1 cargo test --release --test system golden::

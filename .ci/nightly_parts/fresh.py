@@ -60,4 +60,5 @@ def check() -> None:
     # The mounts exist only in the new namespace, so that removing the root cannot reach the host's files.
     mounts = "mount --rbind /dev dev && mount --rbind /proc proc && mount --rbind /sys sys"
     run("unshare", "--mount", "sh", "-c", f"{mounts} && exec {shlex.join(inside)}", cwd=root)
+    require(not (root / "user/.cache/chaosrun/logs/tiny.log").exists(), "the tests build no kernel")
     shutil.rmtree(root)

@@ -1,18 +1,12 @@
-"""Every ignored test of the workspace is a part, so that none can be forgotten."""
+"""Every test of the nightly tier is a part, so that none can be forgotten."""
 
-import json
 import os
 import shutil
 from collections.abc import Callable
 from functools import partial
-from pathlib import Path
 
-from .common import install, output, run, skip
-
-BUILD = ["cargo", "test", "--workspace", "--release"]
-
-# Targets whose ignored tests run elsewhere: in .ci/run, and as the child processes of other tests.
-ELSEWHERE = ["outside", "nats", "lines"]
+from .common import install, run, skip
+from .tiers import CARGO_TEST, IgnoredTest, ignored_tests
 
 # Tests that read a test suite of another project, by the variable that names its folder.
 SUITES = {"kdl_agrees": "CHAOSRUN_KDL_SUITE", "toml_agrees": "CHAOSRUN_TOML_SUITE"}
@@ -20,7 +14,7 @@ SUITES = {"kdl_agrees": "CHAOSRUN_KDL_SUITE", "toml_agrees": "CHAOSRUN_TOML_SUIT
 # Tests that need programs, by a part of their name; each program with its Debian package.
 PROGRAMS = {
     "test/nix/": {"nix": "nix-bin", "cpio": "cpio"},
-    "chaosrun_distributed": {"nats-server": "nats-server"},
+    "test/outside/compose": {name: name for name in ["docker-registry", "skopeo", "umoci"]},
     "bugs_and_puzzles": {"go": "golang-go"},
     "chaosrun_registry": {name: name for name in ["docker-registry", "buildah", "skopeo", "umoci"]},
 }
@@ -29,7 +23,7 @@ PROGRAMS = {
 CONDA = ["/conda::", "services_are_the_same"]
 
 
-def test(part: str, selection: list[str], name: str) -> None:
+def check(part: str, test: IgnoredTest) -> None:
     for key, variable in SUITES.items():
         if key in part and variable not in os.environ:
             skip(f"{variable} is not set")
@@ -40,22 +34,17 @@ def test(part: str, selection: list[str], name: str) -> None:
     for key, programs in PROGRAMS.items():
         for program, package in programs.items() if key in part else []:
             install(program, package)
-    hunt = {"CHAOSRUN_HUNT_SECONDS": os.environ.get("CHAOSRUN_HUNT_SECONDS", "1800")}
-    run(*BUILD, *selection, "--", "--ignored", "--exact", name, env=hunt)
+    # The nightly budget limits these tests.
+    limits = {"CHAOSRUN_HUNT_SECONDS": "1800", "CHAOSRUN_TEST_SECONDS": "86400"}
+    environment = {name: os.environ.get(name, value) for name, value in limits.items()}
+    run(*CARGO_TEST, *test.selection, "--", "--ignored", "--exact", test.name, env=environment)
 
 
 def parts() -> dict[str, Callable[[], None]]:
-    found: dict[str, Callable[[], None]] = {}
-    for line in output(*BUILD, "--no-run", "--message-format=json").splitlines():
-        message = json.loads(line)
-        if not message.get("executable") or not message["profile"]["test"]:
-            continue
-        target, (kind, *_) = message["target"]["name"], message["target"]["kind"]
-        if target in ELSEWHERE:
-            continue
-        selection = ["--lib"] if kind == "lib" else [f"--{kind}", target]
-        for row in output(Path(message["executable"]), "--list", "--ignored", "--format=terse").splitlines():
-            name = row.removesuffix(": test")
-            part = f"test/{target}/{name}"
-            found[part] = partial(test, part, selection, name)
-    return dict(sorted(found.items()))
+    # The modules of the `integration` target are named like targets.
+    tests = {
+        f"test/{test.target}::{test.name}".replace("/integration::", "/").replace("::", "/", 1): test
+        for test in ignored_tests()
+        if test.tier == "nightly"
+    }
+    return {part: partial(check, part, tests[part]) for part in sorted(tests)}

@@ -10,8 +10,10 @@ from typing import Any
 
 from .common import RELEASES, ROOT, WORK, current, output, release, require, run, sources
 
-# The crates that both releases agree on. The others changed between them, so 678e370 is their baseline.
+# The crates that all releases agree on. The others changed after the first.
 SDK = ["chaosrun-sdk"]
+
+SIMULATOR_MODULES = "allocator crash_report executor explore guest_exec host_memory replay run".split()
 
 # Differences from a544e72 that docs/COMPATIBILITY.md explains, as patterns.
 KNOWN = {
@@ -103,22 +105,38 @@ def compare(package: str, baseline: Any) -> None:
 
 
 def check_split_crate(commit: str) -> None:
-    """Checks `chaosrun` against a release in which `artifact` was a module, not a re-exported crate.
+    """Checks `chaosrun` against a release in which some of today's re-exported crates were its modules.
 
-    cargo-semver-checks does not follow re-exports of other crates. So the release's module is compared with
-    today's crate, and the rest of the release with the rest.
+    cargo-semver-checks does not follow re-exports of other crates. So each group of the release's modules is
+    compared with the crate that has it today.
     """
     baseline = rustdoc(sources(commit, WORK / "sources" / commit), "chaosrun")
     index = baseline["index"]
-    children = index[str(baseline["root"])]["inner"]["module"]["items"]
-    artifact = next(child for child in children if index[str(child)]["name"] == "artifact")
-    children.remove(artifact)
+
+    def children(module: Any) -> Any:
+        return module["inner"]["module"]["items"]
+
+    def take(module: Any, names: list[str]) -> list[int]:
+        taken = [child for child in children(module) if index[str(child)]["name"] in names]
+        children(module)[:] = [child for child in children(module) if child not in taken]
+        return taken
+
+    root = index[str(baseline["root"])]
+    artifact, simulator = take(root, ["artifact"]), take(root, SIMULATOR_MODULES)
     compare("chaosrun", baseline)
 
-    baseline["root"] = artifact
-    index[str(artifact)]["name"] = "chaosrun_artifact"
-    index[str(artifact)]["inner"]["module"]["is_crate"] = True
-    compare("chaosrun-artifact", baseline)
+    # `run::report` is an alias that `chaosrun` adds. runner/tests/cli/released_api.rs checks it.
+    for module in simulator:
+        if index[str(module)]["name"] == "run":
+            take(index[str(module)], ["report"])
+    root["name"], children(root)[:] = "chaosrun_simulator", simulator
+    compare("chaosrun-simulator", baseline)
+
+    for module in artifact:
+        baseline["root"] = module
+        index[str(module)]["name"] = "chaosrun_artifact"
+        index[str(module)]["inner"]["module"]["is_crate"] = True
+        compare("chaosrun-artifact", baseline)
 
 
 def check() -> None:
@@ -132,9 +150,11 @@ def check() -> None:
         gone += [f"option: {' '.join(words)}" for words in lines if not accepts(program, words)]
         require(not gone, f"nothing is gone since {commit}, but:\n" + "\n".join(gone))
     for commit in RELEASES:
-        crates = SDK if commit == RELEASES[0] else libraries()
-        if commit == "678e370":
-            crates = [name for name in crates if name not in ("chaosrun", "chaosrun-artifact")]
+        manifests = output("git", "grep", "-h", "^name = ", commit, "--", "*Cargo.toml")
+        crates = [name for name in libraries() if f'"{name}"' in manifests and name != "chaosrun"]
+        if commit == RELEASES[0]:
+            crates = SDK
+        else:
             check_split_crate(commit)
         chosen = [f"--package={name}" for name in crates]
         run(semver_checks(), "semver-checks", "--release-type=minor", f"--baseline-rev={commit}", *chosen)

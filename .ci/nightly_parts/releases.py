@@ -8,15 +8,16 @@ from pathlib import Path
 from typing import Any
 
 from .common import RELEASES, WORK, build, current, release, require, run, sources
+from .packages import WORKLOAD
 
 # What a later release might do to the newest machine model: another processor, other fault draws and
 # another init. Each entry is a file, a text in it, and its replacement.
 CHANGES = [
     (
         "vmm/src/model.rs",
-        "        match (self, avx2) {\n",
-        "        match (self, avx2) {\n"
-        "            (Self::NEWEST, true) => CpuModel { tsc_khz: 2_400_000, ..CpuModel::v3() },\n",
+        "        match avx2 {\n",
+        "        match avx2 {\n"
+        "            true if self == Self::NEWEST => CpuModel { tsc_khz: 2_400_000, ..CpuModel::v3() },\n",
     ),
     (
         "vmm/src/tape.rs",
@@ -119,6 +120,16 @@ def use(new: Chaosrun, elsewhere: Path) -> None:
     away.rename(new.folder)
 
 
+def pinned_workload_is_the_same(old: Chaosrun, new: Chaosrun) -> None:
+    """The scenario of a release's finding gives the same run, with the release's workload program."""
+    (old.folder / "workload.kdl").write_text(WORKLOAD.replace("    model MODEL\n", ""))
+    old("workload.kdl", "--findings", "../known", "--out", "../then", code=1)
+    finding = str(min(old.folder.glob("../known/*/scenario.kdl")))
+    old(finding, "--out", "../then", code=1)
+    new(finding, "--out", "../now", code=1)
+    require(old.state_hash("../then") == new.state_hash("../now"), "the finding's scenario gives the same run")
+
+
 def check() -> None:
     builds = {"current": current(), "changed": changed()}
     with tempfile.TemporaryDirectory() as temporary:
@@ -139,6 +150,9 @@ def check() -> None:
             for name, program in builds.items():
                 new = Chaosrun(program, project, cache)
                 use(new, work / f"{commit}-{name}")
+                # Earlier releases had no workloads.
+                if commit in RELEASES[2:]:
+                    pinned_workload_is_the_same(Chaosrun(release(commit), project, cache), new)
                 new("packages.kdl", "--out", "../newest", code=1)
                 hashes.add(new.state_hash("../newest"))
             require(len(hashes) == len(builds), "the changed model differs from the current one")

@@ -4,13 +4,15 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use chaosrun_test_support::ScratchDir;
+
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 
 /// Runs an example with one seed and returns its exit code and what it printed.
 fn run(file: &str, more: &[&str]) -> (Option<i32>, String) {
-    let out = tempfile::tempdir().expect("create a directory");
+    let out = ScratchDir::new();
     let mut command = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
     command
         .arg("run")
@@ -78,6 +80,7 @@ fn histories() {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn one_combination_of_the_matrix_and_one_variant() {
     let both = [
         "-E",
@@ -90,7 +93,7 @@ fn one_combination_of_the_matrix_and_one_variant() {
 
 #[test]
 fn explored_races() {
-    let out = tempfile::tempdir().expect("create a directory");
+    let out = ScratchDir::new();
     let mut command = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
     command.arg("explore");
     command.arg(root().join("scenarios").join("10-explore-races.kdl"));
@@ -140,20 +143,20 @@ fn every_example_is_run_here() {
 }
 
 #[test]
-#[ignore = "executes hundreds of boots; run with --ignored"]
+#[ignore = "executes hundreds of boots"]
 fn examples_are_the_same_when_all_boots_are_executed() {
     assert_same_with_fresh_boots("scenarios");
 }
 
 #[test]
-#[ignore = "executes hundreds of boots, and needs `go`; run with --ignored"]
+#[ignore = "executes hundreds of boots, and needs `go`"]
 fn bugs_and_puzzles_are_the_same_when_all_boots_are_executed() {
     assert_same_with_fresh_boots("scenarios/bugs");
     assert_same_with_fresh_boots("scenarios/puzzles");
 }
 
 #[test]
-#[ignore = "runs each server at least twenty times, and needs micromamba; run with --ignored"]
+#[ignore = "runs each server at least twenty times, and needs micromamba"]
 fn services_are_the_same_when_all_boots_are_executed() {
     assert_same_with_fresh_boots("scenarios/services");
 }
@@ -168,7 +171,7 @@ fn assert_same_with_fresh_boots(dir: &str) {
     assert!(!files.is_empty(), "{dir}");
     for file in files {
         let [once, fresh] = ["once", "fresh"].map(|boot| {
-            let out = tempfile::tempdir().expect("create a directory");
+            let out = ScratchDir::new();
             let mut command = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
             command.arg("run").arg(&file).arg("--out").arg(out.path());
             command.args([

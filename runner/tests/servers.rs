@@ -4,6 +4,8 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use chaosrun_test_support::ScratchDir;
+
 const SQL_GENERATORS: &str =
     "register cas-register set counter bank list-append rw-register queue unique-ids";
 
@@ -13,7 +15,7 @@ fn scenario(name: &str) -> PathBuf {
 
 /// Runs seeds until one fails, asserts the exit code, and returns the output.
 fn sweep(file: &Path, variant: &str, seeds: &str, code: i32) -> String {
-    let out = tempfile::tempdir().unwrap();
+    let out = ScratchDir::new();
     let mut command = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
     command.arg("run").arg(file).arg("--out").arg(out.path());
     command.args([
@@ -44,6 +46,14 @@ fn assert_service(name: &str, unsound: &str, expected: &str) {
     assert_told_apart(&format!("services/{name}"), ["right", unsound], expected);
 }
 
+/// The short form of [`assert_service`].
+fn assert_service_briefly(name: &str, unsound: &str, expected: &str) {
+    let file = scenario(&format!("services/{name}"));
+    sweep(&file, "right", "1..1", 0);
+    let text = sweep(&file, unsound, "1..20", 1);
+    assert!(text.contains(expected), "{text}");
+}
+
 fn assert_published(name: &str, expected: &str) {
     assert_told_apart(
         &format!("published/{name}"),
@@ -65,6 +75,7 @@ fn assert_generators_pass(name: &str, client: &str, generators: &str) {
 }
 
 #[test]
+#[ignore = "takes minutes"]
 fn etcd() {
     assert_service("etcd", "local-reads", "✗ history");
     // Depending on what the power loss drops, a write is lost or a member cannot restart.
@@ -77,32 +88,46 @@ fn etcd() {
 }
 
 #[test]
+#[ignore = "merge: builds a client"]
+fn postgresql_with_few_seeds() {
+    assert_service_briefly("postgresql", "asynchronous-commit", "✗ history");
+}
+
+#[test]
+#[ignore = "takes minutes"]
 fn postgresql() {
     assert_service("postgresql", "asynchronous-commit", "✗ history");
     assert_generators_pass("postgresql", "postgres", SQL_GENERATORS);
 }
 
 #[test]
+#[ignore = "takes minutes"]
 fn mariadb() {
     assert_service("mariadb", "lazy-log", "acknowledged element");
     assert_generators_pass("mariadb", "mysql", SQL_GENERATORS);
 }
 
 #[test]
+#[ignore = "takes minutes"]
 fn sqlite() {
     assert_service("sqlite", "normal", "acknowledged element");
+}
+
+#[test]
+fn sqlite_with_few_seeds() {
+    assert_service_briefly("sqlite", "normal", "acknowledged element");
     let adapter = include_str!("../../scenarios/services/sqlite_adapter.py");
     assert!(include_str!("../../docs/WORKLOADS.md").contains(adapter));
 }
 
 #[test]
-#[ignore = "builds another client; run with --ignored"]
+#[ignore = "builds another client"]
 fn nats() {
     assert_service("nats", "one-copy", "✗ history");
 }
 
 #[test]
-#[ignore = "builds another client; run with --ignored"]
+#[ignore = "builds another client"]
 fn redis_with_sentinels() {
     assert_service("redis-sentinel", "without-wait", "✗ history");
     let generators =
@@ -111,13 +136,13 @@ fn redis_with_sentinels() {
 }
 
 #[test]
-#[ignore = "builds another client; run with --ignored"]
+#[ignore = "builds another client"]
 fn a_web_service() {
     assert_service("web", "off", "✗ history");
 }
 
 #[test]
-#[ignore = "takes minutes; run with --ignored"]
+#[ignore = "takes minutes"]
 fn zookeeper() {
     assert_service("zookeeper", "local-reads", "✗ history");
     assert_generators_pass(
@@ -128,19 +153,19 @@ fn zookeeper() {
 }
 
 #[test]
-#[ignore = "takes minutes; run with --ignored"]
+#[ignore = "takes minutes"]
 fn rabbitmq() {
     assert_service("rabbitmq", "classic-queue", "✗ history");
 }
 
 #[test]
-#[ignore = "takes minutes; run with --ignored"]
+#[ignore = "takes minutes"]
 fn maelstrom_nodes() {
     assert_service("maelstrom", "remembers", "✗ linearizable: lin-kv");
 }
 
 #[test]
-#[ignore = "takes minutes; run with --ignored"]
+#[ignore = "takes minutes"]
 fn postgresql_with_a_replica() {
     let file = scenario("services/postgresql-replica");
     // Its client starts a process for each request, which is too slow for more seeds.
@@ -149,13 +174,13 @@ fn postgresql_with_a_replica() {
 }
 
 #[test]
-#[ignore = "takes minutes; run with --ignored"]
+#[ignore = "takes minutes"]
 fn mariadb_loses_updates_at_repeatable_read() {
     assert_published("mariadb-lost-update", "lost update");
 }
 
 #[test]
-#[ignore = "takes minutes; run with --ignored"]
+#[ignore = "takes minutes"]
 fn nats_does_not_load_its_streams_from_a_full_disk() {
     assert_told_apart(
         "found/nats-full-disk",
@@ -169,14 +194,14 @@ mod conda {
     use super::*;
 
     #[test]
-    #[ignore = "needs micromamba; run with --ignored"]
+    #[ignore = "needs micromamba"]
     fn valkey_does_not_restart_with_zeros_in_its_log() {
         let text = sweep(&scenario("found/valkey-aof-tail"), "valkey", "1..20", 1);
         assert!(text.contains("Bad file format"), "{text}");
     }
 
     #[test]
-    #[ignore = "needs micromamba; run with --ignored"]
+    #[ignore = "needs micromamba"]
     fn mongodb() {
         assert_service("mongodb", "w1", "✗ history");
         assert_generators_pass(
@@ -187,7 +212,7 @@ mod conda {
     }
 
     #[test]
-    #[ignore = "needs micromamba; run with --ignored"]
+    #[ignore = "needs micromamba"]
     fn garage() {
         assert_service("garage", "without-fsync", "NoSuchBucket");
         let client = format!(
@@ -198,13 +223,13 @@ mod conda {
     }
 
     #[test]
-    #[ignore = "needs micromamba; run with --ignored"]
+    #[ignore = "needs micromamba"]
     fn postgresql_12_3_is_not_serializable() {
         assert_published("postgresql-g2-item", "serializable: G2-item");
     }
 
     #[test]
-    #[ignore = "needs micromamba; run with --ignored"]
+    #[ignore = "needs micromamba"]
     fn etcd_3_4_16_loses_acknowledged_writes() {
         assert_published("etcd-14370", "acknowledged element");
     }

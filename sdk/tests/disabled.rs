@@ -15,11 +15,11 @@ const SITES: [&str; 5] = [
 
 /// Builds and runs the example, and returns the executable's bytes and its output.
 fn example(features: &[&str]) -> (Vec<u8>, String) {
-    let target = Path::new(env!("CARGO_TARGET_TMPDIR")).join("disabled");
+    let target = Path::new(env!("CARGO_TARGET_TMPDIR")).join("cargo");
     let built = Command::new(env!("CARGO"))
         .args([
             "build",
-            "--release",
+            "--profile=chaosrun",
             "--package",
             "chaosrun-sdk",
             "--example",
@@ -32,7 +32,7 @@ fn example(features: &[&str]) -> (Vec<u8>, String) {
         .unwrap();
     let errors = String::from_utf8_lossy(&built.stderr);
     assert!(built.status.success(), "{errors}");
-    let program = target.join("release/examples/disabled");
+    let program = target.join("chaosrun/examples/disabled");
     let run = Command::new(&program).output().unwrap();
     assert!(run.status.success());
     (

@@ -40,7 +40,7 @@ fn hits<'a>(lines: &'a [Value], message: &str) -> Vec<&'a Value> {
 }
 
 #[test]
-#[ignore = "run as a subprocess by other tests"]
+#[ignore = "helper: run as a subprocess by other tests"]
 fn tour() {
     assert_eq!(init(), Connection::File);
     lifecycle::setup_complete(&json!({"role": "tour"}));
@@ -171,7 +171,7 @@ fn first_success_and_first_failures_are_sent() {
 }
 
 #[test]
-#[ignore = "run as a subprocess by other tests"]
+#[ignore = "helper: run as a subprocess by other tests"]
 fn crowd() {
     std::thread::scope(|scope| {
         for thread in 0..8u64 {
@@ -197,7 +197,7 @@ fn lines_of_threads_and_processes_do_not_mix() {
 }
 
 #[test]
-#[ignore = "run as a subprocess by other tests"]
+#[ignore = "helper: run as a subprocess by other tests"]
 fn numbers() {
     publish("number", random::u64());
     publish("number", random::below(1 << 40));

@@ -81,6 +81,7 @@ impl<'a> Setup<'a> {
 
     /// Runs the machine until it stops by itself or reaches the time limit.
     pub fn boot(&self) -> Outcome {
+        chaosrun_test_support::limit_time();
         let config = MachineConfig {
             vcpus: self.vcpus,
             initrd: Some(self.initrd),

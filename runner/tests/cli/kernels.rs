@@ -5,6 +5,8 @@ use std::fs;
 use std::path::Path;
 use std::process::{Command, Output};
 
+use chaosrun_test_support::ScratchDir;
+
 use super::{TestDir, assert_exit, stderr, stdout};
 
 /// A test host with a private apt configuration.
@@ -89,7 +91,7 @@ impl AptHost {
     /// Builds a package and returns its stanza.
     fn package(&self, package: &Package<'_>, archive: &Path) -> String {
         let Package(name, version, depends, files) = package;
-        let root = tempfile::tempdir().unwrap();
+        let root = ScratchDir::new();
         for file in *files {
             let path = root.path().join(file);
             fs::create_dir_all(path.parent().unwrap()).unwrap();

@@ -1,21 +1,10 @@
 //! `chaosrun doctor` and the KVM engine on the command line. On a host without KVM, the tests that
 //! need it print `NOT CHECKED` and pass.
 
-use std::io::Write;
-
+use chaosrun_test_support::{HostFeature, not_checked};
 use serde_json::Value;
 
 use super::*;
-
-/// Reports that the test was skipped, bypassing the output capture that hides passing tests. Fails
-/// instead if `CHAOSRUN_REQUIRE_KVM` is set.
-pub(super) fn not_checked(why: &str) {
-    let required = std::env::var_os("CHAOSRUN_REQUIRE_KVM").is_some();
-    assert!(!required, "KVM is required here: {why}");
-    let thread = std::thread::current();
-    let name = thread.name().unwrap_or_default();
-    let _ = writeln!(std::io::stderr(), "NOT CHECKED: {name}: {why}");
-}
 
 /// Returns the output of `chaosrun doctor --json`.
 pub(super) fn doctor(dir: &TestDir) -> Value {
@@ -34,10 +23,10 @@ pub(super) fn has_kvm(report: &Value) -> bool {
             .take(3)
             .map(|finding| format!("{}: {}", finding["probe"], finding["measured"]))
             .collect();
-        not_checked(&format!(
-            "KVM cannot run any guest here: {}",
-            why.join("; ")
-        ));
+        not_checked(
+            HostFeature::Kvm,
+            &format!("KVM cannot run any guest here: {}", why.join("; ")),
+        );
     }
     runs
 }
@@ -162,7 +151,7 @@ fn linux_is_refused_where_kvm_cannot_run_it() {
     let dir = TestDir::new();
     let report = doctor(&dir);
     if report["runs_linux"] == true {
-        not_checked("this host's KVM runs Linux");
+        not_checked(HostFeature::Kvm, "this host's KVM runs Linux");
         return;
     }
     let guest = dir.guest(&[bare::power_off(), b"Linux version 6.12".to_vec()]);
@@ -281,7 +270,7 @@ fn a_linux_plan_is_refused_where_kvm_cannot_run_it() {
     let dir = TestDir::new();
     let report = doctor(&dir);
     if report["runs_linux"] == true {
-        not_checked("this host's KVM runs Linux");
+        not_checked(HostFeature::Kvm, "this host's KVM runs Linux");
         return;
     }
     // If KVM is missing or not accessible, the message is a different one.
@@ -319,7 +308,7 @@ fn run_with_private_dev(dir: &TestDir, script: &str) -> Option<Output> {
         ])
         .output();
     if !able.is_ok_and(|output| output.status.success()) {
-        not_checked("this host does not allow user namespaces");
+        not_checked(HostFeature::Kvm, "this host does not allow user namespaces");
         return None;
     }
     Some(command.output().unwrap())

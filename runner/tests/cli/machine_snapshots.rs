@@ -4,7 +4,7 @@
 use std::fs;
 use std::process::Output;
 
-use crate::{TestDir, assert_exit, bare, stderr, stdout};
+use crate::cli::{TestDir, assert_exit, bare, stderr, stdout};
 
 /// Returns the console output and, from the summary line of `chaosrun boot`, the virtual time,
 /// instruction count and state hash.

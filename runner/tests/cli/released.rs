@@ -9,11 +9,20 @@ use std::process::Output;
 use chaosrun::outcome::model::ReportDocument;
 use chaosrun::plan::Plan;
 use chaosrun::plan::model::CoverageSource;
+use chaosrun::scenario::vocab::NEWEST_MODEL;
 use serde_json::Value;
 
 use super::{TestDir, assert_exit, stderr, stdout};
 
-const RELEASES: [&str; 2] = ["a544e72", "678e370"];
+/// The releases, oldest first.
+pub(super) fn releases() -> impl Iterator<Item = &'static str> {
+    include_str!("../released/releases.txt").lines()
+}
+
+/// The releases that have recordings, snapshots and searches, each with its machine model.
+pub(super) fn releases_with_models() -> impl Iterator<Item = (&'static str, u32)> {
+    releases().skip(1).zip(1..)
+}
 
 fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
@@ -27,7 +36,7 @@ fn copy(from: &Path, to: &Path) {
 }
 
 /// Copies a release's fixture project, including the files that the release wrote.
-fn project(release: &str) -> TestDir {
+pub(super) fn project(release: &str) -> TestDir {
     let fixtures = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/released");
     let dir = TestDir::new();
     copy(&fixtures.join(release), &dir.path(""));
@@ -35,31 +44,31 @@ fn project(release: &str) -> TestDir {
 }
 
 impl TestDir {
-    fn json(&self, name: &str) -> Value {
+    pub(super) fn json(&self, name: &str) -> Value {
         serde_json::from_slice(&fs::read(self.path(name)).unwrap()).unwrap()
     }
 
-    fn state_hash(&self, report: &str) -> Value {
+    pub(super) fn state_hash(&self, report: &str) -> Value {
         let hash = &self.json(report)["reports"][0]["run"]["state_hash"];
         assert!(hash.is_string(), "{report}");
         hash.clone()
     }
 
-    fn edit(&self, name: &str, from: &str, to: &str) {
+    pub(super) fn edit(&self, name: &str, from: &str, to: &str) {
         let text = fs::read_to_string(self.path(name)).unwrap();
         assert!(text.contains(from), "{from}");
         fs::write(self.path(name), text.replace(from, to)).unwrap();
     }
 
     /// Makes the guest print `bun` instead of `bug`.
-    fn fix_the_guest(&self) {
+    pub(super) fn fix_the_guest(&self) {
         let mut guest = fs::read(self.path("guest.elf")).unwrap();
         let at = guest.windows(3).position(|code| code == b"\xb0g\xee");
         guest[at.unwrap() + 1] = b'n';
         fs::write(self.path("guest.elf"), guest).unwrap();
     }
 
-    fn remove_the_project(&self) {
+    pub(super) fn remove_the_project(&self) {
         for name in ["scenario.kdl", "guest.elf"] {
             fs::remove_file(self.path(name)).unwrap();
         }
@@ -67,7 +76,7 @@ impl TestDir {
 }
 
 #[track_caller]
-fn assert_replayed(output: &Output) {
+pub(super) fn assert_replayed(output: &Output) {
     assert_exit(output, 0, &[]);
     let text = stdout(output);
     assert!(
@@ -97,7 +106,7 @@ fn missing_fields(old: &Value, new: &Value, path: &str) -> Vec<String> {
 
 #[test]
 fn reports_are_read_and_new_ones_have_all_their_fields() {
-    for release in RELEASES {
+    for release in releases() {
         let dir = project(release);
         let old = dir.json("report.json");
         let document: ReportDocument = serde_json::from_value(old.clone()).expect(release);
@@ -114,17 +123,17 @@ fn reports_are_read_and_new_ones_have_all_their_fields() {
 }
 
 #[test]
-fn plans_are_read_as_machine_model_1() {
-    for release in RELEASES {
+fn plans_are_read_with_their_machine_model() {
+    for (release, model) in releases_with_models().chain([("a544e72", 1)]) {
         let stored = project(release).json("plan.json");
         let plan: Plan = serde_json::from_value(stored.clone()).expect(release);
-        assert_eq!(plan.model, 1);
+        assert_eq!(plan.model, model);
         assert_eq!(plan.faults.schedule.len(), 4);
         assert_eq!(
             plan.explore.as_ref().unwrap().coverage,
             CoverageSource::Sancov
         );
-        if release == "678e370" {
+        if release != "a544e72" {
             assert_eq!(
                 serde_json::to_value(plan).unwrap(),
                 stored,
@@ -148,49 +157,61 @@ fn coverage_is_still_a_list() {
 }
 
 #[test]
-fn determinism_logs_are_read_and_model_1_writes_the_same() {
-    for release in RELEASES {
+fn determinism_logs_are_read_and_their_models_write_the_same() {
+    for release in releases() {
         let output = project(release).run(&["dlog", "dump", "boot.dlog"]);
         assert_exit(&output, 0, &[]);
         assert!(stdout(&output).contains("3f8"), "{}", stdout(&output));
     }
-    let dir = project("678e370");
-    let boot = ["boot", "./guest.elf", "--memory", "32MiB", "--for", "1ms"];
-    let output = dir.run(&[&boot[..], &["--model", "1", "--dlog", "new.dlog"]].concat());
-    assert_exit(&output, 0, &[]);
-    let read = |name| fs::read(dir.path(name)).unwrap();
-    assert!(read("new.dlog") == read("boot.dlog"));
+    for (release, model) in releases_with_models() {
+        let dir = project(release);
+        let boot = ["boot", "./guest.elf", "--memory", "32MiB", "--for", "1ms"];
+        let output = dir.run(
+            &[
+                &boot[..],
+                &["--model", &model.to_string(), "--dlog", "new.dlog"],
+            ]
+            .concat(),
+        );
+        assert_exit(&output, 0, &[]);
+        let read = |name| fs::read(dir.path(name)).unwrap();
+        assert!(read("new.dlog") == read("boot.dlog"));
+    }
 }
 
 #[test]
-fn a_scenario_that_pins_model_1_has_the_state_hash_of_the_release() {
-    let dir = project("678e370");
-    let hash = || {
-        dir.run(&["scenario.kdl", "--out", "out"]);
-        dir.state_hash("out/report.json")
-    };
-    assert_ne!(
-        hash(),
-        dir.state_hash("report.json"),
-        "the newest model should give another hash"
-    );
-    dir.edit("scenario.kdl", "ready ", "model 1; ready ");
-    assert_eq!(hash(), dir.state_hash("report.json"));
-    dir.edit("scenario.kdl", "model 1", "model 999");
-    assert_exit(&dir.run(&["scenario.kdl"]), 3, &["out_of_range"]);
+fn a_scenario_that_pins_a_model_has_the_state_hash_of_its_release() {
+    for (release, model) in releases_with_models() {
+        let dir = project(release);
+        let hash = || {
+            dir.run(&["scenario.kdl", "--out", "out"]);
+            dir.state_hash("out/report.json")
+        };
+        assert_ne!(
+            hash(),
+            dir.state_hash("report.json"),
+            "the newest model should give another hash"
+        );
+        dir.edit("scenario.kdl", "ready ", &format!("model {model}; ready "));
+        assert_eq!(hash(), dir.state_hash("report.json"));
+        dir.edit("scenario.kdl", &format!("model {model}"), "model 999");
+        assert_exit(&dir.run(&["scenario.kdl"]), 3, &["out_of_range"]);
+    }
 }
 
 #[test]
 fn recordings_replay() {
-    let dir = project("678e370");
-    for name in ["plain.crr", "packed.crr", "search/findings/001"] {
-        assert_replayed(&dir.run(&["reproduce", name]));
-    }
-    // Packing migrates it to the current format.
-    assert_exit(&dir.run(&["pack", "plain.crr", "-o", "new.crr"]), 0, &[]);
-    dir.remove_the_project();
-    for name in ["packed.crr", "new.crr"] {
-        assert_replayed(&dir.run(&["reproduce", name]));
+    for (release, _) in releases_with_models() {
+        let dir = project(release);
+        for name in ["plain.crr", "packed.crr", "search/findings/001"] {
+            assert_replayed(&dir.run(&["reproduce", name]));
+        }
+        // Packing migrates it to the current format.
+        assert_exit(&dir.run(&["pack", "plain.crr", "-o", "new.crr"]), 0, &[]);
+        dir.remove_the_project();
+        for name in ["packed.crr", "new.crr"] {
+            assert_replayed(&dir.run(&["reproduce", name]));
+        }
     }
 }
 
@@ -233,53 +254,59 @@ fn a_plain_recording_names_the_file_that_changed_and_offers_current() {
 
 #[test]
 fn a_snapshot_continues_to_the_end_that_the_release_reached() {
-    let dir = project("678e370");
-    let output = dir.run(&["run", "--from", "run.snap", "--out", "out"]);
-    assert_exit(&output, 1, &["restoring the snapshot by replaying"]);
-    assert_eq!(
-        dir.state_hash("out/report.json"),
-        dir.state_hash("report.json")
-    );
+    for (release, _) in releases_with_models() {
+        let dir = project(release);
+        let output = dir.run(&["run", "--from", "run.snap", "--out", "out"]);
+        assert_exit(&output, 1, &["restoring the snapshot by replaying"]);
+        assert_eq!(
+            dir.state_hash("out/report.json"),
+            dir.state_hash("report.json")
+        );
+    }
 }
 
 #[test]
 fn a_saved_machine_continues() {
-    let dir = project("678e370");
-    let output = dir.run(&["boot", "machine.snap", "--for", "1ms"]);
-    assert_exit(&output, 0, &[]);
-    assert!(output.stdout == fs::read(dir.path("boot.console")).unwrap());
+    for (release, _) in releases_with_models() {
+        let dir = project(release);
+        let output = dir.run(&["boot", "machine.snap", "--for", "1ms"]);
+        assert_exit(&output, 0, &[]);
+        assert!(output.stdout == fs::read(dir.path("boot.console")).unwrap());
+    }
 }
 
 #[test]
 fn a_search_continues_with_its_findings_after_it_was_moved() {
-    let dir = project("678e370");
-    let state = |search_dir: &str| {
-        let mut file = dir.json(&format!("{search_dir}/checkpoint.json"));
-        file["state"]["search"].take()
-    };
-    let before = state("search");
-    fs::create_dir(dir.path("archive")).unwrap();
-    fs::rename(dir.path("search"), dir.path("archive/moved")).unwrap();
-    assert_exit(
-        &dir.run(&["resume", "archive/moved", "--rounds", "3"]),
-        1,
-        &[],
-    );
-    // After the first resume, the search directory is self-contained.
-    dir.remove_the_project();
-    assert_exit(
-        &dir.run(&["resume", "archive/moved", "--rounds", "4"]),
-        1,
-        &[],
-    );
-    let after = state("archive/moved");
-    let rounds = |search: &Value| search["rounds"].as_array().unwrap().clone();
-    assert_eq!((rounds(&before).len(), rounds(&after).len()), (2, 4));
-    assert_eq!(rounds(&after)[..2], rounds(&before));
-    let first = |search: &Value| search["found"]["never: prints bug"]["first"].clone();
-    assert!(first(&before).is_object());
-    assert_eq!(first(&after), first(&before));
-    assert_replayed(&dir.run(&["reproduce", "archive/moved/findings/001"]));
+    for (release, _) in releases_with_models() {
+        let dir = project(release);
+        let state = |search_dir: &str| {
+            let mut file = dir.json(&format!("{search_dir}/checkpoint.json"));
+            file["state"]["search"].take()
+        };
+        let before = state("search");
+        fs::create_dir(dir.path("archive")).unwrap();
+        fs::rename(dir.path("search"), dir.path("archive/moved")).unwrap();
+        assert_exit(
+            &dir.run(&["resume", "archive/moved", "--rounds", "3"]),
+            1,
+            &[],
+        );
+        // After the first resume, the search directory is self-contained.
+        dir.remove_the_project();
+        assert_exit(
+            &dir.run(&["resume", "archive/moved", "--rounds", "4"]),
+            1,
+            &[],
+        );
+        let after = state("archive/moved");
+        let rounds = |search: &Value| search["rounds"].as_array().unwrap().clone();
+        assert_eq!((rounds(&before).len(), rounds(&after).len()), (2, 4));
+        assert_eq!(rounds(&after)[..2], rounds(&before));
+        let first = |search: &Value| search["found"]["never: prints bug"]["first"].clone();
+        assert!(first(&before).is_object());
+        assert_eq!(first(&after), first(&before));
+        assert_replayed(&dir.run(&["reproduce", "archive/moved/findings/001"]));
+    }
 }
 
 #[test]
@@ -393,7 +420,7 @@ fn new_files_outlive_their_project() {
     assert_replayed(&dir.run(&["reproduce", "new/findings/001"]));
     let info = stdout(&dir.run(&["info", "out"]));
     assert!(
-        info.contains("model         2") && info.contains("KiB, complete"),
+        info.contains(&format!("model         {NEWEST_MODEL}")) && info.contains("KiB, complete"),
         "{info}"
     );
 }

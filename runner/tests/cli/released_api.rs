@@ -26,3 +26,14 @@ fn storms_and_ambushes_are_set_independently() {
     tape.set_storms(false);
     assert!(!tape.has_storms() && tape.has_ambushes());
 }
+
+/// The semver check cannot see these, because they join a module of another crate.
+#[test]
+fn the_report_functions_are_still_in_run() {
+    use chaosrun::run::report::{Context, failed_to_run, report, trim};
+    let _ = (failed_to_run, report, trim);
+    assert_eq!(
+        std::any::TypeId::of::<Context>(),
+        std::any::TypeId::of::<chaosrun::campaign::report::ReportContext>()
+    );
+}

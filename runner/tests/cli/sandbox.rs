@@ -7,6 +7,7 @@ use std::net::{TcpListener, UdpSocket};
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixListener;
 
+use chaosrun_test_support::{HostFeature, not_checked};
 use serde_json::{Value, json};
 
 use super::*;
@@ -28,9 +29,9 @@ fn project() -> Option<TestDir> {
     let dir = TestDir::new();
     // SAFETY: with this flag, the call only returns Landlock's version.
     if unsafe { libc::syscall(libc::SYS_landlock_create_ruleset, 0_usize, 0_usize, 1_usize) } < 4 {
-        let _ = writeln!(
-            std::io::stderr(),
-            "NOT CHECKED: the sandbox's tests need Landlock in Linux 6.7"
+        not_checked(
+            HostFeature::Landlock,
+            "the sandbox's tests need Landlock in Linux 6.7",
         );
         return None;
     }

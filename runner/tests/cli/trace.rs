@@ -5,10 +5,11 @@ use std::io::Write;
 use std::process::Child;
 use std::sync::LazyLock;
 
+use chaosrun_test_support::{HostFeature, not_checked};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-use super::kvm::{doctor, has_kvm, not_checked};
+use super::kvm::{doctor, has_kvm};
 use super::*;
 
 const CHAOSRUN: &str = env!("CARGO_BIN_EXE_chaosrun");
@@ -45,7 +46,10 @@ fn check(dir: &TestDir, script: &str, code: i32, expected: &str) -> String {
 fn host_allows(dir: &TestDir, script: &str) -> bool {
     let output = shell(dir, script).output().unwrap();
     if !output.status.success() {
-        not_checked(&format!("`{script}` fails: {}", stderr(&output)));
+        not_checked(
+            HostFeature::Tracing,
+            &format!("`{script}` fails: {}", stderr(&output)),
+        );
     }
     output.status.success()
 }
@@ -62,7 +66,7 @@ fn traceable() -> Option<TestDir> {
     let (report, attempt) = &*HOST;
     // A program that the verifier rejects is a bug, and must not skip the tests.
     if attempt.status.code() == Some(69) && !stderr(attempt).contains("verifier") {
-        not_checked(&stderr(attempt));
+        not_checked(HostFeature::Tracing, &stderr(attempt));
         return None;
     }
     let dir = TestDir::new();

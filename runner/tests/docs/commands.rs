@@ -6,11 +6,12 @@ use std::path::Path;
 use std::process::{Command, Output};
 use std::sync::LazyLock;
 
+use chaosrun_test_support::ScratchDir;
 use regex::{Captures, Regex};
 
-use crate::assert_no_problems;
-use crate::page::{CodeBlock, Page};
-use crate::repository::{REPOSITORY, root};
+use crate::docs::assert_no_problems;
+use crate::docs::page::{CodeBlock, Page};
+use crate::docs::repository::{REPOSITORY, root};
 
 const CHAOSRUN: &str = env!("CARGO_BIN_EXE_chaosrun");
 
@@ -112,7 +113,7 @@ fn check_output(shown: &str, output: &str) -> Result<(), String> {
 
 /// Runs a page's blocks in order in one temporary directory, up to the first problem.
 fn run_page(page: &Page) -> Result<(), String> {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = ScratchDir::new();
     for name in LINKED {
         symlink(root().join(name), directory.path().join(name)).unwrap();
     }
@@ -149,13 +150,40 @@ fn parse(command: &str) -> Result<(), String> {
     }
 }
 
+/// Declares a test for each page that has commands to run.
+macro_rules! pages {
+    ($($(#[$tier:meta])? $name:ident: $path:literal,)*) => {
+        const TESTED_PAGES: &[&str] = &[$($path),*];
+        $(
+            #[test]
+            $(#[$tier])?
+            fn $name() {
+                let page = REPOSITORY.page($path).expect("the page exists");
+                assert_no_problems(run_page(page).err().as_slice());
+            }
+        )*
+    };
+}
+
+pages! {
+    the_readme_works: "README.md",
+    #[ignore = "merge: runs Raft and replays it four times"]
+    the_debugging_page_works: "docs/DEBUGGING.md",
+    #[ignore = "merge: runs Raft twice"]
+    the_determinism_page_works: "docs/DETERMINISM.md",
+    #[ignore = "runs searches"]
+    the_distributed_page_works: "docs/DISTRIBUTED.md",
+    #[ignore = "runs searches"]
+    the_exploring_page_works: "docs/EXPLORING.md",
+    the_histories_page_works: "docs/HISTORIES.md",
+    the_sdk_page_works: "docs/SDK.md",
+}
+
 #[test]
-fn the_commands_of_every_page_work() {
-    let problems = REPOSITORY
-        .pages
-        .iter()
-        .filter_map(|page| run_page(page).err());
-    assert_no_problems(&Vec::from_iter(problems));
+fn every_page_with_commands_has_a_test() {
+    let pages = REPOSITORY.pages.iter();
+    let pages = pages.filter(|page| page.blocks.iter().any(is_run_here));
+    assert_eq!(Vec::from_iter(pages.map(|page| &page.path)), TESTED_PAGES);
 }
 
 #[test]
@@ -206,7 +234,7 @@ fn markers_are_well_formed_and_no_shell_block_escapes_the_tests() {
 
 #[test]
 fn parsing_rejects_bad_arguments_and_executes_nothing() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = ScratchDir::new();
     let project = directory.path().join("project");
     assert_eq!(
         parse(&format!("chaosrun new '{}' # comment", project.display())),

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use crate::assert_no_problems;
-use crate::page::Page;
-use crate::repository::{REPOSITORY, Repository};
+use crate::docs::assert_no_problems;
+use crate::docs::page::Page;
+use crate::docs::repository::{REPOSITORY, Repository};
 
 const BOOK: &str = "docs/";
 const SUMMARY: &str = "docs/SUMMARY.md";

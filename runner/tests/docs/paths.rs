@@ -3,8 +3,8 @@
 //! A span is a path if its first word starts with a top-level directory or names a Rust file. The design
 //! notes use paths relative to a crate, so such a word only has to be the end of an existing path.
 
-use crate::assert_no_problems;
-use crate::repository::{REPOSITORY, Repository};
+use crate::docs::assert_no_problems;
+use crate::docs::repository::{REPOSITORY, Repository};
 
 /// Paths in a user's project or in another project.
 const FOREIGN: [&str; 2] = [".github/workflows/chaosrun.yml", "tests/tcg"];

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
-use crate::page::Page;
+use crate::docs::page::Page;
 
 /// Directories that builds, runs and tools create.
 const GENERATED: [&str; 5] = [

@@ -1,7 +1,7 @@
 //! Clock faults, observed by a guest that compares its realtime and monotonic clocks, or its clock
 //! with another node's.
 
-use crate::pair::{Observed, faults};
+use crate::faults::pair::{Observed, faults};
 
 const BASE: &str = r#"
 scenario "clocks" schema=1 {

@@ -1,6 +1,6 @@
 //! Faults of one connection, observed by a client that has two connections to the same port.
 
-use crate::pair::{Observed, faults};
+use crate::faults::pair::{Observed, faults};
 
 const TWO: &str = r#"
 scenario "connections" schema=1 {

@@ -1,6 +1,6 @@
 //! Crash faults: whether the machine reboots, and which disk writes survive.
 
-use crate::pair::{GuestEvent, Observed, faults};
+use crate::faults::pair::{GuestEvent, Observed, faults};
 
 macro_rules! base {
     ($mode:literal) => {

@@ -1,7 +1,7 @@
 //! The `disk-full` fault, observed by a program that allocates space on a file system that init
 //! mounted.
 
-use crate::pair::{GuestEvent, Observed, faults};
+use crate::faults::pair::{GuestEvent, Observed, faults};
 
 macro_rules! base {
     ($kernel:literal, $duration:literal) => {
@@ -171,7 +171,7 @@ mod restarts {
 mod debian {
     use super::*;
 
-    faults! { base!("debian", "5s");
+    faults! { default_tier base!("debian", "5s");
         "disk-full" => the_disk_stays_full_across_a_restart_with_debians_kernel,
         r#"at "400ms" { disk-full "data" for="3600ms" }
            at "800ms" { kill "n1" restart-after="200ms" }"#,

@@ -7,7 +7,7 @@ use chaosrun::outcome::event::{FaultStage, InjectedFault, RunEventKind};
 use chaosrun::run::{RunEndReason, RunOutcome};
 use serde_json::Value;
 
-use crate::pair::{MILLI, guest_events, outcome};
+use crate::faults::pair::{MILLI, guest_events, outcome};
 
 const BASE: &str = r#"
 scenario "lost" schema=1 {
@@ -66,6 +66,7 @@ fn run(faults: &str) -> RunOutcome {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn a_process_pause_waits_for_init_and_keeps_its_duration() {
     for at in ["1050ms", "1210ms", "1230ms"] {
         let outcome = run(&format!(
@@ -84,6 +85,7 @@ fn a_process_pause_waits_for_init_and_keeps_its_duration() {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn a_process_pause_ends_when_the_node_crashes() {
     let outcome = run(r#"at "500ms" { process-pause "n1" for="1200ms" }
            at "1s" { kill "n1" restart-after="200ms" }"#);
@@ -98,6 +100,7 @@ fn a_process_pause_ends_when_the_node_crashes() {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn a_killed_program_restarts_once_with_its_process_tree() {
     let outcome = run(r#"at "500ms" { process-kill "n1" restart-after="300ms" }"#);
     assert_eq!(active_processes(&outcome, 510, 800), [""; 0]);
@@ -138,6 +141,7 @@ fn a_process_tree_is_paused_and_killed_with_debians_kernel() {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn a_killed_program_restarts_when_the_quiet_period_begins() {
     let outcome = run(r#"at "500ms" { process-kill "n1" restart-after="1h" }
            quiet "1s""#);
@@ -146,6 +150,7 @@ fn a_killed_program_restarts_when_the_quiet_period_begins() {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn overlapping_pauses_end_with_the_last() {
     let outcome = run(r#"at "500ms" { process-pause "n1" for="500ms" }
            at "700ms" { process-pause "n1" process="worker" for="800ms" }"#);
@@ -154,6 +159,7 @@ fn overlapping_pauses_end_with_the_last() {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn overlapping_memory_pressures_each_release_their_own_memory() {
     let outcome = run(
         r#"at "500ms" { memory-pressure "n1" take="24MiB" for="500ms" }
@@ -176,6 +182,7 @@ fn overlapping_memory_pressures_each_release_their_own_memory() {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn faults_without_effect_are_reported_and_not_counted() {
     let outcome = run(r#"at "500ms" {
                memory-pressure "n1" take="80GiB" for="500ms"

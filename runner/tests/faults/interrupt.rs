@@ -1,7 +1,7 @@
 //! Spurious and delayed interrupts, observed through `/proc/interrupts` and the length of sleeps.
 
-use crate::node::{WATCH, max_oversleep};
-use crate::pair::{Observed, faults};
+use crate::faults::node::{WATCH, max_oversleep};
+use crate::faults::pair::{Observed, faults};
 
 /// Returns how often the interrupt `name` fired during `from_ms..to_ms`.
 fn count(observed: &Observed, name: &str, from_ms: u64, to_ms: u64) -> i64 {

@@ -1,7 +1,7 @@
 //! One-way link failures, and partitions that outlast the neighbor (ARP) cache, observed by the
 //! receiver of one-way datagrams.
 
-use crate::pair::{Observed, faults, without_faults};
+use crate::faults::pair::{Observed, faults, without_faults};
 
 macro_rules! base {
     ($link:literal, $duration:literal) => {
@@ -38,6 +38,7 @@ fn min_per_second(observed: &Observed, from_s: u64, to_s: u64) -> usize {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn datagrams_arrive_when_the_reverse_link_is_down() {
     let observed = without_faults(base!(r#"link from="far" to="near" down=#true"#, "3s"));
     assert!(
@@ -48,12 +49,14 @@ fn datagrams_arrive_when_the_reverse_link_is_down() {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn no_datagram_arrives_when_the_forward_link_is_down() {
     let observed = without_faults(base!(r#"link from="near" to="far" down=#true"#, "3s"));
     assert_eq!(observed.events("heard").len(), 0);
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn at_the_ethernet_layer_datagrams_need_the_reverse_link() {
     let link = base!(
         r#"layer "ethernet"; link from="far" to="near" down=#true"#,

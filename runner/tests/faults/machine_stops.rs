@@ -8,8 +8,8 @@ use chaosrun::outcome::Verdict;
 use chaosrun::outcome::event::{NodeLifecycle, RunEventKind};
 use chaosrun::run::{RunEndReason, RunOutcome};
 
-use crate::elf::{executable, out};
-use crate::pair::{compiled, run_on};
+use crate::faults::elf::{executable, out};
+use crate::faults::pair::{compiled, run_on};
 
 /// The node runs ten instructions per microsecond, so that loops are cheap.
 const SCENARIO: &str = r#"

@@ -1,7 +1,7 @@
 //! The `memory-pressure` fault, observed through `/proc/meminfo`.
 
-use crate::node::WATCH;
-use crate::pair::{Observed, faults};
+use crate::faults::node::WATCH;
+use crate::faults::pair::{Observed, faults};
 
 /// Returns the minimum and maximum available memory during `from_ms..to_ms`, in KiB.
 fn available(observed: &Observed, from_ms: u64, to_ms: u64) -> (i64, i64) {

@@ -1,6 +1,6 @@
 //! Network faults, observed by a node that sends a probe to an echo server every 5 ms.
 
-use crate::pair::{GuestEvent, Observed, faults};
+use crate::faults::pair::{GuestEvent, Observed, faults};
 
 const BASE: &str = r#"
 scenario "network" schema=1 {

@@ -1,6 +1,6 @@
 //! Pause, resume and throttle faults, observed by a program on the node.
 
-use crate::pair::{Observed, faults};
+use crate::faults::pair::{Observed, faults};
 
 pub const WATCH: &str = r#"
 scenario "watch" schema=1 {

@@ -32,20 +32,25 @@ pub const MILLI: u64 = 1_000_000;
 ///     "kind" => name_of_the_test, faults - control, |with, without| { assert!(..) }
 /// }
 /// ```
+///
+/// The tests are in the merge tier, unless `default_tier` precedes a base that does not boot `tiny`.
 macro_rules! faults {
-    ($base:expr; $($kind:literal => $name:ident, $faults:literal $(- $control:literal)?,
+    (@tier $tier:meta, $base:expr; $($kind:literal => $name:ident, $faults:literal $(- $control:literal)?,
         |$with:ident, $without:ident| $body:block)+) => {
         /// The fault kinds that this module tests.
         pub const TESTED: &[&str] = &[$($kind),+];
         $(
             #[test]
+            #[$tier]
             fn $name() {
                 let control = concat!("" $(, $control)?);
-                let ($with, $without) = crate::pair::pair($base, $kind, $faults, control);
+                let ($with, $without) = crate::faults::pair::pair($base, $kind, $faults, control);
                 $body
             }
         )+
     };
+    (default_tier $($rest:tt)+) => { faults!(@tier cfg(test), $($rest)+); };
+    ($($rest:tt)+) => { faults!(@tier ignore = "merge: needs the tiny kernel", $($rest)+); };
 }
 pub(crate) use faults;
 

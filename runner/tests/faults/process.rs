@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::pair::{GuestEvent, Observed, faults};
+use crate::faults::pair::{GuestEvent, Observed, faults};
 
 const TWO: &str = r#"
 scenario "processes" schema=1 {

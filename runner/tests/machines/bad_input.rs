@@ -5,6 +5,7 @@ use std::ffi::OsString;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 
+use chaosrun_test_support::ScratchDir;
 use chaosrun_vmm::machine::{Machine, MachineConfig};
 use chaosrun_vmm::tape::{Stream, Tape};
 use chaosrun_vmm::time::VirtTime;
@@ -28,11 +29,11 @@ const PAYLOAD_OFFSET: usize = 0x248;
 const PAYLOAD_LENGTH: usize = 0x24c;
 
 /// A temporary directory for the input files of one run.
-struct Files(tempfile::TempDir);
+struct Files(ScratchDir);
 
 impl Files {
     fn new() -> Self {
-        Self(tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap())
+        Self(ScratchDir::under(env!("CARGO_TARGET_TMPDIR")))
     }
 
     fn put(&self, name: &str, content: &[u8]) -> PathBuf {
@@ -263,7 +264,7 @@ fn reset_without_a_panic_is_a_clean_exit() {
 fn kernel_without_a_root_panics_and_that_is_a_failure() {
     let files = Files::new();
     let initrd = files.put("initrd", &noise(2, 10_000));
-    let mut command = chaosrun(["boot", "tiny", "--for", "20s"]);
+    let mut command = chaosrun(["boot", "debian", "--for", "20s"]);
     let run = binary::run(command.arg(initrd));
     run.assert_exit(GUEST_FAILED, "the guest kernel panicked");
     assert!(

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::{Command, Output};
 
+use chaosrun_test_support::ScratchDir;
 use serde_json::{Value, json};
 
 use super::gdb::{assert_in_order, gdb, start_server};
@@ -12,11 +13,11 @@ use super::programs;
 const RESTART: &str = r#"faults { at "100ms" { kill "n" restart-after="50ms"; }; quiet "0s"; }"#;
 
 /// A directory with a failed run of `suspects.c` in `out`.
-struct Suspect(tempfile::TempDir);
+struct Suspect(ScratchDir);
 
 impl Suspect {
     fn new(mode: &str, node: &str, more: &str) -> Self {
-        let suspect = Self(tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap());
+        let suspect = Self(ScratchDir::under(env!("CARGO_TARGET_TMPDIR")));
         programs::c_program(suspect.0.path(), "suspects");
         let scenario = format!(
             r#"scenario "suspects" schema=1 {{
@@ -94,6 +95,7 @@ impl Suspect {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn watchpoints_agree_with_single_steps_for_aliases_the_kernel_and_devices() {
     let suspect = Suspect::new("writes", "", "");
     let process = &suspect.json("debug out", "threads n")[0][0]["process"];
@@ -142,6 +144,7 @@ fn watchpoints_agree_with_single_steps_for_aliases_the_kernel_and_devices() {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn gdb_opens_at_a_json_assertion_and_steps_over_system_calls() {
     let suspect = Suspect::new("clerk", "", "");
     let mut script = vec![
@@ -189,6 +192,7 @@ fn gdb_opens_at_a_json_assertion_and_steps_over_system_calls() {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn gdb_and_triage_show_the_instruction_that_crashed() {
     let suspect = Suspect::new("crash", "", "");
     assert_in_order(
@@ -215,6 +219,7 @@ fn gdb_and_triage_show_the_instruction_that_crashed() {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn strace_shows_threads_arguments_and_results_without_changing_the_run() {
     let suspect = Suspect::new("clerk", "", "");
     let answers = suspect.json(
@@ -258,6 +263,7 @@ fn strace_shows_threads_arguments_and_results_without_changing_the_run() {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn files_and_a_shell_are_available_on_a_node_with_one_binary() {
     let suspect = Suspect::new("restart", "", RESTART);
     let ready = suspect.json("debug out", "where")[0]["ready_ns"]
@@ -308,6 +314,7 @@ fn files_and_a_shell_are_available_on_a_node_with_one_binary() {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn going_backwards_stops_at_a_reboot() {
     let suspect = Suspect::new("restart", "", RESTART);
     let shown = gdb(
@@ -330,6 +337,7 @@ fn going_backwards_stops_at_a_reboot() {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn coverage_shows_the_code_that_only_faults_reach() {
     let suspect = Suspect::new("restart", "", RESTART);
     let summary = suspect.text("coverage out --lcov lcov.info --include '*/suspects.c'", "");
@@ -368,6 +376,7 @@ fn coverage_shows_the_code_that_only_faults_reach() {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn causes_and_triage_recognize_a_minimized_finding() {
     let suspect = Suspect::new("restart", "", RESTART);
     assert_eq!(suspect.invoke("minimize out", "").status.code(), Some(1));
@@ -394,6 +403,7 @@ fn causes_and_triage_recognize_a_minimized_finding() {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn causes_names_the_threads_and_functions_of_a_race() {
     let suspect = Suspect::new("race", r#"interleave "random""#, "");
     let shown = suspect.text("causes out --runs 8", "");
@@ -410,6 +420,7 @@ fn causes_names_the_threads_and_functions_of_a_race() {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn a_profile_attributes_time_to_call_stacks() {
     let suspect = Suspect::new("busy", "", "");
     let profile = &suspect.json("profile out n --from start --folded stacks", "")[0];

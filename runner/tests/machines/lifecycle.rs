@@ -20,6 +20,7 @@ fn uptimes(outcome: &Outcome) -> Vec<f64> {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn sixty_virtual_seconds_of_sleep_pass_with_few_instructions() {
     for vcpus in [1, 4] {
         let slept = run(
@@ -44,6 +45,7 @@ fn sixty_virtual_seconds_of_sleep_pass_with_few_instructions() {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn both_kernels_restart_the_machine() {
     for (name, kernel) in [("tiny", tiny()), ("debian", debian())] {
         let outcome = run(kernel, 1, "reboot -f");
@@ -57,6 +59,7 @@ fn both_kernels_restart_the_machine() {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn kernel_panic_restarts_the_machine() {
     let outcome = run(tiny(), 2, "exec false");
     assert_eq!(outcome.stop, MachineStop::Reset, "{}", outcome.console);

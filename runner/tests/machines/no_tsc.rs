@@ -5,7 +5,7 @@ use chaosrun_vmm::machine::MachineStop;
 use super::guest::{SECOND, Setup, busybox_root, kernel, pack, tiny};
 
 #[test]
-#[ignore = "builds the kernel tiny-kvm, which takes minutes; run with --ignored"]
+#[ignore = "builds the kernel tiny-kvm, which takes minutes"]
 fn tiny_kvm_keeps_time_without_reading_the_tsc() {
     let command = "cat /sys/devices/system/clocksource/clocksource0/current_clocksource; \
                    head -c 4 /dev/urandom | wc -c; date +%s; sleep 2; date +%s; cat /proc/uptime";

@@ -5,6 +5,8 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use chaosrun_test_support::ScratchDir;
+
 use super::programs;
 
 const PASSED: Option<i32> = Some(0);
@@ -48,13 +50,15 @@ fn assert_race_found(program: &Path) {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn a_race_of_a_few_instructions_in_c_is_found() {
-    let scratch = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let scratch = ScratchDir::under(env!("CARGO_TARGET_TMPDIR"));
     assert_race_found(&programs::c_program(scratch.path(), "bank"));
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn a_race_of_goroutines_is_found() {
-    let scratch = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let scratch = ScratchDir::under(env!("CARGO_TARGET_TMPDIR"));
     assert_race_found(&programs::go_program(scratch.path(), "bank"));
 }

@@ -221,6 +221,7 @@ fn check_restores(setup: Setup) {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn restored_worlds_repeat_their_execution() {
     check_restores(Setup {
         vcpus: [1, 2, 1],
@@ -232,6 +233,7 @@ fn restored_worlds_repeat_their_execution() {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn restored_worlds_with_random_interleaving_repeat_their_execution() {
     let random = Interleaving::Random {
         min: 1000,
@@ -247,6 +249,7 @@ fn restored_worlds_with_random_interleaving_repeat_their_execution() {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn restored_interpreted_worlds_repeat_their_execution() {
     check_restores(Setup {
         vcpus: [1, 1, 1],
@@ -258,6 +261,7 @@ fn restored_interpreted_worlds_repeat_their_execution() {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn forks_on_several_threads_do_not_affect_each_other_or_the_parent() {
     let setup = Setup {
         vcpus: [1, 2, 1],
@@ -301,6 +305,7 @@ fn forks_on_several_threads_do_not_affect_each_other_or_the_parent() {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn a_serialized_snapshot_of_another_cluster_is_refused() {
     let setup = Setup {
         vcpus: [1, 1, 1],
@@ -339,6 +344,7 @@ fn a_serialized_snapshot_of_another_cluster_is_refused() {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn coverage_is_deterministic_and_does_not_affect_execution() {
     let (programs, all) = (
         count_edges(CoverageScope::Programs),

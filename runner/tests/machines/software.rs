@@ -1,6 +1,8 @@
 //! Differential tests with real software (busybox, Rust, Go, CPython): guests must print what the
 //! host prints.
 
+use chaosrun_test_support::ScratchDir;
+
 use super::guest::{Setup, debian, pack, tiny};
 use super::programs::{self, Program};
 
@@ -23,11 +25,12 @@ fn prints_the_same(mut program: Program) -> String {
     expected
 }
 
-fn scratch() -> tempfile::TempDir {
-    tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap()
+fn scratch() -> ScratchDir {
+    ScratchDir::under(env!("CARGO_TARGET_TMPDIR"))
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn busybox_shell_with_pipes_hashes_known_data() {
     let scratch = scratch();
     let output = prints_the_same(programs::shell(scratch.path()));
@@ -38,6 +41,7 @@ fn busybox_shell_with_pipes_hashes_known_data() {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn rust_threads_and_floats_compute_the_same_as_on_the_host() {
     let scratch = scratch();
     let output = prints_the_same(programs::threads(scratch.path()));
@@ -46,6 +50,7 @@ fn rust_threads_and_floats_compute_the_same_as_on_the_host() {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn unmodified_go_program_computes_the_same_as_on_the_host() {
     let scratch = scratch();
     let output = prints_the_same(programs::concurrency(scratch.path()));
@@ -57,6 +62,7 @@ fn unmodified_go_program_computes_the_same_as_on_the_host() {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn cpython_computes_the_same_as_on_the_host() {
     let output = prints_the_same(programs::mixture());
     assert!(output.contains("\nslept True\n"), "{output}");

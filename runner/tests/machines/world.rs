@@ -116,6 +116,7 @@ fn wan(latency_ns: u64) -> NetworkConfig {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn two_kernels_ping_each_other_over_the_latency_of_their_link() {
     for latency in [1, 40] {
         let nodes = vec![
@@ -139,6 +140,7 @@ fn two_kernels_ping_each_other_over_the_latency_of_their_link() {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn threads_make_no_difference_to_real_kernels() {
     let run = |jobs| {
         let nodes = (0..3)
@@ -171,6 +173,7 @@ fn threads_make_no_difference_to_real_kernels() {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn a_guest_notices_a_partition_and_its_end() {
     let nodes = vec![
         node(
@@ -198,6 +201,7 @@ fn a_guest_notices_a_partition_and_its_end() {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn a_killed_node_restarts_with_its_synced_data() {
     let command = "read -r before < /dev/vda; echo \"before: $before\"; \
                    echo \"written $before\" | dd of=/dev/vda conv=fsync,notrunc 2>/dev/null; \
@@ -235,6 +239,7 @@ fn clocks(cluster: &mut Cluster) -> (u64, u64) {
 const WATCH: &str = "while :; do echo clocks $(cat /proc/uptime) $(date +%s); sleep 0.1; done";
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn pause_and_drift_are_seen_on_the_clocks_of_a_guest() {
     let mut cluster = Cluster::new(vec![node(0, WATCH)], wan(MILLI), 1);
     let begin = cluster.run_until_shown(0, "clocks");
@@ -275,6 +280,7 @@ fn pause_and_drift_are_seen_on_the_clocks_of_a_guest() {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn a_throttled_guest_does_less_in_the_same_time() {
     let count = "n=0; while :; do n=$((n+1)); [ $((n % 500)) = 0 ] && echo count $n; done";
     let mut cluster = Cluster::new(vec![node(0, count)], wan(MILLI), 1);

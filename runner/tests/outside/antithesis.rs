@@ -4,9 +4,10 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use chaosrun_test_support::ScratchDir;
 use serde_json::Value;
 
-use crate::python;
+use crate::outside::python;
 
 const PYTHON: &str = r#"
 import sys, time
@@ -90,10 +91,10 @@ fn assert_is_heard(dir: &Path, guest: &str) {
 }
 
 #[test]
-#[ignore = "needs Python"]
+#[ignore = "merge: needs Python"]
 fn the_python_sdk_runs_unchanged() {
     let package = python::package("antithesis==0.4.0");
-    let dir = tempfile::tempdir().unwrap();
+    let dir = ScratchDir::new();
     fs::write(dir.path().join("main.py"), PYTHON).unwrap();
     let guest = format!(
         r#"python3 "/opt/antithesis/catalog/main.py"
@@ -104,7 +105,7 @@ fn the_python_sdk_runs_unchanged() {
 }
 
 #[test]
-#[ignore = "downloads and builds crates"]
+#[ignore = "merge: downloads and builds crates"]
 fn the_rust_sdk_runs_unchanged() {
     let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join("antithesis-rust");
     fs::create_dir_all(&dir).unwrap();

@@ -5,6 +5,8 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
 use std::process::Command;
 
+use chaosrun_test_support::ScratchDir;
+
 /// Returns the archive URLs of the host's apt, without trailing slashes.
 fn archives() -> Vec<String> {
     let mut apt = Command::new("apt-get");
@@ -39,7 +41,7 @@ fn redirect(mut stream: TcpStream, archives: &[String]) -> Option<String> {
 }
 
 #[test]
-#[ignore = "downloads from Debian's archive"]
+#[ignore = "merge: downloads from Debian's archive"]
 fn a_dated_suite_fetches_packages_and_kernel_from_that_date() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
@@ -52,7 +54,7 @@ fn a_dated_suite_fetches_packages_and_kernel_from_that_date() {
             }
         }
     });
-    let target = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let target = ScratchDir::under(env!("CARGO_TARGET_TMPDIR"));
     let scenario = r#"scenario "suite" schema=1 {
     suite "bookworm@2026-12-22"
     guest "tool" { packages "hello"; command "/usr/bin/hello"; }

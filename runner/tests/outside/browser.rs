@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use std::time::Duration;
 
+use chaosrun_test_support::ScratchDir;
 use serde_json::{Value, json};
 
 /// The browser reads commands from descriptor 3 and answers on 4. `timeout` kills it if it hangs.
@@ -22,13 +23,13 @@ pub struct Browser {
     session: Value,
     number: u64,
     events: Vec<Value>,
-    _profile: tempfile::TempDir,
+    _profile: ScratchDir,
 }
 
 impl Browser {
     /// Starts Debian's Chromium with a window of this size.
     pub fn new(width: u32, height: u32) -> Self {
-        let profile = tempfile::tempdir().expect("create a directory");
+        let profile = ScratchDir::new();
         let mut start = Command::new("sh");
         start.args(["-c", START, "sh"]).arg(profile.path());
         let start = start.stdin(Stdio::piped()).stdout(Stdio::piped());

@@ -5,6 +5,8 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
+use chaosrun_test_support::ScratchDir;
+
 /// The exit code of each command on the page.
 const EXIT_CODES: [i32; 7] = [0, 0, 0, 1, 1, 0, 0];
 
@@ -17,11 +19,11 @@ impl Drop for LocalRegistry {
 }
 
 #[test]
-#[ignore = "needs docker-registry, umoci, skopeo and Debian's archive"]
+#[ignore = "searches six services for minutes; needs docker-registry, umoci and skopeo"]
 fn the_tutorial_finds_the_planted_bug_and_the_fix_passes() {
     let (root, dir) = (
         Path::new(env!("CARGO_MANIFEST_DIR")).join(".."),
-        tempfile::tempdir().unwrap(),
+        ScratchDir::new(),
     );
     let address = TcpListener::bind("127.0.0.1:0")
         .unwrap()

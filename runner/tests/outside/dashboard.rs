@@ -5,9 +5,10 @@ use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
 use std::thread::JoinHandle;
 
+use chaosrun_test_support::ScratchDir;
 use serde_json::{Value, json};
 
-use crate::browser::{Browser, address};
+use crate::outside::browser::{Browser, address};
 
 /// What a search's dashboard and report open on.
 const SEARCH_OVERVIEW: [&str; 3] = ["#findings td", "#growth polyline", "#call-sites p"];
@@ -38,9 +39,9 @@ fn started(command: &mut Command) -> (Running, String, JoinHandle<Vec<String>>) 
 }
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "merge: needs Chromium"]
 fn the_dashboard_follows_a_search_from_start_to_report() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = ScratchDir::new();
     let scenario = concat!(
         env!("CARGO_MANIFEST_DIR"),
         "/../scenarios/bugs/raft-bugs.kdl"
@@ -112,9 +113,9 @@ fn the_dashboard_follows_a_search_from_start_to_report() {
 }
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "merge: needs Chromium"]
 fn runs_with_many_seeds_are_shown_as_they_end() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = ScratchDir::new();
     let scenario = concat!(
         env!("CARGO_MANIFEST_DIR"),
         "/../scenarios/bugs/raft-bugs.kdl"
@@ -168,9 +169,9 @@ fn large_fleet(connected: bool) -> Value {
 }
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "merge: needs Chromium"]
 fn a_thousand_workers_are_shown_with_the_excluded_first() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = ScratchDir::new();
     let write = |name: &str, value: Value| {
         // Renamed into place, so that the dashboard never reads half a file.
         let partial = dir.path().join("partial");

@@ -9,6 +9,8 @@ use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::process::Command;
 
+use chaosrun_test_support::ScratchDir;
+
 fn apt(dir: &Path, args: &[&str]) {
     let mut apt = Command::new("apt-get");
     for option in [
@@ -54,9 +56,9 @@ fn answer(mut stream: TcpStream, dir: &Path) -> Option<()> {
 }
 
 #[test]
-#[ignore = "downloads from Debian's archive"]
+#[ignore = "merge: downloads from Debian's archive"]
 fn a_host_without_apt_runs_the_same_as_one_with_apt() {
-    let scratch = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let scratch = ScratchDir::under(env!("CARGO_TARGET_TMPDIR"));
     let dir = scratch.path().join("mirror");
     fs::create_dir_all(dir.join("lists/partial")).unwrap();
     apt(&dir, &["update"]);

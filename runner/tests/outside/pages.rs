@@ -10,10 +10,11 @@ use chaosrun::outcome::finding::Finding;
 use chaosrun::outcome::model::{PropertyResult, ReportDocument};
 use chaosrun::report::events::EventWriter;
 use chaosrun::report::html;
+use chaosrun_test_support::ScratchDir;
 use serde_json::json;
 
-use crate::browser::{Browser, address};
-use crate::python;
+use crate::outside::browser::{Browser, address};
+use crate::outside::python;
 
 /// The scenario of the report: a planted bug that most seeds trigger.
 const REPORT: &str = "scenario(=raft-bugs[double_vote])";
@@ -48,7 +49,7 @@ fn axe() -> String {
 }
 
 #[test]
-#[ignore = "needs Chromium and Python"]
+#[ignore = "merge: needs Chromium and Python"]
 fn a_report_is_accessible_and_makes_no_network_requests() {
     let page = address(&report().join("report.html"));
     let axe = axe();
@@ -78,7 +79,7 @@ fn a_report_is_accessible_and_makes_no_network_requests() {
 }
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "merge: needs Chromium"]
 fn tables_sort_and_filter_and_the_timeline_zooms_by_keyboard() {
     let mut browser = Browser::new(1280, 900);
     browser.open(&address(&report().join("report.html")));
@@ -163,7 +164,7 @@ const OVERLAPPING_LABELS: &str = "
     return [labels.length, pairs.filter(([a, b]) => overlap(a, b))]";
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "merge: needs Chromium"]
 fn the_first_screen_shows_the_failure_its_source_its_faults_and_the_timeline() {
     let mut browser = Browser::new(1280, 800);
     for (width, height) in [(1280, 800), (390, 844)] {
@@ -205,7 +206,7 @@ fn the_first_screen_shows_the_failure_its_source_its_faults_and_the_timeline() {
 }
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "merge: needs Chromium"]
 fn times_switch_to_the_scenarios_clock() {
     let mut browser = Browser::new(1280, 900);
     browser.open(&address(&report().join("report.html")));
@@ -237,7 +238,7 @@ const HOSTILE: &str = "</script><script>window.hurt = 1</script>\
     <img src=x onerror='window.hurt = 1'>\u{1b}[2J\u{202e}";
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "merge: needs Chromium"]
 fn a_report_of_a_hundred_thousand_hostile_events_and_fifty_findings_is_usable() {
     let text = fs::read(report().join("report.json")).unwrap();
     let document: ReportDocument = serde_json::from_slice(&text).unwrap();
@@ -264,7 +265,7 @@ fn a_report_of_a_hundred_thousand_hostile_events_and_fifty_findings_is_usable() 
         ..finding.clone()
     });
     one.findings = findings.collect();
-    let dir = tempfile::tempdir().unwrap();
+    let dir = ScratchDir::new();
     let file = fs::File::create(dir.path().join("events.jsonl")).unwrap();
     let mut events = EventWriter::new(std::io::BufWriter::new(file));
     for seq in 0..100_000_u64 {

@@ -3,13 +3,14 @@
 use std::path::Path;
 use std::process::Command;
 
+use chaosrun_test_support::ScratchDir;
+
 #[test]
-#[ignore = "contacts crates.io"]
+#[ignore = "merge: contacts crates.io"]
 fn the_sdk_can_be_published() {
     // Cargo caches unpacked and built crates by directory name and crate version, so a reused
     // target directory would verify stale sources.
-    let dir =
-        tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("create a temporary directory");
+    let dir = ScratchDir::under(env!("CARGO_TARGET_TMPDIR"));
     let mut cargo = Command::new(env!("CARGO"));
     cargo.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join(".."));
     cargo.args(["publish", "--dry-run", "--allow-dirty", "--target-dir"]);

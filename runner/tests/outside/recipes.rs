@@ -4,10 +4,12 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use crate::python;
+use chaosrun_test_support::ScratchDir;
+
+use crate::outside::python;
 
 #[test]
-#[ignore = "needs Python"]
+#[ignore = "merge: needs Python"]
 fn the_recipes_and_the_action_are_valid_to_the_schemas_of_the_ci_systems() {
     let package = python::package("check-jsonschema==0.40.0");
     let project = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
@@ -25,7 +27,7 @@ fn the_recipes_and_the_action_are_valid_to_the_schemas_of_the_ci_systems() {
         "github-actions",
     ];
     assert_eq!(recipes.len(), schemas.len());
-    let dir = tempfile::tempdir().unwrap();
+    let dir = ScratchDir::new();
     let file = dir.path().join("recipe.yml");
     for (recipe, schema) in recipes.iter().zip(schemas) {
         let check = |recipe: &str| {

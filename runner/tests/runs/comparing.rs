@@ -9,8 +9,8 @@ use std::sync::LazyLock;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use regex::bytes::{Captures, Regex};
 
-use crate::exploring::chaosrun;
-use crate::harness::{Project, RunResult};
+use crate::runs::exploring::chaosrun;
+use crate::runs::harness::{Project, RunResult};
 
 /// The files that describe how a campaign ran rather than its result.
 const WORKING_FILES: [&str; 5] = [

@@ -6,8 +6,8 @@ use std::process::Command;
 use serde_json::json;
 use tar::{Builder, EntryType, Header};
 
-use crate::harness::{PASSED, Project};
-use crate::images::entry;
+use crate::runs::harness::{PASSED, Project};
+use crate::runs::images::entry;
 
 /// Prints the name and result of each check, and how it was asked to stop.
 const PROBE: &str = r#"

@@ -4,7 +4,9 @@
 use std::fs;
 use std::process::Command;
 
-use crate::harness::{PASSED, PROPERTY_FAILED, Project};
+use chaosrun_test_support::{HostFeature, not_checked};
+
+use crate::runs::harness::{PASSED, PROPERTY_FAILED, Project};
 
 /// A C program that uses FMA and LZCNT often enough to reach the JIT.
 const PROGRAM: &str = r#"
@@ -53,6 +55,7 @@ fn node(keys: &str) -> Project {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn nodes_have_x86_64_v3_whatever_the_host_has_unless_they_say_otherwise() {
     let project = node("");
     project.run(&["--record"]).exits(PASSED);
@@ -103,7 +106,7 @@ pub fn host_is_v3() -> bool {
     use std::arch::is_x86_feature_detected as has;
     let is = has!("avx2") && has!("fma") && has!("bmi2");
     if !is {
-        println!("NOT CHECKED: this host is not x86-64-v3");
+        not_checked(HostFeature::Cpu, "this host is not x86-64-v3");
     }
     is
 }
@@ -123,9 +126,13 @@ fn assert_same_result(project: &Project, here: &mut Command) {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn cpp_and_rust_programs_for_x86_64_v3_compute_the_same_as_on_the_host() {
     let rustc = "rustc -O -Ctarget-cpu=x86-64-v3 -Ctarget-feature=+crt-static";
-    let cxx = format!("{} -O3 -march=x86-64-v3 -static", crate::cxx::compiler());
+    let cxx = format!(
+        "{} -O3 -march=x86-64-v3 -static",
+        crate::runs::cxx::compiler()
+    );
     let programs = [("a.cc", CPP, &*cxx), ("a.rs", RUST, rustc)];
     for (file, source, build) in programs.into_iter().filter(|_| host_is_v3()) {
         let project = Project::new(

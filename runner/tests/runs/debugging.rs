@@ -4,10 +4,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
+use chaosrun_test_support::ScratchDir;
 use serde_json::Value;
 
-use crate::harness::{NOTHING_SELECTED, PASSED, PROPERTY_FAILED, Project, guest};
-use crate::recordings::{chaosrun, output_text};
+use crate::runs::harness::{NOTHING_SELECTED, PASSED, PROPERTY_FAILED, Project, guest};
+use crate::runs::recordings::{chaosrun, output_text};
 
 const USAGE: Option<i32> = Some(2);
 
@@ -79,6 +80,7 @@ fn hashes(shown: &str) -> Vec<&str> {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn the_state_at_a_time_does_not_depend_on_the_seek_path() {
     let (_project, recording) = failing();
     let direct = [
@@ -133,6 +135,7 @@ fn the_state_at_a_time_does_not_depend_on_the_seek_path() {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn a_session_shows_faults_nodes_and_events_at_each_time() {
     let (_project, recording) = failing();
     let lines = [
@@ -188,6 +191,7 @@ fn debug_json(recording: &Path, lines: &[&str]) -> Vec<Value> {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn debugger_commands_have_json_output() {
     let (_project, recording) = failing();
     let lines = [
@@ -255,7 +259,7 @@ fn debugger_commands_have_json_output() {
 
 #[test]
 fn the_frame_command_seeks_forwards_and_backwards() {
-    let project = tempfile::tempdir().unwrap();
+    let project = ScratchDir::new();
     let scenario = concat!(
         env!("CARGO_MANIFEST_DIR"),
         "/../scenarios/03-two-nodes-talk.kdl"
@@ -305,6 +309,7 @@ fn the_frame_command_seeks_forwards_and_backwards() {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn backtraces_have_symbols_and_lines_and_symbols_work_as_addresses() {
     let (_project, recording) = failing();
     let threads = &debug_json(&recording, &["goto failure", "threads a"])[1];
@@ -337,6 +342,7 @@ fn backtraces_have_symbols_and_lines_and_symbols_work_as_addresses() {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn disks_lists_the_files_that_a_power_loss_would_change() {
     let project = Project::new(
         r#"scenario "test" schema=1 {
@@ -367,6 +373,7 @@ exec sleep 1000
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn invalid_debugger_commands_are_reported() {
     let (_project, recording) = failing();
     for (line, why) in [
@@ -398,6 +405,7 @@ fn invalid_debugger_commands_are_reported() {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn whatif_shows_the_effect_of_changed_faults() {
     let (project, recording) = failing();
     let list = whatif(&recording, &[]);
@@ -466,6 +474,7 @@ fn whatif_shows_the_effect_of_changed_faults() {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn whatif_refuses_an_unknown_fault_and_a_time_that_is_too_early() {
     let (_project, recording) = failing();
     for (options, code) in [
@@ -489,6 +498,7 @@ fn whatif_refuses_an_unknown_fault_and_a_time_that_is_too_early() {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn causes_finds_when_the_failure_became_likely() {
     let (_project, recording) = failing();
     let shown = passes(&run_on_recording(&recording, "causes", &["--runs", "12"]));
@@ -511,6 +521,7 @@ fn causes_finds_when_the_failure_became_likely() {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn single_decisions_that_a_failure_needs_are_found() {
     let project = Project::new(
         r#"scenario "test" schema=1 {
@@ -544,6 +555,7 @@ fn single_decisions_that_a_failure_needs_are_found() {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn two_individually_sufficient_faults_are_reported_as_a_pair() {
     let guest = guest("misbehave");
     let project = Project::new(&format!(
@@ -572,6 +584,7 @@ fn two_individually_sufficient_faults_are_reported_as_a_pair() {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn triage_and_replay_describe_a_failure() {
     let (_project, recording) = failing();
     let issue = passes(&run_on_recording(&recording, "triage", &[]));

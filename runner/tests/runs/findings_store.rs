@@ -4,10 +4,10 @@ use std::fs;
 
 use serde_json::Value;
 
-use crate::checkers::client;
-use crate::comparing::invoke;
-use crate::harness::{INCONCLUSIVE, PASSED, PROPERTY_FAILED, Project};
-use crate::techniques::store;
+use crate::runs::checkers::client;
+use crate::runs::comparing::invoke;
+use crate::runs::harness::{INCONCLUSIVE, PASSED, PROPERTY_FAILED, Project};
+use crate::runs::techniques::store;
 
 fn stored(project: &Project) -> Vec<Value> {
     serde_json::from_str(
@@ -24,6 +24,7 @@ fn edit(project: &Project, from: &str, to: &str) {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn a_finding_is_new_then_ongoing_then_fixed_and_can_return() {
     let project = store("early", "techniques=call-sites");
     // Plain seeds do not find this bug, so only the stored reproducer can fail them.
@@ -68,6 +69,7 @@ fn a_finding_is_new_then_ongoing_then_fixed_and_can_return() {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn a_suppression_hides_only_its_own_property() {
     let script =
         "\nchaosrun-guest ready; sleep 0.1; echo first; sleep 0.5; echo other; exec sleep 1000\n";
@@ -101,6 +103,7 @@ fn a_suppression_hides_only_its_own_property() {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn a_cluster_that_never_becomes_ready_cannot_pass() {
     let project = client("\nexec sleep 1000\n", "no-hang");
     edit(
@@ -122,6 +125,7 @@ fn a_cluster_that_never_becomes_ready_cannot_pass() {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn a_merge_does_not_pass_if_a_shard_stopped_at_a_suppressed_failure() {
     let script = "\nchaosrun-guest ready; sleep 0.1; echo first; exec sleep 1000\n";
     let project = client(script, r#"never "a" console="first""#);

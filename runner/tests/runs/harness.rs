@@ -5,8 +5,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
+use chaosrun_test_support::ScratchDir;
 use serde_json::Value;
-use tempfile::TempDir;
 
 /// Exit codes, see `chaosrun --help`.
 pub const PASSED: Option<i32> = Some(0);
@@ -68,7 +68,7 @@ pub fn without_properties(scenario: &str) -> String {
 /// A temporary directory with the scenario `test.kdl`. chaosrun runs in it and writes its reports
 /// to `out`.
 pub struct Project {
-    dir: TempDir,
+    dir: ScratchDir,
 }
 
 impl Project {
@@ -84,7 +84,7 @@ impl Project {
 
     /// Creates a directory with this scenario.
     pub fn new(scenario: &str) -> Self {
-        let dir = tempfile::tempdir().expect("create a directory");
+        let dir = ScratchDir::new();
         fs::write(dir.path().join("test.kdl"), scenario).expect("write the file");
         Self { dir }
     }

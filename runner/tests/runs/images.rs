@@ -6,7 +6,7 @@ use std::process::Command;
 use serde_json::json;
 use tar::{Builder, Header};
 
-use crate::harness::{PASSED, Project};
+use crate::runs::harness::{PASSED, Project};
 
 /// A C program that checks its environment and reports with Antithesis JSON lines. The file that it
 /// writes must be gone after a reboot.
@@ -133,11 +133,13 @@ fn an_image_runs_from_a_disk() {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn an_image_runs_in_memory() {
     assert_runs_like_a_container("tiny", "auto");
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn a_kernel_without_the_drivers_is_refused() {
     let result = image_project("tiny", "disk").run(&["--seed", "1"]);
     assert_ne!(result.code, PASSED, "{result:?}");

@@ -10,7 +10,7 @@ use chaosrun::recording::{self, HashChainLink};
 use chaosrun_vmm::machine::StateHash;
 use chaosrun_vmm::time::VirtTime;
 
-use crate::harness::{Project, RunResult};
+use crate::runs::harness::{Project, RunResult};
 
 /// The address space within which chaosrun must be able to refuse an input.
 const MEMORY_CAP: &str = "ulimit -v 1000000";

@@ -1,6 +1,6 @@
 //! `-v` and `CHAOSRUN_LOG`: logs go to stderr, invalid filters are refused, and results do not change.
 
-use crate::harness::{PASSED, Project, cluster};
+use crate::runs::harness::{PASSED, Project, cluster};
 
 const USAGE: Option<i32> = Some(2);
 
@@ -9,6 +9,7 @@ fn calm_cluster() -> Project {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn logging_does_not_change_the_state_hash() {
     let project = calm_cluster();
     let quiet = project.execute(project.command(&[]).env_remove("CHAOSRUN_LOG"));

@@ -4,7 +4,7 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
-use crate::harness::{PASSED, PROPERTY_FAILED, Project, RunResult, run};
+use crate::runs::harness::{PASSED, PROPERTY_FAILED, Project, RunResult, run};
 
 /// Returns a scenario whose guest `g` has busybox and the keys in `guest`.
 fn scenario(guest: &str, rest: &str) -> String {

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::harness::{PASSED, Project};
+use crate::runs::harness::{PASSED, Project};
 
 /// Returns the console output of a node that prints some files, appends to them, and loses power
 /// once.

@@ -2,11 +2,12 @@
 
 use regex::bytes::Regex;
 
-use crate::comparing::{OutputFiles, invoke};
-use crate::harness::PROPERTY_FAILED;
-use crate::techniques::store;
+use crate::runs::comparing::{OutputFiles, invoke};
+use crate::runs::harness::PROPERTY_FAILED;
+use crate::runs::techniques::store;
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn a_search_and_its_finding_write_the_same_files_without_the_sandbox() {
     let project = store("early", "techniques=call-sites");
     let field = Regex::new(r#"\s*"sandbox": ?\[[^\]]*\],"#).unwrap();

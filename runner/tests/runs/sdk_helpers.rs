@@ -5,7 +5,7 @@ use std::process::Command;
 
 use chaosrun_testkit::packages::run as output_of;
 
-use crate::harness::{PASSED, PROPERTY_FAILED, Project};
+use crate::runs::harness::{PASSED, PROPERTY_FAILED, Project};
 
 /// Each program writes 300, and then claims to read its argument.
 const PYTHON: &str = r#"

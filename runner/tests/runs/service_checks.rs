@@ -1,6 +1,6 @@
 //! The properties and notes of `service-checks`, with a shell script as the service.
 
-use crate::harness::{INCONCLUSIVE, PASSED, PROPERTY_FAILED, RunResult, run};
+use crate::runs::harness::{INCONCLUSIVE, PASSED, PROPERTY_FAILED, RunResult, run};
 
 /// Runs a service that a fault restarts after one second. It runs `restarted` before it is ready again.
 fn restart(restarted: &str, seconds: u32) -> RunResult {

@@ -2,12 +2,14 @@
 
 use std::fs;
 
-use crate::checkers::client;
-use crate::comparing::{OutputFiles, invoke};
-use crate::exploring::maze;
-use crate::harness::{INCONCLUSIVE, NOTHING_SELECTED, PASSED, PROPERTY_FAILED, Project, RunResult};
-use crate::independence::scenario;
-use crate::techniques::store;
+use crate::runs::checkers::client;
+use crate::runs::comparing::{OutputFiles, invoke};
+use crate::runs::exploring::maze;
+use crate::runs::harness::{
+    INCONCLUSIVE, NOTHING_SELECTED, PASSED, PROPERTY_FAILED, Project, RunResult,
+};
+use crate::runs::independence::scenario;
+use crate::runs::techniques::store;
 
 const USAGE: Option<i32> = Some(2);
 
@@ -40,6 +42,7 @@ exec sleep 1000
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn merged_sweeps_and_searches_equal_those_of_one_machine() {
     let islands = "techniques=call-sites islands=4 epoch-instructions=300000000 exchange=#false";
     for (project, command, code) in [
@@ -64,6 +67,7 @@ fn merged_sweeps_and_searches_equal_those_of_one_machine() {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn reachability_is_decided_over_all_shards() {
     let project = coin();
     let tails = project.seed_that_exits(PROPERTY_FAILED);
@@ -85,6 +89,7 @@ fn reachability_is_decided_over_all_shards() {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn an_incomplete_search_is_inconclusive_and_a_shard_can_be_resumed() {
     let project = maze("islands=2 epoch-instructions=1 rounds=3 exchange=#false");
     merge(&project).exits(INCONCLUSIVE).prints("found no shard");
@@ -125,6 +130,7 @@ fn an_incomplete_search_is_inconclusive_and_a_shard_can_be_resumed() {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn what_cannot_be_merged_is_refused() {
     let project = maze("islands=2 epoch-instructions=1 rounds=1");
     shard(&project, "test.kdl", 1, 2)
@@ -149,6 +155,7 @@ fn what_cannot_be_merged_is_refused() {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn a_scenario_that_no_shard_has_run_is_missed() {
     let project = maze("rounds=1");
     let text = fs::read_to_string(project.path("test.kdl")).unwrap();

@@ -8,9 +8,9 @@ use std::process::{Child, Command, Stdio};
 
 use chaosrun::explore::checkpoint::SearchCheckpoint;
 
-use crate::exploring::chaosrun;
-use crate::harness::{INCONCLUSIVE, PASSED, PROPERTY_FAILED, Project, cluster};
-use crate::independence::scenario;
+use crate::runs::exploring::chaosrun;
+use crate::runs::harness::{INCONCLUSIVE, PASSED, PROPERTY_FAILED, Project, cluster};
+use crate::runs::independence::scenario;
 
 /// A subdirectory of the cache, as is [`READY`].
 const BOOTS: &str = "boots";
@@ -102,6 +102,7 @@ fn kill_while_writing(project: &Project, dir: &str) -> bool {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn a_kill_while_writing_a_boot_snapshot_does_not_change_later_runs() {
     let project = project_with_cache(&scenario());
     let expected = state_hash(&project, &mut project.command(&["--boot", "fresh"]));
@@ -113,6 +114,7 @@ fn a_kill_while_writing_a_boot_snapshot_does_not_change_later_runs() {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn a_full_disk_or_a_concurrent_writer_does_not_change_results() {
     let project = project_with_cache(&cluster("calm", "", r#"run duration="200ms""#));
     let expected = state_hash(&project, &mut project.command(&["--boot", "fresh"]));
@@ -137,6 +139,7 @@ fn a_full_disk_or_a_concurrent_writer_does_not_change_results() {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn a_missing_damaged_or_foreign_ready_snapshot_does_not_change_results() {
     let project = project_with_cache(SLOW_TO_START);
     let expected = state_hash(&project, &mut project.command(&["--boot", "fresh"]));
@@ -188,6 +191,7 @@ fn a_missing_damaged_or_foreign_ready_snapshot_does_not_change_results() {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn an_expired_search_ends_the_same_with_and_without_a_ready_snapshot() {
     let project = project_with_cache(SLOW_TO_START);
     let ends_at_once = || {
@@ -210,6 +214,7 @@ fn an_expired_search_ends_the_same_with_and_without_a_ready_snapshot() {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn a_search_that_fetched_packages_can_be_minimized_and_resumed() {
     let project = project_with_cache(
         r#"scenario "cold" schema=1 {

@@ -5,8 +5,10 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use crate::harness::{PASSED, PROPERTY_FAILED};
-use crate::recordings::{chaosrun, output_text};
+use chaosrun_test_support::ScratchDir;
+
+use crate::runs::harness::{PASSED, PROPERTY_FAILED};
+use crate::runs::recordings::{chaosrun, output_text};
 
 const USAGE: Option<i32> = Some(2);
 const PROPERTY: &str = "the counter keeps what it has acknowledged";
@@ -24,7 +26,7 @@ fn commands(text: &str) -> Vec<&str> {
 fn the_quick_start_finds_minimizes_and_fixes_the_bug() {
     let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/QUICKSTART.md");
     let page = fs::read_to_string(page).unwrap();
-    let parent = tempfile::tempdir().unwrap();
+    let parent = ScratchDir::new();
     let project = parent.path().join("demo");
     let run = |dir: &Path, line: &str, code: Option<i32>| {
         let args: Vec<&str> = line.split(' ').skip(1).collect();
@@ -38,7 +40,7 @@ fn the_quick_start_finds_minimizes_and_fixes_the_bug() {
         output_text(&output)
     };
 
-    let [install, new, enter, all, minimize, again, seeds] = commands(&page)[..] else {
+    let [_, install, new, enter, all, minimize, again, seeds] = commands(&page)[..] else {
         panic!("QUICKSTART.md does not have the expected commands");
     };
     assert!(install.starts_with("cargo install ") && enter == "cd demo");

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::harness::{PASSED, PROPERTY_FAILED, Project};
+use crate::runs::harness::{PASSED, PROPERTY_FAILED, Project};
 
 /// Returns a project whose test commands each emit an event, and whose `eventually_` command exits
 /// with `last`. During the run the commands are killed once, and later the node loses power.
@@ -58,6 +58,7 @@ fn event_times(events: &str, name: &str) -> Vec<u64> {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn commands_are_scheduled_by_their_name_prefix() {
     let project = bank_project(0);
     let result = project.run(&["--seed", "1"]);
@@ -96,6 +97,7 @@ fn commands_are_scheduled_by_their_name_prefix() {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn a_command_with_a_nonzero_exit_code_fails() {
     let result = bank_project(3).run(&["--seed", "1"]);
     assert_eq!(result.code, PROPERTY_FAILED, "{result:?}");
@@ -108,6 +110,7 @@ fn a_command_with_a_nonzero_exit_code_fails() {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn scheduling_rules_hold_across_nodes() {
     let command = |name: &str, word: &str| {
         let script = format!(

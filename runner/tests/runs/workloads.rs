@@ -1,7 +1,7 @@
 //! Every generator, and the properties of workloads, against an adapter with planted bugs. The clients for
 //! real servers are tested in `tests/servers.rs`.
 
-use crate::harness::{INCONCLUSIVE, PASSED, PROPERTY_FAILED, Project};
+use crate::runs::harness::{INCONCLUSIVE, PASSED, PROPERTY_FAILED, Project};
 
 const GENERATORS: &str =
     "register cas-register set counter bank list-append rw-register queue log unique-ids lock";

@@ -2,6 +2,8 @@
 //! notice, on hosts without it.
 
 mod host;
+mod host_description;
+mod seam;
 mod suite;
 
 use chaosrun_vmm::engine::{EngineKind, EngineOptions};

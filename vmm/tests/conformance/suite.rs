@@ -1,11 +1,11 @@
 //! The harness that builds guests/bare, runs it on an engine and hashes the machine's state at
 //! every mark.
 
-use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
 
+use chaosrun_test_support::{HostFeature, not_checked};
 use chaosrun_vmm::engine::{EngineError, EngineKind, EngineOptions};
 use chaosrun_vmm::machine::{Machine, MachineConfig, MachineError, MachineStop, StateHash};
 use chaosrun_vmm::time::VirtTime;
@@ -25,7 +25,7 @@ pub fn program() -> &'static [u8] {
 
 fn build() -> Vec<u8> {
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("../guests/bare");
-    let target = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("bare");
+    let target = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("cargo");
     let output = Command::new(env!("CARGO"))
         .args(["build", "--release", "--quiet", "--target-dir"])
         .arg(&target)
@@ -79,7 +79,7 @@ pub fn machine(engine: EngineKind) -> Result<Machine, MachineError> {
 pub fn has(engine: EngineKind) -> bool {
     match machine(engine) {
         Err(MachineError::Engine(EngineError::Unavailable { why, .. })) => {
-            not_checked(&why);
+            not_checked(HostFeature::Kvm, &why);
             false
         }
         other => {
@@ -87,16 +87,6 @@ pub fn has(engine: EngineKind) -> bool {
             true
         }
     }
-}
-
-/// Prints a skip notice directly to stderr, because the harness hides the output of passing tests.
-/// Fails instead if `CHAOSRUN_REQUIRE_KVM` is set.
-fn not_checked(why: &str) {
-    let required = std::env::var_os("CHAOSRUN_REQUIRE_KVM").is_some();
-    assert!(!required, "KVM is required here: {why}");
-    let thread = std::thread::current();
-    let name = thread.name().unwrap_or_default();
-    let _ = writeln!(std::io::stderr(), "NOT CHECKED: {name}: {why}");
 }
 
 /// Runs the suite to its end.

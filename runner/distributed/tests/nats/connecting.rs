@@ -70,7 +70,7 @@ fn malformed_addresses_and_settings_are_refused() {
 }
 
 #[test]
-#[ignore = "needs nats-server"]
+#[ignore = "merge: needs nats-server"]
 fn only_a_nats_server_with_jetstream_is_accepted() {
     let closed = tokio::net::TcpSocket::new_v4().unwrap();
     closed.bind(([127, 0, 0, 1], 0).into()).unwrap();
@@ -105,7 +105,7 @@ fn only_a_nats_server_with_jetstream_is_accepted() {
 }
 
 #[test]
-#[ignore = "needs nats-server"]
+#[ignore = "merge: needs nats-server"]
 fn passwords_tokens_and_permissions() {
     let users = r#"authorization { users: [
         {user: least, password: "secret@/", permissions: {
@@ -141,7 +141,7 @@ fn passwords_tokens_and_permissions() {
 }
 
 #[test]
-#[ignore = "needs nats-server"]
+#[ignore = "merge: needs nats-server"]
 fn an_nkey_seed() {
     let user = KeyPair::new_user();
     let key = user.public_key();
@@ -180,7 +180,7 @@ fn jwt(issuer: &KeyPair, subject: &KeyPair, mut nats: Value) -> String {
 }
 
 #[test]
-#[ignore = "needs nats-server"]
+#[ignore = "merge: needs nats-server"]
 fn a_creds_file_in_operator_mode() {
     let (operator, system, account) = (
         KeyPair::new_operator(),
@@ -238,7 +238,7 @@ fn certificate(dir: &Path, name: &str, subject_name: Option<&str>) {
 }
 
 #[test]
-#[ignore = "needs nats-server"]
+#[ignore = "merge: needs nats-server"]
 fn tls_and_mutual_tls() {
     let dir = tempfile::tempdir().unwrap();
     for (name, subject) in [

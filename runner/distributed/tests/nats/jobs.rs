@@ -16,7 +16,7 @@ fn two_workers(audit_percent: u8) -> (NatsProcess, NatsCampaign, [WorkerClient; 
 }
 
 #[test]
-#[ignore = "needs nats-server"]
+#[ignore = "merge: needs nats-server"]
 fn a_job_prefers_the_worker_of_its_key_but_an_idle_one_steals() {
     let (_server, campaign, [a, b]) = two_workers(0);
     let submit = |key| {
@@ -39,7 +39,7 @@ fn a_job_prefers_the_worker_of_its_key_but_an_idle_one_steals() {
 }
 
 #[test]
-#[ignore = "needs nats-server"]
+#[ignore = "merge: needs nats-server"]
 fn jobs_are_cancelled_and_handed_back_without_a_timer() {
     let (_server, campaign, [a, b]) = two_workers(0);
     let job = campaign.submit(b"");
@@ -62,7 +62,7 @@ fn jobs_are_cancelled_and_handed_back_without_a_timer() {
 }
 
 #[test]
-#[ignore = "needs nats-server"]
+#[ignore = "merge: needs nats-server"]
 fn a_straggler_runs_twice_and_the_slower_copy_is_cancelled() {
     let server = NatsProcess::start(JETSTREAM);
     let campaign = NatsCampaign::start(&server.url(), 2 * SHORT);
@@ -86,7 +86,7 @@ fn dispute(campaign: &NatsCampaign, [a, b]: &[WorkerClient; 2], local: &[u8]) {
 }
 
 #[test]
-#[ignore = "needs nats-server"]
+#[ignore = "merge: needs nats-server"]
 fn a_lying_worker_is_named_and_excluded() {
     for (liar, name, truth) in [(0, "a", b"b"), (1, "b", b"a")] {
         let (_server, campaign, workers) = two_workers(1);
@@ -106,7 +106,7 @@ fn a_lying_worker_is_named_and_excluded() {
 }
 
 #[test]
-#[ignore = "needs nats-server"]
+#[ignore = "merge: needs nats-server"]
 fn three_different_outputs_are_nondeterminism() {
     let (_server, campaign, workers) = two_workers(100);
     let job = campaign.coordinator.submit(RemoteJob {
@@ -129,7 +129,7 @@ fn three_different_outputs_are_nondeterminism() {
 }
 
 #[test]
-#[ignore = "needs nats-server"]
+#[ignore = "merge: needs nats-server"]
 fn a_failing_job_runs_locally_and_a_failing_worker_is_excluded() {
     let (_server, campaign, [a, b]) = two_workers(0);
     let job = campaign.submit(b"");
@@ -149,7 +149,7 @@ fn a_failing_job_runs_locally_and_a_failing_worker_is_excluded() {
 }
 
 #[test]
-#[ignore = "needs nats-server"]
+#[ignore = "merge: needs nats-server"]
 fn another_build_is_an_error_unless_a_matching_campaign_is_live() {
     let server = NatsProcess::start(JETSTREAM);
     let options = CoordinatorOptions {
@@ -171,7 +171,7 @@ fn another_build_is_an_error_unless_a_matching_campaign_is_live() {
 }
 
 #[test]
-#[ignore = "needs nats-server"]
+#[ignore = "merge: needs nats-server"]
 fn a_busy_worker_starves_none_of_three_campaigns() {
     let server = NatsProcess::start(JETSTREAM);
     let campaigns = [(); 3].map(|()| NatsCampaign::start(&server.url(), SHORT / 4));
@@ -193,7 +193,7 @@ fn a_busy_worker_starves_none_of_three_campaigns() {
 }
 
 #[test]
-#[ignore = "needs nats-server"]
+#[ignore = "merge: needs nats-server"]
 fn malformed_messages_are_ignored_and_another_protocol_is_named() {
     let (server, campaign, workers) = two_workers(0);
     let id = server.campaign_id();

@@ -1,7 +1,7 @@
 //! Coordinators and workers against a real server on loopback.
 //!
 //! These tests need `nats-server` and `openssl`:
-//! `cargo test -p chaosrun-distributed --test nats -- --ignored`.
+//! `cargo test --release --test nats -- --ignored`.
 
 #![allow(
     clippy::disallowed_methods,

@@ -15,7 +15,7 @@ fn restart(server: &mut NatsProcess, proxy: &NatsProxy, delete_store: bool) {
 }
 
 #[test]
-#[ignore = "needs nats-server"]
+#[ignore = "merge: needs nats-server"]
 fn a_running_job_survives_the_server_and_its_store() {
     let mut server = NatsProcess::start(JETSTREAM);
     let proxy = NatsProxy::new(&server);
@@ -38,7 +38,7 @@ fn a_running_job_survives_the_server_and_its_store() {
 }
 
 #[test]
-#[ignore = "needs nats-server"]
+#[ignore = "merge: needs nats-server"]
 fn a_busy_campaign_survives_repeated_kills_of_the_server() {
     let mut server = NatsProcess::start(JETSTREAM);
     let proxy = NatsProxy::new(&server);
@@ -59,7 +59,7 @@ fn a_busy_campaign_survives_repeated_kills_of_the_server() {
 }
 
 #[test]
-#[ignore = "needs nats-server"]
+#[ignore = "merge: needs nats-server"]
 fn a_worker_that_is_cut_off_loses_its_job_and_rejoins() {
     for cut in [NatsProxy::sever, NatsProxy::partition] {
         let server = NatsProcess::start(JETSTREAM);
@@ -80,7 +80,7 @@ fn a_worker_that_is_cut_off_loses_its_job_and_rejoins() {
 }
 
 #[test]
-#[ignore = "needs nats-server"]
+#[ignore = "merge: needs nats-server"]
 fn workers_drop_a_silent_campaign_and_rejoin_it() {
     for is_killed in [true, false] {
         let server = NatsProcess::start(JETSTREAM);
@@ -103,7 +103,7 @@ fn workers_drop_a_silent_campaign_and_rejoin_it() {
 }
 
 #[test]
-#[ignore = "needs nats-server"]
+#[ignore = "merge: needs nats-server"]
 fn a_new_coordinator_removes_a_killed_one_and_gets_its_workers() {
     let server = NatsProcess::start(JETSTREAM);
     let proxy = NatsProxy::new(&server);
@@ -123,7 +123,7 @@ fn a_new_coordinator_removes_a_killed_one_and_gets_its_workers() {
 }
 
 #[test]
-#[ignore = "needs nats-server"]
+#[ignore = "merge: needs nats-server"]
 fn deleted_streams_are_recreated() {
     let server = NatsProcess::start(JETSTREAM);
     let campaign = NatsCampaign::start(&server.url(), SHORT);

@@ -14,7 +14,7 @@ fn with_account_limit(limit: &str) -> NatsProcess {
 }
 
 #[test]
-#[ignore = "needs nats-server"]
+#[ignore = "merge: needs nats-server"]
 fn a_worker_outlives_campaigns_and_they_leave_nothing_behind() {
     let server = NatsProcess::start(JETSTREAM);
     let _worker = echo(worker(&server.url(), "w"));
@@ -32,7 +32,7 @@ fn a_worker_outlives_campaigns_and_they_leave_nothing_behind() {
 }
 
 #[test]
-#[ignore = "needs nats-server"]
+#[ignore = "merge: needs nats-server"]
 fn a_campaign_moves_far_more_data_than_the_store_holds() {
     let server = NatsProcess::start("jetstream { store_dir: store, max_file_store: 16MB }");
     let campaign = NatsCampaign::start(&server.url(), 5 * SHORT);
@@ -43,7 +43,7 @@ fn a_campaign_moves_far_more_data_than_the_store_holds() {
 }
 
 #[test]
-#[ignore = "needs nats-server"]
+#[ignore = "merge: needs nats-server"]
 fn chunks_adapt_to_max_payload() {
     let server = NatsProcess::start(&format!("{JETSTREAM}max_payload: 4096"));
     let _worker = echo(worker(&server.url(), "w"));
@@ -57,7 +57,7 @@ fn chunks_adapt_to_max_payload() {
 }
 
 #[test]
-#[ignore = "needs nats-server"]
+#[ignore = "merge: needs nats-server"]
 fn a_full_store_ends_the_campaign_whoever_fills_it() {
     let small = NatsProcess::start("jetstream { store_dir: store, max_file_store: 2MB }");
     for server in [small, with_account_limit("max_file: 2MB")] {
@@ -88,7 +88,7 @@ fn a_full_store_ends_the_campaign_whoever_fills_it() {
 }
 
 #[test]
-#[ignore = "needs nats-server"]
+#[ignore = "merge: needs nats-server"]
 fn limits_on_streams_and_consumers_are_named() {
     let server = with_account_limit("max_streams: 2");
     assert_error(
@@ -111,7 +111,7 @@ fn limits_on_streams_and_consumers_are_named() {
 }
 
 #[test]
-#[ignore = "needs nats-server"]
+#[ignore = "merge: needs nats-server"]
 fn an_artifact_is_a_standard_object_and_is_uploaded_again_if_corrupt() {
     let server = NatsProcess::start(JETSTREAM);
     let campaign = NatsCampaign::start(&server.url(), LONG);
@@ -170,7 +170,7 @@ fn write_without_acknowledgement(by_worker: bool) {
 }
 
 #[test]
-#[ignore = "needs nats-server"]
+#[ignore = "merge: needs nats-server"]
 fn unacknowledged_writes_are_reported_as_a_full_disk() {
     std::thread::scope(|scope| {
         scope.spawn(|| write_without_acknowledgement(true));

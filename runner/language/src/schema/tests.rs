@@ -68,10 +68,8 @@ fn the_schema_rejects_unknown_keys_and_values() {
 fn example_toml_scenarios_match_the_schema() {
     let validator = validator("scenario");
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../scenarios");
-    let Ok(entries) = std::fs::read_dir(&dir) else {
-        return;
-    };
-    for entry in entries {
+    let mut checked = 0;
+    for entry in std::fs::read_dir(&dir).expect("the examples exist") {
         let path = entry.expect("the directory is readable").path();
         if path.extension().is_none_or(|extension| extension != "toml") {
             continue;
@@ -83,5 +81,7 @@ fn example_toml_scenarios_match_the_schema() {
             .map(|e| format!("{}: {e}", e.instance_path()))
             .collect();
         assert_eq!(errors, Vec::<String>::new(), "{}", path.display());
+        checked += 1;
     }
+    assert!(checked > 0, "{} has no TOML files", dir.display());
 }

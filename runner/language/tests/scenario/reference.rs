@@ -1,6 +1,6 @@
 //! The generator of `docs/SCENARIOS.md`, and tests of its examples. The page is built from
 //! `tests/reference/parts/introduction.md`, the vocabulary, and the examples in `tests/reference`.
-//! After changing any of them, regenerate it with `UPDATE_DOCS=1 cargo test -p chaosrun-language
+//! After changing any of them, regenerate it with `UPDATE_DOCS=1 cargo test --release
 //! --test scenario reference`.
 
 use std::collections::BTreeSet;
@@ -135,8 +135,8 @@ fn the_reference_is_up_to_date() {
     let found = std::fs::read_to_string(&path).unwrap_or_default();
     assert!(
         found == wanted,
-        "docs/SCENARIOS.md is stale: run UPDATE_DOCS=1 cargo test -p \
-         chaosrun-language --test scenario reference"
+        "docs/SCENARIOS.md is stale: run UPDATE_DOCS=1 cargo test --release \
+         --test scenario reference"
     );
 }
 

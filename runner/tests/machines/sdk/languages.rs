@@ -2,6 +2,8 @@
 
 use std::process::Command;
 
+use chaosrun_test_support::ScratchDir;
+
 use super::*;
 use chaosrun_protocol::Value;
 
@@ -16,25 +18,25 @@ fn library() -> PathBuf {
     static BUILT: OnceLock<PathBuf> = OnceLock::new();
     BUILT
         .get_or_init(|| {
-            let target = Path::new(env!("CARGO_TARGET_TMPDIR")).join("sdk-c");
+            let target = Path::new(env!("CARGO_TARGET_TMPDIR")).join("cargo");
             run(Command::new(env!("CARGO"))
                 .args([
                     "build",
-                    "--release",
+                    "--profile=chaosrun",
                     "--package",
                     "chaosrun-sdk-c",
                     "--target-dir",
                 ])
                 .arg(&target)
                 .current_dir(PROJECT));
-            target.join("release/libchaosrun_sdk_c.a")
+            target.join("chaosrun/libchaosrun_sdk_c.a")
         })
         .clone()
 }
 
 /// Builds a static program from sources given relative to the repository root.
 fn compile(sources: &[&str]) -> Vec<u8> {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = ScratchDir::new();
     let program = directory.path().join("program");
     run(Command::new("cc")
         .args(["-static", "-O1", "-Isdk/include"])
@@ -48,12 +50,12 @@ fn compile(sources: &[&str]) -> Vec<u8> {
 
 #[test]
 fn the_header_works_from_cpp() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = ScratchDir::new();
     let script = format!(
         "{} -Wall -Wextra -Werror -O2 -I\"$0\"/include -x c++ -c \"$0\"/c/tests/other.c && \
          cc -I\"$0\"/include \"$0\"/c/tests/program.c other.o \"$1\" -lpthread -ldl -lm && \
          CHAOSRUN_SDK_LOCAL_OUTPUT=out.jsonl ./a.out",
-        crate::cxx::compiler()
+        crate::machines::cxx::compiler()
     );
     run(Command::new("sh")
         .args(["-c", &script])
@@ -66,6 +68,7 @@ fn the_header_works_from_cpp() {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn messages_of_a_c_program_arrive() {
     let program = compile(&["sdk/c/tests/program.c", "sdk/c/tests/other.c"]);
     let c = Workload {
@@ -98,6 +101,7 @@ fn messages_of_a_c_program_arrive() {
 
 /// Without chaosrun's init, nothing has granted port access or created the file that announces it.
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn the_sdk_works_as_pid_1_of_a_custom_initrd() {
     let mut initrd = Initrd::new();
     initrd.console().expect("the path is valid");
@@ -115,6 +119,7 @@ fn the_sdk_works_as_pid_1_of_a_custom_initrd() {
 }
 
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn bad_calls_are_refused_and_the_program_continues() {
     let program = compile(&["guests/software/sdk_misuse.c"]);
     let misuse = Workload {
@@ -142,6 +147,7 @@ fn bad_calls_are_refused_and_the_program_continues() {
 
 /// The machine passes payloads through unparsed; only decoding rejects them.
 #[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn garbage_payloads_reach_the_host_and_fail_to_decode() {
     let program = compile(&["guests/software/sdk_misuse.c"]);
     let args = &["garbage"];

@@ -5,7 +5,7 @@ use std::fs::{self, File};
 use std::path::Path;
 
 use super::{MEMORY_CAP, capped};
-use crate::harness::{PASSED, Project};
+use crate::runs::harness::{PASSED, Project};
 
 /// A row of the table.
 struct Row {
@@ -266,7 +266,7 @@ const REFUSALS: &[Refusal] = &[
     beyond(
         "the initrd of `boot`",
         "is larger than",
-        |project, bytes| with_sparse_file(project, bytes, &["boot", "tiny", "large"]),
+        |project, bytes| with_sparse_file(project, bytes, &["boot", "debian", "large"]),
     ),
     beyond("size of a recording", "larger than", |project, bytes| {
         with_sparse_file(project, bytes, &["reproduce", "large"])
@@ -324,16 +324,24 @@ const CONSTANTS: &[(&str, &str, &str)] = &[
         "../vmm/src/machine/boot/unpack.rs",
         "UNPACKED_MAX",
     ),
-    ("threads of a sweep", "src/executor/pool.rs", "MAX_THREADS"),
-    ("faults in a run", "src/run/simulation.rs", "MAX_FAULTS"),
+    (
+        "threads of a sweep",
+        "simulator/src/executor/pool.rs",
+        "MAX_THREADS",
+    ),
+    (
+        "faults in a run",
+        "simulator/src/run/simulation.rs",
+        "MAX_FAULTS",
+    ),
     (
         "SDK messages of a node, in one burst",
-        "src/run/monitor/rate_limit.rs",
+        "simulator/src/run/monitor/rate_limit.rs",
         "BURST_BYTES",
     ),
     (
         "SDK messages of a node, per virtual second",
-        "src/run/monitor/rate_limit.rs",
+        "simulator/src/run/monitor/rate_limit.rs",
         "BYTES_PER_SECOND",
     ),
     (
@@ -373,22 +381,22 @@ const CONSTANTS: &[(&str, &str, &str)] = &[
     ),
     (
         "guest events in a run's reports",
-        "src/run/logs/recorder.rs",
+        "simulator/src/run/logs/recorder.rs",
         "MAX_EVENTS",
     ),
     (
         "size of those events",
-        "src/run/logs/recorder.rs",
+        "simulator/src/run/logs/recorder.rs",
         "MAX_BYTES",
     ),
     (
         "a console line in the events",
-        "src/run/logs/console.rs",
+        "simulator/src/run/logs/console.rs",
         "MAX_RECORDED_BYTES",
     ),
     (
         "captured traffic of a network",
-        "src/run/logs/captures.rs",
+        "simulator/src/run/logs/captures.rs",
         "MAX_CAPTURE_BYTES",
     ),
     (
@@ -403,7 +411,7 @@ const CONSTANTS: &[(&str, &str, &str)] = &[
     ),
     (
         "guest output up to a snapshot",
-        "src/run/snapshot/event_log.rs",
+        "simulator/src/run/snapshot/event_log.rs",
         "MAX_BATCH_BYTES",
     ),
     (
@@ -413,7 +421,7 @@ const CONSTANTS: &[(&str, &str, &str)] = &[
     ),
     (
         "state hashes that name every differing part",
-        "src/run/hash_chain.rs",
+        "simulator/src/run/hash_chain.rs",
         "DETAILED_LINKS",
     ),
 ];

@@ -1,9 +1,10 @@
 //! Tests of optional AVX2 on the KVM engine. They skip, with a notice, on hosts without KVM or
 //! AVX2.
 
+use chaosrun_test_support::{HostFeature, not_checked};
 use chaosrun_x86::{CodeStore, CpuExit, CpuModel, CpuState, SegmentRegister};
 
-use super::tests::{NoBus, has_kvm, not_checked};
+use super::tests::{NoBus, has_kvm};
 use crate::engine::{self, Engine, EngineError, EngineKind, EngineOptions};
 use crate::ram::GuestRam;
 
@@ -25,7 +26,7 @@ fn engine() -> Option<Box<dyn Engine>> {
     ) {
         Ok(engine) => Some(engine),
         Err(why @ EngineError::Unavailable { .. }) => {
-            not_checked(&why.to_string());
+            not_checked(HostFeature::Kvm, &why.to_string());
             None
         }
         Err(error) => panic!("{error}"),

@@ -1,8 +1,8 @@
 //! Test helpers for the KVM engine, and tests of vCPUs without a machine.
 
-use std::io::Write;
 use std::path::Path;
 
+use chaosrun_test_support::{HostFeature, not_checked};
 use chaosrun_x86::{Bus, BusAccess, CpuExit, CpuModel};
 
 use super::preempt::tests::PreemptAnywhere;
@@ -15,20 +15,10 @@ pub(crate) fn has_kvm() -> bool {
     match host::open(Path::new(host::DEVICE)) {
         Ok(_) => true,
         Err(why) => {
-            not_checked(&why.to_string());
+            not_checked(HostFeature::Kvm, &why.to_string());
             false
         }
     }
-}
-
-/// Prints a skip notice directly to stderr, because the harness hides the output of passing tests.
-/// Fails instead if `CHAOSRUN_REQUIRE_KVM` is set.
-pub(super) fn not_checked(why: &str) {
-    let required = std::env::var_os("CHAOSRUN_REQUIRE_KVM").is_some();
-    assert!(!required, "KVM is required here: {why}");
-    let thread = std::thread::current();
-    let name = thread.name().unwrap_or_default();
-    let _ = writeln!(std::io::stderr(), "NOT CHECKED: {name}: {why}");
 }
 
 #[test]

@@ -30,6 +30,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use std::time::Duration;
 
+use chaosrun_test_support::{HostFeature, not_checked};
 use iced_x86::Code;
 
 use chaosrun_cpu_vendor::{self as vendor, QuirkCounts};
@@ -272,7 +273,10 @@ fn has_v3() -> bool {
     let model = chaosrun_x86::CpuModel::v3();
     let missing = model.missing();
     if !missing.is_empty() {
-        println!("NOT CHECKED: this host lacks {}", missing.join(", "));
+        not_checked(
+            HostFeature::Cpu,
+            &format!("this host lacks {}", missing.join(", ")),
+        );
     }
     missing.is_empty()
 }
@@ -289,7 +293,7 @@ fn every_new_form_of_x86_64_v3_agrees_with_the_processor() {
     let (lacked, forms): (Vec<_>, Vec<_>) =
         (forms::v3_forms().into_iter()).partition(|form| forms::host_lacks(*form));
     if !lacked.is_empty() {
-        println!("NOT CHECKED: this host lacks {lacked:?}");
+        not_checked(HostFeature::Cpu, &format!("this host lacks {lacked:?}"));
     }
     let (report, impossible, host_notes) = run(pair, &forms, 60, |_| FormPolicy::Compare);
     println!(

@@ -1,6 +1,7 @@
 //! JIT tests of x86-64-v3 instructions on CPUs that have them enabled, have them disabled, or lack
 //! them.
 
+use chaosrun_test_support::{HostFeature, not_checked};
 use chaosrun_x86::{CodeStore, CpuModel};
 use iced_x86::code_asm::*;
 
@@ -18,7 +19,10 @@ const LEFT: usize = 15;
 fn host_has_v3() -> bool {
     let missing = CpuModel::v3().missing();
     if !missing.is_empty() {
-        println!("NOT CHECKED: this host lacks {}", missing.join(", "));
+        not_checked(
+            HostFeature::Cpu,
+            &format!("this host lacks {}", missing.join(", ")),
+        );
     }
     missing.is_empty()
 }

@@ -25,6 +25,7 @@ mod jit_helpers;
 mod jit_stack_runs;
 mod jit_v3;
 mod jit_vectors;
+mod layering;
 mod modes;
 mod page_ends;
 mod pages;

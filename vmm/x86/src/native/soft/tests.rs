@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use chaosrun_test_support::{HostFeature, not_checked};
 use iced_x86::{Code, Decoder, DecoderOptions};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
@@ -134,14 +135,14 @@ fn difference(mut ins: Instruction, rng: &mut ChaCha8Rng) -> Option<String> {
 #[test]
 fn software_matches_the_host() {
     if !host_has_v3() {
-        println!("NOT CHECKED: this host lacks x86-64-v3");
+        not_checked(HostFeature::Cpu, "this host lacks x86-64-v3");
         return;
     }
     let (forms, mut rng) = (forms(), ChaCha8Rng::seed_from_u64(1));
     assert!(forms.len() > 1_200, "{} forms", forms.len());
     let (forms, lacked): (Vec<_>, Vec<_>) = forms.into_values().partition(host_has);
     if !lacked.is_empty() {
-        println!("NOT CHECKED: this host lacks SHA");
+        not_checked(HostFeature::Cpu, "this host lacks SHA");
     }
     let differs = |ins| (0..1_000).find_map(|_| difference(ins, &mut rng));
     let differences: Vec<String> = forms.into_iter().filter_map(differs).collect();

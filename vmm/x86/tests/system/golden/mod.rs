@@ -10,7 +10,7 @@
 //! Do that only after an intended change to the guests or to an instruction's behavior.
 //!
 //! ```text
-//! CHAOSRUN_WRITE_GOLDEN=1 cargo test -p chaosrun-x86 --release --test system golden::
+//! CHAOSRUN_WRITE_GOLDEN=1 cargo test --release --test system golden::
 //! ```
 
 mod chain;
@@ -31,7 +31,7 @@ const COMPILE_AFTER: [u8; 3] = [0, 1, 24];
 type Chains = BTreeMap<String, Vec<String>>;
 
 fn file() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/chains.txt")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("golden/chains.txt")
 }
 
 /// Formats the chains with one line per guest and one per link.

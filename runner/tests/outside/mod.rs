@@ -3,7 +3,7 @@
 //! runs them. To run them by hand:
 //!
 //! ```sh
-//! cargo test --workspace --release --test outside -- --ignored
+//! cargo test --release --test integration outside:: -- --ignored
 //! ```
 
 mod antithesis;

@@ -1,9 +1,6 @@
 //! End-to-end tests of `chaosrun run` and the commands around it, on small scenarios with
 //! misbehaving guests (`guests/misbehave`), failing hosts, signals and selection options. They
 //! check exit codes, printed output and output files.
-//!
-//! All modules share one test target, so that only one binary is linked. Kernels and guests come
-//! from chaosrun's cache.
 
 mod antithesis;
 mod checkers;

@@ -5,29 +5,46 @@
 /// programs, and use the last entry.
 pub const PACKAGES: &[(&str, &[&str])] = &[
     ("chaosrun-chance", &[]),
+    ("chaosrun-compat", &[]),
     ("chaosrun-compose", &[]),
     ("chaosrun-distributed", &[]),
     ("chaosrun-kvm-trace", &[]),
     ("chaosrun-registry", &[]),
     ("chaosrun-sandbox", &[]),
-    ("chaosrun-x86", &[]),
+    ("chaosrun-x86", &["chaosrun-compat"]),
     ("chaosrun-cpu-vendor", &[]),
     ("chaosrun-protocol", &[]),
     (
         "chaosrun-vmm",
-        &["chaosrun-chance", "chaosrun-x86", "chaosrun-protocol"],
+        &[
+            "chaosrun-chance",
+            "chaosrun-compat",
+            "chaosrun-x86",
+            "chaosrun-protocol",
+        ],
     ),
     (
         "chaosrun-language",
-        &["chaosrun-chance", "chaosrun-compose", "chaosrun-protocol"],
+        &[
+            "chaosrun-chance",
+            "chaosrun-compat",
+            "chaosrun-compose",
+            "chaosrun-protocol",
+        ],
     ),
     (
         "chaosrun-judge",
-        &["chaosrun-language", "chaosrun-chance", "chaosrun-protocol"],
+        &[
+            "chaosrun-language",
+            "chaosrun-chance",
+            "chaosrun-compat",
+            "chaosrun-protocol",
+        ],
     ),
     (
         "chaosrun-artifact",
         &[
+            "chaosrun-compat",
             "chaosrun-registry",
             "chaosrun-judge",
             "chaosrun-language",
@@ -35,13 +52,42 @@ pub const PACKAGES: &[(&str, &[&str])] = &[
             "chaosrun-protocol",
         ],
     ),
-    ("chaosrun-testkit", &["chaosrun", "chaosrun-vmm"]),
+    (
+        "chaosrun-simulator",
+        &[
+            "chaosrun-artifact",
+            "chaosrun-chance",
+            "chaosrun-compat",
+            "chaosrun-judge",
+            "chaosrun-language",
+            "chaosrun-protocol",
+            "chaosrun-sandbox",
+            "chaosrun-vmm",
+        ],
+    ),
+    (
+        "chaosrun-features",
+        &[
+            "chaosrun-chance",
+            "chaosrun-distributed",
+            "chaosrun-protocol",
+        ],
+    ),
+    ("chaosrun-allocator", &["chaosrun-simulator"]),
+    ("chaosrun-test-support", &[]),
+    (
+        "chaosrun-testkit",
+        &["chaosrun", "chaosrun-test-support", "chaosrun-vmm"],
+    ),
     (
         "chaosrun",
         &[
+            "chaosrun-allocator",
             "chaosrun-artifact",
+            "chaosrun-compat",
             "chaosrun-distributed",
             "chaosrun-sandbox",
+            "chaosrun-simulator",
             "chaosrun-judge",
             "chaosrun-kvm-trace",
             "chaosrun-language",
@@ -95,9 +141,11 @@ pub const MODULES: &[(&str, &str)] = &[
     ("runner/judge/src", "outcome property report schema"),
     ("runner/judge/src", "outcome report property schema"),
     (
+        "runner/simulator/src",
+        "allocator crash_report kdl_writer guest_exec host_memory run replay executor explore",
+    ),
+    (
         "runner/src",
-        "scenario plan outcome property report artifact allocator crash_report kdl_writer starter filter \
-         guest_exec host_memory run replay recording export executor explore debug dashboard doctor campaign \
-         boot cli",
+        "starter filter recording export debug dashboard doctor campaign boot cli",
     ),
 ];

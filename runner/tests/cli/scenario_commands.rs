@@ -3,10 +3,12 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use chaosrun_test_support::ScratchDir;
+
 /// Creates a directory with a valid scenario in both syntaxes, the binary that it needs, and an
 /// invalid scenario.
-fn project() -> tempfile::TempDir {
-    let dir = tempfile::tempdir().unwrap();
+fn project() -> ScratchDir {
+    let dir = ScratchDir::new();
     let write = |name: &str, text: &str| std::fs::write(dir.path().join(name), text).unwrap();
     write("app", "\u{7f}ELF");
     write(
@@ -210,7 +212,7 @@ fn the_examples_pass_fmt_check() {
 
 /// Creates `all/` with three scenarios, two of them equivalent in KDL and TOML, and a fragment that
 /// they include.
-fn scenario_dir() -> tempfile::TempDir {
+fn scenario_dir() -> ScratchDir {
     let dir = project();
     let at = |name: &str| dir.path().join("all").join(name);
     std::fs::create_dir_all(at("parts")).unwrap();
@@ -277,7 +279,7 @@ fn a_directory_is_accepted_wherever_files_are() {
 
 #[test]
 fn a_directory_without_scenarios_is_reported() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = ScratchDir::new();
     std::fs::create_dir(dir.path().join("empty")).unwrap();
     for command in [
         &["empty"][..],
@@ -333,7 +335,7 @@ fn a_scenario_without_a_name_gets_a_warning() {
 
 /// Creates a directory whose `theirs/s.kdl` reads `../app` and has a build command that creates the
 /// file `ran`.
-fn project_with_host_access() -> tempfile::TempDir {
+fn project_with_host_access() -> ScratchDir {
     let dir = project();
     let command = format!("touch {}/ran $OUT", dir.path().display());
     let text = format!(

@@ -1,8 +1,5 @@
 //! Tests of whole machines and worlds: Linux with real software, devices, snapshots, determinism,
 //! gdb, and invalid input.
-//!
-//! All modules share one test target, so that only one binary is linked. Kernels and Debian
-//! packages are stored in chaosrun's cache.
 
 mod bad_input;
 mod binary;

@@ -5,9 +5,6 @@
 //! fault, `console_prompts` unterminated console lines, `date` the clock under all orderings of
 //! faults, `guest_faults` faults that arrive while a node cannot carry them out, and `boots` and
 //! `snapshots` saved state.
-//!
-//! All modules share one test target, so that only one binary is linked. Kernels and guests come
-//! from chaosrun's cache.
 
 mod pair;
 

@@ -81,7 +81,7 @@ fn findings(sources: &Sources) -> Vec<Finding> {
 fn the_sources_are_tidy() {
     let sources = Sources::of_repository();
     assert!(
-        sources.get("runner/tests/tidy/main.rs").is_some(),
+        sources.get("runner/tidy/tests/tidy/main.rs").is_some(),
         "the repository's files were not found"
     );
     let lists = [exceptions::EXCEPTIONS, known::KNOWN];

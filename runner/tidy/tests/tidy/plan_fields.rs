@@ -12,7 +12,12 @@ use crate::sources::Sources;
 use crate::tokens::{Tree, levels, without_tests};
 
 const PLAN: &str = "runner/language/src/plan";
-const READERS: &[&str] = &["runner/src", "runner/artifact/src", "runner/judge/src"];
+const READERS: &[&str] = &[
+    "runner/src",
+    "runner/simulator/src",
+    "runner/artifact/src",
+    "runner/judge/src",
+];
 
 /// A named field of a type that is part of the plan's schema.
 struct Field<'a> {

@@ -145,7 +145,7 @@ fn by_walking(root: &Path) -> Vec<String> {
 
 #[test]
 fn without_git_the_same_rust_is_found() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../src");
     let mut found = by_walking(&root);
     assert!(found.contains(&"lib.rs".to_owned()), "{found:?}");
     let Some(mut known) = by_git(&root) else {

@@ -34,8 +34,8 @@ const SKIPPED: [&str; 6] = [
     "LICENSE-MIT",
     "Cargo.lock",
     "guests/bare/Cargo.lock",
-    "runner/tests/tidy/known.rs",
-    "runner/tests/tidy/words.rs",
+    "runner/tidy/tests/tidy/known.rs",
+    "runner/tidy/tests/tidy/words.rs",
 ];
 
 /// Reports banned words in the content and the path of every file.

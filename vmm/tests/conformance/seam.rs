@@ -5,7 +5,13 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The source directories to check.
-const DIRECTORIES: [&str; 4] = ["src", "../runner/src", "../sdk", "../guests"];
+const DIRECTORIES: [&str; 5] = [
+    "src",
+    "../runner/src",
+    "../runner/simulator/src",
+    "../sdk",
+    "../guests",
+];
 
 /// Engine-internal names. `EngineKind`, `EngineOptions` and `EngineError` are the public interface.
 const OWN: [&str; 8] = [

@@ -5,7 +5,7 @@
 //! cpio and git, but not root:
 //!
 //! ```sh
-//! cargo test --release --package chaosrun --test nix -- --ignored
+//! cargo test --release --test integration nix:: -- --ignored
 //! ```
 
 use std::fs::{self, Permissions};
@@ -15,18 +15,19 @@ use std::process::{Command, Output};
 
 use chaosrun::artifact::guest::{self, GuestCrate};
 use chaosrun::artifact::{ArtifactProgress, ArtifactStore};
+use chaosrun_test_support::ScratchDir;
 
 /// The repository root.
 const PROJECT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
 /// A private Nix store, and a user project created from the flake's template.
 struct NixEnv {
-    dir: tempfile::TempDir,
+    dir: ScratchDir,
 }
 
 impl NixEnv {
     fn new() -> Self {
-        let dir = tempfile::tempdir().expect("create a directory");
+        let dir = ScratchDir::new();
         let template = Path::new(PROJECT).join("runner/nix/template");
         fs::create_dir(dir.path().join("user")).expect("create the user project");
         for file in fs::read_dir(template).expect("list the template") {
@@ -141,7 +142,7 @@ fn assert_status(output: &Output, succeeds: bool) -> String {
 }
 
 #[test]
-#[ignore = "needs Nix; run with --ignored"]
+#[ignore = "needs Nix"]
 fn every_output_of_the_flake_can_be_evaluated() {
     let nix_env = NixEnv::new();
     let checked = nix_env.nix(&["flake", "check", "--no-build"], &project(), None);
@@ -149,7 +150,7 @@ fn every_output_of_the_flake_can_be_evaluated() {
 }
 
 #[test]
-#[ignore = "needs Nix, and builds a kernel, which takes minutes the first time; run with --ignored"]
+#[ignore = "needs Nix, and builds a kernel, which takes minutes the first time"]
 fn machines_boot_an_initial_ram_disk_whose_init_uses_the_sdk() {
     let nix_env = NixEnv::new();
     nix_env.packages();
@@ -161,7 +162,7 @@ fn machines_boot_an_initial_ram_disk_whose_init_uses_the_sdk() {
 }
 
 #[test]
-#[ignore = "needs Nix, and builds a kernel, which takes minutes the first time; run with --ignored"]
+#[ignore = "needs Nix, and builds a kernel, which takes minutes the first time"]
 fn a_scenario_check_fails_with_its_properties_and_still_leaves_reports() {
     let nix_env = NixEnv::new();
     nix_env.packages();
@@ -210,7 +211,7 @@ fn the_lock_file_pins_the_input_that_the_flake_names() {
 }
 
 #[test]
-#[ignore = "needs Nix; run with --ignored"]
+#[ignore = "needs Nix"]
 fn nix_accepts_the_lock_file_without_updating_it() {
     let nix_env = NixEnv::new();
     let mut nix = nix_env.command();

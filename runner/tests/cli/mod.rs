@@ -5,7 +5,7 @@ use std::io::{BufRead, BufReader, Read};
 use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};
 
-use tempfile::TempDir;
+use chaosrun_test_support::ScratchDir;
 
 mod bare;
 mod doctor_full;
@@ -13,21 +13,24 @@ mod kernels;
 mod kvm;
 mod machine_snapshots;
 mod mirrors;
+mod pure_commands;
 mod released;
 mod released_api;
+mod released_campaigns;
 mod sandbox;
+mod scenario_commands;
 mod signed_archive;
 mod trace;
 
 /// A temporary working directory with its own chaosrun cache.
 struct TestDir {
-    directory: TempDir,
+    directory: ScratchDir,
 }
 
 impl TestDir {
     fn new() -> Self {
         Self {
-            directory: tempfile::tempdir().unwrap(),
+            directory: ScratchDir::new(),
         }
     }
 

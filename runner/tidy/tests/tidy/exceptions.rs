@@ -15,6 +15,7 @@ pub const EXCEPTIONS: &[Allowed] = &[
             "judge/tests/snapshots",
             "language/src/plan/model.rs",
             "tests/released/a544e72",
+            "tests/released/e4ee711a",
             "schemas/report.schema.json",
         ],
         why: "release a544e72 used this spelling in two JSON fields",

@@ -3,6 +3,8 @@
 use std::path::Path;
 use std::process::Output;
 
+use chaosrun_test_support::ScratchDir;
+
 const RAFT: &str = r#"scenario "raft" schema=1 {
     tag "slow" "network"
     kernel "debian"
@@ -36,8 +38,8 @@ guest = "shell"
 "#;
 
 /// Creates a directory with two scenarios, one in KDL and one in TOML.
-fn project() -> tempfile::TempDir {
-    let dir = tempfile::tempdir().expect("create a directory");
+fn project() -> ScratchDir {
+    let dir = ScratchDir::new();
     let deep = dir.path().join("scenarios/deep");
     std::fs::create_dir_all(&deep).expect("create a directory");
     write(&dir.path().join("scenarios/raft.kdl"), RAFT);
@@ -166,7 +168,7 @@ fn an_invalid_scenario_is_reported_and_the_others_are_listed() {
 
 #[test]
 fn a_missing_directory_is_a_usage_error() {
-    let dir = tempfile::tempdir().expect("create a directory");
+    let dir = ScratchDir::new();
     let output = chaosrun(dir.path(), &["list"]);
     assert_eq!(output.status.code(), Some(2));
     assert!(
@@ -178,7 +180,7 @@ fn a_missing_directory_is_a_usage_error() {
 
 #[test]
 fn schema_lists_prints_and_writes_the_same_texts() {
-    let dir = tempfile::tempdir().expect("create a directory");
+    let dir = ScratchDir::new();
     let listed = stdout(&chaosrun(dir.path(), &["schema"]));
     insta::assert_snapshot!(listed);
     let printed = stdout(&chaosrun(dir.path(), &["schema", "report"]));
@@ -190,7 +192,7 @@ fn schema_lists_prints_and_writes_the_same_texts() {
 
 #[test]
 fn an_unknown_schema_gets_a_suggestion() {
-    let dir = tempfile::tempdir().expect("create a directory");
+    let dir = ScratchDir::new();
     let output = chaosrun(dir.path(), &["schema", "reprot"]);
     assert_eq!(output.status.code(), Some(2));
     assert!(
@@ -202,7 +204,7 @@ fn an_unknown_schema_gets_a_suggestion() {
 
 #[test]
 fn there_is_a_manual_page_for_each_command() {
-    let dir = tempfile::tempdir().expect("create a directory");
+    let dir = ScratchDir::new();
     let output = chaosrun(dir.path(), &["man", "pages/man1"]);
     assert_eq!(output.status.code(), Some(0), "{}", stderr(&output));
     let read = |name: &str| std::fs::read_to_string(dir.path().join("pages/man1").join(name));
@@ -224,7 +226,7 @@ fn there_is_a_manual_page_for_each_command() {
 
 #[test]
 fn completions_know_the_subcommands() {
-    let dir = tempfile::tempdir().expect("create a directory");
+    let dir = ScratchDir::new();
     for shell in ["bash", "zsh", "fish"] {
         let output = chaosrun(dir.path(), &["completions", shell]);
         assert_eq!(output.status.code(), Some(0));

@@ -12,13 +12,16 @@ use crate::modules;
 use crate::sources::Sources;
 use crate::tokens::{Tree, levels, without_tests};
 
+/// The package whose only purpose is to have dependencies, and to be one.
+const FEATURES: &str = "chaosrun-features";
+
 /// Reports unused dependencies, and normal dependencies that only tests use.
 pub fn findings(sources: &Sources) -> Vec<Finding> {
     let packages = manifest::packages(sources);
     let mut found = Vec::new();
-    for package in &packages {
+    for package in packages.iter().filter(|package| package.name != FEATURES) {
         let used = Used::by(package, &packages, sources);
-        for dependency in &package.dependencies {
+        for dependency in package.dependencies.iter().filter(|it| it.name != FEATURES) {
             let name = dependency.name.replace('-', "_");
             let (names, others) = match dependency.kind {
                 DependencyKind::Normal => (&used.source, Some(&used.tests)),

@@ -1,0 +1,13 @@
+//! The integration tests of chaosrun. They are one binary, so that it is linked once and no core idles at the
+//! end of a group.
+
+mod cli;
+mod docs;
+mod examples;
+mod faults;
+mod library;
+mod machines;
+mod nix;
+mod outside;
+mod runs;
+mod servers;

@@ -1,0 +1,25 @@
+//! Visible skips.
+
+/// Something that a test needs and a host may lack.
+#[derive(Clone, Copy, Debug)]
+pub enum HostFeature {
+    /// Instructions of the host's CPU, to compare with.
+    Cpu,
+    /// A usable `/dev/kvm`.
+    Kvm,
+    /// Landlock of Linux 6.7 or later.
+    Landlock,
+    /// The privileges and tracepoints that `chaosrun trace` needs.
+    Tracing,
+}
+
+/// Reports that the current test, or a part of it, is skipped.
+///
+/// # Panics
+/// The feature's variable, such as `CHAOSRUN_REQUIRE_KVM`, is set.
+pub fn not_checked(missing: HostFeature, why: &str) {
+    let variable = format!("CHAOSRUN_REQUIRE_{missing:?}").to_uppercase();
+    let is_required = std::env::var_os(&variable).is_some();
+    assert!(!is_required, "{variable} is set, but: {why}");
+    crate::announce("NOT CHECKED", &std::thread::current(), why);
+}
