@@ -3,11 +3,11 @@ The packaged one also needs no compiler for workloads and released machine model
 
 import json
 import os
-import re
 import tarfile
 import tempfile
-import tomllib
 from pathlib import Path
+
+import tomllib
 
 from .common import ROOT, WORK, require, run
 
@@ -52,7 +52,9 @@ def binstall_finds(archive: Path) -> None:
     settings = tomllib.loads((ROOT / "runner/Cargo.toml").read_text())["package"]["metadata"]["binstall"]
     version = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["version"]
     values = {"repo": "", "version": version, "target-arch": "x86_64", "os-name": "linux", "bin": "chaosrun"}
-    url, path = (re.sub(r"{ (\S+) }", lambda it: values[it[1]], settings[key]) for key in ["pkg-url", "bin-dir"])
+    url, path = settings["pkg-url"], settings["bin-dir"]
+    for name, value in values.items():
+        url, path = (text.replace(f"{{ {name} }}", value) for text in (url, path))
     require(url.endswith(f"/{archive.name}"), f"{url} names {archive.name}")
     with tarfile.open(archive) as files:
         require(path in files.getnames(), f"{archive.name} has {path}")

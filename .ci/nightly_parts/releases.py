@@ -127,7 +127,7 @@ def pinned_workload_is_the_same(old: Chaosrun, new: Chaosrun) -> None:
     finding = str(min(old.folder.glob("../known/*/scenario.kdl")))
     old(finding, "--out", "../then", code=1)
     new(finding, "--out", "../now", code=1)
-    require(old.state_hash("../then") == new.state_hash("../now"), "the finding's scenario gives the same run")
+    require(old.state_hash("../then") == new.state_hash("../now"), "the finding gives the same run")
 
 
 def check() -> None:

@@ -46,7 +46,9 @@ def ignored_tests() -> Iterator[IgnoredTest]:
             continue
         # The harness prints reasons only when it skips the tests.
         text = output(program, "--exact", *names)
-        reasons = dict(re.findall(r"^test (\S+) (?:- should panic )?\.\.\. ignored, (.*)", text, re.MULTILINE))
+        reasons = dict(
+            re.findall(r"^test (\S+) (?:- should panic )?\.\.\. ignored, (.*)", text, re.MULTILINE)
+        )
         for name in names:
             require(name in reasons, f"the `ignore` attribute of {name} has a reason")
             yield IgnoredTest(target, selection, name, reasons[name])

@@ -17,9 +17,8 @@ use loopback::LoopbackCluster;
 
 mod loopback;
 
-/// The allocator of the chaosrun binary, so that the figures apply to the binary.
-#[global_allocator]
-static ALLOCATOR: chaosrun::allocator::ReserveAllocator = chaosrun::allocator::ReserveAllocator;
+// The allocator of the chaosrun binary, so that the figures apply to the binary.
+use chaosrun_allocator as _;
 
 /// The names of the scenarios in this directory.
 const CLUSTERS: [&str; 3] = ["etcd", "postgresql", "zookeeper"];

@@ -19,9 +19,8 @@ mod programs;
 
 use chaosrun_testkit::{bench, guest, packages};
 
-/// The allocator of the chaosrun binary, so that the figures apply to the binary.
-#[global_allocator]
-static ALLOCATOR: chaosrun::allocator::ReserveAllocator = chaosrun::allocator::ReserveAllocator;
+// The allocator of the chaosrun binary, so that the figures apply to the binary.
+use chaosrun_allocator as _;
 
 /// Repetitions of each measurement.
 const RUNS: usize = 3;

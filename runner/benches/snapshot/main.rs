@@ -19,9 +19,8 @@ use chaosrun_testkit::guest;
 
 use guest::{MILLI, QUIET, SECOND, busybox_root, pack, tiny};
 
-/// The allocator of the chaosrun binary, so that the figures apply to the binary.
-#[global_allocator]
-static ALLOCATOR: chaosrun::allocator::ReserveAllocator = chaosrun::allocator::ReserveAllocator;
+// The allocator of the chaosrun binary, so that the figures apply to the binary.
+use chaosrun_allocator as _;
 
 /// Pages that a branch dirties.
 const PAGES: usize = 500;
