@@ -137,7 +137,6 @@ in
         "protocol"
         "vmm"
         "x86"
-        "x86-tests"
       ]
     }
   '';

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 const KNOWN: [(&str, &str); 3] = [("cpu", "block"), ("cpu", "op"), ("cpu", "jit")];
 
 fn source() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../src")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("src")
 }
 
 /// The spans between backticks.

@@ -31,7 +31,7 @@ const COMPILE_AFTER: [u8; 3] = [0, 1, 24];
 type Chains = BTreeMap<String, Vec<String>>;
 
 fn file() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("golden/chains.txt")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/chains.txt")
 }
 
 /// Formats the chains with one line per guest and one per link.
