@@ -249,7 +249,7 @@ fn restored_worlds_with_random_interleaving_repeat_their_execution() {
 }
 
 #[test]
-#[ignore = "merge: needs the tiny kernel"]
+#[ignore = "takes minutes"]
 fn restored_interpreted_worlds_repeat_their_execution() {
     check_restores(Setup {
         vcpus: [1, 1, 1],
@@ -344,7 +344,7 @@ fn a_serialized_snapshot_of_another_cluster_is_refused() {
 }
 
 #[test]
-#[ignore = "merge: needs the tiny kernel"]
+#[ignore = "takes minutes"]
 fn coverage_is_deterministic_and_does_not_affect_execution() {
     let (programs, all) = (
         count_edges(CoverageScope::Programs),

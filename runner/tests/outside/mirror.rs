@@ -56,7 +56,7 @@ fn answer(mut stream: TcpStream, dir: &Path) -> Option<()> {
 }
 
 #[test]
-#[ignore = "merge: downloads from Debian's archive"]
+#[ignore = "downloads from Debian's archive for minutes"]
 fn a_host_without_apt_runs_the_same_as_one_with_apt() {
     let scratch = ScratchDir::under(env!("CARGO_TARGET_TMPDIR"));
     let dir = scratch.path().join("mirror");
