@@ -10,6 +10,7 @@ mod credentials;
 mod engine;
 mod error;
 mod fetcher;
+mod forward;
 mod host;
 mod http;
 mod lock;

@@ -131,7 +131,7 @@ fn serve(mut stream: &TcpStream, state: &mut MockRegistryState) {
             let file = request
                 .split(' ')
                 .nth(1)
-                .and_then(|path| state.files.get(path));
+                .and_then(|target| state.files.get(&target[target.find("/v2/")?..]));
             file.map_or(reply(404, "", ""), |content| reply(200, "", content))
         });
     state.requests.push(request);

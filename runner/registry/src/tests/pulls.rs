@@ -209,3 +209,20 @@ fn a_loopback_registry_bypasses_the_proxy() {
     assert_eq!(last_layer(host.fetch(&registry.image("1"))), "one");
     assert_eq!(proxy.count(""), 0);
 }
+
+#[test]
+fn a_proxy_forwards_plain_requests_without_a_tunnel() {
+    let (mut host, proxy) = (FetchFixture::new(), MockRegistry::new());
+    host.variables.extend([
+        ("http_proxy", format!("http://me:a%40b@{}", proxy.address)),
+        ("CHAOSRUN_INSECURE_REGISTRIES", "registry.invalid".into()),
+    ]);
+    assert_eq!(last_layer(host.fetch("registry.invalid:5000/app:1")), "one");
+    for part in [
+        "GET http://registry.invalid:5000/v2/",
+        "host: registry.invalid:5000\r\n",
+        "proxy-authorization: Basic bWU6YUBi\r\n",
+    ] {
+        assert_eq!(proxy.count(part), proxy.count(""), "{part}");
+    }
+}
