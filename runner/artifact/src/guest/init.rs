@@ -10,7 +10,7 @@ use std::fs;
 use std::io::{self, Read};
 use std::path::Path;
 
-use super::recipe::{CargoRecipe, VOIDSTAR_FILE, configure_voidstar};
+use super::recipe::{CargoRecipe, GUEST_PROFILE, VOIDSTAR_FILE, configure_voidstar};
 use super::{INIT, bundle, sources};
 use crate::cache::ProducedArtifact;
 use crate::error::ArtifactError;
@@ -159,17 +159,50 @@ fn unpack(archive: &[u8]) -> io::Result<BTreeMap<String, String>> {
     Ok(files)
 }
 
+/// The profile that is equivalent to `release` in the archives that have no guest profile.
+const FIRST_GUEST_PROFILE: &str = r#"
+inherits = "dev"
+opt-level = 3
+debug = false
+debug-assertions = false
+overflow-checks = false
+incremental = false
+lto = "off"
+package.chaosrun-protocol.codegen-units = 1
+package.chaosrun-raft.codegen-units = 1
+package.chaosrun-sdk.codegen-units = 1
+package.crc32c.codegen-units = 1
+package.mio.codegen-units = 1
+"#;
+
+/// The parts of a workspace manifest that affect the packages in `lock`. The rest only concerns the host.
+fn guest_settings(manifest: &str, lock: &str) -> Vec<Option<toml::Value>> {
+    let parse = |text: &str| text.parse().ok().map(toml::Value::Table);
+    let manifest = parse(manifest);
+    let get = |keys: &[&str]| {
+        let value = keys.iter().try_fold(manifest.as_ref()?, toml::Value::get);
+        value.cloned()
+    };
+    let profile = get(&["profile", GUEST_PROFILE]).or_else(|| parse(FIRST_GUEST_PROFILE));
+    let packages = lock.lines().filter_map(|line| line.strip_prefix("name = "));
+    let dependencies =
+        packages.map(|name| get(&["workspace", "dependencies", name.trim_matches('"')]));
+    dependencies
+        .chain([profile, get(&["workspace", "package"])])
+        .collect()
+}
+
 /// Whether `current` has the archived files, and the archived versions of all dependencies.
 fn same_sources(archived: &BTreeMap<String, String>, current: &[(&str, &str)]) -> bool {
     let locked = |lock: &str| -> BTreeSet<String> {
         let checksums = lock.lines().filter(|line| line.starts_with("checksum"));
         checksums.map(str::to_owned).collect()
     };
+    let lock = archived.get("Cargo.lock").map_or("", String::as_str);
     archived.iter().all(|(path, text)| {
         let now = current.iter().find(|(own, _)| own == path);
         now.is_some_and(|(_, now)| match path.as_str() {
-            // The workspace manifest changes with every host-side dependency.
-            "Cargo.toml" => true,
+            "Cargo.toml" => guest_settings(text, lock) == guest_settings(now, lock),
             "Cargo.lock" => locked(text).is_subset(&locked(now)),
             _ if path.starts_with("guests/workload/") || path.starts_with("sdk/helpers/") => true,
             _ => text == now,
@@ -224,7 +257,6 @@ mod tests {
     use super::*;
     use crate::progress::ArtifactProgress;
 
-    /// `same_sources` cannot see what the workspace manifest changes, such as the profile or features.
     #[test]
     #[ignore = "builds the programs of every release"]
     fn released_models_get_the_programs_that_their_archives_build() {
@@ -269,6 +301,25 @@ mod tests {
         let headers = String::from_utf8_lossy(&output.stdout);
         let found = ["SONAME", "NEEDED", "TLS"].map(|word| headers.contains(word));
         assert_eq!(found, [true, false, false], "{headers}");
+    }
+
+    #[test]
+    fn only_the_guests_part_of_the_workspace_manifest_makes_another_init() {
+        let lock = "name = \"libc\"";
+        let manifest = "[workspace.dependencies]\nlibc = \"0.2\"\n";
+        let archived = [("Cargo.lock", lock), ("Cargo.toml", manifest)];
+        let archived = archived.map(|(a, b)| (a.to_owned(), b.to_owned())).into();
+        let same =
+            |now: &str| same_sources(&archived, &[("Cargo.lock", lock), ("Cargo.toml", now)]);
+        let profile = format!("{manifest}[profile.{GUEST_PROFILE}]{FIRST_GUEST_PROFILE}");
+        assert!(same(&profile));
+        assert!(same(&format!(
+            "{manifest}clap = \"4\"\n[profile.release]\nlto = true"
+        )));
+        assert!(!same(&profile.replace("opt-level = 3", "opt-level = 2")));
+        assert!(!same(
+            &manifest.replace("\"0.2\"", "{ features = [\"a\"] }")
+        ));
     }
 
     #[test]
