@@ -89,6 +89,18 @@ fn etcd() {
 
 #[test]
 #[ignore = "merge: builds a client"]
+fn etcd_with_one_seed() {
+    sweep(&scenario("services/etcd"), "right", "1..1", 0);
+}
+
+#[test]
+#[ignore = "merge: builds a client"]
+fn mariadb_with_one_seed() {
+    sweep(&scenario("services/mariadb"), "right", "1..1", 0);
+}
+
+#[test]
+#[ignore = "merge: builds a client"]
 fn postgresql_with_few_seeds() {
     assert_service_briefly("postgresql", "asynchronous-commit", "✗ history");
 }

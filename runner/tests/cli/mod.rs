@@ -7,7 +7,7 @@ use std::process::{Command, Output, Stdio};
 
 use chaosrun_test_support::ScratchDir;
 
-mod bare;
+pub mod bare;
 mod doctor_full;
 mod kernels;
 mod kvm;
@@ -20,6 +20,7 @@ mod released_campaigns;
 mod sandbox;
 mod scenario_commands;
 mod signed_archive;
+mod stored_results;
 mod trace;
 
 /// A temporary working directory with its own chaosrun cache.

@@ -167,9 +167,9 @@ macro_rules! pages {
 
 pages! {
     the_readme_works: "README.md",
-    #[ignore = "merge: runs Raft and replays it four times"]
+    #[ignore = "runs Raft and replays it four times"]
     the_debugging_page_works: "docs/DEBUGGING.md",
-    #[ignore = "merge: runs Raft twice"]
+    #[ignore = "runs Raft twice"]
     the_determinism_page_works: "docs/DETERMINISM.md",
     #[ignore = "runs searches"]
     the_distributed_page_works: "docs/DISTRIBUTED.md",

@@ -9,7 +9,7 @@ use crate::faults::pair::{Observed, compiled, faults, guest_events, images, outc
 
 const PAGES: &str = r#"
 scenario "pages" schema=1 {
-    kernel "tiny"
+    kernel "debian"
     guest "writer" crate="observer" { args "pages" "/data" }
     node "n1" {
         guest "writer"; memory "128MiB"; vcpus 2
@@ -35,7 +35,7 @@ fn found_after(scenario: &str, faults: &str) -> Value {
     found[0].1["pages"].clone()
 }
 
-faults! { PAGES;
+faults! { default_tier PAGES;
     "call-hold" => a_held_thread_waits_through_signals_while_another_runs,
     r#"before syscall="write" file="/data/p*" nth=3 { call-hold for="300ms" }
        after syscall="sync" program="writer" nth=5 times=2 { call-hold for="200ms" }"#,
@@ -77,7 +77,7 @@ faults! { PAGES;
 #[test]
 #[ignore = "merge: needs the tiny kernel"]
 fn a_crash_lands_exactly_before_or_after_its_call_on_both_kernels() {
-    for scenario in [PAGES.to_owned(), PAGES.replace("tiny", "debian")] {
+    for scenario in [PAGES.to_owned(), PAGES.replace("debian", "tiny")] {
         for (trigger, fault, round) in [
             ("before syscall=fdatasync", "kill", 2),
             ("after syscall=fdatasync", "kill", 3),
@@ -149,7 +149,7 @@ fn a_varied_environment_draws_only_a_disk_latency_that_is_left_open() {
 }
 
 #[test]
-#[ignore = "merge: needs the tiny kernel"]
+#[ignore = "takes over 20 CPU seconds"]
 fn drawn_faults_repeat_the_run_exactly_when_they_are_spelled_out() {
     let dir = ScratchDir::new();
     let original = dir.path().join("original.kdl");

@@ -5,13 +5,13 @@ use crate::faults::pair::{Observed, faults};
 
 const BASE: &str = r#"
 scenario "clocks" schema=1 {
-    kernel "tiny"
+    kernel "debian"
     guest "watcher" crate="observer" { args "watch" "prober" }
     guest "prober" crate="observer" { args "probe" "answerer" }
     guest "answerer" crate="observer" { args "echo" }
     network "lan"
-    node "n1" { guest "watcher"; guest "prober"; network "lan"; memory "64MiB" }
-    node "answerer" { guest "answerer"; network "lan"; memory "64MiB" }
+    node "n1" { guest "watcher"; guest "prober"; network "lan"; memory "128MiB" }
+    node "answerer" { guest "answerer"; network "lan"; memory "128MiB" }
     FAULTS
     run duration="2s" seed=1
 }"#;
@@ -44,7 +44,7 @@ fn drift_ppm(observed: &Observed) -> i64 {
     (passed("theirs_us") - passed("sent_us")) * 1_000_000 / passed("sent_us")
 }
 
-faults! { BASE;
+faults! { default_tier BASE;
     "clock-skew" => the_realtime_clock_is_skewed_temporarily,
     r#"at "400ms" { clock-skew "n1" by="-200ms" for="800ms" }"#,
     |with, without| {

@@ -4,12 +4,12 @@ use crate::faults::pair::{Observed, faults};
 
 const TWO: &str = r#"
 scenario "connections" schema=1 {
-    kernel "tiny"
+    kernel "debian"
     guest "server" crate="observer" { args "serve" }
     guest "client" crate="observer" { args "request" "{ip:server}" }
     network "lan" latency="1ms"
-    node "server" { guest "server"; memory "64MiB"; network "lan" }
-    node "client" { guest "client"; memory "64MiB"; network "lan" }
+    node "server" { guest "server"; memory "128MiB"; network "lan" }
+    node "client" { guest "client"; memory "128MiB"; network "lan" }
     FAULTS
     run duration="2s" seed=1
 }"#;
@@ -29,7 +29,7 @@ fn worst(observed: &Observed, key: &str) -> [i64; 2] {
     both
 }
 
-faults! { TWO;
+faults! { default_tier TWO;
     "connection-delay" => one_direction_of_one_connection_is_delayed,
     r#"at "200ms" { connection-delay "client" to="server" port=7 by="50ms" for="500ms" }
        at "200ms" { connection-delay "client" port=8 by="90ms" }"#,

@@ -4,9 +4,9 @@ use crate::faults::pair::{GuestEvent, Observed, faults, without_faults};
 
 const EXERCISE: &str = r#"
 scenario "disk" schema=1 {
-    kernel "tiny"
+    kernel "debian"
     guest "observer" crate="observer" { args "disk" "/dev/vda" }
-    node "n1" { guest "observer"; disk "data" size="16MiB"; memory "64MiB" }
+    node "n1" { guest "observer"; disk "data" size="16MiB"; memory "128MiB" }
     FAULTS
     run duration="1s" seed=1
 }"#;
@@ -24,7 +24,7 @@ fn count(observed: &Observed, key: &str) -> usize {
 
 const EIO: i64 = 5;
 
-faults! { EXERCISE;
+faults! { default_tier EXERCISE;
     "disk-read-error" => reads_fail_and_writes_do_not,
     r#"at "200ms" { disk-read-error "data" }"#,
     |with, without| {

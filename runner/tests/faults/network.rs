@@ -4,18 +4,18 @@ use crate::faults::pair::{GuestEvent, Observed, faults};
 
 const BASE: &str = r#"
 scenario "network" schema=1 {
-    kernel "tiny"
+    kernel "debian"
     guest "observer" crate="observer"
     network "lan"
     node "prober" {
         guest "observer" { args "probe" "answerer" }
         network "lan"
-        memory "64MiB"
+        memory "128MiB"
     }
     node "answerer" {
         guest "observer" { args "echo" }
         network "lan"
-        memory "64MiB"
+        memory "128MiB"
     }
     FAULTS
     run duration="2s" seed=1
@@ -73,7 +73,7 @@ fn round_trips(observed: &Observed) -> (i64, i64) {
     )
 }
 
-faults! { BASE;
+faults! { default_tier BASE;
     "partition" => a_partition_lets_nothing_through,
     r#"at "200ms" { partition "lan" { side "prober"; side "answerer" } }"#,
     |with, without| {

@@ -4,9 +4,9 @@ use crate::faults::pair::{Observed, faults};
 
 pub const WATCH: &str = r#"
 scenario "watch" schema=1 {
-    kernel "tiny"
+    kernel "debian"
     guest "observer" crate="observer" { args "watch" "n1" }
-    node "n1" { guest "observer"; memory "64MiB" }
+    node "n1" { guest "observer"; memory "128MiB" }
     FAULTS
     run duration="2s" seed=1
 }"#;
@@ -31,7 +31,7 @@ fn loop_rate(observed: &Observed) -> (i64, i64) {
     )
 }
 
-faults! { WATCH;
+faults! { default_tier WATCH;
     "pause" => the_monotonic_clock_jumps_over_a_pause,
     r#"at "300ms" { pause "n1" for="700ms" }"#,
     |with, without| {

@@ -7,10 +7,10 @@ use crate::faults::pair::{GuestEvent, Observed, faults};
 
 const TWO: &str = r#"
 scenario "processes" schema=1 {
-    kernel "tiny"
+    kernel "debian"
     guest "worker" crate="observer" { args "watch" "worker"; restart "always" }
     guest "witness" crate="observer" { args "watch" "witness"; restart "always" }
-    node "n1" { guest "worker"; guest "witness"; memory "64MiB" }
+    node "n1" { guest "worker"; guest "witness"; memory "128MiB" }
     FAULTS
     run duration="2s" seed=1
 }"#;
@@ -48,7 +48,7 @@ fn assert_witness_unaffected(observed: &Observed) {
     );
 }
 
-faults! { TWO;
+faults! { default_tier TWO;
     "process-kill" => a_killed_process_restarts_after_its_delay,
     r#"at "500ms" { process-kill "n1" process="worker" restart-after="300ms" }"#,
     |with, without| {

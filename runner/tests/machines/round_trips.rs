@@ -242,7 +242,7 @@ fn rounds(count: u32) {
 }
 
 #[test]
-#[ignore = "merge: needs the tiny kernel"]
+#[ignore = "takes over 20 CPU seconds"]
 fn restored_and_forked_worlds_match_an_uninterrupted_one() {
     rounds(50);
 }

@@ -233,7 +233,7 @@ fn restored_worlds_repeat_their_execution() {
 }
 
 #[test]
-#[ignore = "merge: needs the tiny kernel"]
+#[ignore = "takes over 20 CPU seconds"]
 fn restored_worlds_with_random_interleaving_repeat_their_execution() {
     let random = Interleaving::Random {
         min: 1000,

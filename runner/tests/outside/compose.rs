@@ -83,3 +83,24 @@ fn the_tutorial_finds_the_planted_bug_and_the_fix_passes() {
         );
     }
 }
+
+/// The short form of the test above: the commands that need no images.
+#[test]
+fn the_tutorials_stack_is_valid_and_imports_with_all_its_services() {
+    let [checked, imported] = ["check", "import"].map(|command| {
+        let output = Command::new(env!("CARGO_BIN_EXE_chaosrun"))
+            .args([command, "docker-compose.yaml"])
+            .current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios/compose"))
+            .envs([
+                ("REGISTRY", "127.0.0.1:1"),
+                ("CHAOSRUN_CONTAINER_ENGINE", "none"),
+            ])
+            .output()
+            .unwrap();
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+    });
+    assert_eq!(checked.matches("pulls the image").count(), 6, "{checked}");
+    assert_eq!(imported.matches("\n    node ").count(), 6, "{imported}");
+    assert!(imported.contains("service-checks"), "{imported}");
+}

@@ -344,7 +344,7 @@ fn minimize_keeps_a_node_whose_absence_causes_the_failure() {
 }
 
 #[test]
-#[ignore = "merge: needs the tiny kernel"]
+#[ignore = "takes over 20 CPU seconds"]
 fn storms_and_ambushes_are_deterministic_across_restores() {
     let times = ["", "storms=#true", "ambushes=#true"].map(|manner| {
         let project = lossy_store("3s", &format!(

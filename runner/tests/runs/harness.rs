@@ -8,6 +8,8 @@ use std::process::{Command, Output, Stdio};
 use chaosrun_test_support::ScratchDir;
 use serde_json::Value;
 
+use crate::cli::bare;
+
 /// Exit codes, see `chaosrun --help`.
 pub const PASSED: Option<i32> = Some(0);
 pub const PROPERTY_FAILED: Option<i32> = Some(1);
@@ -87,6 +89,23 @@ impl Project {
         let dir = ScratchDir::new();
         fs::write(dir.path().join("test.kdl"), scenario).expect("write the file");
         Self { dir }
+    }
+
+    /// Creates a project like [`cluster`] whose nodes only print `ready`, without Linux.
+    pub fn bare(more: &str) -> Self {
+        let project = Self::new(&format!(
+            r#"scenario "test" schema=1 {{
+    kernel path="guest"
+    guest "none" initrd="guest"
+    network "lan" latency="1ms"
+    node "bad" "calm" {{ guest "none"; memory "32MiB"; speed 10; network "lan"; }}
+    ready console="ready"
+    {more}
+}}"#
+        ));
+        let guest = bare::elf(&[bare::print("ready\n"), bare::spin()].concat());
+        fs::write(project.path("guest"), guest).expect("write the file");
+        project
     }
 
     pub fn path(&self, name: &str) -> PathBuf {

@@ -59,7 +59,7 @@ fn islands_that_exchange_climb_higher() {
 }
 
 #[test]
-#[ignore = "merge: needs the tiny kernel"]
+#[ignore = "takes over 20 CPU seconds"]
 fn islands_probe_call_sites_and_report_them_together() {
     let explore = "techniques=call-sites islands=3 epoch-instructions=300000000 minimize=#false";
     store("early", explore)

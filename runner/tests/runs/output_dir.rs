@@ -47,9 +47,8 @@ fn entries(dir: &Path, prefix: &str) -> Vec<String> {
 }
 
 #[test]
-#[ignore = "merge: needs the tiny kernel"]
 fn files_of_the_user_are_neither_deleted_nor_overwritten() {
-    let project = Project::new(&cluster("calm", "", SHORT));
+    let project = Project::bare(SHORT);
     let mine = [
         "files/bad/a.txt",
         "findings/001.json",
@@ -109,7 +108,7 @@ fn an_output_directory_in_use_is_refused() {
 }
 
 #[test]
-#[ignore = "merge: needs the tiny kernel"]
+#[ignore = "takes over 20 CPU seconds"]
 fn findings_survive_everything_but_a_request_to_discard_them() {
     let project = lossy_store("400ms", SEARCH);
     project.run(&[]).exits(PROPERTY_FAILED);
@@ -166,9 +165,10 @@ fn findings_survive_everything_but_a_request_to_discard_them() {
 }
 
 #[test]
-#[ignore = "merge: needs the tiny kernel"]
 fn seeds_that_never_run_leave_no_directory() {
-    let project = Project::new(&failing());
+    let project = Project::bare(&format!(
+        r#"{SHORT}; properties {{ never console="ready"; }}"#
+    ));
     project
         .run(&["--seeds", "1..500", "--fail-fast"])
         .exits(PROPERTY_FAILED);
@@ -199,10 +199,9 @@ fn seeds_that_make_no_difference_are_reported() {
 }
 
 #[test]
-#[ignore = "merge: needs the tiny kernel"]
 fn shards_divide_seeds_and_variants_among_jobs() {
     let more = r#"run duration="200ms" seeds="1..5"; shard count=3"#;
-    let project = Project::new(&cluster("calm", "", more));
+    let project = Project::bare(more);
     let mut jobs = BTreeMap::new();
     for job in ["hash:1/2", "hash:2/2"] {
         let result = project.run(&["--partition", job]);

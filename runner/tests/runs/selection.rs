@@ -14,12 +14,7 @@ const SHORT: &str = r#"run duration="50ms""#;
 /// Returns a project with four variants.
 fn variants() -> Project {
     let more = r#"matrix { axis "network.lan.loss" "0%" "1%" "2%" "3%"; }; run duration="50ms""#;
-    Project::new(&without_properties(&cluster("exit 0", "", more)))
-}
-
-/// Returns a project that passes quickly.
-fn passing() -> Project {
-    Project::new(&without_properties(&cluster("exit 0", "", SHORT)))
+    Project::bare(more)
 }
 
 /// Returns the variant and seed of each report.
@@ -50,9 +45,8 @@ fn replays(result: &RunResult) -> Vec<bool> {
 }
 
 #[test]
-#[ignore = "merge: needs the tiny kernel"]
 fn seeds_are_reported_in_order_with_a_directory_each() {
-    let project = passing();
+    let project = Project::bare(SHORT);
     let result = project.run(&["--seeds", "1..3", "--jobs", "2"]);
     result.exits(PASSED);
     let seeds: Vec<String> = variants_and_seeds(&result)
@@ -84,9 +78,8 @@ fn seeds_are_reported_in_order_with_a_directory_each() {
 }
 
 #[test]
-#[ignore = "merge: needs the tiny kernel"]
 fn replay_chooses_which_runs_are_run_twice() {
-    let project = passing();
+    let project = Project::bare(SHORT);
     for (which, expected) in [
         ("none", [false, false]),
         ("first", [true, false]),
@@ -116,10 +109,9 @@ fn fail_fast_begins_no_more_runs_after_a_failure() {
 }
 
 #[test]
-#[ignore = "merge: needs the tiny kernel"]
 fn an_unsatisfied_sometimes_fails_only_after_the_last_seed() {
-    let more = r#"run duration="50ms"; properties { sometimes "pigs fly"; }"#;
-    let project = Project::new(&without_properties(&cluster("exit 0", "", more)));
+    let more = r#"run duration="50ms"; properties { sometimes "pigs fly" console="oink"; }"#;
+    let project = Project::bare(more);
     let result = project.run(&["--seeds", "1..3", "--fail-fast"]);
     result.exits(PROPERTY_FAILED).prints("pigs fly");
     assert_eq!(result.reports().len(), 3);
@@ -156,7 +148,6 @@ fn variants_of(project: &Project, out: &str, options: &[&str]) -> BTreeSet<Strin
 }
 
 #[test]
-#[ignore = "merge: needs the tiny kernel"]
 fn partitions_are_disjoint_and_cover_all_variants() {
     let project = variants();
     let all = variants_of(&project, "all", &[]);
@@ -195,7 +186,6 @@ fn partitions_are_disjoint_and_cover_all_variants() {
 }
 
 #[test]
-#[ignore = "merge: needs the tiny kernel"]
 fn a_filter_selects_variants_and_an_empty_selection_is_reported() {
     let project = variants();
     let result = project.run(&["-E", "scenario(2%)"]);
@@ -214,7 +204,7 @@ fn a_filter_selects_variants_and_an_empty_selection_is_reported() {
 #[test]
 #[ignore = "merge: needs the tiny kernel"]
 fn each_scenario_of_a_directory_gets_its_own_output_directory() {
-    let project = passing();
+    let project = Project::new(&without_properties(&cluster("exit 0", "", SHORT)));
     let text = std::fs::read_to_string(project.path("test.kdl")).expect("the path exists");
     let all = project.path("all");
     std::fs::create_dir(&all).expect("create a directory");
@@ -249,7 +239,6 @@ fn each_scenario_of_a_directory_gets_its_own_output_directory() {
 }
 
 #[test]
-#[ignore = "merge: needs the tiny kernel"]
 fn verify_honors_filters() {
     let project = variants();
     let verify = |only: &str| {

@@ -22,12 +22,28 @@ fn commands(text: &str) -> Vec<&str> {
         .collect()
 }
 
+/// The short form of the next test.
 #[test]
+fn a_new_project_has_a_valid_scenario() {
+    let parent = ScratchDir::new();
+    assert_eq!(
+        chaosrun(parent.path(), &["new", "demo"]).status.code(),
+        PASSED
+    );
+    let listed = chaosrun(&parent.path().join("demo"), &["list", "."]);
+    assert_eq!(listed.status.code(), PASSED, "{}", output_text(&listed));
+    assert!(output_text(&listed).contains("demo.kdl"));
+}
+
+#[test]
+#[ignore = "merge: builds a crate and runs a search"]
 fn the_quick_start_finds_minimizes_and_fixes_the_bug() {
     let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/QUICKSTART.md");
     let page = fs::read_to_string(page).unwrap();
-    let parent = ScratchDir::new();
-    let project = parent.path().join("demo");
+    // The path is fixed, because chaosrun's cache has a target directory for each project.
+    let parent = Path::new(env!("CARGO_TARGET_TMPDIR"));
+    let project = parent.join("demo");
+    let _ = fs::remove_dir_all(&project);
     let run = |dir: &Path, line: &str, code: Option<i32>| {
         let args: Vec<&str> = line.split(' ').skip(1).collect();
         let output = chaosrun(dir, &args);
@@ -44,7 +60,7 @@ fn the_quick_start_finds_minimizes_and_fixes_the_bug() {
         panic!("QUICKSTART.md does not have the expected commands");
     };
     assert!(install.starts_with("cargo install ") && enter == "cd demo");
-    run(parent.path(), new, PASSED);
+    run(parent, new, PASSED);
     let found = run(&project, all, PROPERTY_FAILED);
     assert!(found.contains(PROPERTY), "{found}");
     run(&project, minimize, PROPERTY_FAILED);

@@ -24,7 +24,7 @@ pub fn store(mode: &str, explore: &str) -> Project {
 }
 
 #[test]
-#[ignore = "merge: needs the tiny kernel"]
+#[ignore = "takes over 20 CPU seconds"]
 fn faults_at_calls_and_flushes_find_a_lost_write_and_are_minimized_to_one_trigger() {
     store("early", r#"mode="random""#).run(&[]).exits(PASSED);
     for (technique, expected) in [

@@ -155,7 +155,7 @@ impl LoopbackNats {
 }
 
 #[test]
-#[ignore = "merge: needs the tiny kernel"]
+#[ignore = "takes over 20 CPU seconds"]
 fn one_to_eight_workers_give_the_files_of_a_search_in_one_process() {
     let project = store(
         "early",
@@ -175,7 +175,7 @@ fn one_to_eight_workers_give_the_files_of_a_search_in_one_process() {
 }
 
 #[test]
-#[ignore = "merge: needs the tiny kernel"]
+#[ignore = "takes over 20 CPU seconds"]
 fn sweeps_plain_searches_minimizing_and_verifying_are_jobs_too() {
     let server = LoopbackNats::new("max_payload: 64KB");
     let _workers = [server.worker("2"), server.worker("1")];

@@ -27,8 +27,10 @@ use std::env;
 
 use drive::{FuzzStats, fuzz_seed};
 
-/// The default number of programs, which takes about two minutes of CPU time.
-const PROGRAMS: u64 = 400;
+/// The default number of programs.
+const PROGRAMS: u64 = 80;
+/// This many programs reach every case that [`FuzzStats`] counts.
+const MANY_PROGRAMS: u64 = 400;
 
 fn number(name: &str) -> Option<u64> {
     let text = env::var(name).ok()?;
@@ -41,7 +43,17 @@ fn number(name: &str) -> Option<u64> {
 #[test]
 fn jit_matches_interpreter_on_self_modifying_code() {
     let seed = number("CHAOSRUN_HUNT_SEED").unwrap_or(1);
-    let count = number("CHAOSRUN_HUNT_COUNT").unwrap_or(PROGRAMS);
+    compare(seed, number("CHAOSRUN_HUNT_COUNT").unwrap_or(PROGRAMS));
+}
+
+#[test]
+#[ignore = "takes two CPU minutes"]
+fn many_programs_reach_every_case() {
+    compare(1, MANY_PROGRAMS).assert_all_happened();
+}
+
+/// Checks the programs of `count` seeds, on all cores.
+fn compare(seed: u64, count: u64) -> FuzzStats {
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     let share = |thread: usize| {
         let mut stats = FuzzStats::default();
@@ -61,9 +73,7 @@ fn jit_matches_interpreter_on_self_modifying_code() {
         all
     });
     println!("{stats:#?}");
-    if count >= PROGRAMS {
-        stats.assert_all_happened();
-    }
+    stats
 }
 
 #[test]
