@@ -152,7 +152,7 @@ impl SearchCheckpoint {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use chaosrun_vmm::tape::Tape;
 
     use super::*;
@@ -160,7 +160,7 @@ mod tests {
     use crate::plan::default_explore;
     use crate::run::observed::ObservedState;
 
-    fn checkpoint() -> SearchCheckpoint {
+    pub(in crate::explore) fn checkpoint() -> SearchCheckpoint {
         let settings = SearchSettings {
             branches: 3,
             depth: 4,

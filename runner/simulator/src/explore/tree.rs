@@ -53,6 +53,10 @@ pub struct SearchTree {
 pub(super) struct Subtree(BTreeMap<TreeNodeId, (TreeNode, Option<u64>)>);
 
 impl Subtree {
+    pub(super) fn clear_state_hashes(&mut self) {
+        self.0.values_mut().for_each(|(_, hash)| *hash = None);
+    }
+
     /// Checks that deserialized paths can be grafted onto a tree that covers `times`.
     pub(super) fn validate(&self, times: RangeInclusive<u64>) -> io::Result<()> {
         for (id, (node, _)) in &self.0 {

@@ -128,11 +128,12 @@ impl EpochRequest {
         }
         let mut imports = Vec::new();
         for bytes in &self.imports {
-            let (build, discoveries): (String, Discoveries) = unpack(bytes)?;
-            if build == build_id() {
-                discoveries.validate(state.search.time_span())?;
-                imports.push(discoveries);
+            let (build, mut discoveries): (String, Discoveries) = unpack(bytes)?;
+            discoveries.validate(state.search.time_span())?;
+            if build != build_id() {
+                discoveries.clear_state_hashes();
             }
+            imports.push(discoveries);
         }
         Ok((state, imports))
     }
@@ -174,5 +175,31 @@ impl Executor<EpochRequest> for EpochExecutor<'_> {
             }
             work(own);
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use chaosrun_vmm::tape::Tape;
+    use serde_json::json;
+
+    use super::*;
+    use crate::explore::checkpoint::tests::checkpoint;
+
+    #[test]
+    fn the_discoveries_of_another_build_lose_only_their_state_hashes() {
+        let mut other = checkpoint().search.unwrap();
+        let id = other.tree.add(0, Tape::new(2), 20);
+        let discoveries = |hash| json!({"paths": {"1": [other.tree.get(id), hash]}, "entries": []});
+        for (build, kept) in [(build_id(), Some(7)), ("another".to_owned(), None)] {
+            let request = EpochRequest {
+                island: 0,
+                instructions: 1,
+                state: IslandState::initial(checkpoint().search.unwrap()),
+                imports: vec![pack(&(build, discoveries(Some(7)))).into()],
+            };
+            let (_, imports) = request.open().unwrap();
+            assert_eq!(json!(imports), json!([discoveries(kept)]));
+        }
     }
 }

@@ -65,6 +65,10 @@ pub struct EpochReport {
 }
 
 impl Discoveries {
+    pub(crate) fn clear_state_hashes(&mut self) {
+        self.paths.clear_state_hashes();
+    }
+
     /// Checks deserialized discoveries for a search that covers `times`.
     pub(crate) fn validate(&self, times: RangeInclusive<u64>) -> io::Result<()> {
         self.paths.validate(times)?;
