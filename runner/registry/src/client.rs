@@ -171,21 +171,36 @@ impl<'a> RepositoryClient<'a> {
             send(&client.http, client.host, request)
         };
         let (answerer, mut response) = request(self)?;
-        // A server that the registry redirects to has no claim to the credentials.
         let own = Url::parse(url).is_ok_and(|url| url.origin() == answerer.origin());
         if response.status() == StatusCode::UNAUTHORIZED && own {
-            self.authorization = self.answer_challenge(response.headers())?;
+            let login = self
+                .login
+                .get_or_init(|| find_login(self.host, self.image, self.note))
+                .clone();
+            self.authorization = self.answer_challenge(response.headers(), login)?;
             (_, response) = request(self)?;
+        } else if response.status() == StatusCode::UNAUTHORIZED
+            && bearer_parameter(response.headers(), "realm").is_some()
+        {
+            // A server that the registry redirects to has no claim to the credentials, but may hand out
+            // anonymous tokens.
+            let request = RegistryRequest {
+                accept: MANIFEST_TYPES.join(", "),
+                authorization: self.answer_challenge(response.headers(), None)?,
+                is_blob,
+                ..RegistryRequest::get(answerer.as_str())?
+            };
+            (_, response) = send(&self.http, self.host, request)?;
         }
         self.check_status(response)
     }
 
     /// The `Authorization` header that a challenge asks for, if there are credentials or a token for it.
-    fn answer_challenge(&mut self, headers: &HeaderMap) -> Result<Option<String>, PullFailure> {
-        let login = self
-            .login
-            .get_or_init(|| find_login(self.host, self.image, self.note))
-            .clone();
+    fn answer_challenge(
+        &mut self,
+        headers: &HeaderMap,
+        login: Option<RegistryLogin>,
+    ) -> Result<Option<String>, PullFailure> {
         let mut basic = None;
         match login.clone() {
             Some(RegistryLogin::Password(user, password)) => {
@@ -204,10 +219,20 @@ impl<'a> RepositoryClient<'a> {
                 "the registry's token service does not use TLS".into(),
             ));
         }
-        let mut fields = vec![(
-            "scope",
-            format!("repository:{}:pull", self.image.repository()),
-        )];
+        // A mirror may know the repository under another name. Only the right to pull is requested.
+        let named = bearer_parameter(headers, "scope").and_then(|scope| {
+            Some(
+                scope
+                    .split(' ')
+                    .next()?
+                    .strip_prefix("repository:")?
+                    .rsplit_once(':')?
+                    .0
+                    .to_owned(),
+            )
+        });
+        let repository = named.as_deref().unwrap_or(self.image.repository());
+        let mut fields = vec![("scope", format!("repository:{repository}:pull"))];
         fields.extend(bearer_parameter(headers, "service").map(|service| ("service", service)));
         let mut request = RegistryRequest::get(&realm)?;
         request.authorization = basic;

@@ -2,7 +2,8 @@
 //!
 //! Errors never quote a file or the output of a credential helper.
 
-use std::path::{Path, PathBuf};
+use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
 
 use base64::prelude::{BASE64_STANDARD_NO_PAD, Engine};
 use oci_spec::distribution::Reference;
@@ -10,6 +11,7 @@ use serde_json::Value;
 
 use crate::host::{HostVariables, query, read_settings};
 
+const AUTH_CONFIG: &str = "DOCKER_AUTH_CONFIG";
 /// The key under which Docker stores the credentials for its default registry.
 const DEFAULT_REGISTRY_KEY: &str = "https://index.docker.io/v1/";
 
@@ -34,29 +36,42 @@ pub(crate) fn find_login(
         host.path("DOCKER_CONFIG")
             .or(home(".docker"))
             .map(|directory| directory.join("config.json")),
-        host.path("XDG_RUNTIME_DIR").map(podman),
+        host.path("XDG_RUNTIME_DIR").map(podman).or_else(|| {
+            // Where podman stores logins without a session, as it does for root in CI.
+            let user = std::fs::metadata("/proc/self").ok()?.uid();
+            Some(format!("/run/containers/{user}/auth.json").into())
+        }),
         host.path("XDG_CONFIG_HOME").or(home(".config")).map(podman),
     ];
-    files.iter().flatten().find_map(|file| {
-        login_in(host, file, image).unwrap_or_else(|why| {
-            note(&format!(
-                "ignoring the credentials in {}: {why}",
-                file.display()
-            ));
-            None
+    // GitLab's runners and Docker take a whole configuration from this variable.
+    let variable = host
+        .text(AUTH_CONFIG)
+        .map(|text| (AUTH_CONFIG.to_owned(), Ok(Some(text))));
+    let files = files
+        .iter()
+        .flatten()
+        .map(|file| (file.display().to_string(), read_settings(file)));
+    variable
+        .into_iter()
+        .chain(files)
+        .find_map(|(source, text)| {
+            let login = text
+                .map_err(|error| error.to_string())
+                .transpose()?
+                .and_then(|text| login_in(host, &text, image));
+            login.unwrap_or_else(|why| {
+                note(&format!("ignoring the credentials in {source}: {why}"));
+                None
+            })
         })
-    })
 }
 
 fn login_in(
     host: &HostVariables,
-    file: &Path,
+    text: &str,
     image: &Reference,
 ) -> Result<Option<RegistryLogin>, String> {
-    let Some(text) = read_settings(file).map_err(|error| error.to_string())? else {
-        return Ok(None);
-    };
-    let config: Value = serde_json::from_str(&text)
+    let config: Value = serde_json::from_str(text)
         .map_err(|error| format!("line {} is not valid JSON", error.line()))?;
     let helper = entry_for(&config["credHelpers"], image).unwrap_or(&config["credsStore"]);
     if let Some(helper) = non_empty(helper)

@@ -150,12 +150,23 @@ impl<'a> ContainerEngine<'a> {
             .args(["build", "--platform", PLATFORM, "--tag", tag])
             .args(options)
             .arg(context);
+        // Some of Docker's builders otherwise keep the image to themselves, and `save` finds an older one.
+        if self.name == "docker" && self.supports_load() {
+            command.arg("--load");
+        }
         // Unlike options, these also reach a podman that is installed as `docker`.
         command
             .env("BUILDAH_FORMAT", "docker")
             .env("BUILDAH_LAYERS", "true");
         self.run(command, &format!("build {}", context.display()), archive)?;
         self.save(tag, archive)
+    }
+
+    /// Whether `docker build` is buildx. The legacy builder rejects `--load`, and does not need it.
+    fn supports_load(&self) -> bool {
+        self.host.text("BUILDX_BUILDER").is_some()
+            || query(self.command().args(["build", "--help"]), "")
+                .is_ok_and(|help| String::from_utf8_lossy(&help.stdout).contains("--load"))
     }
 
     /// Runs a command without a time limit, with its log next to `archive`.

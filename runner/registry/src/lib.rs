@@ -30,4 +30,5 @@ pub use fetcher::{ImageFetcher, PullPolicy};
 #[doc(hidden)]
 pub mod internal {
     pub use crate::agent::http_config;
+    pub use crate::retry::{MAX_RETRY_AFTER, retry_after};
 }

@@ -15,7 +15,7 @@ pub(crate) const BACKOFF: [Duration; 4] = [
     Duration::from_secs(10),
 ];
 /// A longer `Retry-After` means that a quota is used up, which is reported instead of waited for.
-const MAX_RETRY_AFTER: Duration = Duration::from_secs(60);
+pub const MAX_RETRY_AFTER: Duration = Duration::from_secs(60);
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PullFailure {
@@ -118,7 +118,7 @@ impl PullFailure {
 }
 
 /// `Retry-After`, which is seconds or a date. A date is compared with the server's clock if possible.
-pub(crate) fn retry_after(headers: &HeaderMap) -> Option<Duration> {
+pub fn retry_after(headers: &HeaderMap) -> Option<Duration> {
     let text = |name| headers.get(name)?.to_str().ok();
     let date = |name| {
         chrono::DateTime::parse_from_rfc2822(text(name)?)

@@ -193,3 +193,44 @@ fn credential_helpers_are_asked_and_never_quoted() {
         );
     }
 }
+
+#[test]
+fn a_registry_behind_a_redirect_gets_an_anonymous_token_for_its_own_scope() {
+    let (host, front, backend) = (
+        FetchFixture::new(),
+        MockRegistry::new(),
+        MockRegistry::new(),
+    );
+    log_in(&host, &front.address);
+    let address = backend.address.clone();
+    let header = format!(
+        "www-authenticate: Bearer realm=\"http://{address}/token\",scope=\"repository:other:pull\"\r\n"
+    );
+    front.intercept(move |request| {
+        let path = request.split(' ').nth(1).unwrap();
+        Some(reply(
+            307,
+            &format!("location: http://{address}{path}\r\n"),
+            "",
+        ))
+    });
+    backend.intercept(move |request| match request {
+        _ if request.starts_with("GET /token?scope=repository%3Aother%3Apull") => {
+            Some(reply(200, "", r#"{"token":"anonymous"}"#))
+        }
+        _ if request.contains("Bearer anonymous") => None,
+        _ => Some(reply(401, &header, "")),
+    });
+    assert_eq!(last_layer(host.fetch(&front.image("1"))), "one");
+    assert_eq!(backend.count(BASIC) + front.count("anonymous"), 0);
+}
+
+#[test]
+fn a_whole_configuration_can_come_from_a_variable() {
+    let mut host = FetchFixture::new();
+    let config = json!({"auths": {"example.org": {"username": "ci", "password": "s3cret"}}});
+    host.variables
+        .insert("DOCKER_AUTH_CONFIG", config.to_string());
+    assert_eq!(login(&host, "example.org/app"), password("ci"));
+    assert_eq!(login(&host, "example.com/app"), None);
+}
