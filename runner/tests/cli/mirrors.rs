@@ -107,6 +107,16 @@ impl Host {
 }
 
 #[test]
+fn a_server_that_asks_for_a_long_pause_is_not_asked_again() {
+    let host = Host::new();
+    {
+        let mut state = host.archive.state.lock().unwrap();
+        (state.outages, state.retry_after) = (1, 3600);
+    }
+    assert_exit(&host.run(&["artifact", "build", "debian"]), 69, &["503"]);
+}
+
+#[test]
 fn the_kernel_comes_from_the_snapshot_archive_with_its_security_updates() {
     let host = Host::new();
     host.archive

@@ -88,6 +88,8 @@ pub struct ArchiveState {
     pub requests: Vec<String>,
     /// How many of the next requests get status 503.
     pub outages: u32,
+    /// The seconds that their `Retry-After` names.
+    pub retry_after: u32,
 }
 
 pub struct Archive {
@@ -174,9 +176,11 @@ fn answer(mut stream: TcpStream, state: &Mutex<ArchiveState>) -> Option<()> {
             Some(body) => (200, &body[..]),
             None => (404, &[][..]),
         };
-        let length = body.len();
-        let head =
-            format!("HTTP/1.1 {status} .\r\nContent-Length: {length}\r\nConnection: close\r\n\r\n");
+        let (length, pause) = (body.len(), state.retry_after);
+        let head = format!(
+            "HTTP/1.1 {status} .\r\nContent-Length: {length}\r\nRetry-After: {pause}\r\n\
+             Connection: close\r\n\r\n"
+        );
         return stream.write_all(&[head.as_bytes(), body].concat()).ok();
     }
 }

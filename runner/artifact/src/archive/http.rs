@@ -3,12 +3,13 @@
 use std::io::{self, Read};
 use std::time::Duration;
 
-use chaosrun_registry::internal::http_config;
+use chaosrun_registry::internal::{MAX_RETRY_AFTER, http_config, retry_after};
 use ureq::Agent;
 
 use crate::error::ArtifactError;
 
-/// The pauses before the second and later attempts. Debian's snapshot archive throttles bursts.
+/// The pauses before the second and later attempts, unless the server names one. Debian's snapshot archive
+/// throttles bursts.
 const BACKOFF: [Duration; 3] = [
     Duration::from_millis(200),
     Duration::from_secs(1),
@@ -19,7 +20,7 @@ pub(super) struct HttpClient(Agent);
 
 impl HttpClient {
     pub fn new() -> Self {
-        Self(http_config().build().into())
+        Self(http_config().http_status_as_error(false).build().into())
     }
 
     /// The body at `url`, or `None` for status 404. `progress` gets the bytes received so far.
@@ -34,7 +35,8 @@ impl HttpClient {
     ) -> Result<Option<Vec<u8>>, ArtifactError> {
         let mut pauses = BACKOFF.iter();
         loop {
-            let error = match self.attempt(url, limit, progress) {
+            let mut requested_pause = None;
+            let error = match self.attempt(url, limit, progress, &mut requested_pause) {
                 Ok(body) if body.len() as u64 > limit => {
                     return Err(download_error(
                         url,
@@ -45,11 +47,14 @@ impl HttpClient {
                 Err(ureq::Error::StatusCode(404)) => return Ok(None),
                 Err(error) => error,
             };
-            match pauses.next().filter(|_| is_transient(&error)) {
+            let pause = pauses
+                .next()
+                .map(|backoff| requested_pause.unwrap_or(*backoff));
+            match pause.filter(|pause| is_transient(&error) && *pause <= MAX_RETRY_AFTER) {
                 Some(pause) => {
                     // Neither the URL nor the error is logged, because they may contain credentials.
                     tracing::debug!(?pause, "retrying download");
-                    std::thread::sleep(*pause);
+                    std::thread::sleep(pause);
                 }
                 None => return Err(download_error(url, &error.to_string())),
             }
@@ -61,8 +66,13 @@ impl HttpClient {
         url: &str,
         limit: u64,
         progress: &dyn Fn(u64),
+        requested_pause: &mut Option<Duration>,
     ) -> Result<Vec<u8>, ureq::Error> {
         let response = self.0.get(url).call()?;
+        if !response.status().is_success() {
+            *requested_pause = retry_after(response.headers());
+            return Err(ureq::Error::StatusCode(response.status().as_u16()));
+        }
         let mut reader = response
             .into_body()
             .into_reader()
@@ -77,10 +87,13 @@ impl HttpClient {
 
 fn is_transient(error: &ureq::Error) -> bool {
     match error {
-        ureq::Error::StatusCode(status) => *status == 429 || *status >= 500,
+        ureq::Error::StatusCode(status) => matches!(status, 408 | 429 | 500..),
         ureq::Error::Io(error) => matches!(
             error.kind(),
-            io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset
+            io::ErrorKind::UnexpectedEof
+                | io::ErrorKind::ConnectionReset
+                | io::ErrorKind::ConnectionAborted
+                | io::ErrorKind::BrokenPipe
         ),
         ureq::Error::Timeout(_) => true,
         _ => false,

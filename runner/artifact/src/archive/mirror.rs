@@ -205,7 +205,18 @@ impl HttpMirror {
         let bytes = match fs::read(&cached).ok().filter(|bytes| sha256(bytes) == hash) {
             Some(bytes) => bytes,
             None => {
-                let bytes = match self.get(&url, size, hash, &|_| {})? {
+                // While a mirror is updated, only this path still has the list that the Release file names.
+                let by_hash = url
+                    .rsplit_once('/')
+                    .filter(|_| release.get_single("Acquire-By-Hash") == Some("yes"));
+                let by_hash =
+                    by_hash.map(|(directory, _)| format!("{directory}/by-hash/SHA256/{hash}"));
+                let found =
+                    match by_hash.and_then(|url| self.get(&url, size, hash, &|_| {}).ok()?) {
+                        None => self.get(&url, size, hash, &|_| {})?,
+                        found => found,
+                    };
+                let bytes = match found {
                     Some(bytes) => bytes,
                     // Many mirrors carry only `main`.
                     None if component != "main" => return Ok(None),

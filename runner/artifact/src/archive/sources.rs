@@ -28,6 +28,22 @@ impl AptSource {
     /// What [`AptSource::parse`] needs from `apt-get indextargets`.
     pub const FORMAT: &str = "$(ORIGIN)|$(REPO_URI)|$(COMPONENT)|$(SOURCESENTRY)";
 
+    /// The name of the source's archive on the snapshot service. The URI need not end in it: that of a
+    /// `mirror+file:` source names a list of mirrors.
+    fn archive(&self) -> &'static str {
+        match (
+            self.is_debian,
+            self.uri
+                .rsplit('/')
+                .next()
+                .is_some_and(|name| name.contains("security")),
+        ) {
+            (false, _) => "ubuntu",
+            (true, true) => "debian-security",
+            (true, false) => "debian",
+        }
+    }
+
     /// Reads `Debian|http://archive/debian/|main|/etc/apt/sources.list.d/debian.sources:1`.
     pub fn parse(line: &str) -> Option<Self> {
         let mut fields = line.split('|');
@@ -70,7 +86,7 @@ pub(super) fn of_suite(suite: SuiteSpec<'_>, origins: &[AptSource]) -> String {
         let AptSource { uri, component, .. } = origin;
         let declared = fs::read_to_string(&origin.file).unwrap_or_default();
         let trust = key_options(&declared, uri);
-        let archive = uri.rsplit('/').next().unwrap_or_default();
+        let archive = origin.archive();
         let (uri, valid) = match suite.day {
             Some(day) => (snapshot(archive, day), "Check-Valid-Until: no\n"),
             None => (uri.clone(), ""),
