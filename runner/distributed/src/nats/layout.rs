@@ -19,6 +19,8 @@ pub const ENDED: &str = "chaosrun.ended";
 /// The coordinator's name in the work queue. A worker's is its id.
 pub const RESULTS: &str = "results";
 const REGISTRY: &str = "KV_chaosrun";
+/// The copies of each stream in a cluster, so that a campaign survives the loss of one server.
+const REPLICAS: u8 = 3;
 
 pub fn welcome(worker: u64) -> String {
     format!("chaosrun.welcome.{worker}")
@@ -70,11 +72,16 @@ impl CampaignLink {
                     .await,
             )
         };
-        match self
-            .link
-            .api(&format!("STREAM.CREATE.{name}"), config)
-            .await
-        {
+        let call = format!("STREAM.CREATE.{name}");
+        if self.link.client.server_info().cluster.is_some() {
+            let mut replicated = config.clone();
+            replicated["num_replicas"] = REPLICAS.into();
+            // This fails in a cluster that is too small or has already lost a server.
+            if self.link.api(&call, replicated).await.is_ok() {
+                return Ok(());
+            }
+        }
+        match self.link.api(&call, config).await {
             // Another coordinator or another version of the server may have created it.
             Err(fault) if exists().await?.is_none() => Err(fault),
             _ => Ok(()),
@@ -98,10 +105,14 @@ impl CampaignLink {
             "max_msgs_per_subject": 1,
             "allow_direct": true,
         });
-        self.create_stream(REGISTRY, registry).await?;
-        self.link
-            .store(self.registry_key(), json!(identity).to_string().into())
-            .await?;
+        let register = async {
+            self.create_stream(REGISTRY, registry).await?;
+            self.link
+                .store(self.registry_key(), json!(identity).to_string().into())
+                .await
+        };
+        // The registry outlives campaigns, so it may be on a server that is down. Only cleanup reads it.
+        only_fatal(register.await)?;
         let subjects = ["C", "M"].map(|kind| format!("$O.{}.{kind}.>", self.bucket()));
         let bucket = json!({ "subjects": subjects, "allow_direct": true });
         self.create_stream(&self.bucket_stream(), bucket).await?;
@@ -164,7 +175,7 @@ impl CampaignLink {
         self.link.send(ENDED, &self.id).await?;
         let streams = [self.bucket_stream(), self.queue_stream()];
         let deleted = join_all(streams.map(|name| self.delete_stream(name))).await;
-        self.link.erase(REGISTRY, &self.registry_key()).await?;
+        only_fatal(self.link.erase(REGISTRY, &self.registry_key()).await)?;
         deleted.into_iter().collect()
     }
 
@@ -185,7 +196,10 @@ impl CampaignLink {
 
 /// Removes the dead campaigns, apart from `own`.
 pub async fn sweep(link: &NatsLink, own: Option<u64>) -> NatsResult {
-    let keys = optional(link.subjects(REGISTRY).await)?.unwrap_or_default();
+    let keys = match link.subjects(REGISTRY).await {
+        Ok(keys) => keys,
+        unavailable => only_fatal(unavailable).map(|()| Vec::new())?,
+    };
     // A crash of the server can lose a campaign's key and keep its streams.
     let streams = link.api("STREAM.NAMES", Value::Null).await?;
     let streams = streams["streams"]
