@@ -23,12 +23,13 @@ runs:
         cd "$GITHUB_ACTION_PATH/../../.."
         hash=$(find Cargo.* guests runner sdk vmm -type f -print0 | sort -z | xargs -0 sha256sum | sha256sum)
         echo "hash=${hash:0:16}" >> "$GITHUB_OUTPUT"
-    - uses: actions/cache@v4
+    - id: cache
+      uses: actions/cache/restore@v4
       with:
         path: |
           ~/.cache/chaosrun
           ~/.cargo/bin/chaosrun
-        key: chaosrun-${{ steps.version.outputs.hash }}-${{ github.run_id }}
+        key: chaosrun-${{ steps.version.outputs.hash }}-${{ github.run_id }}-${{ github.run_attempt }}
         restore-keys: chaosrun-${{ steps.version.outputs.hash }}-
     # GitHub checks out the whole repository of an action, at the version that the workflow names.
     - shell: bash
@@ -38,6 +39,14 @@ runs:
         SCENARIOS: ${{ inputs.scenarios }}
         ARGUMENTS: ${{ inputs.arguments }}
       run: chaosrun $SCENARIOS --message-format github $ARGUMENTS
+    # actions/cache saves only after a successful job, and a job that finds a bug fails.
+    - uses: actions/cache/save@v4
+      if: always() && steps.cache.outputs.cache-primary-key
+      with:
+        path: |
+          ~/.cache/chaosrun
+          ~/.cargo/bin/chaosrun
+        key: ${{ steps.cache.outputs.cache-primary-key }}
     - uses: actions/upload-artifact@v4
       if: always()
       with:
