@@ -10,6 +10,15 @@ pub const DEFAULT_OUTPUT_DIR: &str = "chaosrun-out";
 /// whatever their name.
 pub const GITIGNORE_ALL: &str = "*\n";
 
+/// The file in which an output directory lists what chaosrun wrote.
+#[doc(hidden)]
+pub const OUTPUT_MANIFEST: &str = ".chaosrun-manifest";
+
+/// Whether chaosrun writes its reports to a directory.
+pub(crate) fn is_output_dir(dir: &Path) -> bool {
+    dir.ends_with(DEFAULT_OUTPUT_DIR) || dir.join(OUTPUT_MANIFEST).exists()
+}
+
 /// Whether a directory holds generated files: it is the default output directory, or its
 /// `.gitignore` ignores everything, as in caches and Python virtual environments. A `.gitignore`
 /// with exceptions marks a source directory.

@@ -81,6 +81,8 @@ mod tests;
 pub use boot_cache::BootSnapshotStore;
 pub use disk_cache::{CacheUsage, DiskCache};
 pub use error::ArtifactError;
+#[doc(hidden)]
+pub use generated::OUTPUT_MANIFEST;
 pub use generated::{DEFAULT_OUTPUT_DIR, GITIGNORE_ALL, is_generated_dir};
 pub use host_files::HostFiles;
 pub use kernel::{KernelArtifact, ListedArtifact, kernel_recipe};

@@ -75,9 +75,10 @@ fn locate(
             target,
             args,
         } => {
-            // Neither a commit nor a new pin changes the image.
+            // Neither a commit, a new pin nor a report changes the image. What git ignores may: a Dockerfile
+            // often copies the output of a build.
             let is_input = |path: &Path| {
-                crate::build_step::is_source(path)
+                !crate::generated::is_output_dir(path)
                     && !path.ends_with(".git")
                     && !path.ends_with("chaosrun.lock")
             };
