@@ -100,6 +100,12 @@ impl MachineModel {
         !matches!(self, Self::V1)
     }
 
+    /// Whether the tracer knows `openat2`, `execveat`, `copy_file_range`, `splice`, `link`, `rmdir`, the
+    /// flags of `pwritev2`, and the file of an `msync`.
+    pub(crate) const fn traces_all_calls(self) -> bool {
+        !matches!(self, Self::V1 | Self::V2)
+    }
+
     pub(crate) fn is_implied(&self) -> bool {
         *self == Self::V1
     }

@@ -5,6 +5,7 @@
 
 mod call;
 mod stack;
+mod table;
 mod tasks;
 mod tracer;
 
@@ -20,8 +21,8 @@ use crate::devices::sdk::paging::AddressSpaceView;
 const RAX: usize = 0;
 const RSP: usize = 4;
 const RBP: usize = 5;
-/// The registers of a system call's first arguments: RDI, RSI, RDX and R10.
-const ARGUMENTS: [usize; 4] = [7, 6, 2, 10];
+/// The registers of a system call's arguments: RDI, RSI, RDX, R10, R8 and R9.
+const ARGUMENTS: [usize; 6] = [7, 6, 2, 10, 8, 9];
 /// Longer paths are truncated.
 const PATH_MAX: usize = 512;
 

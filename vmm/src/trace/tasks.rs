@@ -7,13 +7,17 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use syscalls::x86_64::Sysno;
 
+use super::table::{CallObject, kinds, object, syncs_by_flag};
 use super::{CallKind, RAX, RSP, ThreadIdentity, ThreadView, TracedCall, displaced, mix};
+use crate::model::MachineModel;
 use crate::validate::{Validity, require, require_counters};
 
 /// The limits on tracked threads, and on descriptor numbers. Calls beyond them are not traced.
 const THREADS_MAX: usize = 4096;
 const DESCRIPTORS_MAX: u64 = 4096;
 const CLONES_MAX: usize = 256;
+/// The limit on the shared mappings of a process. An `msync` of any other has no file.
+const MAPPINGS_MAX: usize = 4096;
 const AT_FDCWD: i32 = -100;
 const CLONE_FILES: u64 = 0x400;
 const O_DSYNC: u64 = 0x1000;
@@ -21,8 +25,6 @@ const O_DSYNC: u64 = 0x1000;
 const IP_FAMILIES: [u64; 2] = [2, 10];
 /// F_DUPFD and F_DUPFD_CLOEXEC.
 const DUP_COMMANDS: [u32; 2] = [0, 1030];
-/// F_SETLK, F_SETLKW and their open file description variants.
-const LOCK_COMMANDS: [u32; 4] = [6, 7, 37, 38];
 /// chaosrun's own programs. Init, which has no `execve` after tracing begins, has the empty name.
 const UNTRACED_PROGRAMS: [&str; 2] = ["", "chaosrun-guest"];
 
@@ -45,6 +47,8 @@ struct TracedProcess {
     program: Arc<str>,
     directory: Arc<str>,
     files: Arc<BTreeMap<u32, OpenFile>>,
+    /// The shared mappings of files by their start, each with its end.
+    mappings: Arc<BTreeMap<u64, (u64, OpenFile)>>,
     /// The number of threads, including those that have not run yet.
     threads: u32,
     /// The program of an `execve` that has not failed so far.
@@ -72,37 +76,7 @@ pub(super) struct TaskTable {
     /// The threads in `execve`, with their old page tables.
     executing: BTreeMap<u64, u64>,
     next_process: u64,
-}
-
-/// The kind of a call if it is made on a file, and if it is made on a socket.
-pub(super) fn kinds(number: Sysno, thread: ThreadView<'_>) -> [Option<CallKind>; 2] {
-    use Sysno::*;
-    match number {
-        fsync => [Some(CallKind::Fsync), None],
-        fdatasync => [Some(CallKind::Fdatasync), None],
-        sync | syncfs | msync => [Some(CallKind::Sync), None],
-        write | writev | sendfile => [Some(CallKind::Write), Some(CallKind::Send)],
-        pwrite64 | pwritev | pwritev2 => [Some(CallKind::Write), None],
-        rename | renameat | renameat2 => [Some(CallKind::Rename), None],
-        unlink | unlinkat => [Some(CallKind::Unlink), None],
-        truncate | ftruncate | fallocate => [Some(CallKind::Truncate), None],
-        fcntl if !LOCK_COMMANDS.contains(&(thread.argument(1) as u32)) => [None, None],
-        flock | fcntl => [Some(CallKind::Lock), None],
-        sendto | sendmsg | sendmmsg => [None, Some(CallKind::Send)],
-        read | readv | recvfrom | recvmsg | recvmmsg => [None, Some(CallKind::Receive)],
-        connect => [None, Some(CallKind::Connect)],
-        accept | accept4 => [None, Some(CallKind::Accept)],
-        _ => [None, None],
-    }
-}
-
-/// Whether [`TaskTable::on_return`] needs the call's result.
-pub(super) fn changes_process(number: Sysno) -> bool {
-    use Sysno::*;
-    matches!(
-        number,
-        open | openat | creat | socket | bind | accept | accept4
-    ) || matches!(number, dup | dup2 | dup3 | fcntl | chdir | fchdir | execve)
+    pub model: MachineModel,
 }
 
 impl TaskTable {
@@ -135,8 +109,20 @@ impl TaskTable {
             process.program = process.next_program.take().unwrap_or_default();
             // Close-on-exec flags are not tracked, and programs set them on nearly everything.
             Arc::make_mut(&mut process.files).split_off(&3);
+            process.mappings = Arc::default();
         }
         Some(process)
+    }
+
+    /// The thread's process, unless it is one of chaosrun's own.
+    fn traced_process(&mut self, thread: ThreadView<'_>) -> Option<&TracedProcess> {
+        let process = &*self.process(thread)?;
+        (!UNTRACED_PROGRAMS.contains(&&*process.program)).then_some(process)
+    }
+
+    /// The name of the thread's program, if its calls are traced.
+    pub fn program(&mut self, thread: ThreadView<'_>) -> Option<&str> {
+        Some(&self.traced_process(thread)?.program)
     }
 
     pub fn identify(&mut self, view: ThreadView<'_>) -> Option<ThreadIdentity> {
@@ -182,8 +168,13 @@ impl TaskTable {
                 let field = |index: u64| thread.word(first.wrapping_add(8 * index));
                 self.on_clone(thread, field(0)?, field(5)?.wrapping_add(field(6)?))?;
             }
-            Sysno::execve => {
-                let path = thread.string(first);
+            Sysno::execveat if !self.model.traces_all_calls() => {}
+            Sysno::execve | Sysno::execveat => {
+                let path = thread.string(if number == Sysno::execve {
+                    first
+                } else {
+                    second
+                });
                 let name = path.rsplit('/').next().filter(|name| !name.is_empty());
                 self.process(thread)?.next_program = Some(name.unwrap_or("unknown").into());
                 let id = self.thread_id(thread)?;
@@ -192,6 +183,9 @@ impl TaskTable {
             Sysno::exit | Sysno::exit_group => {
                 let id = self.thread_id(thread)?;
                 self.forget_thread(id);
+            }
+            Sysno::munmap if self.model.traces_all_calls() => {
+                self.process(thread)?.unmap(first, second)
             }
             Sysno::close => self.process(thread)?.set(first as u32 as u64, None),
             Sysno::close_range if thread.argument(2) == 0 => {
@@ -260,7 +254,7 @@ impl TaskTable {
     }
 
     pub fn on_return(&mut self, number: Sysno, thread: ThreadView<'_>) -> Option<()> {
-        if number == Sysno::execve {
+        if matches!(number, Sysno::execve | Sysno::execveat) {
             let id = self.thread_id(thread)?;
             self.executing.remove(&id);
         }
@@ -270,6 +264,19 @@ impl TaskTable {
             Sysno::open => OpenFile::new(process.path(thread, None, 0), thread.argument(1)),
             Sysno::creat => OpenFile::new(process.path(thread, None, 0), 0),
             Sysno::openat => OpenFile::new(process.path(thread, Some(0), 1), thread.argument(2)),
+            Sysno::openat2 => OpenFile::new(
+                process.path(thread, Some(0), 1),
+                thread.word(thread.argument(2)).unwrap_or(0),
+            ),
+            Sysno::mmap => {
+                let file = process.get(thread.argument(4))?.clone();
+                return process.map(result, thread.argument(1), file);
+            }
+            Sysno::mremap => {
+                let file = process.mapped(thread.argument(0))?.clone();
+                process.unmap(thread.argument(0), thread.argument(1));
+                return process.map(result, thread.argument(2), file);
+            }
             Sysno::socket => {
                 (IP_FAMILIES.contains(&(thread.argument(0) & 0xffff))).then_some(OpenFile::Socket {
                     port: 0,
@@ -293,35 +300,45 @@ impl TaskTable {
     }
 
     /// Whether the call may flush a disk.
-    pub fn is_flushing(&mut self, kind: CallKind, thread: ThreadView<'_>) -> bool {
+    pub fn is_flushing(&mut self, number: Sysno, kind: CallKind, thread: ThreadView<'_>) -> bool {
+        let descriptor = match object(number, self.model) {
+            CallObject::Descriptor(index) => index,
+            _ => 2,
+        };
         let syncs_writes = |process: &mut TracedProcess| {
             matches!(
-                process.get(thread.argument(0)),
+                process.get(thread.argument(descriptor)),
                 Some(OpenFile::File {
                     syncs_writes: true,
                     ..
                 })
             )
         };
-        kind.is_sync() || kind == CallKind::Write && self.process(thread).is_some_and(syncs_writes)
+        kind.is_sync()
+            || syncs_by_flag(number, thread, self.model)
+            || kind == CallKind::Write && self.process(thread).is_some_and(syncs_writes)
     }
 
     /// Describes a call, unless it is not traced. The kernel preserves the arguments, so this also works
     /// when the call returns.
     pub fn describe(&mut self, number: Sysno, thread: ThreadView<'_>) -> Option<TracedCall> {
-        let process = self
-            .process(thread)
-            .filter(|it| !UNTRACED_PROGRAMS.contains(&&*it.program))?;
-        let named = |directory, name| OpenFile::new(process.path(thread, directory, name), 0);
-        let file = match number {
-            Sysno::sync | Sysno::msync => None,
-            Sysno::unlink | Sysno::truncate => Some(named(None, 0)?),
-            Sysno::rename => Some(named(None, 1)?),
-            Sysno::unlinkat => Some(named(Some(0), 1)?),
-            Sysno::renameat | Sysno::renameat2 => Some(named(Some(2), 3)?),
-            _ => Some(process.get(thread.argument(0))?.clone()),
+        let model = self.model;
+        let process = self.traced_process(thread)?;
+        let [on_file, mut on_socket] = kinds(number, thread, model);
+        let descriptor = |index| process.get(thread.argument(index)).cloned();
+        let file = match object(number, model) {
+            CallObject::Everything => None,
+            CallObject::Mapping => process.mapped(thread.argument(0)).cloned(),
+            CallObject::Descriptor(index) => Some(descriptor(index)?),
+            CallObject::Path { directory, name } => {
+                Some(OpenFile::new(process.path(thread, directory, name), 0)?)
+            }
+            CallObject::Spliced if descriptor(2).is_some() => descriptor(2),
+            CallObject::Spliced => {
+                on_socket = Some(CallKind::Receive);
+                Some(descriptor(0).filter(|input| input.path().is_none())?)
+            }
         };
-        let [on_file, on_socket] = kinds(number, thread);
         let (kind, port, target) = match file {
             None => (on_file?, None, 0),
             Some(OpenFile::File { template, .. }) => (on_file?, None, template),
@@ -380,6 +397,30 @@ impl TracedProcess {
                 _ = Arc::make_mut(&mut self.files).remove(&(fd as u32))
             }
             _ => {}
+        }
+    }
+
+    fn mapped(&self, address: u64) -> Option<&OpenFile> {
+        let (_, (end, file)) = self.mappings.range(..=address).next_back()?;
+        (address < *end).then_some(file)
+    }
+
+    fn map(&mut self, start: u64, length: u64, file: OpenFile) -> Option<()> {
+        self.unmap(start, length);
+        let has_room = self.mappings.len() < MAPPINGS_MAX && file.path().is_some();
+        has_room.then(|| {
+            _ = Arc::make_mut(&mut self.mappings)
+                .insert(start, (start.saturating_add(length), file))
+        })
+    }
+
+    /// Forgets the mappings that start in a range, apart from what extends beyond it.
+    fn unmap(&mut self, start: u64, length: u64) {
+        let until = start.saturating_add(length);
+        while let Some((&first, _)) = self.mappings.range(start..until).next() {
+            let mappings = Arc::make_mut(&mut self.mappings);
+            let rest = mappings.remove(&first).filter(|(end, _)| *end > until);
+            mappings.extend(rest.map(|rest| (until, rest)));
         }
     }
 

@@ -1,21 +1,25 @@
 //! The state machine that follows a node's system calls, fires traps, and holds or fails trapped calls.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use chaosrun_x86::UserContext;
 use serde::{Deserialize, Serialize};
 use syscalls::x86_64::Sysno;
 
-use super::tasks::{TaskTable, changes_process, kinds};
+use super::table::{changes_process, kinds, untraced_interface};
+use super::tasks::TaskTable;
 use super::{
     ARGUMENTS, CallEvent, CallFate, CallKind, CallPhase, CallTrap, RAX, RSP, TRAP_STOP_NS,
     ThreadIdentity, ThreadView, TracedCall,
 };
+use crate::model::MachineModel;
 use crate::time::VirtTime;
 use crate::validate::{Validity, require};
 
 /// The limit on calls in progress. Threads that are killed never finish theirs.
 const PENDING_MAX: usize = 8192;
+/// The limit on programs that are noted for untraced I/O.
+const UNTRACED_MAX: usize = 8;
 /// Later flushes are not attributed to the last sync, because they probably come from the kernel itself.
 const FLUSHES_MAX: u8 = 4;
 /// A stop ends by itself after this, for callers such as the debugger that ignore traps.
@@ -65,6 +69,8 @@ pub(crate) struct SyscallTracer {
     /// Whether calls are reported even if no trap fires.
     pub observes: bool,
     pub events: Vec<CallEvent>,
+    /// The programs that have submitted I/O which cannot be traced, each with its interface.
+    pub untraced_io: BTreeSet<String>,
     tasks: TaskTable,
     pending: BTreeMap<CallKey, PendingCall>,
     diverted: BTreeMap<CallKey, DivertedCall>,
@@ -90,10 +96,15 @@ fn set_arguments(regs: &mut [u64; 16], arguments: [u64; 3]) {
 }
 
 impl SyscallTracer {
-    /// Forgets everything but the traps.
+    pub fn set_model(&mut self, model: MachineModel) {
+        self.tasks.model = model;
+    }
+
+    /// Forgets everything about the current boot.
     pub fn power_off(&mut self) {
         *self = Self {
             traps: std::mem::take(&mut self.traps),
+            untraced_io: std::mem::take(&mut self.untraced_io),
             ..Self::default()
         };
     }
@@ -120,8 +131,15 @@ impl SyscallTracer {
         }
         let is_restart = matches!(self.diverted.remove(&key), Some(DivertedCall::Restarting));
         self.tasks.on_entry(number, thread);
-        let kind = kinds(number, thread).into_iter().flatten().next();
-        if kind.is_none() && !changes_process(number) {
+        if let Some(interface) = untraced_interface(number)
+            && self.untraced_io.len() < UNTRACED_MAX
+            && let Some(program) = self.tasks.program(thread)
+        {
+            self.untraced_io.insert(format!("{program} ({interface})"));
+        }
+        let model = self.tasks.model;
+        let kind = kinds(number, thread, model).into_iter().flatten().next();
+        if kind.is_none() && !changes_process(number, thread, model) {
             self.pending.remove(&key);
             return false;
         }
@@ -138,7 +156,7 @@ impl SyscallTracer {
         let Some(kind) = kind else {
             return false;
         };
-        if self.tasks.is_flushing(kind, thread) {
+        if self.tasks.is_flushing(number, kind, thread) {
             self.last_sync = self.tasks.describe(number, thread).map(|call| (call, 0));
         }
         !is_restart && self.check_call(vcpu, user, number, CallPhase::Before, now)
@@ -167,7 +185,7 @@ impl SyscallTracer {
         let Some(number) = call.and_then(|call| Sysno::new(call.number as usize)) else {
             return false;
         };
-        if changes_process(number) {
+        if changes_process(number, thread, self.tasks.model) {
             self.tasks.on_return(number, thread);
         }
         let result = user.regs[RAX].cast_signed();
@@ -217,8 +235,11 @@ impl SyscallTracer {
     ) -> bool {
         let thread = ThreadView(user);
         let is_observed = |kind: CallKind| kind.observed_phase() == phase;
-        let observed =
-            self.observes && kinds(number, thread).into_iter().flatten().any(is_observed);
+        let observed = self.observes
+            && kinds(number, thread, self.tasks.model)
+                .into_iter()
+                .flatten()
+                .any(is_observed);
         if !observed && self.traps.values().all(|trap| trap.phase != phase) {
             return false;
         }

@@ -376,8 +376,25 @@ impl World {
     pub fn counters(&mut self) -> WorldCounters {
         WorldCounters {
             networks: self.fabric.counters(),
-            nodes: self.nodes.iter_mut().map(WorldNode::counters).collect(),
+            nodes: self.node_counters(),
         }
+    }
+
+    /// The counters of all nodes.
+    #[doc(hidden)]
+    pub fn node_counters(&mut self) -> Vec<NodeCounters> {
+        self.nodes.iter_mut().map(WorldNode::counters).collect()
+    }
+
+    /// The counters of a network's links from any node in `from` to any in `to`.
+    #[doc(hidden)]
+    pub fn link_counters(
+        &self,
+        network: usize,
+        from: &[usize],
+        to: &[usize],
+    ) -> Vec<fabric::LinkCounters> {
+        self.fabric.link_counters(network, from, to)
     }
 
     /// Flushes the packet captures. Returns each captured network's name and its first error so

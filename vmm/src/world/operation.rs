@@ -89,6 +89,24 @@ impl World {
         Ok(())
     }
 
+    /// Whether the connection fault with this ID has found a connection. A reset disarms itself.
+    #[doc(hidden)]
+    pub fn has_hit_connection(&self, id: u64) -> bool {
+        self.connections
+            .0
+            .get(&id)
+            .is_none_or(|(_, connection)| connection.is_some())
+    }
+
+    /// The programs that have done I/O without traced calls, each with the interface that it used.
+    #[doc(hidden)]
+    pub fn untraced_io(&self) -> impl Iterator<Item = &str> {
+        let tracers = self.nodes.iter().flat_map(|node| &node.state.tracer);
+        tracers
+            .flat_map(|tracer| &tracer.untraced_io)
+            .map(String::as_str)
+    }
+
     /// Takes the calls at which traps have stopped nodes. Each needs an [`OperationCommand::Release`].
     pub fn take_trapped_calls(&mut self) -> Vec<CallEvent> {
         std::mem::take(&mut self.trapped)

@@ -204,6 +204,31 @@ impl World {
         Ok(world)
     }
 
+    /// Returns one node's memory and disks to their state in `snapshot`, and lets it run. To the node, the
+    /// time in between looks like a pause.
+    ///
+    /// # Errors
+    /// As [`World::restore`].
+    ///
+    /// # Panics
+    /// If this world or that of the snapshot has no such node.
+    #[doc(hidden)]
+    pub fn roll_back(&mut self, index: usize, snapshot: &WorldSnapshot) -> Result<(), WorldError> {
+        self.check_not_poisoned()?;
+        self.poisoned = true;
+        let node = &mut self.nodes[index];
+        node.restore(&snapshot.0.nodes[index], &self.tape)
+            .map_err(|source| WorldError::Machine {
+                node: node.name.clone(),
+                source,
+            })?;
+        node.pause();
+        node.resume(self.now);
+        self.lifecycle_changed = true;
+        self.poisoned = false;
+        Ok(())
+    }
+
     /// Fails if an earlier restore failed partway.
     pub(super) fn check_not_poisoned(&self) -> Result<(), WorldError> {
         if self.poisoned {

@@ -244,6 +244,17 @@ impl Fabric {
         self.networks.iter().map(FabricNetwork::counters).collect()
     }
 
+    pub(super) fn link_counters(
+        &self,
+        network: usize,
+        from: &[usize],
+        to: &[usize],
+    ) -> Vec<LinkCounters> {
+        self.networks
+            .get(network)
+            .map_or_else(Vec::new, |network| network.link_counters(from, to))
+    }
+
     /// The in-flight frames, in order of arrival.
     pub fn frames_in_flight(&self) -> Vec<InFlightInfo> {
         let frame = |(arrival, frame): (VirtTime, &InFlightFrame)| {

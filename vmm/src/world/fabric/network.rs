@@ -226,6 +226,21 @@ impl FabricNetwork {
         }
     }
 
+    /// The counters of the links from any node in `from` to any in `to`.
+    pub(super) fn link_counters(&self, from: &[usize], to: &[usize]) -> Vec<LinkCounters> {
+        let count = self.ports.len();
+        let ports = |nodes: &[usize]| {
+            Vec::from_iter((0..count).filter(|port| nodes.contains(&self.ports[*port].node)))
+        };
+        let receivers = ports(to);
+        let indices = ports(from)
+            .into_iter()
+            .flat_map(|from| receivers.iter().map(move |to| from * count + to));
+        indices
+            .filter_map(|index| Some(self.links[index].as_ref()?.counters()))
+            .collect()
+    }
+
     /// The name of a port.
     pub fn port_name(&self, port: usize) -> &str {
         &self.ports[port].name

@@ -1,0 +1,108 @@
+//! What each system call does, and which of its arguments name its file or socket.
+
+use syscalls::x86_64::Sysno;
+
+use super::{CallKind, ThreadView};
+use crate::model::MachineModel;
+
+/// F_SETLK, F_SETLKW and their open file description variants.
+const LOCK_COMMANDS: [u32; 4] = [6, 7, 37, 38];
+const MS_SYNC: u64 = 4;
+const MAP_SHARED: u64 = 0x01;
+const MAP_ANONYMOUS: u64 = 0x20;
+/// RWF_DSYNC and RWF_SYNC.
+const RWF_SYNCS: u64 = 0x2 | 0x4;
+
+/// The arguments that name the object of a call, by their indices.
+#[derive(Clone, Copy)]
+pub(super) enum CallObject {
+    /// All file systems.
+    Everything,
+    Descriptor(usize),
+    /// A path, and the descriptor of the directory that it is relative to.
+    Path {
+        directory: Option<usize>,
+        name: usize,
+    },
+    /// The address of a shared mapping.
+    Mapping,
+    /// The output of `splice`, or its input if the output is not traced, as a pipe is.
+    Spliced,
+}
+
+/// The kind of a call if it is made on a file, and if it is made on a socket.
+pub(super) fn kinds(
+    number: Sysno,
+    thread: ThreadView<'_>,
+    model: MachineModel,
+) -> [Option<CallKind>; 2] {
+    use Sysno::*;
+    match number {
+        msync if model.traces_all_calls() && thread.argument(2) & MS_SYNC == 0 => [None, None],
+        copy_file_range | splice | pwritev2 if model.traces_all_calls() => {
+            [Some(CallKind::Write), Some(CallKind::Send)]
+        }
+        preadv2 if model.traces_all_calls() => [None, Some(CallKind::Receive)],
+        link | linkat if model.traces_all_calls() => [Some(CallKind::Rename), None],
+        rmdir if model.traces_all_calls() => [Some(CallKind::Unlink), None],
+        fsync => [Some(CallKind::Fsync), None],
+        fdatasync => [Some(CallKind::Fdatasync), None],
+        sync | syncfs | msync => [Some(CallKind::Sync), None],
+        write | writev | sendfile => [Some(CallKind::Write), Some(CallKind::Send)],
+        pwrite64 | pwritev | pwritev2 => [Some(CallKind::Write), None],
+        rename | renameat | renameat2 => [Some(CallKind::Rename), None],
+        unlink | unlinkat => [Some(CallKind::Unlink), None],
+        truncate | ftruncate | fallocate => [Some(CallKind::Truncate), None],
+        fcntl if !LOCK_COMMANDS.contains(&(thread.argument(1) as u32)) => [None, None],
+        flock | fcntl => [Some(CallKind::Lock), None],
+        sendto | sendmsg | sendmmsg => [None, Some(CallKind::Send)],
+        read | readv | recvfrom | recvmsg | recvmmsg => [None, Some(CallKind::Receive)],
+        connect => [None, Some(CallKind::Connect)],
+        accept | accept4 => [None, Some(CallKind::Accept)],
+        _ => [None, None],
+    }
+}
+
+/// The object of a call that has a [kind](kinds).
+pub(super) fn object(number: Sysno, model: MachineModel) -> CallObject {
+    use Sysno::*;
+    let path = |directory, name| CallObject::Path { directory, name };
+    match number {
+        msync if model.traces_all_calls() => CallObject::Mapping,
+        sync | msync => CallObject::Everything,
+        unlink | rmdir | truncate => path(None, 0),
+        rename | link => path(None, 1),
+        unlinkat => path(Some(0), 1),
+        renameat | renameat2 | linkat => path(Some(2), 3),
+        copy_file_range => CallObject::Descriptor(2),
+        splice => CallObject::Spliced,
+        _ => CallObject::Descriptor(0),
+    }
+}
+
+/// Whether the call's own flags make its write durable.
+pub(super) fn syncs_by_flag(number: Sysno, thread: ThreadView<'_>, model: MachineModel) -> bool {
+    number == Sysno::pwritev2 && model.traces_all_calls() && thread.argument(5) & RWF_SYNCS != 0
+}
+
+/// Whether the table of tasks needs the call's result.
+pub(super) fn changes_process(number: Sysno, thread: ThreadView<'_>, model: MachineModel) -> bool {
+    use Sysno::*;
+    match number {
+        open | openat | creat | socket | bind | accept | accept4 => true,
+        dup | dup2 | dup3 | fcntl | chdir | fchdir | execve => true,
+        _ if !model.traces_all_calls() => false,
+        mmap => thread.argument(3) & (MAP_SHARED | MAP_ANONYMOUS) == MAP_SHARED,
+        openat2 | execveat | mremap => true,
+        _ => false,
+    }
+}
+
+/// The name of the interface, if the call submits I/O that the tracer cannot see.
+pub(super) fn untraced_interface(number: Sysno) -> Option<&'static str> {
+    match number {
+        Sysno::io_uring_enter => Some("io_uring"),
+        Sysno::io_submit => Some("Linux AIO"),
+        _ => None,
+    }
+}
