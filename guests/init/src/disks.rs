@@ -4,7 +4,7 @@
 use std::fs;
 use std::io::{self, Read};
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::{MetadataExt, symlink};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, symlink};
 use std::path::Path;
 use std::process::Command;
 
@@ -135,6 +135,46 @@ pub fn mount(mount: &Mount, owner: Option<(u32, u32)>) -> io::Result<()> {
     match owner {
         Some((user, group)) if !mount.read_only && is_new(Path::new(&mount.path))? => {
             std::os::unix::fs::chown(&mount.path, Some(user), Some(group))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// The mount points of the disks that accept writes.
+pub fn writable_paths(mounts: &[Mount], has_root_disk: bool) -> Vec<String> {
+    let paths = mounts
+        .iter()
+        .filter(|mount| !mount.read_only)
+        .map(|mount| mount.path.clone());
+    paths.chain(has_root_disk.then(|| "/".to_owned())).collect()
+}
+
+/// Checks that the file system at `path` still accepts writes. Its flags do not tell: ext4 with an aborted
+/// journal can stay mounted read-write.
+pub fn check_writable(path: &str) -> Result<(), String> {
+    let mut options = fs::OpenOptions::new();
+    let created = match options
+        .clone()
+        .write(true)
+        .custom_flags(libc::O_TMPFILE)
+        .open(path)
+    {
+        // Older overlay file systems have no unnamed files.
+        Err(error) if error.raw_os_error() == Some(libc::EOPNOTSUPP) => {
+            let named = Path::new(path).join(".chaosrun-check");
+            options
+                .write(true)
+                .create_new(true)
+                .open(&named)
+                .inspect(|_| _ = fs::remove_file(&named))
+        }
+        other => other,
+    };
+    match created.and_then(|file| file.sync_all()) {
+        Err(error) if matches!(error.raw_os_error(), Some(libc::EROFS | libc::EIO)) => {
+            eprintln!("init: {path} no longer accepts writes, so the node must be rebooted");
+            sys::drain_console();
+            Err(format!("{path} no longer accepts writes: {error}"))
         }
         _ => Ok(()),
     }

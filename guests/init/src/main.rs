@@ -17,6 +17,7 @@ mod disks;
 mod dns;
 mod file_damage;
 mod files;
+mod health;
 mod identity;
 mod journal;
 mod json_lines;
@@ -99,7 +100,9 @@ fn boot() -> ! {
     let all = config.mounts.iter().chain(&overlay).cloned();
     let disks = disk_full::DiskFiller::new(all.collect());
     let expected = !config.workloads.is_empty();
-    let workloads = if has_root && disks::mount_all(&config, &setup) {
+    let is_mounted = has_root && disks::mount_all(&config, &setup);
+    let writable = is_mounted.then(|| disks::writable_paths(&config.mounts, overlay.is_some()));
+    let workloads = if is_mounted {
         config.workloads
     } else {
         // A program that finds its data missing would recreate it, and hide the cause.
@@ -133,7 +136,7 @@ fn boot() -> ! {
     clock.set();
     supervisor::Supervisor::new(workloads, expected, control, clock, setup)
         .with_output_files(output_files)
-        .with_disks(disks)
+        .with_disks(disks, writable)
         .with_dns(names.flatten())
         .run();
 }

@@ -84,6 +84,11 @@ impl ReadinessPoller {
         false
     }
 
+    /// Whether the probe's command is running.
+    pub fn is_running(&self) -> bool {
+        self.child.is_some()
+    }
+
     /// The command and why it could not be started. Only the first failure is returned, and only once.
     pub fn take_first_error(&mut self) -> Option<(String, io::Error)> {
         self.first_error.take()

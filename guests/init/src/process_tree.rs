@@ -12,6 +12,8 @@ use crate::sys;
 
 /// The most scans in one attempt. Remaining processes are handled by a later retry.
 pub const PASSES: u32 = 100;
+/// The most scans before a kill.
+const FREEZE_PASSES: u32 = 10;
 /// The pause between two scans, which lets signaled processes act on the signal.
 const PASS_US: u64 = 100;
 
@@ -92,7 +94,13 @@ pub fn resume(stopped: &[StoppedProcess]) {
     }
 }
 
-/// Kills all descendants of a subreaper.
+/// Stops all descendants of a subreaper for good, ahead of a kill. One that waits for a disk stops later, but
+/// before it runs its own code again.
+pub fn freeze(subreaper: libc::pid_t) {
+    stop(subreaper, &mut Vec::new(), FREEZE_PASSES);
+}
+
+/// Kills all descendants of a subreaper. None of them sees another die, as in a crash of the whole machine.
 pub fn kill(subreaper: libc::pid_t, passes: u32) {
     for pass in 0..passes {
         if pass > 0 {
@@ -101,11 +109,15 @@ pub fn kill(subreaper: libc::pid_t, passes: u32) {
         let Some(members) = members(subreaper) else {
             continue;
         };
-        let mut living = members.iter().filter(|member| member.is_alive()).peekable();
-        if living.peek().is_none() {
+        let living: Vec<_> = members.iter().filter(|member| member.is_alive()).collect();
+        if living.is_empty() {
             return;
         }
-        for member in living {
+        if pass == 0 && living.len() > 1 {
+            freeze(subreaper);
+        }
+        // Children first: the kernel continues a stopped process group that loses its parent.
+        for member in living.iter().rev() {
             let _ = sys::signal(member.pid, libc::SIGKILL);
         }
     }

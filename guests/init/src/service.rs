@@ -12,6 +12,7 @@ use chaosrun_protocol::setup::{BY_PROBE, NodeSetup};
 use chaosrun_protocol::{InitReport, Message};
 
 use crate::container::{self, ContainerRole};
+use crate::health::HealthWatch;
 use crate::json_lines::JsonLinesPipe;
 use crate::launch::Launcher;
 use crate::notify::NotifySocket;
@@ -94,6 +95,8 @@ pub struct Service {
     lines: Option<JsonLinesPipe>,
     /// The readiness probe, until it succeeds.
     probe: Option<ReadinessPoller>,
+    /// The same probe afterwards, once the host has asked for that.
+    health: Option<HealthWatch>,
     /// The `sd_notify` socket, if the service reports readiness that way.
     notify: Option<NotifySocket>,
     /// Whether the service has been ready at least once.
@@ -122,6 +125,7 @@ impl Service {
             has_failed: false,
             lines: None,
             probe: None,
+            health: None,
             notify: None,
             was_ready: false,
             awaits_dependencies: setup.awaits_start || !config.needs.is_empty(),
@@ -196,7 +200,9 @@ impl Service {
         };
         let probe = self.probe.as_ref().and_then(ReadinessPoller::due);
         let due = again.into_iter().chain(start).chain(probe);
-        due.chain(self.grace_deadline).min()
+        due.chain(self.grace_deadline)
+            .chain(self.health.as_ref().map(HealthWatch::due))
+            .min()
     }
 
     /// Whether the service has exited and will not restart.
@@ -265,6 +271,9 @@ impl Service {
 
     /// Handles the exit of a child of init, which may be this service's probe command.
     pub fn on_child_exit(&mut self, child: libc::pid_t, end: ExitReason) {
+        if let Some(health) = &mut self.health {
+            health.on_child_exit(child, end);
+        }
         let ready = self
             .probe
             .as_mut()
@@ -286,6 +295,22 @@ impl Service {
             }
             self.probe = Some(probe);
             self.report_if_ready(ready);
+        }
+    }
+
+    /// Keeps probing the running process once it is ready.
+    pub fn watch_health(&mut self, now_ns: u64) {
+        if self.health.is_none()
+            && self.probe.is_none()
+            && self.pid().is_some()
+            && let Some(ready) = &self.config.ready
+        {
+            let timeout = self.setup.probe_timeouts.get(self.name()).copied();
+            self.health = HealthWatch::new(self.name(), ready.clone(), timeout, now_ns);
+        }
+        if let Some(mut health) = self.health.take_if(|health| health.due() <= now_ns) {
+            health.poll(now_ns, |program, args| self.spawn_probe(program, args));
+            self.health = Some(health);
         }
     }
 
@@ -415,7 +440,7 @@ impl Service {
     }
 
     fn schedule_restart(&mut self, end: ExitReason, uptime_ns: u64, now_ns: u64) {
-        self.probe = None;
+        (self.probe, self.health) = (None, None);
         self.has_failed = end != ExitReason::Code(0) && !self.was_killed();
         self.short_runs = if uptime_ns < SHORT_RUN_NS && self.kill_request == KillRequest::None {
             self.short_runs.saturating_add(1)
@@ -465,6 +490,13 @@ impl Service {
         if self.pause.by.remove(&of) && self.pause.by.is_empty() {
             process_tree::resume(&self.pause.stopped);
             self.pause = PauseState::default();
+        }
+    }
+
+    /// Stops the process tree ahead of a kill.
+    pub fn freeze(&self) {
+        if let Some(subreaper) = &self.subreaper {
+            process_tree::freeze(subreaper.pid);
         }
     }
 

@@ -10,7 +10,7 @@ use std::rc::Rc;
 use chaosrun_protocol::InitReport;
 use chaosrun_protocol::control::{Action, Command};
 use chaosrun_protocol::node;
-use chaosrun_protocol::setup::{NodeSetup, START_PROGRAMS, SYNC_DISKS};
+use chaosrun_protocol::setup::{CHECK_DISKS, NodeSetup, START_PROGRAMS, SYNC_DISKS, WATCH_HEALTH};
 
 use crate::clock::RealtimeClock;
 use crate::container::ContainerRole;
@@ -21,7 +21,7 @@ use crate::json_lines::OutputFiles;
 use crate::memory::MemoryHolder;
 use crate::output::ConsoleOutput;
 use crate::service::{KillRequest, Service};
-use crate::{file_damage, report, sys};
+use crate::{disks, file_damage, report, sys};
 
 /// The node's services, and the state of the faults that init injects.
 #[derive(Debug)]
@@ -40,6 +40,10 @@ pub struct Supervisor {
     setup: Rc<NodeSetup>,
     output_files: Option<OutputFiles>,
     awaits_start: bool,
+    /// Whether services that are ready are probed again.
+    watches_health: bool,
+    /// The mount points that must accept writes, or `None` if a disk could not be mounted.
+    writable: Option<Vec<String>>,
     /// The container's entry point, and how many `post_start` commands have been started for it.
     hooks: (Option<libc::pid_t>, usize),
 }
@@ -76,15 +80,17 @@ impl Supervisor {
             dns: None,
             output_files: None,
             awaits_start: setup.awaits_start,
+            watches_health: false,
+            writable: None,
             hooks: (None, 0),
             setup,
             children: report::attempt("watch processes", sys::watch_children()),
         }
     }
 
-    /// Sets the file systems that the `disk-full` fault can fill.
-    pub fn with_disks(mut self, disks: DiskFiller) -> Self {
-        self.disks = disks;
+    /// Sets the file systems that the `disk-full` fault can fill, and those that must accept writes.
+    pub fn with_disks(mut self, disks: DiskFiller, writable: Option<Vec<String>>) -> Self {
+        (self.disks, self.writable) = (disks, writable);
         self
     }
 
@@ -137,6 +143,9 @@ impl Supervisor {
                     workload.update_dependencies(&ready);
                 }
                 workload.run_due(sys::now_ns());
+                if self.watches_health {
+                    workload.watch_health(sys::now_ns());
+                }
             }
             // A service that has just become ready may unblock others.
             if !self.queue_hook() && ready == self.ready() {
@@ -362,10 +371,12 @@ impl Supervisor {
                 process,
                 restart_after_ns,
             } => {
-                let request = restart_after_ns.map_or(KillRequest::Kill, |after_ns| {
-                    KillRequest::Restart { after_ns, by: id }
-                });
-                self.for_matching(process.as_deref(), |workload| workload.kill(request, now))
+                let restart = |after_ns| KillRequest::Restart { after_ns, by: id };
+                self.kill(
+                    process.as_deref(),
+                    restart_after_ns.map_or(KillRequest::Kill, restart),
+                    now,
+                )
             }
             Action::ProcessPause { process } => {
                 self.for_matching(process.as_deref(), |workload| workload.pause(id))
@@ -409,6 +420,11 @@ impl Supervisor {
                 self.awaits_start = false;
                 Ok(true)
             }
+            Action::Run { program, .. } if program == WATCH_HEALTH => {
+                self.watches_health = true;
+                Ok(true)
+            }
+            Action::Run { program, .. } if program == CHECK_DISKS => self.check_disks(),
             Action::Run { program, .. } if program == SYNC_DISKS => {
                 sys::sync();
                 Ok(true)
@@ -423,6 +439,30 @@ impl Supervisor {
                 .map(|()| true),
             Action::DisksFull { disks } => self.disks.fill(disks).map(|()| true),
         }
+    }
+
+    /// Kills the named service, or all of them so that none sees another die.
+    fn kill(
+        &mut self,
+        process: Option<&str>,
+        request: KillRequest,
+        now: u64,
+    ) -> Result<bool, String> {
+        if process.is_none() && self.services.len() > 1 {
+            self.services.iter().for_each(Service::freeze);
+        }
+        self.for_matching(process, |workload| workload.kill(request, now))
+    }
+
+    fn check_disks(&self) -> Result<bool, String> {
+        let paths = self
+            .writable
+            .as_ref()
+            .ok_or("a disk could not be mounted")?;
+        paths
+            .iter()
+            .try_for_each(|path| disks::check_writable(path))
+            .map(|()| true)
     }
 
     /// Adds a one-shot command, which runs in the container if the service `like` belongs to it.

@@ -23,6 +23,15 @@ pub const BOOT_GUEST: &str = "chaosrun:boot";
 pub const START_PROGRAMS: &str = "chaosrun:start";
 /// A built-in `program` that flushes all file systems.
 pub const SYNC_DISKS: &str = "chaosrun:sync";
+/// A built-in `program` that fails if a disk is not mounted, or no longer accepts writes.
+#[doc(hidden)]
+pub const CHECK_DISKS: &str = "chaosrun:check-disks";
+/// A built-in `program` that makes init keep running the probes of services that are ready.
+#[doc(hidden)]
+pub const WATCH_HEALTH: &str = "chaosrun:watch-health";
+/// The event with which init reports that the service `process` has become `healthy` or not.
+#[doc(hidden)]
+pub const HEALTH_EVENT: &str = "chaosrun.health";
 /// A key in the details of the `SetupComplete` messages that init sends for a readiness probe.
 pub const BY_PROBE: &str = "chaosrun_probe";
 /// The program that `ANTITHESIS_STOP_FAULTS` names.

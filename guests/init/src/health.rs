@@ -1,0 +1,105 @@
+//! The health of a service that has become ready: its readiness probe, repeated in the quiet period.
+
+use std::io;
+
+use chaosrun_protocol::Message;
+use chaosrun_protocol::node::Ready;
+use chaosrun_protocol::setup::HEALTH_EVENT;
+use chaosrun_sdk::serde_json::json;
+
+use crate::probe::ReadinessPoller;
+use crate::report;
+use crate::sys::{self, ExitReason};
+
+/// The least time between the starts of two probes.
+const INTERVAL_NS: u64 = 1_000_000_000;
+/// The consecutive failures after which a service is unhealthy. This is Docker's default.
+const RETRIES: u32 = 3;
+/// The time after which a probe without a timeout of its own has failed.
+const TIMEOUT_NS: u64 = 5_000_000_000;
+
+/// Probes one process of a service, and reports when it becomes unhealthy or healthy again.
+#[derive(Debug)]
+pub struct HealthWatch {
+    process: String,
+    probe: ReadinessPoller,
+    timeout_ns: u64,
+    /// When the latest probe started, or the watch if there has been none.
+    started_ns: u64,
+    next_ns: u64,
+    failures: u32,
+}
+
+impl HealthWatch {
+    /// Returns `None` for a condition that cannot be polled.
+    pub fn new(
+        process: &str,
+        condition: Ready,
+        timeout_ns: Option<u64>,
+        now_ns: u64,
+    ) -> Option<Self> {
+        Some(Self {
+            process: process.to_owned(),
+            probe: ReadinessPoller::new(condition, timeout_ns)?,
+            timeout_ns: timeout_ns.unwrap_or(TIMEOUT_NS),
+            started_ns: now_ns,
+            next_ns: now_ns + INTERVAL_NS,
+            failures: 0,
+        })
+    }
+
+    /// When the next probe starts, or the running one times out.
+    pub fn due(&self) -> u64 {
+        match self.probe.is_running() {
+            true => self.started_ns.saturating_add(self.timeout_ns),
+            false => self.next_ns,
+        }
+    }
+
+    /// Does the work that is due. `spawn` starts a command with the service's user and environment.
+    pub fn poll(
+        &mut self,
+        now_ns: u64,
+        spawn: impl FnOnce(&str, &[String]) -> io::Result<libc::pid_t>,
+    ) {
+        if self.probe.is_running() {
+            self.record(false, now_ns);
+        }
+        self.started_ns = now_ns;
+        let is_healthy = self.probe.poll(now_ns, spawn);
+        if !self.probe.is_running() {
+            self.record(is_healthy, now_ns);
+        }
+    }
+
+    /// Handles the exit of a child of init, which may be the probe's command.
+    pub fn on_child_exit(&mut self, child: libc::pid_t, end: ExitReason) {
+        let was_running = self.probe.is_running();
+        let is_healthy = self.probe.on_child_exit(child, end);
+        if was_running && !self.probe.is_running() {
+            self.record(is_healthy, sys::now_ns());
+        }
+    }
+
+    fn record(&mut self, is_healthy: bool, now_ns: u64) {
+        // A slow command must leave most of the time to the service.
+        self.next_ns =
+            self.started_ns + INTERVAL_NS.max(3 * now_ns.saturating_sub(self.started_ns));
+        let was_healthy = self.failures < RETRIES;
+        self.failures = if is_healthy {
+            0
+        } else {
+            self.failures.saturating_add(1)
+        };
+        if was_healthy != (self.failures < RETRIES) {
+            let details = json!({ "process": self.process, "healthy": is_healthy }).to_string();
+            report::send_for(
+                sys::pid(),
+                Message::Event {
+                    name: HEALTH_EVENT.to_owned(),
+                    details,
+                },
+            );
+        }
+    }
+}
