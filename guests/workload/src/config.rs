@@ -43,6 +43,8 @@ pub struct RequestTemplate {
     pub body: String,
     pub result: String,
     pub fail: Vec<u16>,
+    #[serde(default)]
+    pub error: String,
 }
 
 #[derive(Debug, Clone, Copy, Deserialize)]

@@ -9,19 +9,23 @@ use chaosrun_sdk::lifecycle::{send_event, setup_complete};
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 use tokio::net::UnixDatagram;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::client::{ClientError, ConnectPurpose, ConnectTarget, DatabaseClient};
 use crate::config::WorkloadConfig;
 use crate::final_reads;
 use crate::generator::{OpGenerator, WorkerMemory};
-use crate::session::ClientSession;
+use crate::session::{ClientSession, STARTUP_ALLOWANCE};
 
 pub const RETRY_DELAY: Duration = Duration::from_millis(200);
 const SETUP_TIMEOUT: Duration = Duration::from_secs(15);
 /// The time for the last writes to become visible before the final reads.
 const SETTLE_TIME: Duration = Duration::from_millis(500);
 const MAX_LOGGED_ERRORS: usize = 100;
+/// A connection that is not tied to a server moves on after this many refusals without a successful write.
+const MAX_REFUSALS: u32 = 4;
+/// It also moves after this many operations if some server has never answered.
+const MAX_VISIT: u32 = 16;
 
 /// The progress of the workload, which the host's checkers follow.
 pub struct WorkloadProgress {
@@ -29,6 +33,10 @@ pub struct WorkloadProgress {
     is_quiet: Cell<bool>,
     writes_resumed: Cell<bool>,
     keys_read: Cell<Option<u64>>,
+    /// How often a final read found servers that disagreed.
+    disagreements: Cell<u64>,
+    /// The servers that have never answered.
+    unreached: RefCell<BTreeSet<&'static str>>,
     /// What currently blocks each worker.
     problems: RefCell<BTreeMap<usize, String>>,
     reported: RefCell<Value>,
@@ -42,6 +50,8 @@ impl WorkloadProgress {
             is_quiet: Cell::new(false),
             writes_resumed: Cell::new(false),
             keys_read: Cell::new(None),
+            disagreements: Cell::new(0),
+            unreached: RefCell::new(config.servers.iter().map(|server| &*server.node).collect()),
             problems: RefCell::default(),
             reported: RefCell::default(),
             logged: RefCell::default(),
@@ -60,6 +70,18 @@ impl WorkloadProgress {
         line
     }
 
+    pub fn count_disagreement(&self) {
+        self.disagreements.set(self.disagreements.get() + 1);
+    }
+
+    /// Records that a server has answered, even if with a refusal.
+    pub fn mark_reached(&self, target: &ConnectTarget) {
+        let is_new = self.unreached.borrow_mut().remove(&*target.server().node);
+        if is_new {
+            self.report();
+        }
+    }
+
     pub fn set_problem(&self, worker: usize, problem: Option<String>) {
         match problem {
             Some(problem) => self.problems.borrow_mut().insert(worker, problem),
@@ -73,6 +95,8 @@ impl WorkloadProgress {
             "workload": self.config.name,
             "writes_resumed": self.writes_resumed.get(),
             "keys_read": self.keys_read.get(),
+            "disagreements": self.disagreements.get(),
+            "unreached": *self.unreached.borrow(),
             "problem": self.problems.borrow().values().next(),
         });
         if self.reported.replace(status.clone()) != status {
@@ -86,7 +110,12 @@ pub async fn run<C: DatabaseClient>(
     phases: &UnixDatagram,
 ) -> io::Result<()> {
     let progress = WorkloadProgress::new(config);
-    set_up::<C>(&progress).await;
+    let set_up_time = set_up::<C>(&progress).await;
+    if C::STARTS_PROCESS {
+        // All connections may start their processes at once, on one CPU.
+        let processes = config.concurrency * config.servers.len();
+        _ = STARTUP_ALLOWANCE.set((set_up_time * processes as u32).min(2 * SETUP_TIMEOUT));
+    }
     setup_complete(&());
     // Nothing is drawn before the start, so that seeds which share a boot seed still differ.
     phases.recv(&mut [0; 8]).await?;
@@ -109,18 +138,24 @@ pub async fn run<C: DatabaseClient>(
     Ok(())
 }
 
-/// Tries the servers in turn until one has created the workload's tables.
-async fn set_up<C: DatabaseClient>(progress: &WorkloadProgress) {
-    for attempt in 0.. {
+/// Tries the servers in turn until one has created the workload's tables. Returns how long that attempt took.
+async fn set_up<C: DatabaseClient>(progress: &WorkloadProgress) -> Duration {
+    let mut attempt = 0;
+    loop {
         let target = ConnectTarget::new(progress.config, 0, attempt, ConnectPurpose::Setup);
+        let started = Instant::now();
         let result = timeout(SETUP_TIMEOUT, async {
             C::connect(target).await?.set_up().await
         })
         .await;
         match result.unwrap_or_else(|_| Err(ClientError::unknown("the set-up timed out"))) {
-            Ok(()) => return,
+            Ok(()) => {
+                progress.mark_reached(&target);
+                return started.elapsed();
+            }
             Err(error) => _ = progress.log(&target, &error),
         }
+        attempt += 1;
         sleep(RETRY_DELAY).await;
     }
 }
@@ -140,7 +175,7 @@ async fn work<C: DatabaseClient>(
     // One worker stays with each server, to see it when it is stale, restarted or promoted. The others move
     // on after an error, to keep up the load.
     let stays = worker < config.servers.len() && config.servers.len() <= config.concurrency;
-    let mut memory = WorkerMemory::default();
+    let (mut memory, mut refusals, mut visit) = (WorkerMemory::default(), 0, 0);
     while !progress.writes_resumed.get() {
         let is_quiet = progress.is_quiet.get();
         let pause = generator.borrow_mut().pause();
@@ -162,23 +197,38 @@ async fn work<C: DatabaseClient>(
             memory.on_success(&op, &result);
             Ok(op.proves_write(&result))
         };
-        match attempt.await {
+        let result = attempt.await;
+        if result.as_ref().err().is_none_or(ClientError::is_answer) {
+            progress.mark_reached(&session.target);
+        }
+        match result {
             Ok(true) if is_quiet => {
                 progress.writes_resumed.set(true);
                 progress.problems.take();
                 progress.report();
             }
-            Ok(_) => {}
+            Ok(true) => refusals = 0,
+            Ok(false) => {}
             Err(error) => {
                 let problem = progress.log(&session.target, &error);
                 if is_quiet && !progress.writes_resumed.get() {
                     progress.set_problem(worker, Some(problem));
                 }
+                refusals += 1;
                 if !session.is_connected() {
                     session.target.server_index += usize::from(!stays);
+                    (refusals, visit) = (0, 0);
                     sleep(RETRY_DELAY / if stays { 1 } else { 2 }).await;
                 }
             }
+        }
+        visit += 1;
+        let has_unvisited =
+            config.servers.len() > config.concurrency && !progress.unreached.borrow().is_empty();
+        let should_move = refusals >= MAX_REFUSALS || visit >= MAX_VISIT && has_unvisited;
+        if should_move && !stays && config.servers.len() > 1 && !memory.holds_lock() {
+            session.move_on();
+            (refusals, visit) = (0, 0);
         }
         pause.await;
     }

@@ -60,21 +60,26 @@ async fn compare<C: DatabaseClient>(
             .map_err(|error| unreadable(&session.target, &error, progress))?;
     }
     let name = match op.call {
-        Call::ReadSet | Call::ReadCounter | Call::Txn(_) => "final-read",
+        Call::ReadSet | Call::ReadCounter | Call::ReadBalances | Call::Txn(_) => "final-read",
         Call::Poll { .. } => "drain",
         _ => op.name(),
     };
     // The record spans all reads, so it is valid if any one server is current.
     let record = sessions[0].begin(name, op);
     let read = async |session: &mut ClientSession<C>| match read_whole(session, op).await {
-        Ok(value) => Ok((&*session.target.server().node, value)),
+        Ok(value) => {
+            progress.mark_reached(&session.target);
+            Ok((&*session.target.server().node, value))
+        }
         Err(error) => Err(unreadable(&session.target, &error, progress)),
     };
     let results: Result<Vec<_>, _> = join_all(sessions.iter_mut().map(read))
         .await
         .into_iter()
         .collect();
-    match results.and_then(|results| agreed(op, results)) {
+    match results
+        .and_then(|results| agreed(op, results).inspect_err(|_| progress.count_disagreement()))
+    {
         Ok(value) => {
             record.ok(&value);
             Ok(())

@@ -22,6 +22,8 @@ struct ActiveKey {
     /// The number of writes. For a queue, the estimated number of messages.
     writes: u64,
     last_value: Option<u64>,
+    /// The value before that, which a compare-and-set must reject.
+    previous_value: Option<u64>,
 }
 
 /// What one worker remembers between operations.
@@ -43,6 +45,10 @@ pub fn next_offset(records: &Value) -> Option<u64> {
 }
 
 impl WorkerMemory {
+    pub fn holds_lock(&self) -> bool {
+        self.lock.is_some()
+    }
+
     pub fn on_success(&mut self, op: &WorkloadOp, result: &Value) {
         match op.call {
             Call::Poll { .. } => self
@@ -155,7 +161,7 @@ impl OpGenerator {
         self.last_value += 1;
         let active = &mut self.active[slot];
         active.writes += 1;
-        active.last_value = Some(self.last_value);
+        active.previous_value = active.last_value.replace(self.last_value);
         if active.writes >= self.key_lifetime && self.kind != GeneratorKind::Queue {
             *active = ActiveKey {
                 key: self.keys,
@@ -176,6 +182,18 @@ impl OpGenerator {
                 return self.transaction(must_write);
             }
             _ if is_read && let Some(read) = self.read(key, worker) => return read,
+            GeneratorKind::CasRegister
+                if let Some(old) = self.active[slot].previous_value
+                    && !must_write
+                    && self.rng.below(4) == 0 =>
+            {
+                // It should not take effect, so the key's value stays.
+                self.last_value += 1;
+                Call::Cas {
+                    old,
+                    new: self.last_value,
+                }
+            }
             GeneratorKind::CasRegister
                 if let Some(old) = self.active[slot].last_value
                     && self.rng.below(2) == 0 =>

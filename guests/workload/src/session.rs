@@ -1,6 +1,8 @@
 //! A connection with timeouts, and the recording of its operations.
 
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
 
 use chaosrun_sdk::history::{self, Open};
 use serde_json::Value;
@@ -9,11 +11,16 @@ use tokio::time::timeout;
 use crate::client::{ClientError, ClientResult, ConnectTarget, DatabaseClient};
 use crate::operation::WorkloadOp;
 
+/// The extra time for the first operation of a connection, if its client has to start a process. Otherwise
+/// slow adapters would time out while they start, and be replaced forever.
+pub static STARTUP_ALLOWANCE: OnceLock<Duration> = OnceLock::new();
+
 pub struct ClientSession<C> {
     pub target: ConnectTarget,
     client: Option<C>,
     /// The history's process. Each connection is a new one, because it starts without session guarantees.
     process: u64,
+    is_fresh: bool,
 }
 
 impl<C: DatabaseClient> ClientSession<C> {
@@ -22,6 +29,7 @@ impl<C: DatabaseClient> ClientSession<C> {
             target,
             client: None,
             process: 0,
+            is_fresh: false,
         }
     }
 
@@ -35,7 +43,14 @@ impl<C: DatabaseClient> ClientSession<C> {
         self.client =
             Some(connected.map_err(|_| ClientError::aborted("timed out while connecting"))??);
         self.process = PROCESSES.fetch_add(1, Relaxed);
+        self.is_fresh = true;
         Ok(true)
+    }
+
+    /// Closes the connection, so that the next one goes to the next server.
+    pub fn move_on(&mut self) {
+        self.client = None;
+        self.target.server_index += 1;
     }
 
     pub fn is_connected(&self) -> bool {
@@ -48,7 +63,11 @@ impl<C: DatabaseClient> ClientSession<C> {
             .client
             .as_mut()
             .ok_or_else(|| ClientError::aborted("not connected"))?;
-        let result = timeout(self.target.config.timeout(), client.invoke(op)).await;
+        let allowance = STARTUP_ALLOWANCE
+            .get()
+            .filter(|_| std::mem::take(&mut self.is_fresh));
+        let limit = self.target.config.timeout() + allowance.copied().unwrap_or_default();
+        let result = timeout(limit, client.invoke(op)).await;
         let result = result.unwrap_or_else(|_| Err(ClientError::unknown("timed out")));
         if matches!(
             result,

@@ -6,6 +6,7 @@ use tokio::net::TcpStream;
 
 use super::{ClientError, ClientResult, ConnectTarget, DatabaseClient};
 use crate::operation::WorkloadOp;
+use crate::value::unquote;
 
 pub struct AdapterClient {
     target: ConnectTarget,
@@ -26,7 +27,7 @@ impl AdapterClient {
             .as_str()
             .unwrap_or("the adapter gave no `error`");
         match reply["type"].as_str() {
-            Some("ok") => Ok(reply["value"].take()),
+            Some("ok") => Ok(unquote(reply["value"].take())),
             Some("fail") => Err(ClientError::rejected(why)),
             _ => Err(ClientError::unknown(why)),
         }
@@ -34,6 +35,8 @@ impl AdapterClient {
 }
 
 impl DatabaseClient for AdapterClient {
+    const STARTS_PROCESS: bool = true;
+
     async fn connect(target: ConnectTarget) -> ClientResult<Self> {
         let mut socket = TcpStream::connect(target.server().authority()).await?;
         socket.set_nodelay(true)?;

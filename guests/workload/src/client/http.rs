@@ -7,6 +7,7 @@ use serde_json::{Deserializer, Value, json};
 use super::{ClientError, ClientResult, ConnectTarget, DatabaseClient, describe};
 use crate::config::RequestTemplate;
 use crate::operation::{Call, WorkloadOp};
+use crate::value::unquote;
 
 pub struct HttpReply {
     pub status: StatusCode,
@@ -69,13 +70,33 @@ fn expand(template: &str, key: u64, value: &Value, padding: usize) -> String {
     text.replace("{padding}", &"x".repeat(padding))
 }
 
-/// Turns strings of digits into numbers, for servers that store only text.
-fn unquote(value: Value) -> Value {
-    match value {
-        Value::String(text) => text.parse::<i64>().map_or(json!(text), Value::from),
-        Value::Array(items) => items.into_iter().map(unquote).collect(),
-        other => other,
-    }
+/// The error that a successful response reports at `pointer`, or else in the usual places.
+fn reported_error(body: &str, pointer: &str) -> Option<Value> {
+    let pointers = match pointer {
+        "" => &["/error", "/errors"][..],
+        _ => &[pointer],
+    };
+    let is_blank = |error: &Value| {
+        [
+            json!(null),
+            json!(false),
+            json!(0),
+            json!(""),
+            json!([]),
+            json!({}),
+        ]
+        .contains(error)
+    };
+    let documents =
+        Deserializer::from_str(body.trim_start_matches('\u{feff}')).into_iter::<Value>();
+    documents.map_while(Result::ok).find_map(|document| {
+        pointers.iter().find_map(|pointer| {
+            document
+                .pointer(pointer)
+                .filter(|error| !is_blank(error))
+                .cloned()
+        })
+    })
 }
 
 /// Extracts an operation's result from a response body.
@@ -131,6 +152,11 @@ impl TemplateClient {
             request = request.header(name, fill(value));
         }
         let reply = send(request.body(fill(&template.body))).await?;
+        if reply.status.is_success()
+            && let Some(error) = reported_error(&reply.body, &template.error)
+        {
+            return Err(ClientError::unknown(format!("{}: {error}", reply.status)));
+        }
         match template.fail.contains(&reply.status.as_u16()) {
             true => Err(ClientError::rejected(format!(
                 "{}: {}",

@@ -36,6 +36,7 @@ use crate::operation::WorkloadOp;
 
 /// The time after which an abandoned lock expires.
 const LEASE_SECONDS: u32 = 2;
+const REPLICA: &str = "it is a read-only replica";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ConnectPurpose {
@@ -82,11 +83,17 @@ impl ConnectTarget {
         self.config.option("reads") == "local"
     }
 
+    /// Doubts the result of an operation if its server has become a replica meanwhile.
+    fn confirm_role(&self, is_primary: bool) -> ClientResult<()> {
+        self.check_role(is_primary)
+            .map_err(|error| ClientError::unknown(error.message()))
+    }
+
     /// Refuses a read-only replica, whose reads are stale by design.
     fn check_role(&self, is_primary: bool) -> ClientResult<()> {
         match is_primary || self.is_final() {
             true => Ok(()),
-            false => Err(ClientError::aborted("it is a read-only replica")),
+            false => Err(ClientError::aborted(REPLICA)),
         }
     }
 }
@@ -132,6 +139,11 @@ impl ClientError {
         Self::Unknown(one_line(why))
     }
 
+    /// Whether the error came from the server, which shows that the workload has reached it.
+    pub fn is_answer(&self) -> bool {
+        matches!(self, Self::Rejected(_)) || self.message() == REPLICA
+    }
+
     pub fn message(&self) -> &str {
         let (Self::Rejected(why) | Self::Aborted(why) | Self::Unknown(why)) = self;
         why
@@ -153,6 +165,9 @@ fn unsupported(op: &WorkloadOp) -> ! {
 
 /// One connection to one server. It must never retry a write by itself.
 pub trait DatabaseClient: Sized {
+    /// Whether each connection starts a process.
+    const STARTS_PROCESS: bool = false;
+
     async fn connect(target: ConnectTarget) -> ClientResult<Self>;
 
     /// Creates what the workload needs. It is repeated until it succeeds, so it must be idempotent.

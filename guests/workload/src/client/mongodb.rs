@@ -178,7 +178,10 @@ impl DatabaseClient for MongoClient {
             initiate(&client, target).await?;
         }
         target.check_role(role.get_bool("ismaster")?)?;
-        let is_local = target.reads_locally() || target.is_final() || !role.contains_key("setName");
+        // A standalone server has no other read concern. `mongos` has no set either, but names itself.
+        let is_standalone =
+            !role.contains_key("setName") && role.get_str("msg").ok() != Some("isdbgrid");
+        let is_local = target.reads_locally() || target.is_final() || is_standalone;
         Ok(Self {
             target,
             collection: client

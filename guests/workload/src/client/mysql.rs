@@ -31,6 +31,8 @@ impl SqlConnection for MysqlConnection {
     const ON_CONFLICT: &str = "ON DUPLICATE KEY UPDATE";
     const SET_ISOLATION: &str = "SET SESSION TRANSACTION ISOLATION LEVEL";
     const IS_REPLICA: &str = "SELECT CONCAT(@@read_only) NOT IN ('0', 'OFF')";
+    // `read_only` does not apply to privileged users.
+    const DEMOTES_SILENTLY: bool = true;
 
     async fn open(target: ConnectTarget) -> ClientResult<Self> {
         let (server, option) = (target.server(), |name| target.config.option(name));

@@ -1,15 +1,29 @@
 //! NATS JetStream. Each log is a subject of one stream, with the stream's sequence numbers as offsets.
 
+use std::collections::BTreeSet;
+use std::sync::{Mutex, PoisonError};
+
 use async_nats::ConnectOptions;
-use async_nats::jetstream::stream::{Config, RawMessageErrorKind, StorageType};
+use async_nats::jetstream::stream::{
+    Config, DirectGetErrorKind, RawMessageErrorKind, StorageType, Stream,
+};
 use async_nats::jetstream::{self, Context};
+use futures_util::future::try_join_all;
 use serde_json::{Value, json};
 
-use super::{ClientResult, ConnectTarget, DatabaseClient, unsupported};
+use super::{ClientError, ClientResult, ConnectTarget, DatabaseClient, unsupported};
 use crate::operation::{Call, WorkloadOp};
 
 /// Each record of a poll takes one request.
 const POLL_BATCH: usize = 4;
+/// Where replicas have disagreed, each is asked about this many times, so that a retry cannot pass by luck.
+const DISPUTED_SAMPLES: usize = 16;
+
+/// The keys and offsets at which replicas have disagreed.
+static DISPUTED: Mutex<BTreeSet<(u64, u64)>> = Mutex::new(BTreeSet::new());
+
+/// A stream's sequence number and the value there, or `None` at the end of a log.
+type LogRecord = Option<(u64, Value)>;
 
 pub struct JetStreamClient {
     target: ConnectTarget,
@@ -51,6 +65,7 @@ impl DatabaseClient for JetStreamClient {
                 "memory" => StorageType::Memory,
                 _ => StorageType::File,
             },
+            allow_direct: true,
             ..Config::default()
         };
         Ok(self.context.create_stream(stream).await.map(drop)?)
@@ -67,22 +82,94 @@ impl DatabaseClient for JetStreamClient {
                 Ok(json!(ack.await?.sequence))
             }
             Call::Poll { mut from } => {
-                let stream = self.context.get_stream_no_info(&self.stream).await?;
+                let replicated = match self.target.is_final() {
+                    true => self.replicated_stream().await?,
+                    false => None,
+                };
                 let mut records = Vec::new();
                 while records.len() < POLL_BATCH {
-                    let message = match stream
-                        .get_first_raw_message_by_subject(&subject, from.max(1))
-                        .await
-                    {
-                        Err(error) if error.kind() == RawMessageErrorKind::NoMessageFound => break,
-                        other => other?,
+                    let record = match &replicated {
+                        Some(stream) => {
+                            read_from_replicas(stream, &subject, op, from.max(1)).await?
+                        }
+                        None => self.read_from_leader(&subject, op, from.max(1)).await?,
                     };
-                    records.push(json!([message.sequence, op.codec.decode(&message.payload)]));
-                    from = message.sequence + 1;
+                    let Some((sequence, value)) = record else {
+                        break;
+                    };
+                    records.push(json!([sequence, value]));
+                    from = sequence + 1;
                 }
                 Ok(records.into())
             }
             _ => unsupported(op),
         }
     }
+}
+
+impl JetStreamClient {
+    async fn read_from_leader(
+        &self,
+        subject: &str,
+        op: &WorkloadOp,
+        from: u64,
+    ) -> ClientResult<LogRecord> {
+        let stream = self.context.get_stream_no_info(&self.stream).await?;
+        match stream.get_first_raw_message_by_subject(subject, from).await {
+            Ok(message) => Ok(Some((message.sequence, op.codec.decode(&message.payload)))),
+            Err(error) if error.kind() == RawMessageErrorKind::NoMessageFound => Ok(None),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// The stream, if it has several replicas that answer direct gets, as they do since NATS 2.9.
+    async fn replicated_stream(&self) -> ClientResult<Option<Stream>> {
+        let stream = self.context.get_stream(&self.stream).await?;
+        let info = stream.cached_info();
+        // A follower that is far behind does not answer direct gets.
+        let mut followers = info.cluster.iter().flat_map(|cluster| &cluster.replicas);
+        if let Some(follower) = followers.find(|follower| !follower.current) {
+            return Err(ClientError::rejected(format!(
+                "the replica on {} is not current",
+                follower.name
+            )));
+        }
+        let is_replicated = info.config.allow_direct && info.config.num_replicas > 1;
+        Ok(is_replicated.then_some(stream))
+    }
+}
+
+/// Reads a record several times. A random replica answers each direct get, whichever server receives it.
+async fn read_from_replicas(
+    stream: &Stream,
+    subject: &str,
+    op: &WorkloadOp,
+    from: u64,
+) -> ClientResult<LogRecord> {
+    let disputed = || DISPUTED.lock().unwrap_or_else(PoisonError::into_inner);
+    let rounds = if disputed().contains(&(op.key, from)) {
+        DISPUTED_SAMPLES
+    } else {
+        1
+    };
+    let read = async |_| match stream
+        .direct_get_next_for_subject(subject, Some(from))
+        .await
+    {
+        Ok(message) => Ok(Some((message.sequence, op.codec.decode(&message.payload)))),
+        Err(error) if error.kind() == DirectGetErrorKind::NotFound => Ok(None),
+        Err(error) => Err(error),
+    };
+    let mut answers =
+        try_join_all((0..rounds * stream.cached_info().config.num_replicas).map(read)).await?;
+    answers.dedup();
+    if let [one, other, ..] = &answers[..] {
+        disputed().insert((op.key, from));
+        let (one, other) = (json!(one), json!(other));
+        return Err(ClientError::rejected(format!(
+            "replicas disagree on key {} from offset {from}: {one} against {other}",
+            op.key
+        )));
+    }
+    Ok(answers.pop().flatten())
 }

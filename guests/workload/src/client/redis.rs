@@ -194,6 +194,11 @@ impl DatabaseClient for RedisClient {
 
     async fn invoke(&mut self, op: &WorkloadOp) -> ClientResult<Value> {
         let result = self.command(op).await?;
+        // A demoted server refuses writes, but goes on answering reads.
+        if op.is_read_only() {
+            let info: String = self.call(("INFO", "replication")).await?;
+            self.target.confirm_role(!info.contains("role:slave"))?;
+        }
         self.await_replicas().await.map(|()| result)
     }
 }

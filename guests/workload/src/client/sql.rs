@@ -30,6 +30,8 @@ pub trait SqlConnection: Sized {
     const SET_ISOLATION: &str;
     /// A query that returns 0 unless the server is a read-only replica.
     const IS_REPLICA: &str;
+    /// Whether a server can become a replica while a connection stays open, and still accept its writes.
+    const DEMOTES_SILENTLY: bool = false;
 
     async fn open(target: ConnectTarget) -> ClientResult<Self>;
     async fn execute(&mut self, statement: &str) -> ClientResult<SqlReply>;
@@ -180,6 +182,10 @@ impl<C: SqlConnection> SqlClient<C> {
         }
     }
 
+    async fn is_still_primary(&mut self) -> ClientResult<bool> {
+        Ok(!C::DEMOTES_SILENTLY || self.connection.execute(C::IS_REPLICA).await?.rows == ["0"])
+    }
+
     async fn transaction(&mut self, op: &WorkloadOp) -> ClientResult<Value> {
         let body = async {
             self.connection.execute("BEGIN").await?;
@@ -209,12 +215,19 @@ impl<C: SqlConnection> DatabaseClient for SqlClient<C> {
             .as_deref()
             .filter(|_| !target.is_final());
         let level = level.unwrap_or("repeatable-read").replace('-', " ");
-        connection
-            .execute(&format!("{} {level}", C::SET_ISOLATION))
-            .await?;
-        if !target.config.option("session").is_empty() {
-            connection.execute(target.config.option("session")).await?;
+        let (set_level, session) = (
+            format!("{} {level}", C::SET_ISOLATION),
+            target.config.option("session"),
+        );
+        let mut is_set = connection.execute(&set_level).await;
+        if !session.is_empty() {
+            connection.execute(session).await?;
+            // TiDB accepts some levels only after a setting of the session.
+            if is_set.is_err() {
+                is_set = connection.execute(&set_level).await;
+            }
         }
+        is_set?;
         Ok(Self {
             target,
             connection,
@@ -236,11 +249,20 @@ impl<C: SqlConnection> DatabaseClient for SqlClient<C> {
     }
 
     async fn invoke(&mut self, op: &WorkloadOp) -> ClientResult<Value> {
-        match op.call {
+        if !op.is_read_only() {
+            let is_primary = self
+                .is_still_primary()
+                .await
+                .map_err(|error| ClientError::aborted(error.message()))?;
+            self.target.check_role(is_primary)?;
+        }
+        let result = match op.call {
             Call::Txn(_) | Call::Transfer { .. } | Call::Dequeue | Call::Generate => {
                 self.transaction(op).await
             }
             _ => self.statements(op).await,
-        }
+        }?;
+        let is_primary = self.is_still_primary().await?;
+        self.target.confirm_role(is_primary).map(|()| result)
     }
 }
