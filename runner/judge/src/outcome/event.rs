@@ -9,6 +9,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::exercise::ExerciseAccount;
 use super::{text, time};
 
 #[doc(hidden)]
@@ -106,6 +107,11 @@ pub enum RunEventKind {
         /// The property's verdict.
         verdict: super::model::Verdict,
     },
+    /// What the run exercised. This is its last event.
+    Exercised {
+        /// The faults with their effects, the operations and the checks of recovery.
+        account: Box<ExerciseAccount>,
+    },
 }
 
 impl RunEvent {
@@ -131,6 +137,9 @@ impl RunEvent {
             RunEventKind::Published { key, value } => format!("{key} = {value}"),
             RunEventKind::Fault(record) => record.fault.summary(),
             RunEventKind::Phase { phase } => format!("phase {phase}"),
+            RunEventKind::Exercised { account } => {
+                account.summary().unwrap_or_else(|| "no faults".to_owned())
+            }
             RunEventKind::Checkpoint { state_hash } => format!("state hash {state_hash}"),
             RunEventKind::Verdict { property, verdict } => {
                 format!("{property}: {}", verdict.as_str())
@@ -143,7 +152,9 @@ impl RunEvent {
     /// assertions do not: they are so frequent that they would crowd out everything else.
     pub const fn is_notable(&self) -> bool {
         match &self.kind {
-            RunEventKind::Published { .. } | RunEventKind::Checkpoint { .. } => false,
+            RunEventKind::Published { .. }
+            | RunEventKind::Checkpoint { .. }
+            | RunEventKind::Exercised { .. } => false,
             RunEventKind::Assertion {
                 antithesis_assert: record,
             } => record.hit && !record.condition,

@@ -6,6 +6,7 @@
 
 pub mod event;
 pub mod excerpt;
+pub mod exercise;
 pub mod finding;
 pub mod heap_size;
 pub mod history;

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::exercise::ExerciseAccount;
 use super::finding::Finding;
 use super::history::{CycleStep, HistoryExcerpt};
 pub use super::summary::{ExplorationSummary, NetworkSummary, NodeSummary, ReportAttachment};
@@ -157,6 +158,9 @@ pub struct RunReport {
     pub networks: Vec<NetworkSummary>,
     /// The number of injected faults, by kind.
     pub faults_injected: BTreeMap<String, u64>,
+    /// What the run exercised. The report of a search includes all of its branches.
+    #[serde(default, skip_serializing_if = "ExerciseAccount::is_empty")]
+    pub exercised: ExerciseAccount,
     /// Search statistics, if the run was part of a search.
     pub exploration: Option<ExplorationSummary>,
     /// Files that accompany this report, such as console logs.
@@ -178,6 +182,7 @@ impl RunReport {
             nodes: Vec::new(),
             networks: Vec::new(),
             faults_injected: BTreeMap::new(),
+            exercised: ExerciseAccount::default(),
             exploration: None,
             attachments: Vec::new(),
         }

@@ -112,15 +112,12 @@ fn push_visible(safe: &mut String, character: char) -> usize {
 /// separators, bidi overrides, zero-width marks, and the two noncharacters that XML 1.0 §2.2
 /// forbids.
 pub fn is_hidden(character: char) -> bool {
-    character.is_control()
-        || matches!(character,
-            '\u{61c}' | '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{2069}'
-            | '\u{feff}' | '\u{fffe}' | '\u{ffff}')
+    chaosrun_language::scenario::print::is_hidden(character)
 }
 
 /// Removes terminal escape sequences (ECMA-48 §5.4 CSI, and OSC, DCS, SOS, PM and APC strings).
 /// Stops once the result exceeds `max_chars` characters.
-fn without_escapes(text: &str, max_chars: usize) -> String {
+pub(crate) fn without_escapes(text: &str, max_chars: usize) -> String {
     let mut plain = String::new();
     let mut kept = 0;
     let mut characters = text.chars().peekable();
@@ -183,6 +180,16 @@ pub fn shell_line<S: AsRef<str>>(arguments: &[S]) -> String {
         .map(|word| shell_word(word.as_ref()))
         .collect();
     quoted.join(" ")
+}
+
+/// A path as an argument of a command. One that starts with a dash would be taken for an option.
+#[doc(hidden)]
+pub fn path_argument(path: impl AsRef<std::path::Path>) -> String {
+    let path = path.as_ref().to_string_lossy();
+    match path.starts_with('-') {
+        true => format!("./{path}"),
+        false => path.into_owned(),
+    }
 }
 
 /// Quotes one word for a POSIX shell, unless it needs no quoting.

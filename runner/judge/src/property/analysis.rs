@@ -1,6 +1,8 @@
 //! The shared driver of history checkers. It records a history, runs a [`HistoryAnalysis`] on it, and turns
 //! the anomalies into a verdict with evidence.
 
+use std::collections::BTreeMap;
+
 use super::check_result::{CheckResult, ObservationRef};
 use super::checker::{Checker, RunEnd};
 use super::history::{ClientOperation, HistoryRecorder};
@@ -54,6 +56,9 @@ pub struct HistoryFindings {
     pub summary: String,
     /// The number of keys in the history.
     pub keys: usize,
+    /// What a pass lets go, with the counts.
+    #[doc(hidden)]
+    pub excuses: BTreeMap<&'static str, u64>,
 }
 
 impl HistoryFindings {
@@ -207,7 +212,12 @@ impl<A: HistoryAnalysis> Checker for HistoryChecker<A> {
                 let cut = cut.map_or(String::new(), |cut| format!("; {cut}"));
                 CheckResult::inconclusive(&self.name, kind, format!("{why}{cut}"))
             }
-            (None, None) => CheckResult::pass(&self.name, kind, last.summary),
+            (None, None) => {
+                let passed = CheckResult::pass(&self.name, kind, last.summary);
+                last.excuses.iter().fold(passed, |passed, (what, count)| {
+                    passed.excusing(what, *count)
+                })
+            }
         };
         vec![self.recorder.annotate(result, A::NOUN, last.keys)]
     }

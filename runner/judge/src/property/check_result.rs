@@ -16,6 +16,9 @@ const MAX_EVIDENCE_BYTES: usize = 16 * 1024;
 /// Maximum size of a reason, in bytes. Reasons can quote guest output.
 const MAX_REASON_BYTES: usize = 1024;
 
+/// Starts the label of evidence that counts what a passing property let go.
+const EXCUSE_LABEL: &str = "excused: ";
+
 /// The result of checking one property in one run.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct CheckResult {
@@ -163,6 +166,26 @@ impl CheckResult {
             self.evidence.push(Evidence::new(label, text));
         }
         self
+    }
+
+    /// Records that the check let `count` things go, such as writes that no read covered.
+    #[must_use]
+    pub(super) fn excusing(self, what: &str, count: u64) -> Self {
+        match count {
+            0 => self,
+            _ => self.evidence(&format!("{EXCUSE_LABEL}{what}"), count.to_string()),
+        }
+    }
+
+    /// What the check let go, with the counts.
+    #[doc(hidden)]
+    pub fn excuses(&self) -> impl Iterator<Item = (&str, u64)> {
+        self.evidence.iter().filter_map(|evidence| {
+            Some((
+                evidence.label.strip_prefix(EXCUSE_LABEL)?,
+                evidence.text.parse().ok()?,
+            ))
+        })
     }
 
     /// Sets the evaluation counts.

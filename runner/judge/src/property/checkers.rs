@@ -9,6 +9,7 @@ use super::check_result::CheckResult;
 use super::checker::{Checker, RunEnd};
 use super::converge::ConvergeChecker;
 use super::custom;
+use super::doubtful::distrust;
 use super::eventually::EventuallyChecker;
 use super::exit::{ExitChecker, loses_memory};
 use super::linearizable::LinearizableChecker;
@@ -368,7 +369,7 @@ fn with_subject<C: Checker + 'static>(
     build: impl FnOnce(CheckSubject) -> C,
 ) -> Box<dyn Checker> {
     match compile_subject(plan, subject) {
-        Ok(subject) => Box::new(build(subject)),
+        Ok(compiled) => distrust(Box::new(build(compiled)), &property.check, subject),
         Err(reason) => {
             let kind = kind_of(&property.check);
             Box::new(InconclusiveChecker::new(&property.name, kind, reason))

@@ -249,7 +249,7 @@ impl HistoryRecorder {
     /// malformed, or no operation succeeded.
     #[must_use]
     pub fn inconclusive_reason(&self) -> Option<String> {
-        if self.operations.is_empty() {
+        if self.operations.is_empty() && self.unmatched_completions == 0 {
             Some(format!(
                 "no client recorded an operation in history `{}`",
                 self.history

@@ -18,6 +18,7 @@ pub mod checkers;
 pub mod converge;
 mod custom;
 pub mod decode;
+mod doubtful;
 pub mod eventually;
 pub mod exit;
 pub mod history;

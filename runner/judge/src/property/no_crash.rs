@@ -10,6 +10,7 @@ use serde::Deserialize;
 use super::check_result::{CheckResult, ObservationRef};
 use super::checker::{Checker, ConsoleLine, RunEnd};
 use super::observation::{Observation, ObservationKind};
+use super::pattern::without_colors;
 use crate::outcome::time::counted;
 use crate::outcome::{FindingKind, PropertyKind};
 
@@ -84,6 +85,8 @@ impl Checker for NoCrashChecker {
             return;
         }
         self.lines += 1;
+        let text = &*without_colors(line.text);
+        let line = &ConsoleLine { text, ..*line };
         let what = if SANITIZER.is_match(line.text) {
             "a sanitizer reported an error"
         } else if line.text.contains(" of memory: Killed process ")

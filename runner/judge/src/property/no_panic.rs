@@ -22,6 +22,7 @@ use super::checker::{Checker, ConsoleLine, RunEnd};
 use super::observation::{
     InitObservation, NodeChange, Observation, ObservationKind, ProcessExitStatus,
 };
+use super::pattern::without_colors;
 use super::subject::console_lines;
 use crate::outcome::excerpt::is_boot_noise;
 use crate::outcome::{FindingKind, PropertyKind};
@@ -177,6 +178,8 @@ impl Checker for NoPanicChecker {
             return;
         }
         self.checked_lines += 1;
+        let text = &*without_colors(line.text);
+        let line = &ConsoleLine { text, ..*line };
         if let Some((first, _, context)) = &mut self.first
             && first.node.as_deref() == Some(line.node)
             && context.len() < MAX_CONTEXT_LINES

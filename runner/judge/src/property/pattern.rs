@@ -1,10 +1,13 @@
 //! Matching of console lines against literal text or regular expressions.
 
+use std::borrow::Cow;
+
 use regex::Regex;
 use regex_syntax::Parser;
 use regex_syntax::hir::Look;
 
 use super::checker::ConsoleLine;
+use crate::outcome::text::without_escapes;
 use chaosrun_language::plan::model::ConsolePattern;
 
 #[doc(hidden)]
@@ -71,6 +74,14 @@ impl ConsoleMatcher {
                 (line.rests || !looks_ahead) && regex.is_match(line.text)
             }
         }
+    }
+}
+
+/// The text without the escape sequences that set its colors.
+pub(super) fn without_colors(text: &str) -> Cow<'_, str> {
+    match text.contains('\x1b') {
+        true => Cow::Owned(without_escapes(text, usize::MAX)),
+        false => Cow::Borrowed(text),
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! The workload retries until the run ends, and reports each change with the event `chaosrun.workload`.
 
-use chaosrun_language::plan::workload::{RecoveryGoal, WORKLOAD_NODE};
+use chaosrun_language::plan::workload::{RECOVERY_NS, RecoveryGoal, WORKLOAD_NODE};
 use serde::Deserialize;
 
 use super::check_result::{CheckResult, ObservationRef};
@@ -10,10 +10,6 @@ use super::checker::{Checker, RunEnd};
 use super::observation::{Observation, ObservationKind, RunPhase};
 use crate::outcome::time::{counted, human_duration};
 use crate::outcome::{FindingKind, PropertyKind};
-
-/// The time without faults after which a system that has not recovered counts as broken instead of slow.
-/// Maelstrom waits equally long before its final reads.
-pub(super) const RECOVERY_NS: u64 = 10_000_000_000;
 
 #[derive(Debug, Clone, Default, Deserialize)]
 struct WorkloadStatus {
@@ -23,6 +19,9 @@ struct WorkloadStatus {
     keys_read: Option<u64>,
     /// What prevents the next step.
     problem: Option<String>,
+    /// How often a final read was repeated because the servers disagreed.
+    #[serde(default)]
+    disagreements: u64,
 }
 
 pub(super) const fn kind(goal: RecoveryGoal) -> PropertyKind {
@@ -83,7 +82,12 @@ impl RecoveryChecker {
         };
         let delay = human_duration(reached.time_ns.saturating_sub(self.quiet_ns.unwrap_or(0)));
         let reason = format!("{what}, {delay} into the quiet period");
+        let stale = self.status.disagreements * u64::from(self.goal == RecoveryGoal::ReplicasAgree);
         CheckResult::pass(&self.name, kind(self.goal), reason)
+            .excusing(
+                "final reads that were repeated because a server was stale",
+                stale,
+            )
             .observed_at(reached)
             .with_counts(1, 0)
     }

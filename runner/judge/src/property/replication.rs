@@ -22,10 +22,10 @@ use serde_json::Value;
 use super::check_result::{CheckResult, ObservationRef};
 use super::checker::{Checker, RunEnd};
 use super::observation::{Observation, ObservationKind};
-use super::recovery::RECOVERY_NS;
 use super::subject::details;
 use crate::outcome::time::{counted, human_duration};
 use crate::outcome::{FindingKind, PropertyKind, PropertyOrigin, Verdict};
+use chaosrun_language::plan::workload::RECOVERY_NS;
 
 /// The property's name.
 pub(super) const NAME: &str = "acknowledged updates reach every node";

@@ -1,9 +1,10 @@
 //! The `services-recover` checker: every guest with a readiness probe is ready at the end of the run,
-//! unless a fault still keeps it down.
+//! unless a fault still keeps it down. It must also still pass its probe, and must not keep exiting.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use chaosrun_language::plan::Plan;
+use chaosrun_protocol::setup::HEALTH_EVENT;
 
 use super::check_result::CheckResult;
 use super::checker::{Checker, RunEnd};
@@ -11,10 +12,12 @@ use super::observation::{
     InitObservation, NodeChange, Observation, ObservationKind, ProcessExitStatus, RunPhase,
 };
 use super::recovery::unrecovered;
-use crate::outcome::time::counted;
+use crate::outcome::time::{counted, human_duration};
 use crate::outcome::{PropertyKind, PropertyOrigin};
 
 const KIND: PropertyKind = PropertyKind::Liveness;
+/// A service that has failed this often without a fault may be in a crash loop.
+const LOOP_EXITS: u64 = 3;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ServiceHealth {
@@ -23,10 +26,29 @@ enum ServiceHealth {
         pid: u32,
     },
     Ready,
+    /// It was ready, but now fails its probe.
+    Unhealthy,
     Exited(ProcessExitStatus),
     StoppedByFault,
     /// A job that has done its work.
     Completed,
+}
+
+/// How a service has run since the last fault.
+#[derive(Debug, Clone, Default)]
+struct UptimeRecord {
+    started_ns: u64,
+    /// The number of its failures after it had become ready, and the longest time that it ran before one.
+    exits: u64,
+    longest_ns: u64,
+}
+
+impl UptimeRecord {
+    /// Whether the service fails repeatedly, and has not outlived its earlier processes by a clear margin.
+    fn is_looping(&self, now_ns: u64) -> bool {
+        self.exits >= LOOP_EXITS
+            && now_ns.saturating_sub(self.started_ns) <= self.longest_ns + self.longest_ns / 4
+    }
 }
 
 #[derive(Debug, Clone)]
@@ -39,6 +61,9 @@ pub(super) struct ServicesChecker {
     active_faults: BTreeSet<u64>,
     /// When the scenario started or the last fault ended.
     healed_ns: u64,
+    quiet_ns: Option<u64>,
+    /// By node and service.
+    uptimes: BTreeMap<(String, String), UptimeRecord>,
     starts: u64,
     /// The first error of each node's init since it booted, which can explain why a service did not start.
     init_errors: BTreeMap<String, String>,
@@ -71,8 +96,32 @@ impl ServicesChecker {
                 .collect(),
             active_faults: BTreeSet::new(),
             healed_ns: 0,
+            quiet_ns: None,
+            uptimes: BTreeMap::new(),
             starts: 0,
             init_errors: BTreeMap::new(),
+        }
+    }
+
+    fn crash_loop(&self, now_ns: u64) -> Option<String> {
+        let ((node, service), record) = self
+            .uptimes
+            .iter()
+            .find(|(_, record)| record.is_looping(now_ns))?;
+        let longest = human_duration(record.longest_ns);
+        Some(format!(
+            "{service} on {node} keeps exiting: it failed {} times, each after at most {longest}",
+            record.exits
+        ))
+    }
+
+    /// Restarts the time in which services must recover. It never starts after the quiet period does.
+    fn mark_healed(&mut self, time_ns: u64) {
+        let healed_ns = self.quiet_ns.unwrap_or(time_ns);
+        if std::mem::replace(&mut self.healed_ns, healed_ns) != healed_ns {
+            for record in self.uptimes.values_mut() {
+                (record.exits, record.longest_ns) = (0, 0);
+            }
         }
     }
 
@@ -92,6 +141,9 @@ impl ServicesChecker {
                 ServiceHealth::Starting { .. } => {
                     Some(format!("{service} on {node} is running but not ready"))
                 }
+                ServiceHealth::Unhealthy => Some(format!(
+                    "{service} on {node} was ready, but now fails its health check"
+                )),
                 ServiceHealth::Exited(status) => {
                     Some(format!("{service} on {node} is down with {status}"))
                 }
@@ -137,6 +189,15 @@ fn next_health(
         {
             ServiceHealth::Ready
         }
+        ObservationKind::Event { name, details }
+            if name == HEALTH_EVENT && details["process"] == service =>
+        {
+            match (health, details["healthy"].as_bool()?) {
+                (ServiceHealth::Ready, false) => ServiceHealth::Unhealthy,
+                (ServiceHealth::Unhealthy, true) => ServiceHealth::Ready,
+                _ => return None,
+            }
+        }
         _ => return None,
     })
 }
@@ -147,14 +208,15 @@ impl Checker for ServicesChecker {
             ObservationKind::FaultBegan { id, .. } => _ = self.active_faults.insert(*id),
             ObservationKind::FaultEnded { id } => {
                 self.active_faults.remove(id);
-                self.healed_ns = observation.time_ns;
+                self.mark_healed(observation.time_ns);
             }
             ObservationKind::Phase(RunPhase::Ready)
             | ObservationKind::Node(NodeChange::Restarted) => {
-                self.healed_ns = observation.time_ns;
+                self.mark_healed(observation.time_ns);
                 self.init_errors
                     .remove(observation.node.unwrap_or_default());
             }
+            ObservationKind::Phase(RunPhase::Quiet) => self.quiet_ns = Some(observation.time_ns),
             ObservationKind::Init(InitObservation::Trouble(error)) => {
                 let node = observation.node.unwrap_or_default().to_owned();
                 self.init_errors
@@ -168,7 +230,28 @@ impl Checker for ServicesChecker {
             .and_then(|node| self.services.get_mut(node));
         for (service, health) in services.into_iter().flatten() {
             if let Some(next) = next_health(service, *health, observation) {
-                self.starts += u64::from(next == ServiceHealth::Ready);
+                self.starts +=
+                    u64::from(next == ServiceHealth::Ready && *health != ServiceHealth::Unhealthy);
+                let key = (
+                    observation.node.unwrap_or_default().to_owned(),
+                    service.clone(),
+                );
+                let record = self.uptimes.entry(key).or_default();
+                match (*health, next) {
+                    (_, ServiceHealth::Starting { .. }) => record.started_ns = observation.time_ns,
+                    (
+                        ServiceHealth::Ready | ServiceHealth::Unhealthy,
+                        ServiceHealth::Exited(status),
+                    ) if status != ProcessExitStatus::Code(0) && self.active_faults.is_empty() => {
+                        record.exits += 1;
+                        // The time before the last fault says nothing about a loop.
+                        let since_ns = record.started_ns.max(self.healed_ns);
+                        record.longest_ns = record
+                            .longest_ns
+                            .max(observation.time_ns.saturating_sub(since_ns));
+                    }
+                    _ => {}
+                }
                 let is_done = next == ServiceHealth::Exited(ProcessExitStatus::Code(0))
                     && self.jobs.contains(service);
                 *health = if is_done {
@@ -185,7 +268,10 @@ impl Checker for ServicesChecker {
     }
 
     fn finish(&mut self, end: &RunEnd) -> Vec<CheckResult> {
-        let mut result = match (end.cut_short(), self.first_problem()) {
+        let problem = self
+            .crash_loop(end.time_ns)
+            .or_else(|| self.first_problem());
+        let mut result = match (end.cut_short(), problem) {
             (Some(why), _) => CheckResult::inconclusive(&self.name, KIND, why),
             (None, None) => CheckResult::pass(
                 &self.name,

@@ -10,7 +10,7 @@ use super::checker::ConsoleLine;
 use super::observation::{
     AssertionHit, AssertionKind, AssertionSite, Observation, ObservationKind,
 };
-use super::pattern::ConsoleMatcher;
+use super::pattern::{ConsoleMatcher, without_colors};
 use crate::outcome::FileLocation;
 use crate::outcome::time::counted;
 
@@ -37,7 +37,12 @@ impl CheckSubject {
     pub fn matches(&self, line: &ConsoleLine<'_>) -> Option<bool> {
         match self {
             Self::Console { matcher, nodes } if nodes.contains(line.node) => {
-                Some(matcher.matches(line))
+                let text = &*without_colors(line.text);
+                let has_colors = text.len() < line.text.len();
+                Some(
+                    matcher.matches(line)
+                        || has_colors && matcher.matches(&ConsoleLine { text, ..*line }),
+                )
             }
             _ => None,
         }

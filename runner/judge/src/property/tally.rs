@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::check_result::CheckResult;
+use crate::outcome::exercise::ExerciseAccount;
 use crate::outcome::time::counted;
 use crate::outcome::{FindingKind, Verdict};
 
@@ -22,6 +23,10 @@ pub struct ReachabilityTally {
     runs: u64,
     parts: u64,
     properties: BTreeMap<String, ReachCounts>,
+    /// What the branches of a search exercised.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "ExerciseAccount::is_empty")]
+    pub exercised: ExerciseAccount,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -62,6 +67,7 @@ impl ReachabilityTally {
     pub fn merge(&mut self, other: &Self) {
         self.runs = self.runs.saturating_add(other.runs);
         self.parts = self.parts.saturating_add(other.parts);
+        self.exercised.merge(&other.exercised);
         for (name, theirs) in &other.properties {
             let count = self.properties.entry(name.clone()).or_default();
             count.reached = count.reached.saturating_add(theirs.reached);

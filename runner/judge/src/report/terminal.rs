@@ -8,6 +8,7 @@ mod style;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::outcome::event::RunEvent;
+use crate::outcome::exercise::ExerciseAccount;
 use crate::outcome::model::{PropertyResult, ReportDocument, RunReport, Verdict};
 use crate::outcome::{text, time};
 
@@ -65,6 +66,7 @@ pub(super) fn render_listing(
         };
         summary(&mut out, report, name, style, max_passed);
         groups::other_runs(&mut out, report, &group[1..], style);
+        exercised(&mut out, &group, detail, style);
         out.push('\n');
     }
     let findings = groups::equal_findings(&runs, detail);
@@ -183,6 +185,46 @@ fn summary(
         out.push_str(&format!("{INDENT}{line}\n"));
     }
     out.push_str(&format!("{INDENT}{}\n", style.dim(&run_statistics(report))));
+}
+
+/// Appends what a group of runs exercised together. The full listing also has each kind of fault.
+fn exercised(
+    out: &mut String,
+    runs: &[groups::NamedRun<'_>],
+    detail: TerminalDetail,
+    style: TerminalStyle,
+) {
+    let mut account = ExerciseAccount::default();
+    runs.iter()
+        .for_each(|(report, _)| account.merge(&report.exercised));
+    let mut lines = match account.summary() {
+        None => Vec::new(),
+        Some(summary) if style.fit(&summary, INDENT.len()) == summary => vec![summary],
+        Some(summary) => summary.split(" · ").map(str::to_owned).collect(),
+    };
+    if detail == TerminalDetail::Full {
+        for (kind, counts) in account.faults_by_kind() {
+            let mut line = format!(
+                "  {kind}: {} injected, {} had an effect",
+                time::thousands(counts.injected),
+                time::thousands(counts.effective)
+            );
+            for (unit, amount) in &counts.effects {
+                line += &format!("; {unit}: {}", time::thousands(*amount));
+            }
+            lines.push(line);
+        }
+    }
+    for (canary, catchers) in &account.canaries {
+        lines.push(match catchers.is_empty() {
+            true => format!("canary \"{canary}\": missed"),
+            false => format!("canary \"{canary}\": caught by {}", catchers.join(", ")),
+        });
+    }
+    for line in lines {
+        let line = style.fit(&text::short_line(&line), INDENT.len());
+        out.push_str(&format!("{INDENT}{}\n", style.dim(&line)));
+    }
 }
 
 /// The width of the name column, which aligns the reasons.

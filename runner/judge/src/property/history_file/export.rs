@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 
-use super::RESULT_FIELD;
+use super::{FINAL_FIELD, FINAL_READ, RESULT_FIELD};
 use crate::property::history::{ClientOperation, OperationOutcome};
 use crate::property::json::ExactJson;
 
@@ -23,6 +23,7 @@ pub fn write_json(operations: &[ClientOperation], mut out: impl Write) -> io::Re
     }
     records.sort_unstable();
     let processes = number_processes(operations);
+    let is_bank = operations.iter().any(|operation| operation.f == "transfer");
     let string = |text: &str| ExactJson::String(text.to_owned());
     write!(out, "[")?;
     for (index, (time_ns, is_end, at)) in records.into_iter().enumerate() {
@@ -30,12 +31,27 @@ pub fn write_json(operations: &[ClientOperation], mut out: impl Write) -> io::Re
         let f = match operation.f.as_str() {
             "get" => "read",
             "put" | "set" => "write",
+            FINAL_READ if operation.argument.as_array().is_some() => "txn",
+            FINAL_READ => "read",
             other => other,
         };
         let (kind, value) = match is_end {
             true => completion(f, operation),
             false => ("invoke", &operation.argument),
         };
+        let accounts = value
+            .as_array()
+            .filter(|_| is_bank && f == "read")
+            .map(|balances| {
+                // Jepsen's checker takes a map of accounts.
+                ExactJson::Object(
+                    (0..)
+                        .map(|at: u64| at.to_string())
+                        .zip(balances.iter().cloned())
+                        .collect(),
+                )
+            });
+        let value = accounts.as_ref().unwrap_or(value);
         writeln!(out, "{}", if index == 0 { "" } else { "," })?;
         write!(
             out,
@@ -48,6 +64,9 @@ pub fn write_json(operations: &[ClientOperation], mut out: impl Write) -> io::Re
             string(&operation.node),
             string(f)
         )?;
+        if operation.f == FINAL_READ {
+            write!(out, r#","{FINAL_FIELD}":true"#)?;
+        }
         if let Some(key) = &operation.key {
             write!(out, r#","key":{}"#, string(key))?;
         }

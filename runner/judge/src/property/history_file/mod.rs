@@ -14,6 +14,7 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
+mod edn;
 mod export;
 mod syntax;
 
@@ -25,11 +26,13 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-use chaosrun_language::plan::history::HistoryCheck;
+use chaosrun_language::plan::history::{CheckedModel, HistoryCheck};
+use chaosrun_language::plan::property::ConsistencyLevel;
 
 use super::check_result::CheckResult;
 use super::checker::{Checker, RunEnd};
 use super::history::abbreviate;
+use super::invariants::FINAL_READ;
 use super::json::ExactJson;
 use super::models::{self, RecordSource};
 use super::observation::{HistoryStep, HistoryStepKind, Observation, ObservationKind};
@@ -42,6 +45,7 @@ const MAX_FILE_BYTES: u64 = 256 << 20;
 
 /// The field in which an exported record has its original result, where Jepsen expects something else.
 const RESULT_FIELD: &str = "chaosrun_result";
+const FINAL_FIELD: &str = "final?";
 
 /// A history file cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -69,11 +73,24 @@ pub enum HistoryFileError {
     Ambiguous(Vec<String>),
 }
 
-/// The client records of one history. Their order in the file is their order in time.
+/// The client records of one history, in the order of time.
 #[derive(Debug)]
 pub struct HistoryFile {
-    /// Each record with its `index` field, or else its position. Never empty.
-    records: Vec<(u64, HistoryStep)>,
+    /// Never empty.
+    records: Vec<FileRecord>,
+    /// Whether the file has only completed transactions, so that their order in time is unknown.
+    lacks_invocations: bool,
+}
+
+#[derive(Debug, Clone)]
+struct FileRecord {
+    /// The `index` field, or else the position in the file.
+    index: u64,
+    /// The `time` field, if it decides the order.
+    time: Option<i128>,
+    /// Whether Jepsen's `final?` marks the operation as one that must see all writes.
+    is_final: bool,
+    step: HistoryStep,
 }
 
 impl HistoryFile {
@@ -105,6 +122,7 @@ impl HistoryFile {
     pub fn parse(text: &str, name: Option<&str>) -> Result<Self, HistoryFileError> {
         let (mut records, mut names, mut position) = (Vec::new(), BTreeSet::new(), 0);
         let (mut is_sdk_output, mut has_processes) = (false, None);
+        let (mut has_indices, mut last_index) = (true, None);
         let mut add = |record| {
             let ExactJson::Object(mut fields) = record else {
                 return Err(format!("expected a map, found {}", abbreviate(&record)));
@@ -119,10 +137,11 @@ impl HistoryFile {
                 None if is_sdk_output && fields.len() == 1 => return Ok(()),
                 _ => {}
             }
-            let index = fields
-                .get("index")
-                .and_then(unsigned)
-                .unwrap_or(position - 1);
+            let index = fields.get("index").and_then(unsigned);
+            let time = fields.get("time").and_then(ExactJson::as_integer);
+            let is_final = fields.get(FINAL_FIELD) == Some(&ExactJson::Bool(true));
+            has_indices &= index.is_some_and(|index| last_index.replace(index) < Some(index));
+            let index = index.unwrap_or(position - 1);
             // A history of a single client may omit the process, but only in all of its records.
             let has_process = fields
                 .get("process")
@@ -133,13 +152,17 @@ impl HistoryFile {
                 }
                 names.insert(step.history.clone());
                 if name.is_none_or(|name| name == step.history) {
-                    records.push((index, step));
+                    records.push(FileRecord {
+                        index,
+                        time,
+                        is_final,
+                        step,
+                    });
                 }
             }
             Ok(())
         };
-        syntax::read_records(text, &mut add)
-            .map_err(|(offset, why)| invalid(&text.as_bytes()[..offset], why))?;
+        syntax::read_records(text, &mut add)?;
         if names.is_empty() {
             return Err(HistoryFileError::Empty);
         }
@@ -150,24 +173,37 @@ impl HistoryFile {
                 .map(|name| crate::outcome::text::short_line(name));
             return Err(HistoryFileError::Ambiguous(names.collect()));
         }
+        order_by_time(&mut records, has_indices);
+        let lacks_invocations = add_invocations(&mut records);
         split_independent_keys(&mut records);
-        Ok(Self { records })
+        Ok(Self {
+            records,
+            lacks_invocations,
+        })
     }
 
     /// The name of the history, which is `history` if its records have none.
     #[must_use]
     pub fn name(&self) -> &str {
-        &self.records[0].1.history
+        &self.records[0].step.history
     }
 
     /// Checks the history against a built-in model. A history in which no operation succeeded, or
     /// none tested an invariant, is inconclusive, unless `allow_vacuous` makes it pass as in Jepsen.
     #[must_use]
-    pub fn check(self, check: &HistoryCheck, allow_vacuous: bool) -> CheckResult {
+    pub fn check(mut self, check: &HistoryCheck, allow_vacuous: bool) -> CheckResult {
+        use CheckedModel::{Bank, Counter, ListAppend, RwRegister, Set};
+        if matches!(check.model, Bank | Counter | ListAppend | RwRegister | Set) {
+            let finals = self.records.iter_mut().filter(|record| record.is_final);
+            for record in finals.filter(|record| matches!(&*record.step.f, "read" | "txn")) {
+                FINAL_READ.clone_into(&mut record.step.f);
+            }
+        }
+        let misses_order = self.lacks_invocations && needs_order(check);
         let is_vacuous = self
             .records
             .iter()
-            .all(|(_, step)| step.step != HistoryStepKind::Ok);
+            .all(|record| record.step.step != HistoryStepKind::Ok);
         let mut checker = models::checker(
             self.name(),
             self.name(),
@@ -178,6 +214,12 @@ impl HistoryFile {
         if is_vacuous && allow_vacuous && result.history.is_some() {
             result.verdict = Verdict::Pass;
         }
+        if misses_order && result.verdict == Verdict::Pass {
+            result.verdict = Verdict::Inconclusive;
+            let advice = "choose a level such as `serializable`";
+            result.reason =
+                format!("without invocations, the order of transactions is unknown; {advice}");
+        }
         result
     }
 
@@ -185,7 +227,18 @@ impl HistoryFile {
     /// your own analysis.
     pub fn check_with(self, checker: &mut dyn Checker) -> Vec<CheckResult> {
         let end = RunEnd::completed(self.records.len() as u64);
-        for (time_ns, (index, step)) in (0..).zip(self.records) {
+        let (mut time_ns, mut last_time) = (0, None);
+        for (
+            position,
+            FileRecord {
+                index, time, step, ..
+            },
+        ) in (0..).zip(self.records)
+        {
+            // Records with the same `time` are concurrent.
+            if time.is_none() || std::mem::replace(&mut last_time, time) != time {
+                time_ns = position;
+            }
             checker.advance(time_ns);
             checker.observe(&Observation::of_node(
                 index,
@@ -196,6 +249,46 @@ impl HistoryFile {
         }
         checker.finish(&end)
     }
+}
+
+/// Sorts the records if their times run backwards, as when the logs of several clients are concatenated.
+/// Increasing indices take precedence, because Jepsen reads the clock before it appends a record.
+fn order_by_time(records: &mut [FileRecord], has_indices: bool) {
+    let has_times = records.iter().all(|record| record.time.is_some());
+    match has_times && !has_indices && !records.is_sorted_by_key(|record| record.time) {
+        true => records.sort_by_key(|record| record.time),
+        false => records.iter_mut().for_each(|record| record.time = None),
+    }
+}
+
+/// Makes all transactions concurrent if the file has only their completions, as Elle allows. Returns whether
+/// it did.
+fn add_invocations(records: &mut Vec<FileRecord>) -> bool {
+    let is_completed_txn =
+        |record: &FileRecord| record.step.f == "txn" && record.step.step != HistoryStepKind::Invoke;
+    if !records.iter().all(is_completed_txn) {
+        return false;
+    }
+    for (process, record) in (0..).zip(records.iter_mut()) {
+        (record.step.process, record.time) = (process, None);
+    }
+    let mut invocations = records.clone();
+    invocations
+        .iter_mut()
+        .for_each(|record| record.step.step = HistoryStepKind::Invoke);
+    records.splice(..0, invocations);
+    true
+}
+
+/// Whether the check depends on the order of transactions in time or in their sessions.
+fn needs_order(check: &HistoryCheck) -> bool {
+    use ConsistencyLevel::{
+        ReadCommitted, ReadUncommitted, RepeatableRead, Serializable, SnapshotIsolation,
+    };
+    !matches!(
+        check.level,
+        Some(ReadUncommitted | ReadCommitted | RepeatableRead | SnapshotIsolation | Serializable)
+    )
 }
 
 /// The error for a problem that follows the text `before`.
@@ -259,13 +352,13 @@ fn client_step(mut fields: BTreeMap<String, ExactJson>) -> Result<Option<History
 
 /// Unwraps the `[key value]` pairs of `jepsen.independent`. They look like any other pair, except that
 /// operations without an argument are invoked with `[key nil]`.
-fn split_independent_keys(records: &mut [(u64, HistoryStep)]) {
+fn split_independent_keys(records: &mut [FileRecord]) {
     let has_value =
         |step: &HistoryStep| matches!(step.step, HistoryStepKind::Invoke | HistoryStepKind::Ok);
     let steps = || {
         records
             .iter()
-            .map(|(_, step)| step)
+            .map(|record| &record.step)
             .filter(|step| has_value(step))
     };
     let is_pair =
@@ -276,7 +369,7 @@ fn split_independent_keys(records: &mut [(u64, HistoryStep)]) {
     if !steps().all(is_pair) || !steps().any(is_bare_key) {
         return;
     }
-    for (_, step) in records {
+    for FileRecord { step, .. } in records {
         if let ExactJson::Array(mut pair) = std::mem::take(&mut step.value) {
             step.value = pair.pop().unwrap_or_default();
             step.key = pair.pop().and_then(text_of);

@@ -7,6 +7,8 @@ use clojure_reader::edn::{self, Edn};
 use clojure_reader::error::Code;
 use serde_json::value::RawValue;
 
+use super::edn::simplify;
+use super::{HistoryFileError, invalid};
 use crate::property::json::{ExactJson, ExactNumber, MAX_DEPTH};
 
 /// A problem and its byte offset.
@@ -26,18 +28,32 @@ fn skip_blanks(mut text: &str) -> &str {
 }
 
 /// Passes each record to `add`. The records are parsed one at a time, so that errors have a position.
-pub(super) fn read_records(text: &str, add: RecordSink<'_>) -> Result<(), SyntaxProblem> {
+pub(super) fn read_records(text: &str, add: RecordSink<'_>) -> Result<(), HistoryFileError> {
+    let locate =
+        |text: &str, (offset, why): SyntaxProblem| invalid(&text.as_bytes()[..offset], why);
+    let start = skip_blanks(text);
+    let first = skip_blanks(start.strip_prefix(['[', '(']).unwrap_or(start));
+    if !start.starts_with(['[', '(', '{', '#']) {
+        return read_log(text, add).map_err(|problem| locate(text, problem));
+    }
+    if first
+        .strip_prefix('{')
+        .is_some_and(|map| map.trim_start().starts_with('"'))
+    {
+        return read_maps(text, true, add).map_err(|problem| locate(text, problem));
+    }
+    let simple = simplify(text).map_err(|problem| locate(text, problem))?;
+    read_maps(&simple, false, add).map_err(|problem| locate(&simple, problem))
+}
+
+fn read_maps(text: &str, is_json: bool, add: RecordSink<'_>) -> Result<(), SyntaxProblem> {
     let mut rest = skip_blanks(text);
     let mut closing = match rest.chars().next() {
         Some('[') => Some(']'),
         Some('(') => Some(')'),
-        Some('{' | '#') => None,
-        _ => return read_log(text, add),
+        _ => None,
     };
     rest = skip_blanks(&rest[usize::from(closing.is_some())..]);
-    let is_json = rest
-        .strip_prefix('{')
-        .is_some_and(|map| map.trim_start().starts_with('"'));
     while !rest.is_empty() {
         if let Some(after) = closing.and_then(|closing| rest.strip_prefix(closing)) {
             (closing, rest) = (None, skip_blanks(after));
@@ -142,7 +158,8 @@ fn read_log(text: &str, add: RecordSink<'_>) -> Result<(), SyntaxProblem> {
         };
         if is_operation(message) {
             is_log = true;
-            let (mut fields, mut rest) = (BTreeMap::new(), skip_blanks(message));
+            let message = simplify(message).map_err(|(_, why)| (offset, why))?;
+            let (mut fields, mut rest) = (BTreeMap::new(), skip_blanks(&message));
             for name in ["process", "type", "f", "value"] {
                 let (value, after) = read_edn(rest).map_err(|why| (offset, why))?;
                 fields.insert(name.to_owned(), value);

@@ -196,3 +196,171 @@ fn an_export_follows_jepsens_conventions() {
         ])
     );
 }
+
+#[test]
+fn edn_has_the_escapes_and_numbers_that_clojure_prints() {
+    let history = |written: &str, read: &str| {
+        let text = format!(
+            "{{:process :nemesis :type :info :value [##Inf ##-Inf ##NaN \\\" ]}} ; \"\n\
+             {{:process 0 :type :invoke :f :write :value \"{written}\"}} {{:process 0 :type :ok :f :write}}\n\
+             {{:process 0 :type :invoke :f :read}}\n\
+             {{:process 0 :type :ok :f :read :value \"{read}\"}}"
+        );
+        check(&text, CheckedModel::Register).verdict
+    };
+    for (written, read, verdict) in [
+        (r"caf\u00e9\ud83d\ude00", "café😀", Verdict::Pass),
+        (
+            r"\b\f\u000a\u0022\u005C",
+            r#"\u0008\u000c\n\"\\"#,
+            Verdict::Pass,
+        ),
+        (r"\\u00e9", "é", Verdict::Fail),
+        (r"\b", "b", Verdict::Fail),
+    ] {
+        assert_eq!(history(written, read), verdict, "{written}");
+    }
+    let long = format!(
+        "{{:type :ok}}\n{{:type :invoke :value {}N}}",
+        "7".repeat(1 << 20)
+    );
+    let error = HistoryFile::parse(&long, None).unwrap_err().to_string();
+    assert!(
+        error.starts_with("line 2: a number has more than"),
+        "{error}"
+    );
+}
+
+#[test]
+fn times_decide_the_order_unless_indices_do() {
+    let history = |read_at: u64, index: bool| {
+        let records = [
+            (2, "invoke", "read", read_at),
+            (2, "ok", "read", 60),
+            (1, "invoke", "write", 10),
+            (1, "ok", "write", 20),
+        ];
+        let record = |(number, (process, kind, f, time))| {
+            let (value, index) = (
+                if f == "write" { "9" } else { "nil" },
+                if index { ":index" } else { ":other" },
+            );
+            format!(
+                "{{{index} {number} :process {process} :type :{kind} :f :{f} :value {value} :time {time}}}"
+            )
+        };
+        check(
+            &String::from_iter((0..).zip(records).map(record)),
+            CheckedModel::Register,
+        )
+        .verdict
+    };
+    assert_eq!(history(50, false), Verdict::Fail);
+    assert_eq!(history(20, false), Verdict::Pass);
+    assert_eq!(history(50, true), Verdict::Pass);
+}
+
+#[test]
+fn every_read_that_jepsen_marks_as_final_must_be_current() {
+    let mut options = HistoryCheck::new(CheckedModel::Counter);
+    options.allow = vec![chaosrun_language::plan::history::ToleratedAnomaly::StaleReads];
+    for (mark, verdict) in [(":final? true", Verdict::Fail), ("", Verdict::Pass)] {
+        let read = |value| {
+            format!(
+                "{{:type :invoke :f :read {mark}}} {{:type :ok :f :read :value {value} {mark}}}"
+            )
+        };
+        let text = format!(
+            "{{:type :invoke :f :add :value 3}} {{:type :ok :f :add}} {} {}",
+            read(0),
+            read(3)
+        );
+        assert_eq!(
+            HistoryFile::parse(&text, None)
+                .unwrap()
+                .check(&options, false)
+                .verdict,
+            verdict
+        );
+    }
+}
+
+#[test]
+fn transactions_without_invocations_are_judged_but_never_pass_a_level_that_needs_their_order() {
+    for (list, level, verdict) in [
+        ("[1 2]", None, Verdict::Fail),
+        ("[2 1]", None, Verdict::Inconclusive),
+        ("[2 1]", Some(ConsistencyLevel::Serializable), Verdict::Pass),
+    ] {
+        let text = format!(
+            "{{:type :ok :value [[:append 0 1] [:r 1 [3]]]}} \
+             {{:type :ok :value [[:append 0 2] [:append 1 3]]}} \
+             {{:type :ok :value [[:r 0 {list}]]}}"
+        );
+        let mut options = HistoryCheck::new(CheckedModel::ListAppend);
+        options.level = level;
+        assert_eq!(
+            HistoryFile::parse(&text, None)
+                .unwrap()
+                .check(&options, false)
+                .verdict,
+            verdict,
+            "{list}"
+        );
+    }
+}
+
+#[test]
+fn a_key_value_store_can_append_to_strings() {
+    let step = |process, kind, f, value: &str| {
+        format!("{{:process {process} :type :{kind} :f :{f} :key 1 :value {value:?}}}")
+    };
+    for (read, verdict) in [
+        ("ab", Verdict::Pass),
+        ("ba", Verdict::Pass),
+        ("b", Verdict::Pass),
+        ("a", Verdict::Fail),
+        ("", Verdict::Fail),
+    ] {
+        let text = [
+            step(0, "invoke", "get", ""),
+            step(0, "ok", "get", ""),
+            step(0, "invoke", "append", "a"),
+            step(1, "invoke", "append", "b"),
+            step(1, "ok", "append", "b"),
+            step(1, "invoke", "get", ""),
+            step(1, "ok", "get", read),
+        ];
+        assert_eq!(
+            check(&text.concat(), CheckedModel::Kv).verdict,
+            verdict,
+            "{read}"
+        );
+    }
+}
+
+#[test]
+fn an_exported_bank_has_only_the_operations_and_values_of_jepsen() {
+    use serde_json::json;
+    let transfer = operation(
+        "transfer",
+        json!({ "from": 0, "to": 1, "amount": 2 }),
+        json!(null),
+        0,
+        Some(1),
+    );
+    let mut text = Vec::new();
+    write_json(
+        &[
+            transfer,
+            operation(FINAL_READ, json!(null), json!([3, 7]), 2, Some(3)),
+        ],
+        &mut text,
+    )
+    .unwrap();
+    let last = &serde_json::from_slice::<serde_json::Value>(&text).unwrap()[3];
+    assert_eq!(
+        [&last["f"], &last["final?"], &last["value"]],
+        [&json!("read"), &json!(true), &json!({ "0": 3, "1": 7 })]
+    );
+}

@@ -1,5 +1,5 @@
 //! The `bank` model: transfers move money between accounts, so every read has the same accounts and the
-//! same total. Transfers themselves are not examined, so one that is lost entirely does not show.
+//! same total. If the opening balances are known, final reads must also reflect the transfers.
 
 use std::collections::BTreeMap;
 
@@ -65,6 +65,55 @@ fn check(object: &mut ObjectCheck<'_>) -> Result<(), String> {
                 first
             };
             object.report("wrong total", why, &[reference, read]);
+        }
+    }
+    match (
+        object.options.opening_balance,
+        object.completed(&[FINAL_READ]).last(),
+    ) {
+        (Some(opening), Some(&read)) => check_transfers(object, opening.into(), read),
+        _ => Ok(()),
+    }
+}
+
+/// Checks that each balance of a final read lies between the lowest and the highest that the transfers allow.
+fn check_transfers(
+    object: &mut ObjectCheck<'_>,
+    opening: i128,
+    read: IndexedOperation<'_>,
+) -> Result<(), String> {
+    let mut bounds: BTreeMap<String, [i128; 2]> = BTreeMap::new();
+    for transfer in object.attempted(&["transfer"]) {
+        let field = |name: &str| match &transfer.operation.argument {
+            ExactJson::Object(fields) if let Some(value) = fields.get(name) => {
+                transfer.integer(value, name)
+            }
+            _ => Err(transfer.malformed("a transfer needs `from`, `to` and `amount`")),
+        };
+        let (amount, is_certain) = (
+            field("amount")?,
+            transfer.is_ok() && transfer.end() < read.start(),
+        );
+        for (account, change) in [(field("from")?, -amount), (field("to")?, amount)] {
+            let [lowest, highest] = bounds.entry(account.to_string()).or_insert([opening; 2]);
+            *lowest += if is_certain { change } else { change.min(0) };
+            *highest += if is_certain { change } else { change.max(0) };
+        }
+    }
+    for (account, balance) in balances(read)? {
+        let [lowest, highest] = bounds.get(&account).copied().unwrap_or([opening; 2]);
+        if let Some(balance) = balance
+            .as_integer()
+            .filter(|it| !(lowest..=highest).contains(it))
+        {
+            let expected = match lowest == highest {
+                true => lowest.to_string(),
+                false => format!("between {lowest} and {highest}"),
+            };
+            let why = format!(
+                "account {account} ends with {balance}, but the transfers leave it {expected}"
+            );
+            object.report("wrong balance", why, &[read]);
         }
     }
     Ok(())

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{IndexedOperation, Invariant, ObjectCheck, find_decrease};
+use super::{IndexedOperation, Invariant, ObjectCheck, and_more, find_decrease};
 use crate::property::history::abbreviate;
 
 pub(crate) static UNIQUE_IDS: Invariant = Invariant {
@@ -13,7 +13,12 @@ pub(crate) static UNIQUE_IDS: Invariant = Invariant {
     untested: "fewer than two IDs were generated",
 };
 
-/// A lease can expire while its holder runs, so this model does not check mutual exclusion.
+/// A jump of the server's clock can end a few leases early. Overlaps show a lack of exclusion only if there
+/// are this many, and one in every `ACQUISITIONS_PER_OVERLAP` acquisitions.
+const MIN_OVERLAPS: usize = 10;
+const ACQUISITIONS_PER_OVERLAP: usize = 50;
+
+/// A lease can expire while its holder runs, so mutual exclusion is checked only within `min_lease_ns`.
 pub(crate) static FENCING_TOKENS: Invariant = Invariant {
     operations: &["acquire", "release"],
     check: check_tokens,
@@ -53,5 +58,56 @@ fn check_tokens(object: &mut ObjectCheck<'_>) -> Result<(), String> {
         let why = format!("token {low} was issued after token {high}");
         object.report("nonmonotonic token", why, &[earlier, later]);
     }
+    if let Some(lease_ns) = object.options.min_lease_ns {
+        check_exclusion(object, acquired, lease_ns);
+    }
     Ok(())
+}
+
+/// Finds locks that were granted while another client held them, before either lease could have expired.
+fn check_exclusion<'a>(
+    object: &mut ObjectCheck<'a>,
+    mut acquired: Vec<IndexedOperation<'a>>,
+    lease_ns: u64,
+) {
+    // A release that failed also shows when its client stopped relying on the lock.
+    let released: BTreeMap<_, _> = (object.all.iter().rev())
+        .filter(|one| one.f == "release")
+        .map(|one| (&one.operation.argument, one.start()))
+        .collect();
+    let held_until = |one: &IndexedOperation<'a>| {
+        let released = released
+            .get(&one.operation.result)
+            .copied()
+            .unwrap_or(u64::MAX);
+        released.min(one.start().saturating_add(lease_ns))
+    };
+    acquired.sort_by_key(|one| one.end());
+    let mut holder: Option<IndexedOperation<'a>> = None;
+    for one in &acquired {
+        if let Some(holder) =
+            holder.filter(|holder| one.end() < held_until(holder).min(held_until(one)))
+        {
+            object.overlaps.push([holder, *one]);
+        }
+        holder = holder.into_iter().chain([*one]).max_by_key(held_until);
+    }
+    object.acquisitions += acquired.len();
+}
+
+/// Judges the overlaps of all locks together, since each lock may have few.
+pub(super) fn judge_overlaps(object: &mut ObjectCheck<'_>) {
+    let count = object.overlaps.len();
+    if count >= MIN_OVERLAPS && count * ACQUISITIONS_PER_OVERLAP >= object.acquisitions {
+        let why = format!(
+            "the lock was granted while another client held it{}",
+            and_more(count)
+        );
+        object.report("no exclusion", why, &object.overlaps[0].clone());
+    } else {
+        object.excuse(
+            "locks that were granted while held, as if a lease had expired early",
+            count,
+        );
+    }
 }

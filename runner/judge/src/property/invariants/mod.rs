@@ -92,6 +92,8 @@ impl<'a> IndexedOperation<'a> {
 struct ObjectCheck<'a> {
     /// The operations that did not fail, in invocation order.
     operations: &'a [IndexedOperation<'a>],
+    /// The same, with those that failed.
+    all: &'a [IndexedOperation<'a>],
     options: &'a HistoryCheck,
     is_complete: bool,
     last_read_is_final: bool,
@@ -100,6 +102,9 @@ struct ObjectCheck<'a> {
     is_tested: bool,
     /// The number of acknowledged writes whose loss no read could have shown.
     unverified: usize,
+    /// The acquisitions of all locks so far, and the pairs of them that held one lock at once.
+    acquisitions: usize,
+    overlaps: Vec<[IndexedOperation<'a>; 2]>,
 }
 
 impl<'a> ObjectCheck<'a> {
@@ -133,6 +138,10 @@ impl<'a> ObjectCheck<'a> {
         self.options.allow.contains(&anomaly)
     }
 
+    fn excuse(&mut self, what: &'static str, count: usize) {
+        *self.findings.excuses.entry(what).or_default() += count as u64;
+    }
+
     fn report(&mut self, name: &'static str, why: String, involved: &[IndexedOperation<'_>]) {
         let why = match involved[0].key.as_deref() {
             None | Some("") => why,
@@ -156,7 +165,7 @@ pub(super) struct InvariantAnalysis {
 impl HistoryAnalysis for InvariantAnalysis {
     fn analyze(&self, operations: &[ClientOperation], is_complete: bool) -> HistoryFindings {
         let mut findings = HistoryFindings::default();
-        let mut objects: BTreeMap<&str, Vec<IndexedOperation<'_>>> = BTreeMap::new();
+        let mut objects: BTreeMap<&str, [Vec<IndexedOperation<'_>>; 2]> = BTreeMap::new();
         for (index, operation) in operations.iter().enumerate() {
             let indexed = IndexedOperation { index, operation };
             // An unknown operation could explain any result, so nothing is reported beside it.
@@ -166,28 +175,34 @@ impl HistoryAnalysis for InvariantAnalysis {
                     Some(indexed.malformed(&format!("the model supports only `{known}`")));
                 return findings;
             }
-            if operation.outcome != OperationOutcome::Fail {
-                let key = operation.key.as_deref().unwrap_or_default();
-                objects.entry(key).or_default().push(indexed);
-            }
+            let [attempted, all] = objects
+                .entry(operation.key.as_deref().unwrap_or_default())
+                .or_default();
+            attempted.extend((operation.outcome != OperationOutcome::Fail).then_some(indexed));
+            all.push(indexed);
         }
+        objects.retain(|_, [attempted, _]| !attempted.is_empty());
         findings.keys = objects.len();
         findings.undecided = unanswered_final_read(operations);
         let mut object = ObjectCheck {
             operations: &[],
+            all: &[],
             options: &self.options,
             is_complete,
             last_read_is_final: is_complete && operations.iter().all(|one| one.f != FINAL_READ),
             findings: &mut findings,
             is_tested: false,
             unverified: 0,
+            acquisitions: 0,
+            overlaps: Vec::new(),
         };
-        for operations in objects.values() {
-            object.operations = operations;
+        for [attempted, all] in objects.values() {
+            (object.operations, object.all) = (attempted, all);
             if let Err(why) = (self.invariant.check)(&mut object) {
                 object.findings.undecided.get_or_insert(why);
             }
         }
+        ids::judge_overlaps(&mut object);
         let ObjectCheck {
             is_tested,
             unverified,
@@ -207,6 +222,10 @@ impl HistoryAnalysis for InvariantAnalysis {
                 "acknowledged writes",
             );
             findings.summary += &format!("; no read covered the last {writes}");
+            findings.excuses.insert(
+                "acknowledged writes that no later read covered",
+                unverified as u64,
+            );
         }
         findings
     }

@@ -114,6 +114,11 @@ fn check_losses(
             ),
         };
         object.report("lost", why, &[undelivered[0], *drain]);
+    } else {
+        object.excuse(
+            "undelivered messages that dequeues with unknown outcomes may have taken",
+            missing,
+        );
     }
     Ok(())
 }

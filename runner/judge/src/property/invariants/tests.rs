@@ -356,3 +356,83 @@ fn tokens_and_long_forks_are_valid_if_all_pairs_are() {
         })
     });
 }
+
+fn analyze_with(
+    invariant: &'static Invariant,
+    options: &HistoryCheck,
+    history: &[ClientOperation],
+) -> HistoryFindings {
+    InvariantAnalysis {
+        invariant,
+        options: options.clone(),
+        allow_vacuous: false,
+    }
+    .analyze(history, true)
+}
+
+#[test]
+fn the_final_balances_of_a_bank_reflect_its_transfers() {
+    let mut options = HistoryCheck::new(CheckedModel::Bank);
+    options.opening_balance = Some(5);
+    for (outcome, balances, holds) in [
+        ("-", "[3,7]", true),
+        ("-", "[5,5]", false),
+        ("-", "[1,9]", false),
+        ("?", "[3,7]", true),
+        ("?", "[5,5]", true),
+        ("?", "[7,3]", false),
+        ("!", "[5,5]", true),
+        ("!", "[3,7]", false),
+    ] {
+        let text = format!(
+            r#"transfer {{"from":0,"to":1,"amount":2}} {outcome}; final-read - {balances}"#
+        );
+        let found = analyze_with(&bank::BANK, &options, &sequence(&text));
+        assert_eq!(
+            (found.anomalies.is_empty(), found.undecided),
+            (holds, None),
+            "{text}"
+        );
+    }
+}
+
+#[test]
+fn a_lock_must_exclude_others_until_it_is_released_or_may_have_expired() {
+    // Each round has two acquisitions, 2 ns apart unless a release is between them.
+    for (rounds, release, lease_ns, anomalies, excused) in [
+        (12, "", 4, 1, 0),
+        (12, "release {} -;", 100, 0, 0),
+        (12, "release {} !;", 100, 0, 0),
+        (12, "", 3, 0, 0),
+        (3, "", 4, 0, 3),
+    ] {
+        let round = |number: u64| {
+            let (first, second) = (2 * number, 2 * number + 1);
+            let release = release.replace("{}", &first.to_string());
+            format!("acquire - {first}; {release} acquire - {second}; release {second}")
+        };
+        let mut options = HistoryCheck::new(CheckedModel::FencingTokens);
+        options.min_lease_ns = Some(lease_ns);
+        let history = sequence(&Vec::from_iter((0..rounds).map(round)).join(";"));
+        let found = analyze_with(&ids::FENCING_TOKENS, &options, &history);
+        assert_eq!(
+            (found.anomalies.len(), found.excuses.values().sum()),
+            (anomalies, excused),
+            "{release}"
+        );
+    }
+}
+
+#[test]
+fn messages_that_unknown_dequeues_excuse_are_counted() {
+    let history = sequence("enqueue 1; enqueue 2; dequeue - 1; dequeue - ?; drain - []");
+    let found = analyze_with(
+        &queue::QUEUE,
+        &HistoryCheck::new(CheckedModel::Queue),
+        &history,
+    );
+    assert_eq!(
+        (found.anomalies.len(), found.excuses.values().sum::<u64>()),
+        (0, 1)
+    );
+}

@@ -9,7 +9,7 @@
 //! |---|---|
 //! | register | `read` -> value or null; `write` value |
 //! | cas-register | as register, plus `cas` [old, new] -> true, or false if the value was not `old` |
-//! | kv | `get` -> value or null; `put` value; `delete` -> whether it existed; `cas` as above |
+//! | kv | `get` -> value or null; `put` value; `delete` -> whether it existed; `cas` as above; `append` |
 //! | set | `add` x -> whether x was new; `remove` x, `contains` x -> whether x existed; `read` -> list |
 //! | queue | `enqueue` x; `dequeue` -> x, or null if the queue was empty |
 //! | mutex | `acquire` -> false if the lock was held; `release` -> false if it was free |
@@ -34,6 +34,7 @@ mod explain;
 pub mod queue;
 pub mod register;
 mod set;
+mod strings;
 pub mod values;
 pub mod wing_gong;
 
@@ -330,6 +331,9 @@ pub fn check_object(
     let mut values = ValueInterner::default();
     let verdict = match model {
         HistoryModel::Queue => check_queue(object, operations, indices, &mut values),
+        HistoryModel::Kv if strings::applies(operations, indices) => {
+            strings::check(object, operations, indices)
+        }
         _ => check_register(model, object, operations, indices, &mut values),
     };
     verdict.unwrap_or_else(ObjectVerdict::Undecided)

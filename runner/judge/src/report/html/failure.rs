@@ -61,7 +61,7 @@ pub(super) fn commands(report: &RunReport, dir: &Path) -> Value {
         .iter()
         .find(|file| file.name == "recording");
     let recording = attached
-        .map(|file| text::shell_line(&[dir.join(&file.path).to_string_lossy()]))
+        .map(|file| text::shell_line(&[text::path_argument(dir.join(&file.path))]))
         // The report of a replay has no recording of its own.
         .or_else(|| {
             Some(

@@ -101,9 +101,30 @@ function summaryOf(run, about, failure) {
       ['Seed', report.run.seed],
       ['SDK assertions', assertions.length ? `${count(assertions.length)}${reached}` : 'none'],
       ['Faults', ...faultsOf(run)],
+      ...exercisedBy(report),
     ]),
     failure ? null : [h('p', {}, h('b', {}, 'Command to rerun')), command(report.run.command)],
     notes.length ? h('ul', { className: 'notes' }, notes.map((note) => h('li', {}, note))) : null);
+}
+
+/** The facts about the effects of faults, the operations and the checks of recovery. */
+function exercisedBy({ exercised }) {
+  if (!exercised) return [];
+  const rows = (groups) => Object.values(groups).flatMap(Object.values);
+  const sum = (list, name) => list.reduce((total, row) => total + row[name], 0);
+  const faults = rows(exercised.faults);
+  const [invoked, ok, failed] = ['invoked', 'ok', 'failed'].map((name) => sum(rows(exercised.operations), name));
+  const share = (part, all) => (all ? `${count(part)} of ${count(all)}` : null);
+  const unknown = Math.max(invoked - ok - failed, 0);
+  return [
+    ['Faults with an effect', share(sum(faults, 'effective'), sum(faults, 'injected'))],
+    ['Operations', invoked ? `${count(ok)} ok, ${count(failed)} failed, ${count(unknown)} unknown` : null],
+    ['Recovery checked', share(exercised.recovery_checked, exercised.recovery_due)],
+    ...Object.entries(exercised.canaries).map(([name, catchers]) => [
+      'Canary',
+      `${name}: ${catchers.length ? `caught by ${catchers.join(', ')}` : 'missed'}`,
+    ]),
+  ];
 }
 
 /** Faults that had an effect, by kind, and how many came to nothing. */

@@ -153,7 +153,7 @@ impl RunTimeline {
                 self.phases.push((at, text::line(phase, 40)));
                 (MarkKind::Phase, event.summary())
             }
-            RunEventKind::Checkpoint { .. } => return,
+            RunEventKind::Checkpoint { .. } | RunEventKind::Exercised { .. } => return,
             RunEventKind::Verdict { .. } => (MarkKind::Event, event.summary()),
         };
         let text = self.intern_text(&text);

@@ -1,0 +1,252 @@
+//! The account of what runs exercised: their faults with their effects, their operations, and their checks of
+//! recovery. The accounts of runs and branches add up to that of a sweep or search.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::time::{counted, thousands};
+
+/// The most entries of a map whose keys guests choose.
+const MAX_NAMES: usize = 64;
+
+/// What one or more timelines exercised.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ExerciseAccount {
+    /// The number of runs and branches.
+    pub timelines: u64,
+    /// How many of them reached the end of the scenario.
+    pub complete: u64,
+    /// How often each trigger fired and each `random` block drew a fault, by its name in the plan.
+    pub fired: BTreeMap<String, u64>,
+    /// The faults, by their name in the plan and then by kind.
+    pub faults: BTreeMap<String, BTreeMap<String, FaultCounts>>,
+    /// The operations, by history and then by name.
+    pub operations: BTreeMap<String, BTreeMap<String, OperationCounts>>,
+    /// Whether each server ever answered, by workload and then by node.
+    pub servers: BTreeMap<String, BTreeMap<String, bool>>,
+    /// The nodes that recorded operations.
+    pub clients: BTreeSet<String>,
+    /// The complete timelines that had checks of recovery.
+    pub recovery_due: u64,
+    /// Those in which all of these checks were decided.
+    pub recovery_checked: u64,
+    /// What passing properties let go, by property and then by description.
+    pub excuses: BTreeMap<String, BTreeMap<String, u64>>,
+    /// The programs that did I/O without traceable system calls, each with its interface.
+    pub untraced_io: BTreeSet<String>,
+    /// The properties that caught each canary.
+    pub canaries: BTreeMap<String, Vec<String>>,
+}
+
+/// The occurrences of one kind of fault.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct FaultCounts {
+    /// Those that were injected. In a search, a fault counts in each branch in which it is active.
+    pub injected: u64,
+    /// Those of them that had an effect.
+    pub effective: u64,
+    /// Those that had no eligible target, or that the budget or a guest forbade.
+    pub skipped: u64,
+    /// The size of the effects, by unit, such as `frames dropped`.
+    pub effects: BTreeMap<String, u64>,
+}
+
+/// The outcomes of one kind of operation. All others are unknown.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct OperationCounts {
+    /// The invocations.
+    pub invoked: u64,
+    /// The operations that succeeded.
+    pub ok: u64,
+    /// The operations that had no effect.
+    pub failed: u64,
+}
+
+/// Counts that add up.
+trait Additive: Default {
+    fn add(&mut self, other: &Self);
+}
+
+impl Additive for u64 {
+    fn add(&mut self, other: &Self) {
+        *self = self.saturating_add(*other);
+    }
+}
+
+impl Additive for bool {
+    fn add(&mut self, other: &Self) {
+        *self |= other;
+    }
+}
+
+impl<T: Additive> Additive for BTreeMap<String, T> {
+    fn add(&mut self, other: &Self) {
+        for (name, theirs) in other {
+            self.entry(name.clone()).or_default().add(theirs);
+        }
+    }
+}
+
+impl Additive for FaultCounts {
+    fn add(&mut self, other: &Self) {
+        self.injected.add(&other.injected);
+        self.effective.add(&other.effective);
+        self.skipped.add(&other.skipped);
+        self.effects.add(&other.effects);
+    }
+}
+
+impl Additive for OperationCounts {
+    fn add(&mut self, other: &Self) {
+        self.invoked.add(&other.invoked);
+        self.ok.add(&other.ok);
+        self.failed.add(&other.failed);
+    }
+}
+
+fn sum<'a, T: Additive + 'a>(all: impl Iterator<Item = &'a T>) -> T {
+    let mut total = T::default();
+    all.for_each(|one| total.add(one));
+    total
+}
+
+/// The entry `name`, unless it is new and the map is full.
+fn bounded_entry<'a, T: Default>(
+    map: &'a mut BTreeMap<String, T>,
+    name: &str,
+) -> Option<&'a mut T> {
+    if map.len() < MAX_NAMES && !map.contains_key(name) {
+        map.insert(name.to_owned(), T::default());
+    }
+    map.get_mut(name)
+}
+
+#[doc(hidden)]
+impl ExerciseAccount {
+    /// Whether no timeline has been counted, as in the files of older releases.
+    pub fn is_empty(&self) -> bool {
+        self.timelines == 0
+    }
+
+    /// Adds the counts of another account.
+    pub fn merge(&mut self, other: &Self) {
+        self.timelines.add(&other.timelines);
+        self.complete.add(&other.complete);
+        self.fired.add(&other.fired);
+        self.faults.add(&other.faults);
+        for (history, operations) in &other.operations {
+            for (name, theirs) in operations {
+                if let Some(counts) = self.operation(history, name) {
+                    counts.add(theirs);
+                }
+            }
+        }
+        self.servers.add(&other.servers);
+        self.clients.extend(other.clients.iter().cloned());
+        self.canaries.extend(other.canaries.clone());
+        self.recovery_due.add(&other.recovery_due);
+        self.recovery_checked.add(&other.recovery_checked);
+        self.excuses.add(&other.excuses);
+        let room = MAX_NAMES.saturating_sub(self.untraced_io.len());
+        self.untraced_io
+            .extend(other.untraced_io.iter().take(room).cloned());
+    }
+
+    /// The counts of an operation, unless guests have used too many names.
+    pub fn operation(&mut self, history: &str, name: &str) -> Option<&mut OperationCounts> {
+        bounded_entry(bounded_entry(&mut self.operations, history)?, name)
+    }
+
+    /// The counts of all kinds of the faults with these names.
+    pub fn faults_of<'a>(&self, names: impl Iterator<Item = &'a str>) -> FaultCounts {
+        sum(names
+            .filter_map(|name| self.faults.get(name))
+            .flat_map(BTreeMap::values))
+    }
+
+    /// The counts of each kind of fault.
+    pub fn faults_by_kind(&self) -> BTreeMap<String, FaultCounts> {
+        sum(self.faults.values())
+    }
+
+    /// The account in one line, or `None` if there were no faults, operations or checks of recovery.
+    pub fn summary(&self) -> Option<String> {
+        let faults: FaultCounts = sum(self.faults.values().flat_map(BTreeMap::values));
+        let OperationCounts {
+            invoked,
+            ok,
+            failed,
+        } = sum(self.operations.values().flat_map(BTreeMap::values));
+        let mut parts = Vec::new();
+        if !self.faults.is_empty() {
+            let [injected, effective] = [faults.injected, faults.effective].map(thousands);
+            parts.push(format!(
+                "faults: {injected} injected, {effective} had an effect"
+            ));
+        }
+        if invoked > 0 {
+            let unknown = invoked.saturating_sub(ok).saturating_sub(failed);
+            let [ok, failed, unknown] = [ok, failed, unknown].map(thousands);
+            parts.push(format!(
+                "operations: {ok} ok, {failed} failed, {unknown} unknown"
+            ));
+        }
+        if self.recovery_due > 0 {
+            let due = counted(self.recovery_due, "timeline", "timelines");
+            parts.push(format!(
+                "recovery: checked in {} of {due}",
+                thousands(self.recovery_checked)
+            ));
+        }
+        (!parts.is_empty()).then(|| parts.join(" · "))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn account() -> ExerciseAccount {
+        serde_json::from_value(serde_json::json!({
+            "timelines": 1,
+            "faults": { "random": { "loss": { "injected": 12, "effective": 10 } } },
+            "operations": { "set": { "add": { "invoked": 700, "ok": 600, "failed": 90 } } },
+            "recovery_due": 1,
+            "recovery_checked": 1,
+        }))
+        .unwrap()
+    }
+
+    #[test]
+    fn accounts_add_up() {
+        let mut total = account();
+        total.merge(&account());
+        assert_eq!(
+            total.summary().unwrap(),
+            "faults: 24 injected, 20 had an effect · operations: 1,200 ok, 180 failed, 20 unknown · \
+             recovery: checked in 2 of 2 timelines"
+        );
+        assert_eq!(ExerciseAccount::default().summary(), None);
+    }
+
+    #[test]
+    fn guests_cannot_grow_an_account_without_bound() {
+        let mut total = ExerciseAccount::default();
+        for number in 0..3 * MAX_NAMES {
+            let mut one = ExerciseAccount::default();
+            one.operation("history", &number.to_string())
+                .unwrap()
+                .invoked = u64::MAX;
+            total.merge(&one);
+        }
+        assert_eq!(total.operations["history"].len(), MAX_NAMES);
+    }
+}
