@@ -25,6 +25,22 @@ pub(super) const fn normalizes_line_ends(model: u32) -> bool {
     !is_first_model(&model)
 }
 
+/// Whether `/text/i` is a regular expression with a flag. Older models match it as plain text.
+pub(super) const fn reads_pattern_flags(model: u32) -> bool {
+    model >= 3
+}
+
+/// Whether a run grows so that its default quiet period can decide its recovery checks.
+pub(super) const fn extends_quiet_period(model: u32) -> bool {
+    model >= 3
+}
+
+/// Whether the workload program records final reads of a bank, and reads a template's `error`. The checks
+/// of transfers, of mutual exclusion and of MySQL's isolation come with that program.
+pub(super) const fn has_second_workload_program(model: u32) -> bool {
+    model >= 3
+}
+
 pub(super) const fn date() -> i64 {
     DEFAULT_DATE_NS
 }

@@ -4,6 +4,7 @@
 //! that lowers them from a scenario.
 
 mod action;
+mod canary;
 mod clock;
 mod disk;
 mod interrupt;
@@ -21,6 +22,8 @@ use crate::scenario::vocab::FaultKind;
 use action::FaultScope;
 
 pub use action::FaultEffect;
+#[doc(hidden)]
+pub use canary::{Canary, CanaryHarm};
 pub use clock::ClockAction;
 pub use disk::{DiskAction, DiskOpFilter};
 pub use interrupt::InterruptAction;
@@ -48,6 +51,13 @@ pub struct FaultPlan {
     /// Whether each seed draws its own latencies, CPU speeds and subset of fault kinds.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub vary: bool,
+    /// The time that was added to the run's `duration` to complete the default quiet period.
+    #[serde(default, skip_serializing_if = "super::compat::is_default")]
+    pub overtime_ns: u64,
+    /// The canary of a run of `--canaries`. Such a run is never stored.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub canary: Option<Canary>,
 }
 
 /// A trigger with the faults that it injects together.

@@ -63,6 +63,12 @@ pub struct HistoryCheck {
     pub total: Option<i64>,
     /// The behaviors that do not count as violations.
     pub allow: Vec<ToleratedAnomaly>,
+    /// The balance with which each account starts. If present, final reads must reflect the transfers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub opening_balance: Option<i64>,
+    /// The time for which no lease of a lock expires. If present, holders must exclude each other.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub min_lease_ns: Option<u64>,
 }
 
 impl HistoryCheck {
@@ -74,6 +80,8 @@ impl HistoryCheck {
             level: None,
             total: None,
             allow: Vec::new(),
+            opening_balance: None,
+            min_lease_ns: None,
         }
     }
 

@@ -33,6 +33,8 @@ use crate::scenario::{LoadedFile, Scenario};
 
 pub use artifacts::{ArtifactResolver, NameOnlyResolver};
 pub use lower::default_explore;
+#[doc(hidden)]
+pub use lower::{PatternDoubt, pattern_doubt};
 pub use model::Plan;
 pub use package_name::{entry_problem, name_problem};
 

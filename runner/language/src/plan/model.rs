@@ -74,6 +74,9 @@ pub struct Plan {
     pub explore: Option<ExploreSpec>,
     /// How the runs are divided among CI jobs.
     pub shard: ShardSpec,
+    /// The triggers, generators and workloads that may stay without effect, by name.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub optional: Vec<String>,
 }
 
 impl Plan {

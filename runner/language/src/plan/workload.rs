@@ -12,6 +12,11 @@ use super::history::CheckedModel;
 use super::model::EventRate;
 use super::property::ConsistencyLevel;
 
+/// The time without faults after which a system that has not recovered counts as broken instead of slow.
+/// Maelstrom waits equally long before its final reads.
+#[doc(hidden)]
+pub const RECOVERY_NS: u64 = 10_000_000_000;
+
 /// The node that runs all workloads of a scenario.
 pub const WORKLOAD_NODE: &str = "workload";
 
@@ -156,6 +161,9 @@ pub struct HttpTemplate {
     pub result: String,
     /// The status codes that mean that the request had no effect.
     pub fail: Vec<i64>,
+    /// The JSON pointer to an error in a successful response; empty for the usual places.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub error: String,
 }
 
 /// A workload. Each absent part of the operation mix is drawn from the seed.

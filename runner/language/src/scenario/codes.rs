@@ -313,8 +313,8 @@ BAD_ADDRESS = "plan::bad_address", "invalid address",
 
 BAD_PATTERN = "plan::bad_pattern", "invalid pattern",
 "A pattern is either plain text, which is matched literally, or a regular expression between \
- slashes: `console=\"/panicked at .*raft/\"`. This pattern is empty, or its regular \
- expression is invalid.";
+ slashes: `console=\"/panicked at .*raft/\"`. An `i` after the last slash ignores case. This \
+ pattern is empty, or its regular expression is invalid.";
 
 MISLEADING_PATTERN = "plan::misleading_pattern", "a pattern probably does not match what you intend",
 "The pattern is valid, but probably matches no line or every line, so a property that uses it can't fail.

@@ -13,14 +13,30 @@ use super::vocab::ValueType;
 /// Prints a scenario in the given syntax.
 #[must_use]
 pub fn print(root: &ScenarioBlock, language: ScenarioSyntax) -> String {
+    let mut text = String::new();
     match language {
-        ScenarioSyntax::Kdl => {
-            let mut out = String::new();
-            kdl(&mut out, "scenario", root, 0);
-            out
-        }
-        ScenarioSyntax::Toml => toml(root),
+        ScenarioSyntax::Kdl => kdl(&mut text, "scenario", root, 0),
+        ScenarioSyntax::Toml => text = toml(root),
     }
+    // Such characters occur only in quoted strings, where each syntax has its own escape for them.
+    let mut out = String::new();
+    for c in text.chars() {
+        let _ = match language {
+            _ if c == '\n' || !is_hidden(c) => write!(out, "{c}"),
+            ScenarioSyntax::Kdl => write!(out, "{}", c.escape_unicode()),
+            ScenarioSyntax::Toml => write!(out, "\\u{:04X}", u32::from(c)),
+        };
+    }
+    out
+}
+
+/// Whether a character is invisible or changes how text is displayed.
+#[doc(hidden)]
+pub fn is_hidden(character: char) -> bool {
+    character.is_control()
+        || matches!(character,
+            '\u{61c}' | '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{2069}'
+            | '\u{feff}' | '\u{fffe}' | '\u{ffff}')
 }
 
 /// Quotes a string, using only escapes that KDL and TOML share.

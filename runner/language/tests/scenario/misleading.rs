@@ -113,7 +113,6 @@ fn patterns_that_match_no_line_or_every_line_get_a_warning() {
         (r"code \\d", "no special meaning"),
         ("term [0-9]+", "no special meaning"),
         ("(?i)panic", "no special meaning"),
-        ("/panic/i", "after its last slash"),
         ("/panic/ ", "outside its slashes"),
         ("{node} crashed", "placeholder"),
         ("*panic*", "not a wildcard"),

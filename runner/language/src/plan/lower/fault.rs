@@ -5,11 +5,14 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 
 use super::enums::variant;
+use super::property::wants_service_checks;
 use super::{Lowerer, clip};
+use crate::plan::compat;
 use crate::plan::fault::{
     FaultEffect, FaultPlan, FaultSpec, FaultTrigger, ScheduledFaults, TriggerSignal,
 };
 use crate::plan::model::DurationRange;
+use crate::plan::workload::RECOVERY_NS;
 use crate::scenario::block::{BlockField, ScenarioBlock};
 use crate::scenario::codes;
 use crate::scenario::diag::Diag;
@@ -120,6 +123,7 @@ impl Lowerer<'_> {
             let name = names.unique(format!("trigger {name}"));
             let location = self.location(trigger_block.span);
             self.origins.faults.insert(name.clone(), location);
+            self.note_optional(trigger_block, &name);
             schedule.push(ScheduledFaults {
                 name,
                 trigger,
@@ -140,6 +144,25 @@ impl Lowerer<'_> {
                     .require_second_model("vary", block.span_of("vary"))
                     .is_some(),
             quiet_from_ns: window.quiet_from_ns,
+            overtime_ns: self.overtime(body, block, duration_ns - window.quiet_from_ns),
+            canary: None,
+        }
+    }
+
+    /// The time that the default quiet period of `quiet_ns` lacks for a verdict on recovery.
+    fn overtime(&self, body: &ScenarioBlock, faults: &ScenarioBlock, quiet_ns: u64) -> u64 {
+        let checks_recovery =
+            body.has("workload") || wants_service_checks(body) && self.has_service();
+        match checks_recovery && !faults.has("quiet") && compat::extends_quiet_period(self.model) {
+            true => RECOVERY_NS.saturating_sub(quiet_ns),
+            false => 0,
+        }
+    }
+
+    /// Records the block called `name` if it may stay without effect.
+    pub(super) fn note_optional(&mut self, block: &ScenarioBlock, name: &str) {
+        if block.bool("optional") {
+            self.optional.insert(name.to_owned());
         }
     }
 
@@ -157,7 +180,7 @@ impl Lowerer<'_> {
             ),
             // A workload needs a quiet period for its final reads.
             (false, Some(workload)) => {
-                let milliseconds = (duration_ns / 3_000_000).min(10_000);
+                let milliseconds = (duration_ns / 3_000_000).min(RECOVERY_NS / 1_000_000);
                 (milliseconds * 1_000_000, Some(workload.span))
             }
             (false, None) => (0, None),

@@ -116,6 +116,7 @@ impl Lowerer<'_> {
             let name = names.unique(name);
             let location = self.location(random.span);
             self.origins.faults.insert(name.clone(), location);
+            self.note_optional(random, &name);
             out.push(FaultGenerator {
                 name,
                 rate: EventRate {

@@ -26,6 +26,7 @@ mod stack;
 mod volumes;
 mod workload;
 
+pub use pattern::{PatternDoubt, pattern_doubt};
 pub use run::default_explore;
 
 use std::borrow::Cow;
@@ -61,6 +62,8 @@ pub(super) struct Lowerer<'a> {
     files: &'a dyn ArtifactResolver,
     diags: &'a mut Diags,
     origins: PlanOrigins,
+    /// The names of the blocks with `optional`.
+    optional: BTreeSet<String>,
     nodes: Vec<NodeSymbol>,
     node_index: BTreeMap<String, usize>,
     /// The node indices of each `node` block that has `replicas`, by the block's name.
@@ -108,6 +111,7 @@ pub(super) fn lower(
         sources,
         files,
         diags,
+        optional: BTreeSet::new(),
         origins: PlanOrigins {
             texts: sources.all().iter().map(text).collect(),
             ..PlanOrigins::default()
@@ -145,8 +149,9 @@ fn lower_body(mut ctx: Lowerer<'_>, scenario: &Scenario, body: &ScenarioBlock) -
     let finish = |workload| ctx.finish_workload(workload, &mut nodes);
     let implied = workloads.into_iter().flat_map(finish).collect();
     let ready = ctx.ready(body);
-    let run = ctx.run(body, &nodes);
+    let mut run = ctx.run(body, &nodes);
     let faults = ctx.faults(body, run.duration_ns);
+    run.duration_ns = run.duration_ns.saturating_add(faults.overtime_ns);
     let properties = ctx.properties(body, run.duration_ns, &faults, implied);
     let explore = ctx.explore(body);
     ctx.check_placeholders(&nodes);
@@ -172,6 +177,7 @@ fn lower_body(mut ctx: Lowerer<'_>, scenario: &Scenario, body: &ScenarioBlock) -
         run,
         explore,
         shard: run::shard(body),
+        optional: Vec::from_iter(ctx.optional),
     };
     CompiledPlan {
         plan,

@@ -5,6 +5,7 @@ use std::sync::LazyLock;
 use regex::{Regex, RegexBuilder};
 
 use super::{Lowerer, clip};
+use crate::plan::compat;
 use crate::plan::model::ConsolePattern;
 use crate::scenario::block::ScenarioBlock;
 use crate::scenario::codes;
@@ -18,7 +19,7 @@ static REGEX_SYNTAX: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(forms).expect("the expression is valid")
 });
 
-/// Matches `/text/i`, the flag syntax of JavaScript and Perl.
+/// Matches `/text/i`, the flag syntax of JavaScript and Perl. Other letters may be the end of a path.
 static TRAILING_FLAGS: LazyLock<Regex> =
     LazyLock::new(|| Regex::new(r"^/(.+)/(g?i[gms]?|g)$").expect("the expression is valid"));
 
@@ -33,7 +34,8 @@ impl Lowerer<'_> {
     /// Parses a pattern: plain text, or a regular expression between slashes.
     pub(super) fn pattern(&mut self, block: &ScenarioBlock, key: &str) -> Option<ConsolePattern> {
         let text = block.spanned_text(key)?;
-        let (pattern, warning) = match between_slashes(text.value) {
+        let flagged = expand_flags(text.value).filter(|_| compat::reads_pattern_flags(self.model));
+        let (pattern, warning) = match flagged.as_deref().or(between_slashes(text.value)) {
             None if text.value.is_empty() => {
                 self.push(
                     Diag::error(
@@ -69,6 +71,44 @@ impl Lowerer<'_> {
         }
         Some(pattern)
     }
+}
+
+/// How a pattern that draws a warning probably differs from what was meant. Each variant has the warning.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum PatternDoubt {
+    /// It misses the lines that were meant.
+    MatchesTooLittle(String),
+    /// It matches every line.
+    MatchesTooMuch(String),
+}
+
+/// The doubt about a pattern, if it draws a warning.
+pub fn pattern_doubt(pattern: &ConsolePattern) -> Option<PatternDoubt> {
+    let (warning, matches_all) = match pattern {
+        ConsolePattern::Text(text) => (lint_characters(text).or_else(|| lint_text(text)), false),
+        ConsolePattern::Regex(source) => {
+            let regex = Regex::new(source).ok()?;
+            let warning = lint_characters(&format!("/{source}/")).or_else(|| lint_regex(&regex));
+            (warning, matches_every_line(&regex))
+        }
+    };
+    let (why, help) = warning?;
+    let text = format!("the pattern {why}; {help}");
+    Some(match matches_all {
+        true => PatternDoubt::MatchesTooMuch(text),
+        false => PatternDoubt::MatchesTooLittle(text),
+    })
+}
+
+/// The expression of `/text/i`, with its flag inside. Only `i` matters for a single line.
+fn expand_flags(text: &str) -> Option<String> {
+    let parts = TRAILING_FLAGS.captures(text)?;
+    let flag = if parts[2].contains('i') { "(?i)" } else { "" };
+    Some(format!("{flag}{}", &parts[1]))
+}
+
+fn matches_every_line(regex: &Regex) -> bool {
+    ["", "\u{1} a0"].iter().all(|line| regex.is_match(line)) && !regex.as_str().starts_with('^')
 }
 
 fn between_slashes(text: &str) -> Option<&str> {
@@ -118,11 +158,10 @@ fn lint_characters(text: &str) -> Option<PatternWarning> {
 }
 
 fn lint_text(text: &str) -> Option<PatternWarning> {
-    let (why, help) = if let Some(parts) = TRAILING_FLAGS.captures(text) {
-        let flags = if parts[2].contains('i') { "(?i)" } else { "" };
+    let (why, help) = if let Some(expression) = expand_flags(text) {
         (
             "is plain text, because of the letters after its last slash",
-            format!("write \"/{flags}{}/\"", clip(&parts[1])),
+            format!("write \"/{}/\"", clip(&expression)),
         )
     } else if between_slashes(text.trim()).is_some() {
         (
@@ -162,8 +201,7 @@ fn lint_text(text: &str) -> Option<PatternWarning> {
 }
 
 fn lint_regex(regex: &Regex) -> Option<PatternWarning> {
-    if ["", "\u{1} a0"].iter().all(|line| regex.is_match(line)) && !regex.as_str().starts_with('^')
-    {
+    if matches_every_line(regex) {
         let help = "check for an empty alternative (`a|`), or a `*` or `?` that makes the whole \
              pattern optional";
         return Some(("matches every line".into(), help.into()));

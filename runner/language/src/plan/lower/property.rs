@@ -25,6 +25,13 @@ struct RunTiming {
     quiet_from_ns: u64,
 }
 
+pub(super) fn wants_service_checks(body: &ScenarioBlock) -> bool {
+    let checks = body
+        .block("properties")
+        .and_then(|block| block.block("service-checks"));
+    checks.map_or(body.has("workload"), |checks| checks.bool("enabled"))
+}
+
 /// The keys of the `properties` block.
 #[derive(Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -115,8 +122,7 @@ impl Lowerer<'_> {
         if !block.has("exit") {
             self.add_exit_checks(&mut out);
         }
-        let service_checks = block.block("service-checks");
-        if service_checks.map_or(body.has("workload"), |checks| checks.bool("enabled")) {
+        if wants_service_checks(body) {
             self.add_service_checks(&mut out);
         }
         out.into_values().map(|(p, _)| p).collect()
@@ -141,10 +147,16 @@ impl Lowerer<'_> {
         Some(PropertySpec { name, check })
     }
 
-    fn add_service_checks(&self, out: &mut BTreeMap<String, (PropertySpec, Option<Span>)>) {
+    /// Whether any node runs a guest with a readiness probe.
+    pub(super) fn has_service(&self) -> bool {
         let mut used = self.nodes.iter().flat_map(|node| &node.guests);
-        let has_service = used.any(|guest| self.guests[guest].0.ready.is_some());
-        let recover = has_service.then_some(("services-recover", PropertyCheck::ServicesRecover));
+        used.any(|guest| self.guests[guest].0.ready.is_some())
+    }
+
+    fn add_service_checks(&self, out: &mut BTreeMap<String, (PropertySpec, Option<Span>)>) {
+        let recover = self
+            .has_service()
+            .then_some(("services-recover", PropertyCheck::ServicesRecover));
         for (name, check) in recover
             .into_iter()
             .chain([("no-crash", PropertyCheck::NoCrash)])
@@ -311,7 +323,6 @@ impl Lowerer<'_> {
         defaults: HistoryCheck,
     ) -> Option<PropertyCheck> {
         let check = HistoryCheck {
-            model: defaults.model,
             level: choice(block, "level").or(defaults.level),
             total: block.int("total").or(defaults.total),
             allow: block
@@ -319,6 +330,7 @@ impl Lowerer<'_> {
                 .iter()
                 .map(|word| variant(&word.value))
                 .collect(),
+            ..defaults
         };
         if let Some((key, message)) = check.unused_option() {
             let diag =

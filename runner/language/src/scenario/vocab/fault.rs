@@ -3,6 +3,13 @@
 use super::kinds::KINDS;
 use super::{KeyDef, NameKind, SectionDef, ValueType, key};
 
+pub(super) const OPTIONAL: KeyDef = key(
+    "optional",
+    ValueType::Bool,
+    "Whether the scenario can pass although this block was not [exercised](VERDICTS.md).",
+)
+.default("false");
+
 /// The `at` trigger.
 pub static AT: SectionDef = SectionDef {
     name: "at",
@@ -17,6 +24,7 @@ pub static AT: SectionDef = SectionDef {
             "The time, counted from when all nodes are ready.",
         )
         .required()],
+        &[OPTIONAL],
         KINDS,
     ],
 };
@@ -57,6 +65,7 @@ pub static EVERY: SectionDef = SectionDef {
                 "The maximum number of occurrences.",
             ),
         ],
+        &[OPTIONAL],
         KINDS,
     ],
 };
@@ -88,6 +97,7 @@ pub static BETWEEN: SectionDef = SectionDef {
             )
             .default("1"),
         ],
+        &[OPTIONAL],
         KINDS,
     ],
 };
@@ -176,6 +186,7 @@ static BEFORE: SectionDef = SectionDef {
             )
             .default("1"),
         ],
+        &[OPTIONAL],
         KINDS,
     ],
 };
@@ -226,6 +237,7 @@ pub static AFTER: SectionDef = SectionDef {
             SYSCALL,
         ],
         CALL,
+        &[OPTIONAL],
         KINDS,
     ],
 };
@@ -285,6 +297,7 @@ pub static RANDOM: SectionDef = SectionDef {
             "The generator's name in reports. A fixed name keeps its random choices stable \
              when other generators are added.",
         ),
+        OPTIONAL,
     ]],
 };
 
@@ -371,7 +384,8 @@ pub static FAULTS: SectionDef = SectionDef {
             ValueType::Duration,
             "The length of the fault-free period at the end of the run. When it begins, all \
              faults are healed, stopped nodes restart, and liveness checks start. With a \
-             `workload`, the default is a third of the run, up to 10 seconds.",
+             `workload` or `service-checks`, the default is 10 seconds. They replace up to a third of a \
+             workload's run, and the rest is added to the run's `duration`.",
         )
         .default("0"),
     ]],

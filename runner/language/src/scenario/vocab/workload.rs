@@ -1,5 +1,6 @@
 //! The vocabulary of the `workload` block.
 
+use super::fault::OPTIONAL;
 use super::{FILE, ISOLATION_LEVELS, NameKind, SectionDef, TOLERATED_ANOMALIES, ValueType, key};
 
 /// The values of `workload generator=`.
@@ -43,6 +44,12 @@ static REQUEST: SectionDef = SectionDef {
             ValueType::Text,
             "A JSON pointer to the result in the response, such as `/data/0`. The default is the \
              whole response.",
+        ),
+        key(
+            "error",
+            ValueType::Text,
+            "A JSON pointer to an error in a 2xx response, which makes the outcome unknown. The default is \
+             `/error` or `/errors`.",
         ),
         key(
             "fail",
@@ -121,5 +128,6 @@ pub(super) static WORKLOAD: SectionDef = SectionDef {
         ),
         key("file", ValueType::Block(&FILE), "A file that the adapter needs.").many(),
         key("env", ValueType::Map, "The adapter's environment variables.").many(),
+        OPTIONAL,
     ]],
 };

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::plan::compat;
 use crate::plan::lower::{Lowerer, clip};
 use crate::plan::workload::{HttpTemplate, WorkloadClient, WorkloadGenerator};
 use crate::scenario::block::ScenarioBlock;
@@ -214,13 +215,23 @@ impl Lowerer<'_> {
             body: text("body"),
             result: text("result"),
             fail: request.ints("fail"),
+            error: text("error"),
         };
         let HttpTemplate {
             method,
             path,
             result,
+            error,
             ..
         } = &template;
+        if !error.is_empty() && !compat::has_second_workload_program(self.model) {
+            let diag = Diag::error(
+                codes::CONFLICTING_KEYS,
+                "machine model 2 has no `request error=`",
+            );
+            let diag = diag.label(request.span_of("error"), "needs model 3 or later");
+            self.push(diag.help("remove `model 2`"));
+        }
         let is_word = !method.is_empty() && method.bytes().all(|byte| byte.is_ascii_uppercase());
         for (key, is_valid, rule, example) in [
             ("method", is_word, "be one word", "POST"),
@@ -230,6 +241,12 @@ impl Lowerer<'_> {
                 result.is_empty() || result.starts_with('/'),
                 "start with `/`",
                 "/value",
+            ),
+            (
+                "error",
+                error.is_empty() || error.starts_with('/'),
+                "start with `/`",
+                "/error",
             ),
         ] {
             if !is_valid {

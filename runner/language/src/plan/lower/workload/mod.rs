@@ -27,6 +27,8 @@ pub(super) use placement::add_default_network;
 /// A list holds dozens of values, and the workload's node must hold several lists.
 const MAX_VALUE_BYTES: u64 = 64 << 10;
 const DEFAULT_ACCOUNTS: u64 = 8;
+/// Adapters do not say how long their leases are, so this is shorter than any lease in practice.
+const MIN_LEASE_NS: u64 = 100_000_000;
 /// Each workload's program takes memory on their common node.
 const MAX_WORKLOADS: usize = 16;
 
@@ -318,8 +320,14 @@ impl Lowerer<'_> {
     ) -> Vec<PropertySpec> {
         use WorkloadGenerator::{Bank, ListAppend, Lock, Queue, RwRegister, UniqueIds};
         let mut defaults = HistoryCheck::new(spec.generator.model());
-        defaults.level =
-            matches!(spec.generator, ListAppend | RwRegister).then(|| default_level(spec));
+        defaults.level = matches!(spec.generator, ListAppend | RwRegister)
+            .then(|| default_level(spec, self.model));
+        if compat::has_second_workload_program(self.model) {
+            defaults.opening_balance =
+                (spec.generator == Bank).then_some(spec.balance.cast_signed());
+            defaults.min_lease_ns = (spec.generator == Lock).then_some(MIN_LEASE_NS);
+        }
+        self.note_optional(block, &format!("workload {}", spec.name));
         let accounts = spec.keys.filter(|_| spec.generator == Bank);
         defaults.total = accounts.map(|accounts| (accounts * spec.balance).cast_signed());
         let history = self.history_check(block, spec.name.clone(), defaults);
@@ -350,9 +358,15 @@ impl Lowerer<'_> {
 }
 
 /// The isolation level that a client's transactions are expected to have.
-fn default_level(spec: &WorkloadSpec) -> ConsistencyLevel {
+fn default_level(spec: &WorkloadSpec, model: u32) -> ConsistencyLevel {
     match (spec.isolation, spec.client) {
-        // Both SQL servers allow write skew at this level, which Adya's repeatable read forbids.
+        // InnoDB's writes see rows that were committed after the transaction's snapshot.
+        (Some(ConsistencyLevel::RepeatableRead), WorkloadClient::Mysql)
+            if compat::has_second_workload_program(model) =>
+        {
+            ConsistencyLevel::ReadCommitted
+        }
+        // PostgreSQL allows write skew at this level, which Adya's repeatable read forbids.
         (Some(ConsistencyLevel::RepeatableRead), _) | (_, WorkloadClient::Mongodb) => {
             ConsistencyLevel::SnapshotIsolation
         }
