@@ -245,7 +245,7 @@ impl<'a> BranchWorker<'_, 'a> {
                 runner.replay(from, until_ns, decisions, observer)
             }
         };
-        let (result, end) = BranchResult::new(from, outcome?)?;
+        let (result, end) = BranchResult::new(runner, from, outcome?)?;
         Ok((
             BranchResult {
                 decisions,

@@ -13,10 +13,13 @@ use super::interface::{ExecutorError, Request};
 use super::request::BranchRequest;
 use crate::outcome::summary::NetworkSummary;
 use crate::outcome::{PropertyKind, Verdict};
+use crate::plan::Plan;
 use crate::property::{CheckResult, ReachabilityTally};
+use crate::run::monitor::operations::undecided_recovery;
 use crate::run::observed::ObservedState;
 use crate::run::{
-    BranchOutcome, BranchSnapshot, DrawRanges, PeakState, RandomDecision, RunEndReason, SiteVisit,
+    BranchOutcome, BranchRunner, BranchSnapshot, DrawRanges, PeakState, RandomDecision,
+    RunEndReason, SiteVisit,
 };
 use crate::validation::require;
 
@@ -66,8 +69,8 @@ pub struct BranchSummary {
     pub assertions: AssertionCounts,
     /// The properties that are certainly violated, each with the time of its violation.
     pub failures: BTreeMap<String, u64>,
-    /// Why the branch was not fully checked, if so: a reason from [`BranchOutcome::unjudged`], or a history
-    /// that could not be decided.
+    /// Why the branch was not fully checked, if so: a reason from [`BranchOutcome::unjudged`], or a check
+    /// of a history or of recovery that could not be decided.
     pub unjudged: Option<String>,
     /// The properties that are inconclusive although the run is complete.
     pub undecided: Vec<String>,
@@ -102,6 +105,7 @@ impl BranchResult {
     /// # Errors
     /// The branch was stopped before its end.
     pub(super) fn new<'a>(
+        runner: &mut BranchRunner<'_>,
         start: &BranchSnapshot<'_>,
         outcome: BranchOutcome<'a>,
     ) -> Result<(Self, BranchSnapshot<'a>), ExecutorError> {
@@ -129,6 +133,8 @@ impl BranchResult {
             true => tally.add(&verdicts),
             false => tally.add_branch(&verdicts),
         }
+        tally.exercised = runner.take_account();
+        let undecidable = undecided_at_end(runner.plan(), &verdicts).filter(|_| complete);
         let inconclusive = verdicts
             .iter()
             .filter(|one| one.verdict == Verdict::Inconclusive);
@@ -152,7 +158,7 @@ impl BranchResult {
                 tally,
                 assertions: AssertionCounts::from_results(&verdicts),
                 failures: failures(&verdicts, at_ns),
-                unjudged: unjudged.or_else(|| undecided.clone().find_map(undecided_history)),
+                unjudged: unjudged.or(undecidable),
                 undecided: undecided.map(|one| one.name.clone()).collect(),
                 sights,
                 coverage,
@@ -199,12 +205,20 @@ fn failures(results: &[CheckResult], end_ns: u64) -> BTreeMap<String, u64> {
     with_time.collect()
 }
 
-/// The error for an undecided property, if it checks a history. A history is checked only at the end of the
-/// run, so one that stays undecided can hide any violation.
-fn undecided_history(result: &CheckResult) -> Option<String> {
-    let is_history = matches!(
-        result.kind,
-        PropertyKind::Linearizable | PropertyKind::AppendList | PropertyKind::History
-    );
-    is_history.then(|| format!("`{}` could not be decided: {}", result.name, result.reason))
+/// The error for an undecided check of a history or of recovery. Both are decided only at the end of a run,
+/// so one that stays undecided can hide a violation.
+fn undecided_at_end(plan: &Plan, results: &[CheckResult]) -> Option<String> {
+    let history = results.iter().find(|result| {
+        let is_history = matches!(
+            result.kind,
+            PropertyKind::Linearizable | PropertyKind::AppendList | PropertyKind::History
+        );
+        is_history && result.verdict == Verdict::Inconclusive && !result.unreached
+    });
+    let result =
+        history.or_else(|| undecided_recovery(plan, results).find(|result| !result.unreached))?;
+    Some(format!(
+        "`{}` could not be decided: {}",
+        result.name, result.reason
+    ))
 }

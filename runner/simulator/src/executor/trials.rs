@@ -198,8 +198,9 @@ impl Worker<TrialRequest> for TrialWorker<'_> {
         let start = runner.start_at(self.ready)?;
         let until_ns = start.at_ns().saturating_add(*most_ns).min(runner.end_ns());
         let outcome = runner.run_branch_with_forks(&start, tape, until_ns, observer)?;
+        let result = BranchResult::new(&mut runner, &start, outcome);
         *self.world = Some(runner.into_world());
-        Ok(BranchResult::new(&start, outcome)?.0)
+        Ok(result?.0)
     }
 
     fn after(&self, _: &Response<TrialRequest>) -> Disposition {

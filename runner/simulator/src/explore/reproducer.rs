@@ -222,7 +222,7 @@ pub fn scenario_text(
         .child(NodeBuilder::new("model").arg(plan.model))
         .children(left_out)
         .children(faults)
-        .child(run_node(&plan.run, reproducer).after_blank_line())
+        .child(run_node(&plan.run, plan.faults.overtime_ns, reproducer).after_blank_line())
         .into_file(comment)
 }
 
@@ -249,9 +249,9 @@ pub fn relocate(text: &str, name: &str, original: &Path, dir: &Path) -> Option<S
     Some(document.to_string())
 }
 
-fn run_node(run: &RunSpec, reproducer: &Reproducer) -> NodeBuilder {
+fn run_node(run: &RunSpec, overtime_ns: u64, reproducer: &Reproducer) -> NodeBuilder {
     let Reproducer {
-        faults: _,
+        faults,
         left_out: _,
         seed,
         forks,
@@ -289,9 +289,14 @@ fn run_node(run: &RunSpec, reproducer: &Reproducer) -> NodeBuilder {
             .prop("count", redraw.count)
             .prop("seed", redraw.seed)
     };
+    // With the scenario's own `faults` block, its default quiet period adds this time again.
+    let overtime_ns = if faults.is_none() { overtime_ns } else { 0 };
     let wall_limit = (run.wall_limit_ns > WALL_LIMIT_NS).then(|| duration(run.wall_limit_ns));
     NodeBuilder::new("run")
-        .prop("duration", duration(*duration_ns))
+        .prop(
+            "duration",
+            duration(duration_ns.saturating_sub(overtime_ns)),
+        )
         .prop("seed", *seed)
         .prop("hash-every", duration(run.hash_every_ns))
         .prop("stop-on-failure", (!run.stop_on_failure).then_some(false))
@@ -338,7 +343,7 @@ mod tests {
             }],
             ..Reproducer::default()
         };
-        let text = super::run_node(&run, &reproducer).to_string();
+        let text = super::run_node(&run, 0, &reproducer).to_string();
         assert!(
             text.contains(r#"decide "n1/sdk/" number=3 value=7"#),
             "{text}"

@@ -18,6 +18,7 @@ use super::peaks::{PeakState, PeakTracker};
 use super::simulation::{RunError, RunObserver, RunSetup, Simulation, apply_fork};
 use super::snapshot::{BranchSnapshot, EventBatch, MAX_BATCH_BYTES, ReadySnapshot};
 use crate::host_memory::is_shortage;
+use crate::outcome::exercise::ExerciseAccount;
 use crate::outcome::summary::NetworkSummary;
 use crate::plan::Plan;
 use crate::property::CheckResult;
@@ -29,6 +30,8 @@ pub struct BranchRunner<'a> {
     /// The call sites of the current branch, if they are observed.
     sites: Option<SiteSampler>,
     peaks: PeakTracker,
+    /// What the last branch exercised.
+    account: ExerciseAccount,
 }
 
 /// The counters at the start of a branch, which its outcome is relative to.
@@ -99,6 +102,7 @@ impl<'a> BranchRunner<'a> {
             simulation,
             sites: None,
             peaks: PeakTracker::default(),
+            account: ExerciseAccount::default(),
         }
     }
 
@@ -285,6 +289,14 @@ impl<'a> BranchRunner<'a> {
         self.sites = enabled.then(SiteSampler::default);
     }
 
+    pub(crate) fn plan(&self) -> &Plan {
+        self.plan
+    }
+
+    pub(crate) fn take_account(&mut self) -> ExerciseAccount {
+        std::mem::take(&mut self.account)
+    }
+
     pub(crate) fn take_peaks(&mut self) -> Vec<PeakState> {
         std::mem::take(&mut self.peaks).into_peaks()
     }
@@ -298,6 +310,7 @@ impl<'a> BranchRunner<'a> {
 
     /// Reads the counters just after `from` has been restored.
     fn baseline(&mut self, from: &BranchSnapshot<'a>) -> BranchBaseline {
+        self.simulation.controller.restart_account();
         let world = &mut self.simulation.world;
         // Discard the coverage of whatever this world executed before.
         world.take_coverage();
@@ -314,11 +327,16 @@ impl<'a> BranchRunner<'a> {
         baseline: BranchBaseline,
         end: Option<RunEndReason>,
     ) -> Result<BranchOutcome<'a>, RunError> {
+        let faults = self.simulation.fault_account();
         let Simulation {
             world, controller, ..
         } = &mut self.simulation;
         let paused = || RunEndReason::Stopped("the branch covers only part of the run".to_owned());
         let verdicts = controller.verdicts(&end.clone().unwrap_or_else(paused));
+        self.account = controller.account(
+            faults,
+            (end == Some(RunEndReason::Complete)).then_some(&verdicts),
+        );
         let positions = stream_positions(world, controller).into_iter();
         let drawn = positions.filter_map(|(stream, next)| {
             // The initial scheduling position of a node that was still booting is unknown.

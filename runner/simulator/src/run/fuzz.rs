@@ -5,7 +5,7 @@ use std::error::Error;
 
 use chaosrun_vmm::machine::MachineEvent;
 use chaosrun_vmm::time::VirtTime;
-use chaosrun_vmm::world::{WorldCommand, WorldCounters, WorldEvent, WorldEventKind};
+use chaosrun_vmm::world::{WorldCommand, WorldEvent, WorldEventKind};
 
 use super::controller::{RunController, WorldSummary};
 use super::snapshot::EventLog;
@@ -68,14 +68,7 @@ pub fn run_without_machines(
             .unwrap_or(now);
     }
     controller.close();
-    let summary = WorldSummary {
-        instructions: 0,
-        chain: Vec::new(),
-        caveats: Vec::new(),
-        captures_cut: Vec::new(),
-        host_errors: Vec::new(),
-        counters: WorldCounters::default(),
-    };
+    let summary = WorldSummary::default();
     controller.finish(
         end.unwrap_or(RunEndReason::Stopped("too many windows".to_owned())),
         summary,

@@ -13,6 +13,7 @@
 mod activity;
 mod branch;
 mod call_sites;
+mod canary;
 pub mod cluster;
 mod collect;
 mod controller;

@@ -6,6 +6,7 @@ use chaosrun_vmm::tape::{StreamTopic, Tape};
 use chaosrun_vmm::time::VirtTime;
 use chaosrun_vmm::world::{World, WorldError};
 
+use super::canary::CanaryStage;
 use super::collect::collect;
 use super::controller::{RunController, WorldSummary};
 use super::hash_chain::push_link;
@@ -14,6 +15,7 @@ use super::outcome::{RunEndReason, RunOutcome};
 use super::snapshot::EventBatch;
 use super::tape_policy::TapePolicy;
 use crate::host_memory::{OUT_OF_MEMORY, is_shortage};
+use crate::outcome::exercise::ExerciseAccount;
 use crate::outcome::time::thousands;
 use crate::plan::Plan;
 use crate::plan::model::ForkSpec;
@@ -166,6 +168,7 @@ pub(crate) struct Simulation<'a> {
     pub(super) pause_ns: u64,
     /// The events delivered to the controller, if the run may be stored.
     pub(super) event_batches: Option<Vec<EventBatch>>,
+    pub(super) canary: CanaryStage,
 }
 
 impl<'a> Simulation<'a> {
@@ -183,6 +186,7 @@ impl<'a> Simulation<'a> {
             forks: &plan.run.forks,
             pause_ns: 0,
             event_batches: None,
+            canary: CanaryStage::default(),
         }
     }
 
@@ -239,7 +243,13 @@ impl<'a> Simulation<'a> {
         if self.now() >= self.next_hash && !self.take_hash(observer)? {
             return Ok(Some(RunEndReason::Diverged));
         }
+        if self.controller.ready_ns().is_some() {
+            let now_ns = self.controller.since_ready();
+            self.canary
+                .advance(self.controller.plan, now_ns, &mut self.world)?;
+        }
         let commands = self.controller.due_commands();
+        self.controller.ledger().measure(&mut self.world);
         for operation in self.controller.take_operations() {
             self.world.operate(operation)?;
         }
@@ -342,8 +352,13 @@ impl<'a> Simulation<'a> {
             .injector()
             .awaits_writes()
             .then(|| now.saturating_add(UNFLUSHED_POLL_NS));
+        let canary = self
+            .controller
+            .ready_ns()
+            .zip(self.canary.next_ns(self.controller.plan));
         let own = [
             poll,
+            canary.map(|(ready, time)| ready.saturating_add(time)),
             Some(self.next_hash),
             Some(self.pause_ns),
             self.next_fork(),
@@ -366,6 +381,15 @@ impl<'a> Simulation<'a> {
         let expected = observer.hash(&hash);
         push_link(&mut self.chain, hash);
         Ok(expected)
+    }
+
+    /// The triggers and faults so far, with their effects.
+    pub(super) fn fault_account(&mut self) -> ExerciseAccount {
+        let mut account = self.controller.ledger().account(&mut self.world);
+        account
+            .untraced_io
+            .extend(self.world.untraced_io().map(str::to_owned));
+        account
     }
 
     pub(crate) fn finish(self, end: RunEndReason) -> Result<RunOutcome, RunError> {
@@ -407,11 +431,12 @@ impl<'a> Simulation<'a> {
         }
         let summary = WorldSummary {
             instructions: self.world.retired(),
-            chain: self.chain,
+            chain: std::mem::take(&mut self.chain),
             caveats: self.world.caveats(),
             captures_cut,
             host_errors,
             counters: self.world.counters(),
+            faults: self.fault_account(),
         };
         Ok((self.controller.finish(end, summary), self.world))
     }

@@ -13,7 +13,9 @@ use chaosrun_vmm::trace::CallEvent;
 use chaosrun_vmm::world::{OperationCommand, WorldCommand, WorldCounters, WorldEvent};
 
 use super::activity::{ActivityClock, RareActivity};
-use super::injector::{CommandResult, FaultAction, FaultInjector, FaultTransition};
+use super::injector::{
+    CommandResult, FaultAction, FaultInjector, FaultLedger, FaultTransition, class_for_checkers,
+};
 use super::logs::console::ConsoleReader;
 use super::logs::excerpt::LogExcerpt;
 use super::logs::fault_log::FaultLog;
@@ -21,6 +23,7 @@ use super::logs::notes::notes;
 use super::logs::recorder::{EventRecorder, fault_event};
 use super::monitor::evidence::LostEvidence;
 use super::monitor::lifecycle::LifecycleTracker;
+use super::monitor::operations::OperationMonitor;
 use super::monitor::rate_limit::TokenBucket;
 use super::monitor::readiness::ReadinessMonitor;
 use super::monitor::start_order::StartOrder;
@@ -28,7 +31,8 @@ use super::monitor::startup::StartupMonitor;
 use super::observed::{LogPatterns, ObservedState};
 use super::outcome::{FailedToStart, RunEndReason, RunOutcome};
 use super::peaks::PeakTracker;
-use crate::outcome::event::InjectedFault;
+use crate::outcome::event::RunEventKind;
+use crate::outcome::exercise::ExerciseAccount;
 use crate::plan::Plan;
 use crate::plan::model::NodeSpec;
 use crate::property::observation::{
@@ -54,6 +58,7 @@ pub(super) struct RunController<'a> {
     console_readers: Vec<ConsoleReader>,
     consoles: Vec<LogExcerpt<u8>>,
     lost: LostEvidence,
+    operations: OperationMonitor,
     lifecycles: Vec<LifecycleTracker>,
     /// The sequence number of the last observation or event.
     seq: u64,
@@ -97,6 +102,8 @@ pub(super) struct WorldSummary {
     pub host_errors: Vec<String>,
     /// Statistics of the nodes, networks and disks.
     pub counters: WorldCounters,
+    /// The triggers and faults, with their effects.
+    pub faults: ExerciseAccount,
 }
 
 impl<'a> RunController<'a> {
@@ -117,6 +124,7 @@ impl<'a> RunController<'a> {
             console_readers: consoles.collect(),
             consoles: empty_consoles(plan),
             lost: LostEvidence::new(plan),
+            operations: OperationMonitor::default(),
             lifecycles: vec![LifecycleTracker::default(); nodes],
             seq: 0,
             now_ns: 0,
@@ -172,6 +180,27 @@ impl<'a> RunController<'a> {
     /// The run's fault injector.
     pub fn injector(&self) -> &FaultInjector<'a> {
         &self.injector
+    }
+
+    /// The count of triggers and faults, which the run loop completes with the world's counters.
+    pub fn ledger(&mut self) -> &mut FaultLedger {
+        &mut self.injector.ledger
+    }
+
+    /// Starts the account of a branch.
+    pub fn restart_account(&mut self) {
+        self.injector.ledger.restart();
+        self.operations.restart();
+    }
+
+    /// Completes the account of the faults. `results` are those of a run that reached its end.
+    pub fn account(
+        &self,
+        mut faults: ExerciseAccount,
+        results: Option<&[CheckResult]>,
+    ) -> ExerciseAccount {
+        self.operations.complete(self.plan, &mut faults, results);
+        faults
     }
 
     /// The number of faults injected so far.
@@ -506,7 +535,8 @@ impl<'a> RunController<'a> {
     ) -> Vec<CheckResult> {
         let is_complete = *end == RunEndReason::Complete;
         if is_complete {
-            results.extend(self.startup.check_starts());
+            let wrecked = self.injector.defer_recovery(&mut results);
+            results.extend(self.startup.check_starts(&wrecked));
             results.extend(self.injector.check_tests());
         }
         self.lost
@@ -527,6 +557,12 @@ impl<'a> RunController<'a> {
             (end == RunEndReason::Complete).then(|| self.injector.test_notes(self.since_ready()));
         let checkers = std::mem::replace(&mut self.checkers, Checkers::new(self.plan));
         let results = self.with_completeness(&end, checkers.finish(&checker_end));
+        let account = Box::new(self.account(
+            summary.faults,
+            (end == RunEndReason::Complete).then_some(&results),
+        ));
+        self.recorder
+            .add(self.seq + 1, now, None, RunEventKind::Exercised { account });
         let (events, events_dropped) = self.recorder.finish();
         let mut outcome = RunOutcome {
             notes: Vec::new(),
@@ -573,21 +609,6 @@ impl<'a> RunController<'a> {
         outcome.notes.extend(test_notes.unwrap_or_default());
         outcome.notes.extend(self.lost.unchecked_histories());
         outcome
-    }
-}
-
-/// Checkers excuse a program that aborts after a `disk` fault, so that class must mean damage or I/O errors.
-fn class_for_checkers(fault: &InjectedFault) -> &str {
-    let error = fault
-        .details
-        .named
-        .get("error")
-        .and_then(|error| error.as_str());
-    match fault.name.as_str() {
-        "disk-slow" => "disk-slow",
-        "call-error" if matches!(error, Some("EIO" | "ENOSPC")) => "disk",
-        "file-corrupt" | "file-truncate" => "disk",
-        _ => &fault.class,
     }
 }
 

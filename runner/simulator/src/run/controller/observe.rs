@@ -14,7 +14,8 @@ use crate::property::checker::ConsoleLine;
 use crate::property::decode::decode;
 use crate::property::exit::loses_memory;
 use crate::property::observation::{
-    HistoryStepKind, InitObservation, NodeChange, Observation, ObservationKind, StuckKind,
+    HistoryStep, HistoryStepKind, InitObservation, NodeChange, Observation, ObservationKind,
+    StuckKind,
 };
 use crate::run::injector::GuestActivity;
 use crate::run::logs::console::{ConsoleReader, recorded_text};
@@ -110,6 +111,7 @@ impl RunController<'_> {
     fn on_console_line(&mut self, time: u64, node: usize, line: &ConsoleLine<'_>) {
         self.lifecycles[node].on_console_line(line.text);
         self.lost.console_line(node, line);
+        self.injector.watch_for_wreck(node, line.text);
         if self.readiness.on_console_line(node, line) {
             self.emit_node_change(time, node, NodeChange::Ready);
         }
@@ -168,14 +170,15 @@ impl RunController<'_> {
             }
             _ => {}
         }
-        for kind in kinds {
+        for mut kind in kinds {
+            if let ObservationKind::Init(report) = &mut kind
+                && pid == Some(INIT_PID)
+            {
+                self.injector
+                    .excuse_casualty(self.since_ready(), node, report);
+            }
             if let ObservationKind::History(step) = &kind {
-                self.lost.history_step(self.plan, &step.history);
-                match step.step {
-                    HistoryStepKind::Invoke => {}
-                    HistoryStepKind::Ok => self.on_activity(time, None, "succeeded"),
-                    _ => self.on_activity(time, None, "failed"),
-                }
+                self.on_history_step(time, node, step);
             }
             if let ObservationKind::Event { name, .. }
             | ObservationKind::Publish { key: name, .. } = &kind
@@ -201,6 +204,9 @@ impl RunController<'_> {
                         self.injector
                             .observe(since, node, GuestActivity::Event(name));
                     }
+                    if name == "chaosrun.workload" {
+                        self.operations.on_workload_status(self.plan, details);
+                    }
                     if name == "chaosrun.stop-faults" {
                         self.injector
                             .stop_faults(self.since_ready(), details["ns"].as_u64().unwrap_or(0));
@@ -219,6 +225,17 @@ impl RunController<'_> {
             if became_ready {
                 self.emit_node_change(time, node, NodeChange::Ready);
             }
+        }
+    }
+
+    fn on_history_step(&mut self, time: u64, node: usize, step: &HistoryStep) {
+        self.lost.history_step(self.plan, &step.history);
+        self.operations
+            .on_history_step(&self.plan.nodes[node].name, step);
+        match step.step {
+            HistoryStepKind::Invoke => {}
+            HistoryStepKind::Ok => self.on_activity(time, None, "succeeded"),
+            _ => self.on_activity(time, None, "failed"),
         }
     }
 

@@ -257,6 +257,7 @@ impl FaultInjector<'_> {
         match purpose {
             TrapPurpose::Trigger { index, fired } => {
                 let (scheduled, fired) = (&self.plan.faults.schedule[index], fired + 1);
+                self.ledger.count_firing(&scheduled.name);
                 scheduled
                     .faults
                     .iter()

@@ -8,7 +8,8 @@ use super::{FaultAction, FaultInjector};
 use crate::plan::model::{DiskSpec, GuestSource};
 
 impl FaultInjector<'_> {
-    fn run_built_in(&mut self, node: usize, program: &str, args: Vec<String>) {
+    /// Has a node's init run one of its built-in programs, and returns the request's ID.
+    pub(super) fn run_built_in(&mut self, node: usize, program: &str, args: Vec<String>) -> u64 {
         let (process, program) = (String::new(), program.to_owned());
         self.send_to_init(
             node,
@@ -18,7 +19,7 @@ impl FaultInjector<'_> {
                 args,
                 like: None,
             },
-        );
+        )
     }
 
     /// Tells a node's init which of its guests to boot.

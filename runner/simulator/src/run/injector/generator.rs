@@ -7,19 +7,40 @@ use crate::plan::fault::{FaultGenerator, FaultSpec, FaultTarget, NodePick};
 use crate::scenario::vocab::{Family, FaultKind};
 
 impl FaultInjector<'_> {
-    /// Schedules the next fault of a generator.
+    /// Schedules the next fault of a generator, which waits for it from `after` on.
     pub(super) fn schedule_generator(&mut self, after: u64, index: usize) {
-        let generator = &self.plan.faults.random[index];
+        self.generator_waits[index] = after;
+        self.draw_generator_wait(after, index);
+    }
+
+    /// Draws when a generator's wait ends, given that it has not ended before `now`.
+    pub(super) fn draw_generator_wait(&mut self, now: u64, index: usize) {
+        let (generator, since) = (&self.plan.faults.random[index], self.generator_waits[index]);
         let mean = generator.rate.per_ns / generator.rate.count.max(1);
         // Uniform between zero and twice the mean, which gives the right rate without floating
         // point.
+        let least = now.saturating_sub(since).max(1);
         let wait = self
             .stream(&generator.name)
-            .range(1, mean.saturating_mul(2).max(1));
-        let at = after.saturating_add(wait);
+            .range(least, mean.saturating_mul(2).max(least));
+        let at = since.saturating_add(wait);
         if at < generator.until_ns {
             self.queue.add(at, ScheduledEvent::Generator(index));
         }
+    }
+
+    /// The `random` blocks that no fork from the current state can bring back.
+    #[doc(hidden)]
+    pub fn lost_generators(&self) -> Vec<&str> {
+        let is_queued = |index| {
+            self.queue
+                .iter()
+                .any(|event| event == ScheduledEvent::Generator(index))
+        };
+        let generators = self.plan.faults.random.iter().enumerate();
+        let lost =
+            generators.filter(|(index, _)| !self.redraws_all_generators() && !is_queued(*index));
+        lost.map(|(_, generator)| generator.name.as_str()).collect()
     }
 
     /// Draws a fault, tries to start it, and schedules the next one.
@@ -28,7 +49,11 @@ impl FaultInjector<'_> {
         let kinds = generator.kinds.iter().copied();
         let possible: Vec<FaultKind> = kinds.filter(|kind| self.is_possible(*kind)).collect();
         let possible = self.enabled_kinds(possible);
-        if !possible.is_empty() && !self.is_replaced_by_sequences(&generator.kinds) {
+        let is_replaced = self.is_replaced_by_sequences(&generator.kinds);
+        if !is_replaced {
+            self.ledger.count_firing(&generator.name);
+        }
+        if !possible.is_empty() && !is_replaced {
             let choice = self.stream(&generator.name).below(possible.len() as u64);
             let kind = possible[choice as usize];
             if let Some(fault) = self.draw_fault(generator, kind) {

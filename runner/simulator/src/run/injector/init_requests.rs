@@ -170,6 +170,7 @@ impl FaultInjector<'_> {
         if reseed {
             self.reseed_kernel(node);
         }
+        self.inspect_healed_node(now, node);
         self.retry_test(now);
         self.try_last_step();
         self.queue.add(now, ScheduledEvent::Retry);
@@ -178,6 +179,7 @@ impl FaultInjector<'_> {
     /// Reports init's reply to the request with the ID `command`. `failure` is the error, if there
     /// was one.
     pub fn on_init_reply(&mut self, now: u64, node: usize, command: u64, failure: Option<&str>) {
+        self.on_disk_check(node, command, failure.is_some());
         if let Some(why) = failure {
             self.on_request_failed(now, node, command, why);
         }
@@ -262,6 +264,9 @@ impl FaultInjector<'_> {
         let Some(sent) = self.init_faults.get(&fault) else {
             return;
         };
+        if entirely {
+            self.ledger.discount(&sent.source, &sent.event.name);
+        }
         let mut event = sent.event.clone().with("why", why);
         event.affected_nodes = vec![self.plan.nodes[node].name.clone()];
         self.actions.push(FaultAction::Record {

@@ -79,6 +79,8 @@ impl FaultInjector<'_> {
         self.note_trapped_call(&mut event);
         let (record, fault) = (self.actions.len(), event.clone());
         self.track_init_fault(id, source, &prepared, &event);
+        self.ledger
+            .begin(id, source, &event.name, &prepared.effects);
         self.maybe_start_storm(at, &prepared);
         let missed = prepared.missed;
         if uses_budget(source) {
@@ -106,6 +108,7 @@ impl FaultInjector<'_> {
         if instantaneous {
             self.active.remove(&id);
             self.budget.end(id);
+            self.ledger.end(id);
             self.fault_ended(&event);
         } else if let Some(duration) = duration {
             self.queue
@@ -151,6 +154,7 @@ impl FaultInjector<'_> {
     pub(super) fn retire_fault(&mut self, id: u64) {
         if let Some(ActiveFault { source, event, .. }) = self.active.remove(&id) {
             self.budget.end(id);
+            self.ledger.end(id);
             self.fault_ended(&event);
             self.actions.push(FaultAction::Record {
                 id,
@@ -164,6 +168,7 @@ impl FaultInjector<'_> {
     pub(super) fn record_skipped(&mut self, source: &str, action: &FaultEffect) {
         let fault = self.fault_event(action, &PreparedFault::default(), None);
         let id = self.fresh_host_id();
+        self.ledger.count_skipped(source, &fault.name);
         self.actions.push(FaultAction::Record {
             id,
             source: source.to_owned(),

@@ -28,13 +28,15 @@ mod environment;
 mod generator;
 mod init_requests;
 mod kinds;
+mod ledger;
 mod lifecycle;
 mod model;
 mod nodes;
-mod permits;
+pub(crate) mod permits;
 mod prepare;
 mod probe;
 mod queue;
+mod repair;
 mod reseed;
 mod sequence;
 mod storm;
@@ -42,6 +44,7 @@ mod targets;
 #[cfg(test)]
 mod tests;
 mod workloads;
+mod wrecks;
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -71,6 +74,8 @@ pub(crate) use calls::{ARM_AHEAD_NS, FaultCall};
 pub use commands::CommandResult;
 pub use details::fault_to_kdl;
 pub(crate) use environment::ENVIRONMENT;
+pub(crate) use ledger::FaultLedger;
+pub(super) use repair::class_for_checkers;
 pub(crate) use sequence::SEQUENCE;
 
 /// The name of the stream that can suppress single occurrences of a fault. If the tape overrides
@@ -186,6 +191,11 @@ pub struct FaultInjector<'p> {
     storm: Option<StormState>,
     ambush: AmbushState,
     sequence: SequenceState,
+    /// When sequences stop replacing other faults, unless they have injected another step.
+    sequence_due: u64,
+    /// Since when each generator has waited for its next fault.
+    generator_waits: Vec<u64>,
+    pub(crate) ledger: FaultLedger,
     calls: CallTraps,
     /// The node that a fault with one random target must hit.
     victim: Option<usize>,
@@ -243,6 +253,9 @@ impl<'p> FaultInjector<'p> {
             storm: None,
             ambush: AmbushState::default(),
             sequence: SequenceState::default(),
+            sequence_due: 0,
+            generator_waits: vec![0; plan.faults.random.len()],
+            ledger: FaultLedger::default(),
             calls: CallTraps::default(),
             victim: None,
             operations: Vec::new(),
@@ -323,6 +336,7 @@ impl<'p> FaultInjector<'p> {
 
     /// Schedules the triggers that wait for the end of this fault.
     fn fault_ended(&mut self, fault: &FaultEvent) {
+        self.note_end_of_starvation(fault);
         let kind = FaultKind::from_name(&fault.name);
         let plan = self.plan;
         let hit = |node: &usize| fault.affected_nodes.contains(&plan.nodes[*node].name);
@@ -475,6 +489,8 @@ impl<'p> FaultInjector<'p> {
 
     /// Injects the faults of a one-time trigger. Those that cannot start now wait.
     fn fire_trigger(&mut self, at: u64, trigger: usize) {
+        self.ledger
+            .count_firing(&self.plan.faults.schedule[trigger].name);
         for index in 0..self.plan.faults.schedule[trigger].faults.len() {
             if !self.try_start(at, self.fault(trigger, index)) {
                 self.waiting.push_back((trigger, index));
@@ -501,8 +517,12 @@ impl<'p> FaultInjector<'p> {
         let is_replaced = times.is_none()
             && permits::standalone(&scheduled.faults)
                 .is_some_and(|(fault, ..)| self.is_replaced_by_sequences(&[fault.action.kind()]));
-        for fault in scheduled.faults.iter().filter(|_| !is_replaced) {
-            self.start_or_skip(at, fault);
+        if !is_replaced {
+            self.ledger.count_firing(&scheduled.name);
+            scheduled
+                .faults
+                .iter()
+                .for_each(|fault| self.start_or_skip(at, fault));
         }
         let next = occurrence + 1;
         let jitter = self.stream(&scheduled.name).range(0, jitter_ns);
@@ -549,6 +569,7 @@ impl<'p> FaultInjector<'p> {
         self.disarm_traps(|_| true);
         self.assert_healed();
         self.actions.push(FaultAction::Quiet);
+        (0..self.plan.nodes.len()).for_each(|node| self.inspect_healed_node(at, node));
         self.signal_workloads("quiet");
         self.end_test();
     }

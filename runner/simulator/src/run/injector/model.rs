@@ -17,6 +17,22 @@ impl FaultInjector<'_> {
         crate::run::model(self.plan).is_ok_and(|model| model != MachineModel::V1)
     }
 
+    /// Whether a fork redraws the next fault of every `random` block, given the time since its last one.
+    /// Older models redraw only those that are scheduled, and lose a block whose wait outlasted its window.
+    pub(super) fn redraws_all_generators(&self) -> bool {
+        self.plan.model >= 3
+    }
+
+    /// Whether the scenario's own outages return while sequences find no call to hit.
+    pub(super) fn limits_idle_sequences(&self) -> bool {
+        self.plan.model >= 3
+    }
+
+    /// Whether init checks disks and services in the quiet period.
+    pub(super) fn inspects_healed_nodes(&self) -> bool {
+        self.plan.model >= 3
+    }
+
     /// The most retries at the end of one `gap`. Each retry schedules another for every fault that still
     /// waits, so their number grows factorially. Retries draw random targets, so a limit would change the
     /// recordings of model 1. The limit takes effect when more than six faults are due at once.

@@ -44,6 +44,20 @@ pub(super) struct NodeFaultState {
     pub date_is_stale: bool,
     /// Whether the guest kernel must be reseeded once init accepts requests.
     pub needs_reseed: bool,
+    /// Whether a fault may have made one of its file systems unusable.
+    pub has_suspect_disk: bool,
+    /// The ID of the unanswered request to check those file systems.
+    pub disk_check: Option<u64>,
+    /// Whether a fault may have changed the contents of one of its disks.
+    pub has_damaged_disk: bool,
+    /// Whether it has found a file system damaged since then, during this boot.
+    pub is_wrecked: bool,
+    /// When its last memory or I/O fault ended.
+    pub starved_ns: Option<u64>,
+    /// The services that gave up after such a fault and are still down.
+    pub casualties: BTreeSet<String>,
+    /// Those that were restarted in the quiet period.
+    pub revived: BTreeSet<String>,
 }
 
 /// An active skew of a node's real-time clock.
@@ -79,6 +93,9 @@ impl NodeFaultState {
         self.accepts_requests = false;
         self.date_is_stale = false;
         self.needs_reseed = false;
+        self.disk_check = None;
+        self.casualties.clear();
+        self.is_wrecked = false;
     }
 
     /// Whether no fault affects the node any more, apart from permanent clock jumps.

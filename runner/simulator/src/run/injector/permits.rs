@@ -31,6 +31,11 @@ pub(super) enum PermitSource<'p> {
     Scheduled(&'p FaultSpec, Option<ScheduledEvent>),
 }
 
+/// Whether faults with this source come from permits, and so stand in for those of the plan.
+pub fn is_search_source(source: &str) -> bool {
+    [super::SEQUENCE, super::probe::PROBE].contains(&source)
+}
+
 /// The node set of a fault that can be aimed at one of its members.
 fn target_set(action: &FaultEffect) -> Option<&str> {
     let target = match action {

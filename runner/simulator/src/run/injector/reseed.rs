@@ -42,8 +42,15 @@ impl FaultInjector<'_> {
                 }
                 _ => false,
             });
+            let redraws_all = self.redraws_all_generators();
             for item in drawn {
-                self.reschedule(now, item);
+                if !(redraws_all && matches!(item, ScheduledEvent::Generator(_))) {
+                    self.reschedule(now, item);
+                }
+            }
+            if redraws_all {
+                (0..plan.faults.random.len())
+                    .for_each(|index| self.draw_generator_wait(now, index));
             }
             self.reschedule_storm(now);
             self.arm_ambush(now);
@@ -72,6 +79,7 @@ impl FaultInjector<'_> {
             return;
         };
         let scheduled = &self.plan.faults.schedule[trigger];
+        let is_exact = self.redraws_all_generators();
         let stream = self.stream(&scheduled.name);
         let at = match (&scheduled.trigger, item) {
             (
@@ -82,9 +90,16 @@ impl FaultInjector<'_> {
                     ..
                 },
                 ScheduledEvent::Every { occurrence, .. },
-            ) => start_ns
-                .saturating_add(period_ns.saturating_mul(occurrence))
-                .saturating_add(stream.range(0, *jitter_ns)),
+            ) => {
+                let earliest = start_ns.saturating_add(period_ns.saturating_mul(occurrence));
+                // The jitter that has already passed cannot be drawn.
+                let least = if is_exact {
+                    now.saturating_sub(earliest).min(*jitter_ns)
+                } else {
+                    0
+                };
+                earliest.saturating_add(stream.range(least, *jitter_ns))
+            }
             (
                 FaultTrigger::Between {
                     start_ns, end_ns, ..

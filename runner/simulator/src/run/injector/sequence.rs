@@ -24,6 +24,10 @@ pub(crate) const SEQUENCE: &str = "fault sequence";
 const PATIENCE_NS: (u64, u64) = (400_000_000, 3_200_000_000);
 /// The range of the rest between two sequences, in which the system makes progress.
 const REST_NS: (u64, u64) = (100_000_000, 800_000_000);
+/// Sequences replace the scenario's outages for this long at first, and for this long after each step. A
+/// program that makes no traced calls never gets a step.
+const FIRST_STEP_NS: u64 = REST_NS.1 + PATIENCE_NS.0;
+const NEXT_STEP_NS: u64 = REST_NS.1 + 2 * PATIENCE_NS.1;
 const MAX_STEPS: u64 = 8;
 /// The cue is among this many rare activities after the first step.
 const MAX_CUE_POSITION: u64 = 16;
@@ -87,11 +91,13 @@ impl FaultInjector<'_> {
                 .iter()
                 .any(|kind| *kind == PARTITION || is_crash(*kind))
             && self.sequence_style().replaces_outages
+            && (self.now < self.sequence_due || !self.limits_idle_sequences())
     }
 
     /// Abandons the current sequence, and schedules a new one if the tape enables them.
     pub(super) fn schedule_sequence(&mut self, now: u64) {
         self.sequence = SequenceState::default();
+        self.sequence_due = now + FIRST_STEP_NS;
         self.disarm_traps(|purpose| *purpose == TrapPurpose::Sequence);
         self.set_sequence_timer(now, REST_NS);
     }
@@ -248,6 +254,7 @@ impl FaultInjector<'_> {
         self.sequence.crashed = (step == SequenceStep::Crash).then_some(event.node);
         self.sequence.steps_left = self.sequence.steps_left.saturating_sub(1);
         self.sequence.is_listening = true;
+        self.sequence_due = at + NEXT_STEP_NS;
         self.set_sequence_timer(at, PATIENCE_NS);
     }
 }

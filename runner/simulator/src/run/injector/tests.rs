@@ -3,6 +3,7 @@
 mod ambushes;
 mod composer;
 mod disk_full;
+mod forks;
 mod init_faults;
 mod round_trip;
 mod storms;

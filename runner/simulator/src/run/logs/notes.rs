@@ -1,15 +1,12 @@
 //! Notes that supplement a report's verdicts: suspicious guest behavior that no property covers,
 //! truncated logs, and the details of failed start-ups.
 
-use std::collections::BTreeSet;
-
 use super::captures::MAX_CAPTURE_BYTES;
 use crate::outcome::event::{FaultStage, NodeLifecycle, RunEvent, RunEventKind};
 use crate::outcome::excerpt::is_boot_noise;
 use crate::outcome::model::{Evidence, PropertyKind, Verdict};
 use crate::outcome::time::{counted, human_duration, thousands};
 use crate::plan::Plan;
-use crate::plan::fault::FaultTrigger;
 use crate::plan::property::PropertyCheck;
 use crate::property::CheckResult;
 use crate::run::{RunEndReason, RunOutcome};
@@ -34,7 +31,6 @@ pub fn notes(plan: &Plan, outcome: &RunOutcome) -> Vec<String> {
     let mut notes = exit_notes(plan, outcome);
     notes.extend(super::hints::console_hints(plan, outcome));
     notes.extend(ineffective_fault_notes(&outcome.events));
-    notes.extend(unused_call_notes(plan, outcome));
     if plan.has_service_checks() {
         notes.extend(super::new_errors::new_error_notes(&outcome.events));
     }
@@ -110,36 +106,6 @@ fn exit_notes(plan: &Plan, outcome: &RunOutcome) -> Vec<String> {
         ))
     }));
     notes
-}
-
-/// Notes about the faults of system call triggers that were never injected, for example because of a typo in
-/// a pattern.
-fn unused_call_notes(plan: &Plan, outcome: &RunOutcome) -> Vec<String> {
-    let sources = outcome.events.iter().filter_map(|event| match &event.kind {
-        RunEventKind::Fault(record) if record.fault.is_start() => {
-            record.fault.details.named.get("source")?.as_str()
-        }
-        _ => None,
-    });
-    let injected: BTreeSet<&str> = sources.collect();
-    let at_calls = plan
-        .faults
-        .schedule
-        .iter()
-        .filter(|it| matches!(it.trigger, FaultTrigger::Call(_)));
-    at_calls
-        .flat_map(|scheduled| &scheduled.faults)
-        .filter(|fault| {
-            outcome.end == RunEndReason::Complete && !injected.contains(fault.name.as_str())
-        })
-        .map(|fault| {
-            format!(
-                "`{}` was never injected: no call matched, or the budget forbade it",
-                fault.name
-            )
-        })
-        .take(MAX_PROGRAMS)
-        .collect()
 }
 
 /// Notes about the faults that had no effect.

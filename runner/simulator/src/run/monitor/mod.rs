@@ -3,6 +3,7 @@
 
 pub(crate) mod evidence;
 pub(super) mod lifecycle;
+pub(crate) mod operations;
 pub(super) mod rate_limit;
 pub(super) mod readiness;
 pub(super) mod start_order;

@@ -127,10 +127,11 @@ impl StartupMonitor {
     }
 
     /// An inconclusive result if a program failed to start, including after a restart.
-    pub fn check_starts(&self) -> Option<CheckResult> {
+    pub fn check_starts(&self, excused_nodes: &[&str]) -> Option<CheckResult> {
         let reasons = self
             .nodes
             .iter()
+            .filter(|node| !excused_nodes.contains(&&*node.name))
             .flat_map(|node| node.start_failures.values().flatten());
         let mut reasons: Vec<&str> = reasons.take(MAX_PROGRAMS).map(String::as_str).collect();
         reasons.dedup();

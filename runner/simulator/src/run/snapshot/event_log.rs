@@ -10,6 +10,7 @@ use chaosrun_vmm::world::{SnapshotReadError, WorldEvent, WorldEventKind};
 use serde::{Deserialize, Serialize};
 
 use crate::plan::Plan;
+use crate::run::injector::FaultLedger;
 use crate::run::logs::captures::PartialCaptures;
 
 /// The limit on a serialized event log, which includes all console output and SDK messages.
@@ -54,6 +55,8 @@ pub(crate) struct EventLog {
     pub(super) batches: Vec<EventBatch>,
     pub(super) chain: Vec<StateHash>,
     pub(super) next_hash: u64,
+    /// The effects of faults, which no event shows.
+    pub(super) ledger: FaultLedger,
     /// The packets captured so far.
     pub traffic: PartialCaptures,
 }

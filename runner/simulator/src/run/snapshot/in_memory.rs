@@ -61,6 +61,8 @@ impl<'a> Simulation<'a> {
             pause_ns: _,
             // Used only while a run is being stored, and such a run never restores.
             event_batches: _,
+            // Nor does a run with a canary.
+            canary: _,
         } = self;
         Ok(RunSnapshot {
             world: world.snapshot()?,

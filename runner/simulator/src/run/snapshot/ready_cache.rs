@@ -164,6 +164,7 @@ fn cache_key(plan: &Plan, images: &[NodeImage], tape: &Tape) -> Option<String> {
         properties: _,
         explore: _,
         shard: _,
+        optional: _,
     } = plan;
     let exact = nodes.iter().all(|node| node.engine != EngineSetting::Kvm);
     if !exact {

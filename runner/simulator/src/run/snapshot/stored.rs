@@ -63,8 +63,8 @@ impl Simulation<'_> {
         // Name every field, so that a new one does not compile until it is handled.
         let Self {
             world,
-            // Rebuilt by replaying the events.
-            controller: _,
+            // Apart from its ledger, it is rebuilt by replaying the events.
+            controller,
             chain,
             // Constant, from the plan.
             hash_every: _,
@@ -76,6 +76,8 @@ impl Simulation<'_> {
             // Settings of the caller, not state of the run.
             takes_hashes: _,
             pause_ns: _,
+            // A run with a canary is stored only before it is ready.
+            canary: _,
         } = self;
         let traffic = captures.map(|dir| captures::read_partial(world, dir));
         let traffic = traffic.transpose().map_err(RunError::Traffic)?;
@@ -83,6 +85,7 @@ impl Simulation<'_> {
             batches: event_batches.clone().unwrap_or_default(),
             chain: chain.clone(),
             next_hash: *next_hash,
+            ledger: controller.ledger().clone(),
             traffic: traffic.unwrap_or_default(),
         };
         tracing::debug!(at_ns = world.now().as_nanos(), "storing the run");
@@ -96,6 +99,7 @@ impl Simulation<'_> {
             batches,
             chain,
             next_hash,
+            ledger,
             // Already written to the capture files.
             traffic: _,
         } = log;
@@ -103,6 +107,7 @@ impl Simulation<'_> {
             self.reseed_world()?;
         }
         (self.chain, self.next_hash) = (chain, next_hash);
+        *self.controller.ledger() = ledger;
         Ok(())
     }
 

@@ -164,6 +164,15 @@ impl FaultInjector<'_> {
         UndoStep::Disk(match effect {
             DiskEffect::Arm { node, disk, fault } => {
                 let id = self.fresh_id();
+                self.nodes.get_mut(node).has_suspect_disk |=
+                    !matches!(fault.kind, DiskFaultKind::Slow { .. });
+                self.nodes.get_mut(node).has_damaged_disk |= matches!(
+                    fault.kind,
+                    DiskFaultKind::Torn
+                        | DiskFaultKind::Misdirected
+                        | DiskFaultKind::BitFlip { .. }
+                        | DiskFaultKind::LostFlush
+                );
                 self.command_world(WorldCommand::ArmDisk {
                     node,
                     disk,

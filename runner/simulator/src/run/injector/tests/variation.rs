@@ -50,7 +50,11 @@ fn only_a_drawn_throttle_ends_when_its_node_goes_down() {
 #[test]
 fn sequences_replace_only_repeating_outages_and_not_in_every_seed() {
     let seeds_with_faults = |faults: &str| {
-        let plan = plan(faults);
+        // Later models bring the outages back if sequences inject nothing.
+        let plan = Plan {
+            model: 2,
+            ..plan(faults)
+        };
         let has_faults = |seed: &u64| {
             let mut tape = Tape::new(*seed);
             let mut hints = tape.hints();

@@ -143,12 +143,12 @@ fn programs_that_fail_to_start_after_a_restart_are_inconclusive() {
     start(&mut all);
     all.on_init_report(0, SECOND, &ended("a", ProcessExitStatus::Code(0)));
     all.on_init_report(0, SECOND, &InitObservation::NothingLeft);
-    assert_eq!(all.check_starts(), None);
+    assert_eq!(all.check_starts(&[]), None);
     all.on_start(0);
     all.on_init_report(0, SECOND, &InitObservation::Trouble("no disk".to_owned()));
     all.on_init_report(0, SECOND, &InitObservation::NothingLeft);
-    assert!(all.check_starts().unwrap().reason.contains("no disk"));
+    assert!(all.check_starts(&[]).unwrap().reason.contains("no disk"));
     all.on_start(0);
     start(&mut all);
-    assert_eq!(all.check_starts(), None);
+    assert_eq!(all.check_starts(&[]), None);
 }

@@ -1,0 +1,262 @@
+//! The count of triggers and faults, and the measurement of what each fault did.
+//!
+//! A fault of links or disks has an effect if the matching counters of the simulated hardware grow while it
+//! is active. Any other fault has one unless its node reports otherwise. Nothing here affects the run.
+
+use std::collections::BTreeMap;
+
+use chaosrun_vmm::disk::{DiskCounters, DiskFaultKind};
+use chaosrun_vmm::world::fabric::LinkCounters;
+use chaosrun_vmm::world::{LinkFault, LinkFaultKind, NodeCounters, World};
+use serde::{Deserialize, Serialize};
+
+use super::effect::ResolvedEffect;
+use super::kinds::{DiskEffect, NetworkEffect, NodeEffect, OperationFault};
+use crate::outcome::exercise::{ExerciseAccount, FaultCounts};
+
+/// The counters that show one effect of a fault.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+enum EffectGauge {
+    Link(LinkFault),
+    Disk {
+        node: usize,
+        disk: usize,
+        kind: DiskFaultKind,
+    },
+    Connection,
+    /// The node loses its power, which is an effect even if it loses no write.
+    Outage {
+        node: usize,
+    },
+}
+
+/// A fault whose effect is still being measured.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+struct MeasuredFault {
+    source: String,
+    kind: String,
+    /// All of one type, and never empty.
+    gauges: Vec<EffectGauge>,
+    /// The sum of the gauges when the fault or the branch began.
+    baseline: Option<u64>,
+    has_ended: bool,
+}
+
+/// The triggers and faults of a run, or of its current branch.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct FaultLedger {
+    account: ExerciseAccount,
+    measured: BTreeMap<u64, MeasuredFault>,
+    /// The IDs of the faults that have begun or ended since the last measurement.
+    changed: Vec<u64>,
+}
+
+fn link_effect(kind: LinkFaultKind, link: &LinkCounters) -> (&'static str, u64) {
+    match kind {
+        LinkFaultKind::Down => ("frames dropped", link.dropped_down),
+        LinkFaultKind::Flap { .. } => ("frames dropped", link.dropped_flap),
+        LinkFaultKind::Loss { .. } => ("frames dropped", link.dropped_loss),
+        LinkFaultKind::Latency { .. } | LinkFaultKind::Jitter { .. } => {
+            ("frames delayed", link.delayed)
+        }
+        LinkFaultKind::Bandwidth { .. } => ("frames delayed", link.sent),
+        LinkFaultKind::Corrupt { .. } => ("frames corrupted", link.corrupted),
+        LinkFaultKind::Reorder { .. } => ("frames reordered", link.reordered),
+        LinkFaultKind::Duplicate { .. } => ("frames duplicated", link.duplicated),
+    }
+}
+
+fn disk_effect(kind: DiskFaultKind, disk: &DiskCounters) -> (&'static str, u64) {
+    match kind {
+        DiskFaultKind::ReadError => ("reads failed", disk.read_errors),
+        DiskFaultKind::WriteError => ("writes failed", disk.write_errors),
+        DiskFaultKind::Full => ("writes failed", disk.full),
+        DiskFaultKind::Torn => ("writes torn", disk.torn),
+        DiskFaultKind::Misdirected => ("writes misdirected", disk.misdirected),
+        DiskFaultKind::BitFlip { .. } => ("bits flipped", disk.bits_flipped),
+        DiskFaultKind::LostFlush => ("flushes lost", disk.lost_flushes),
+        DiskFaultKind::Slow { .. } => ("requests delayed", disk.slowed),
+    }
+}
+
+impl EffectGauge {
+    fn of(effect: &ResolvedEffect) -> Option<Self> {
+        Some(match *effect {
+            ResolvedEffect::Network(NetworkEffect::Link(ref fault)) => Self::Link(fault.clone()),
+            ResolvedEffect::Disk(DiskEffect::Arm { node, disk, fault }) => Self::Disk {
+                node,
+                disk,
+                kind: fault.kind,
+            },
+            ResolvedEffect::Operation(OperationFault::Connection(_)) => Self::Connection,
+            ResolvedEffect::Node(NodeEffect::Down { node, .. }) => Self::Outage { node },
+            _ => return None,
+        })
+    }
+
+    fn unit(&self) -> &'static str {
+        match self {
+            Self::Link(fault) => link_effect(fault.kind, &LinkCounters::default()).0,
+            Self::Disk { kind, .. } => disk_effect(*kind, &DiskCounters::default()).0,
+            Self::Connection => "connections hit",
+            Self::Outage { .. } => "unflushed pages lost",
+        }
+    }
+
+    fn read(&self, id: u64, world: &World, counters: &[NodeCounters]) -> u64 {
+        let disks = |node: usize| counters.get(node).into_iter().flat_map(|node| &node.disks);
+        match self {
+            Self::Link(fault) => {
+                let links = world.link_counters(fault.network, &fault.from, &fault.to);
+                links
+                    .iter()
+                    .map(|link| link_effect(fault.kind, link).1)
+                    .sum()
+            }
+            Self::Disk { node, disk, kind } => disks(*node)
+                .nth(*disk)
+                .map_or(0, |it| disk_effect(*kind, it).1),
+            Self::Connection => world.has_hit_connection(id).into(),
+            Self::Outage { node } => disks(*node).map(|disk| disk.lost_pages).sum(),
+        }
+    }
+}
+
+impl MeasuredFault {
+    fn read(&self, id: u64, world: &World, counters: &[NodeCounters]) -> u64 {
+        self.gauges
+            .iter()
+            .map(|gauge| gauge.read(id, world, counters))
+            .fold(0, u64::saturating_add)
+    }
+
+    fn is_outage(&self) -> bool {
+        matches!(self.gauges.first(), Some(EffectGauge::Outage { .. }))
+    }
+
+    /// Adds the fault to `account`, given the present sum of its gauges.
+    fn settle(&self, reading: u64, account: &mut ExerciseAccount) {
+        let amount = self
+            .baseline
+            .map_or(0, |baseline| reading.saturating_sub(baseline));
+        let counts = counts(account, &self.source, &self.kind);
+        counts.injected = counts.injected.saturating_add(1);
+        counts.effective = counts
+            .effective
+            .saturating_add(u64::from(amount > 0 || self.is_outage()));
+        if let Some(gauge) = self.gauges.first() {
+            let total = counts.effects.entry(gauge.unit().to_owned()).or_default();
+            *total = total.saturating_add(amount);
+        }
+    }
+}
+
+fn counts<'a>(account: &'a mut ExerciseAccount, source: &str, kind: &str) -> &'a mut FaultCounts {
+    account
+        .faults
+        .entry(source.to_owned())
+        .or_default()
+        .entry(kind.to_owned())
+        .or_default()
+}
+
+impl FaultLedger {
+    pub(super) fn count_firing(&mut self, block: &str) {
+        let fired = self.account.fired.entry(block.to_owned()).or_default();
+        *fired = fired.saturating_add(1);
+    }
+
+    pub(super) fn count_skipped(&mut self, source: &str, kind: &str) {
+        let counts = counts(&mut self.account, source, kind);
+        counts.skipped = counts.skipped.saturating_add(1);
+    }
+
+    pub(super) fn count_excuse(&mut self, property: &str, what: &str) {
+        let excuses = self.account.excuses.entry(property.to_owned()).or_default();
+        let count = excuses.entry(what.to_owned()).or_default();
+        *count = count.saturating_add(1);
+    }
+
+    /// Records that none of a fault's targets applied it.
+    pub(super) fn discount(&mut self, source: &str, kind: &str) {
+        let counts = counts(&mut self.account, source, kind);
+        counts.effective = counts.effective.saturating_sub(1);
+    }
+
+    pub(super) fn begin(&mut self, id: u64, source: &str, kind: &str, effects: &[ResolvedEffect]) {
+        let gauges: Option<Vec<_>> = effects.iter().map(EffectGauge::of).collect();
+        let Some(gauges) = gauges.filter(|gauges| !gauges.is_empty()) else {
+            let counts = counts(&mut self.account, source, kind);
+            counts.injected = counts.injected.saturating_add(1);
+            counts.effective = counts.effective.saturating_add(1);
+            return;
+        };
+        let (source, kind) = (source.to_owned(), kind.to_owned());
+        self.measured.insert(
+            id,
+            MeasuredFault {
+                source,
+                kind,
+                gauges,
+                baseline: None,
+                has_ended: false,
+            },
+        );
+        self.changed.push(id);
+    }
+
+    pub(super) fn end(&mut self, id: u64) {
+        if let Some(fault) = self.measured.get_mut(&id) {
+            fault.has_ended = true;
+            self.changed.extend(fault.baseline.map(|_| id));
+        }
+    }
+
+    /// Reads the gauges of the faults that begin or end now. The world must not have executed their commands.
+    pub fn measure(&mut self, world: &mut World) {
+        if self.changed.is_empty() {
+            return;
+        }
+        let counters = world.node_counters();
+        for id in std::mem::take(&mut self.changed) {
+            let Some(fault) = self.measured.get_mut(&id) else {
+                continue;
+            };
+            let reading = fault.read(id, world, &counters);
+            match (fault.baseline, fault.has_ended) {
+                (None, false) if matches!(fault.gauges[..], [EffectGauge::Connection]) => {
+                    fault.baseline = Some(0)
+                }
+                (None, false) => fault.baseline = Some(reading),
+                // The writes are lost only when the command is executed.
+                (None, true) if fault.is_outage() => {
+                    fault.baseline = Some(reading);
+                    self.changed.push(id);
+                }
+                _ => {
+                    fault.settle(reading, &mut self.account);
+                    self.measured.remove(&id);
+                }
+            }
+        }
+    }
+
+    /// The triggers and faults so far, including those that are still active.
+    pub fn account(&self, world: &mut World) -> ExerciseAccount {
+        let (mut account, counters) = (self.account.clone(), world.node_counters());
+        for (id, fault) in &self.measured {
+            fault.settle(fault.read(*id, world, &counters), &mut account);
+        }
+        account
+    }
+
+    /// Starts the count of a branch, with the faults that are still active.
+    pub fn restart(&mut self) {
+        self.account = ExerciseAccount::default();
+        self.measured.retain(|_, fault| !fault.has_ended);
+        self.measured
+            .values_mut()
+            .for_each(|fault| fault.baseline = None);
+        self.changed = self.measured.keys().copied().collect();
+    }
+}

@@ -1,0 +1,87 @@
+//! Nodes whose file system a fault has damaged. No service can recover there until an operator runs `fsck`,
+//! so such a timeline leaves the checks of recovery to the others.
+
+use std::sync::LazyLock;
+
+use regex::Regex;
+
+use super::FaultInjector;
+use crate::outcome::{PropertyKind, Verdict};
+use crate::plan::model::GuestSource;
+use crate::plan::property::PropertyCheck;
+use crate::plan::workload::RecoveryGoal;
+use crate::property::CheckResult;
+
+/// What the kernel and init print about a damaged file system.
+static DAMAGE: LazyLock<Regex> = LazyLock::new(|| {
+    let pattern =
+        r"EXT4-fs error|BTRFS (?:error|crit)|XFS .*(?:orrupt|CRC)|disk could not be mounted";
+    Regex::new(pattern).expect("the pattern is valid")
+});
+
+impl FaultInjector<'_> {
+    pub(in crate::run) fn watch_for_wreck(&mut self, node: usize, line: &str) {
+        let is_watched = self.inspects_healed_nodes();
+        let status = self.nodes.get_mut(node);
+        status.is_wrecked |= is_watched && status.has_damaged_disk && DAMAGE.is_match(line);
+    }
+
+    /// Whether the `wrecked` nodes are a minority of a workload's servers, which the others must outlast.
+    fn is_minority(&self, wrecked: &[&str], workload: &str) -> bool {
+        let guest = self.plan.guests.get(&format!("workload-{workload}"));
+        let Some(GuestSource::Workload { spec }) = guest.map(|guest| &guest.program) else {
+            return false;
+        };
+        let is_server = |node: &&str| spec.servers.iter().any(|server| server.node == *node);
+        wrecked.iter().all(is_server) && 2 * wrecked.len() < spec.servers.len()
+    }
+
+    /// Marks the results that a wrecked node explains as not reached in this run. Wrong data still fails.
+    /// Returns those nodes, if they explain any.
+    pub(in crate::run) fn defer_recovery(&self, results: &mut [CheckResult]) -> Vec<&str> {
+        let wrecked = self.nodes.all().filter(|(_, status)| status.is_wrecked);
+        let wrecked = Vec::from_iter(wrecked.map(|(node, _)| &*self.plan.nodes[node].name));
+        if wrecked.is_empty() {
+            return wrecked;
+        }
+        let mut explains_any = false;
+        for result in results
+            .iter_mut()
+            .filter(|result| result.verdict != Verdict::Pass)
+        {
+            let property = self
+                .plan
+                .properties
+                .iter()
+                .find(|property| property.name == result.name);
+            let is_explained = match property.map(|property| &property.check) {
+                Some(PropertyCheck::Recovery {
+                    workload,
+                    goal: RecoveryGoal::WritesResume,
+                }) => !self.is_minority(&wrecked, workload),
+                Some(PropertyCheck::Recovery { .. } | PropertyCheck::ServicesRecover) => true,
+                // It lacks its final reads.
+                _ => {
+                    result.verdict == Verdict::Inconclusive
+                        && matches!(
+                            result.kind,
+                            PropertyKind::History
+                                | PropertyKind::Linearizable
+                                | PropertyKind::AppendList
+                        )
+                }
+            };
+            if is_explained {
+                explains_any = true;
+                let nodes = wrecked.join(", ");
+                result.reason = format!(
+                    "a fault damaged a file system on {nodes}: {}",
+                    result.reason
+                );
+                (result.verdict, result.failure, result.unreached) =
+                    (Verdict::Inconclusive, None, true);
+            }
+        }
+        if explains_any { wrecked } else { Vec::new() }
+    }
+}
