@@ -43,12 +43,45 @@ impl ExportKind {
     /// Writes a file, through the exporter if there is one for it.
     pub fn write(self, path: &Path, bytes: &[u8]) -> io::Result<()> {
         exporter::write(path, bytes).unwrap_or_else(|| match self {
-            Self::Report => replace_file(path, |out| out.write_all(bytes)),
+            Self::Report => replace_file(&link_target(path), |out| out.write_all(bytes)),
             Self::Summary => append_to_file(path, bytes),
-            Self::Recording => write_atomically(path, bytes),
+            Self::Recording => write_atomically(&link_target(path), bytes),
             Self::Scenario => File::create_new(path)?.write_all(bytes),
         })
     }
+}
+
+/// The file that `path` leads to, which need not exist. Replacing a link would leave that file outdated.
+fn link_target(path: &Path) -> PathBuf {
+    /// The limit of Linux, which also ends a loop.
+    const MAX_LINKS: usize = 40;
+    let mut path = path.to_owned();
+    for _ in 0..MAX_LINKS {
+        // The links of descriptors lead to open files, not to paths.
+        let is_descriptor = path.starts_with("/dev/fd") || path.starts_with("/proc");
+        match fs::read_link(&path) {
+            Ok(target) if !is_descriptor => path = path.with_file_name("").join(target),
+            _ => break,
+        }
+    }
+    path
+}
+
+/// Whether `path` is the file or pipe of this process's standard output.
+pub fn is_stdout(path: &Path) -> bool {
+    use std::os::fd::AsFd;
+    use std::os::unix::fs::{FileTypeExt, MetadataExt};
+    let own = io::stdout()
+        .as_fd()
+        .try_clone_to_owned()
+        .and_then(|fd| File::from(fd).metadata());
+    // A terminal or `/dev/null` can take any number of writers.
+    own.ok()
+        .zip(fs::metadata(path).ok())
+        .is_some_and(|(own, other)| {
+            (own.dev(), own.ino()) == (other.dev(), other.ino())
+                && !own.file_type().is_char_device()
+        })
 }
 
 /// Starts the exporter, and moves this process's temporary files to a new directory, which the exporter

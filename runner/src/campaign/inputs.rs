@@ -13,7 +13,7 @@ use super::error::{CampaignError, ErrorClass};
 use crate::artifact::node_image::{NodeImage, node_images};
 use crate::artifact::provenance::{self, DebugProgram, Provenance};
 use crate::artifact::{ArtifactError, ArtifactStore};
-use crate::outcome::text::shell_line;
+use crate::outcome::text::{path_argument, shell_line};
 use crate::plan::PlanOrigins;
 use crate::recording::{self, Bundle, BundleContents, BundleError, Recording, SnapshotFile};
 
@@ -45,7 +45,12 @@ impl Diagnostic for InputsUnavailable {
     }
 
     fn help(&self) -> Option<Box<dyn Display + '_>> {
-        let current = shell_line(&["chaosrun", "reproduce", "--current", &self.path]);
+        let current = shell_line(&[
+            "chaosrun",
+            "reproduce",
+            "--current",
+            &path_argument(&self.path),
+        ]);
         Some(Box::new(format!(
             "{}`{current}` runs the recorded faults against the current build instead",
             self.advice

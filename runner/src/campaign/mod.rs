@@ -19,6 +19,7 @@
 //! a flag cancels running work. A failed property is a result, not a [`CampaignError`].
 
 pub(crate) mod bundler;
+mod canaries;
 pub(crate) mod check;
 pub(crate) mod clock;
 mod context;
@@ -28,6 +29,7 @@ mod debugger;
 mod edits;
 pub(crate) mod error;
 mod event;
+mod exercise;
 pub(crate) mod files;
 mod finding;
 mod findings_store;

@@ -24,7 +24,7 @@ use crate::artifact::node_image::GuestSymbols;
 use crate::executor::ClusterSpec;
 use crate::executor::run_batch;
 use crate::executor::{RunRange, RunTask, TaskError};
-use crate::outcome::text::{shell_line, short_line};
+use crate::outcome::text::{path_argument, shell_line, short_line};
 use crate::outcome::time::human_duration;
 use crate::plan::Plan;
 use crate::recording;
@@ -359,7 +359,7 @@ impl OpenRecording {
 
     /// A `chaosrun` command line for this recording, quoted for a shell.
     pub(crate) fn command(&self, subcommand: &str, options: &[&str]) -> String {
-        let path = self.path.display().to_string();
+        let path = path_argument(&self.path);
         shell_line(&[&["chaosrun", subcommand, &path], options].concat())
     }
 

@@ -78,6 +78,12 @@ pub fn build_report(
     report.nodes = nodes(plan, outcome);
     report.networks = network_summaries(plan, &outcome.counters);
     report.faults_injected.clone_from(&outcome.faults);
+    if let Some(RunEventKind::Exercised { account }) =
+        outcome.events.last().map(|event| &event.kind)
+    {
+        report.exercised.merge(account);
+    }
+    super::exercise::add_run_notes(plan, origins, &mut report);
     report.finish()
 }
 
@@ -170,7 +176,7 @@ fn artifacts(plan: &Plan) -> BTreeMap<String, String> {
     all
 }
 
-fn location(location: &ScenarioLocation) -> FileLocation {
+pub(super) fn location(location: &ScenarioLocation) -> FileLocation {
     let number = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);
     FileLocation {
         column: Some(number(location.column)),
@@ -197,8 +203,11 @@ pub fn trim_outcome(outcome: &mut RunOutcome) {
         }
     }
     outcome.events.retain(|event| {
-        let fault = matches!(event.kind, RunEventKind::Fault(_));
-        fault || needed.contains(&event.seq) || program_ended(event).is_some()
+        let is_kept = matches!(
+            event.kind,
+            RunEventKind::Fault(_) | RunEventKind::Exercised { .. }
+        );
+        is_kept || needed.contains(&event.seq) || program_ended(event).is_some()
     });
     outcome.events.shrink_to_fit();
     outcome.files = Vec::new();

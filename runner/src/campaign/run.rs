@@ -49,6 +49,10 @@ pub struct RunOptions {
     pub time_budget: Option<std::time::Duration>,
     /// A store whose reproducers run first, whose suppressions apply, and which receives new findings.
     pub findings: Option<FindingsStore>,
+    /// After a pass, run the canaries: faults that no system can survive. A missed one is inconclusive.
+    pub canaries: bool,
+    /// Whether the faults are those of a recording, so that one without effect only gets a note.
+    pub(crate) repeats_recorded_faults: bool,
 }
 
 /// The reports of a sweep, a search or a minimization.
@@ -296,22 +300,34 @@ impl Campaign {
             .map(|store| KnownFindings::retry(store, &sweep))
             .transpose()?;
         sweep.known = known.as_ref();
-        let result = match explore {
+        let mut result = match explore {
             Some(explore) => {
                 super::search::run(&sweep, explore, resumed, options.discard_findings)?
             }
-            None => {
-                if options.discard_findings {
-                    FindingDirs::for_new_search(self, sweep.out_dir, true)
-                        .classify(ErrorClass::Host)?;
-                }
-                SweepResult {
-                    reports: sweep.reports_past_suppressed()?,
-                    ..SweepResult::default()
-                }
-            }
+            None => self.run_sweep(&sweep, options)?,
         };
+        if options.canaries {
+            super::canaries::run(&sweep, &mut result.reports);
+        }
         Ok(conclude(&sweep, result))
+    }
+
+    fn run_sweep(
+        &self,
+        sweep: &Sweep<'_>,
+        options: &RunOptions,
+    ) -> Result<SweepResult, CampaignError> {
+        if options.discard_findings {
+            FindingDirs::for_new_search(self, sweep.out_dir, true).classify(ErrorClass::Host)?;
+        }
+        let mut reports = sweep.reports_past_suppressed()?;
+        if !options.repeats_recorded_faults {
+            super::exercise::judge(sweep, &mut reports, None);
+        }
+        Ok(SweepResult {
+            reports,
+            ..SweepResult::default()
+        })
     }
 
     /// Sets up the sweep of the bundler's scenario. It starts at power-on, without the ready cache.

@@ -271,8 +271,9 @@ pub(super) fn run(
     for report in &mut reports {
         mark_unexplored(report, search.as_ref(), explore, &reason);
     }
-    // The HTML report shows the assertions over all branches, which include the reported run.
     if let Some(search) = &search {
+        super::exercise::judge(sweep, &mut reports, Some(search));
+        // The HTML report shows the assertions over all branches, which include the reported run.
         let assertions = search.assertions.properties();
         let written = out_dir.write_assertions(&Vec::from_iter(&assertions));
         unwritten = unwritten.or(written.err());

@@ -16,7 +16,7 @@ use super::run::{RunOptions, RunResults, StartPoint};
 use super::scenario::SelectedScenario;
 use crate::artifact::node_image::NodeImage;
 use crate::executor::{RunRange, RunTask};
-use crate::outcome::text::shell_line;
+use crate::outcome::text::{path_argument, shell_line};
 use crate::outcome::time::human_duration;
 use crate::plan::Plan;
 use crate::recording::{MachineSnapshot, Recording, RecordingFileError, RunInputs, SnapshotFile};
@@ -28,7 +28,7 @@ pub(crate) enum SnapshotUseError {
     #[error("`{}` is a snapshot of a single machine, saved by `chaosrun boot`", path.display())]
     #[diagnostic(
         code(chaosrun::snapshot::machine),
-        help("`{}` resumes it", shell_line(&["chaosrun", "boot", &path.to_string_lossy()]))
+        help("`{}` resumes it", shell_line(&["chaosrun", "boot", &path_argument(path)]))
     )]
     Machine { path: PathBuf },
     #[error("the run ended at {}, before the snapshot time", human_duration(*end_ns))]

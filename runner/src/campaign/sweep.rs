@@ -29,7 +29,7 @@ use crate::executor::{ClusterSpec, RunRange, TaskError};
 use crate::executor::{RunExecutor, RunRequest};
 use crate::outcome::Verdict;
 use crate::outcome::model::{ErrorCause, HostTiming, RunReport, SkippedProperty, ToolError};
-use crate::outcome::text::shell_line;
+use crate::outcome::text::{path_argument, shell_line};
 use crate::outcome::time::{counted, human_duration};
 use crate::property::{CheckResult, ReachabilityTally};
 use crate::recording::{Recording, RunInputs, SnapshotFile};
@@ -389,9 +389,9 @@ impl Sweep<'_> {
     /// The command line that repeats this run, without the file's other seeds and variants.
     fn command(&self, seed: u64, dir: &Path) -> String {
         if recompile::is_copy(self.bundler.selected) {
-            return shell_line(&["chaosrun", "reproduce", &dir.to_string_lossy()]);
+            return shell_line(&["chaosrun", "reproduce", &path_argument(dir)]);
         }
-        let (file, seed) = (self.selected.file.display().to_string(), seed.to_string());
+        let (file, seed) = (path_argument(&self.selected.file), seed.to_string());
         let plan = &self.selected.compiled.plan;
         let filterset = format!("scenario(={}[{}])", plan.name, plan.variant);
         let filter: &[&str] = match plan.variant.is_empty() {
@@ -401,7 +401,7 @@ impl Sweep<'_> {
         let store = self
             .known
             .and_then(KnownFindings::suppressing_store)
-            .map(Path::to_string_lossy);
+            .map(path_argument);
         let store = Vec::from_iter(store.iter().flat_map(|dir| ["--findings", dir]));
         shell_line(&[&["chaosrun", &file, "--seed", &seed], filter, &store].concat())
     }

@@ -23,6 +23,9 @@ pub(super) struct ExploreArgs {
     /// Scenario files in KDL or TOML, or directories to search for them.
     #[arg(required = true)]
     files: Vec<PathBuf>,
+    /// After a pass, show that the scenario can fail: inject faults that no system survives.
+    #[arg(long, conflicts_with = "partition")]
+    canaries: bool,
     #[command(flatten)]
     options: CommonRunArgs,
     /// Maximum number of rounds.
@@ -145,6 +148,7 @@ impl ExploreArgs {
         let scenarios = self.options.load(&campaign, &self.files)?;
         let mut options = self.options.run_options();
         options.time_budget = self.time_budget.map(Duration::from_nanos);
+        options.canaries = self.canaries;
         let results = campaign.search(scenarios, &search, &options)?;
         self.options.publish_results(results)
     }

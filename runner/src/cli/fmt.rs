@@ -9,7 +9,7 @@ use super::diagnostics::MessageArgs;
 use super::progress::say;
 use super::{Exit, Failure, files};
 use crate::campaign::CheckedFile;
-use crate::outcome::text::shell_line;
+use crate::outcome::text::{path_argument, shell_line};
 use crate::scenario::diag::{DiagSeverity, Diags};
 use crate::scenario::source::{ScenarioSyntax, SourceMap, read};
 use crate::scenario::{codes, kdl, toml, toml_format};
@@ -61,7 +61,7 @@ impl FmtArgs {
                 continue;
             }
             if self.check {
-                let command = shell_line(&["chaosrun", "fmt", &file.to_string_lossy()]);
+                let command = shell_line(&["chaosrun", "fmt", &path_argument(file)]);
                 say(&format!(
                     "{}: not formatted; run `{command}`",
                     file.display()

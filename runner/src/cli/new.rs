@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use super::{Exit, Failure, OrExit, print};
-use crate::outcome::text::shell_line;
+use crate::outcome::text::{path_argument, shell_line};
 use crate::starter;
 
 /// Create a starter project with a scenario and a bug to find.
@@ -24,7 +24,7 @@ next:
   cd {}
   chaosrun .        # find the bug; README.md has the next steps
 ",
-            shell_line(&[dir.to_string_lossy()])
+            shell_line(&[path_argument(dir)])
         ));
         Ok(Exit::Passed)
     }

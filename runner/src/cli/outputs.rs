@@ -10,7 +10,7 @@ use chaosrun_judge::report::write::{ReportTargets, ReportWriteError};
 use chaosrun_judge::report::{ctrf, github, json, junit};
 
 use super::color::ColorChoice;
-use crate::export::{ExportKind, ExportedFiles};
+use crate::export::{ExportKind, ExportedFiles, is_stdout};
 
 /// Report options.
 #[derive(Debug, Clone, Default, clap::Args)]
@@ -63,6 +63,14 @@ impl ReportArgs {
             .collect()
     }
 
+    /// Whether a report goes to standard output, which must then contain nothing else.
+    pub(super) fn uses_stdout(&self) -> bool {
+        [&self.json, &self.junit, &self.ctrf]
+            .into_iter()
+            .flatten()
+            .any(|path| is_stdout(path))
+    }
+
     /// The JUnit options that the flags select.
     pub fn junit_options(&self) -> JunitOptions {
         JunitOptions {
@@ -96,7 +104,11 @@ impl ReportArgs {
             let Some(path) = path else { return Ok(()) };
             let mut bytes = Vec::new();
             render(&mut bytes)
-                .and_then(|()| kind.write(&path, &bytes))
+                .and_then(|()| match is_stdout(&path) {
+                    // Opening the file again would give it a second offset.
+                    true => super::stdio::write_exact(&bytes),
+                    false => kind.write(&path, &bytes),
+                })
                 .map_err(|source| ReportWriteError { path, source })
         };
         write(ExportKind::Report, targets.json, &|out| {

@@ -32,6 +32,10 @@ pub(super) struct RunArgs {
     #[arg(long, value_name = "SNAPSHOT",
           conflicts_with_all = ["files", "seed", "seeds", "filtersets", "partition", "on", "findings"])]
     from: Option<PathBuf>,
+    /// After a pass, show that the scenario can fail: inject faults that no system survives.
+    #[arg(long, conflicts_with = "partition")]
+    canaries: bool,
+
     #[command(flatten)]
     options: CommonRunArgs,
 }
@@ -86,7 +90,8 @@ pub(super) struct CommonRunArgs {
 
 impl RunArgs {
     pub(super) fn run(self) -> Result<Exit, Failure> {
-        let (campaign, options) = (self.options.campaign(), self.options.run_options());
+        let (campaign, mut options) = (self.options.campaign(), self.options.run_options());
+        options.canaries = self.canaries;
         if let Some(path) = &self.from {
             return self
                 .options
@@ -123,7 +128,6 @@ impl CommonRunArgs {
 
     pub(super) fn run_options(&self) -> RunOptions {
         RunOptions {
-            time_budget: None,
             seeds: self.seed_choice(),
             out: self.out.clone(),
             discard_findings: self.discard_findings,
@@ -131,6 +135,7 @@ impl CommonRunArgs {
             replay: self.replay,
             record: self.record,
             findings: self.findings.clone().map(FindingsStore::new),
+            ..RunOptions::default()
         }
     }
 
@@ -187,7 +192,11 @@ pub(super) fn publish(
         };
         let page = dir.join("report.html").display().to_string();
         let page = unwritten.is_none().then_some(page);
-        stdio::print_colored(&terminal::render(&document, style, page.as_deref()));
+        let text = terminal::render(&document, style, page.as_deref());
+        match outputs.uses_stdout() {
+            true => stdio::print_colored_to_stderr(&text),
+            false => stdio::print_colored(&text),
+        }
     }
     stdio::print_annotations(&annotations);
     match (exit_of(&document), unwritten) {

@@ -10,7 +10,7 @@ use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 use super::progress::{now, say, show};
 use crate::campaign::SearchEvent;
 use crate::explore::search::Search;
-use crate::outcome::text::{shell_line, short_line};
+use crate::outcome::text::{path_argument, shell_line, short_line};
 use crate::outcome::time::counted;
 use crate::plan::Plan;
 
@@ -44,7 +44,7 @@ impl SearchDisplay {
             } => say(&format!(
                 "chaosrun: `{}` fails in round {round}; inspect it with `{}`",
                 short_line(property),
-                shell_line(&["chaosrun", "debug", &dir.to_string_lossy()]),
+                shell_line(&["chaosrun", "debug", &path_argument(dir)]),
             )),
             SearchEvent::Finished { search, reason } => {
                 if let Some(progress) = progress.take() {

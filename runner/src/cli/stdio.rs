@@ -26,6 +26,11 @@ pub(super) fn print_colored(text: &str) {
     let _ = write_unfiltered(io::stdout(), inert_colored(text).as_bytes());
 }
 
+/// Like [`print_colored`], for when stdout is taken.
+pub(super) fn print_colored_to_stderr(text: &str) {
+    let _ = write_unfiltered(io::stderr(), inert_colored(text).as_bytes());
+}
+
 /// Prints chaosrun's own GitHub workflow commands, one per line.
 pub(super) fn print_annotations(commands: &str) {
     for line in commands.lines() {

@@ -11,7 +11,7 @@ use crate::explore::checkpoint::{self, SearchCheckpoint};
 use crate::explore::search::PropertyViolations;
 use crate::explore::summary::summary;
 use crate::outcome::finding::Finding;
-use crate::outcome::text::shell_line;
+use crate::outcome::text::{path_argument, shell_line};
 use crate::recording::read_bounded;
 use crate::report::html::live;
 
@@ -168,7 +168,7 @@ impl WatchedDir {
 
     /// A finding's details, with the commands that investigate it.
     fn finding_details(&self, files: &FindingFile) -> Value {
-        let path = self.0.join(&files.dir).display().to_string();
+        let path = path_argument(self.0.join(&files.dir));
         let command = |name: &str| shell_line(&["chaosrun", name, &path]);
         let page = files.dir.join("report.html");
         json!({
@@ -185,7 +185,7 @@ impl WatchedDir {
     /// The status of a seed sweep, in the form of a report's list of runs.
     fn sweep_status(&self, info: &SweepHeader, ended: &[SweepEntry]) -> Value {
         let run = |(number, run): (usize, &SweepEntry)| {
-            let path = self.0.join(&run.folder).display().to_string();
+            let path = path_argument(self.0.join(&run.folder));
             let command = |name: &str| shell_line(&["chaosrun", name, &path]);
             let problem = run.trouble.as_ref();
             let problem = problem.map(|(what, why)| json!({ "what": what, "why": why }));

@@ -16,7 +16,7 @@ use super::job_files::file_names;
 use crate::report::write::PARTIAL_PREFIX;
 
 /// The manifest's file name. Each line is a JSON string with a path relative to the directory.
-const NAME: &str = ".chaosrun-manifest";
+const NAME: &str = crate::artifact::OUTPUT_MANIFEST;
 
 pub(crate) struct OutputManifest {
     dir: PathBuf,

@@ -5,7 +5,7 @@ use crate::campaign::sweep::Sweep;
 use crate::explore::reproducer::{Reproducer, scenario_text};
 use crate::explore::search::{Search, Witness};
 use crate::outcome::model::{ErrorCause, RunReport, ToolError};
-use crate::outcome::text::shell_line;
+use crate::outcome::text::{path_argument, shell_line};
 use crate::outcome::time::counted;
 
 /// Adds the search's inconclusive branches to `report`, and writes the first one as a scenario. A branch that
@@ -39,7 +39,7 @@ pub(super) fn add_to_report(
     if report.totals.failed > 0 {
         report.notes.push(message);
     } else {
-        let file = written.as_ref().ok().map(|file| file.to_string_lossy());
+        let file = written.as_ref().ok().map(path_argument);
         let command = file.map(|file| shell_line(&["chaosrun", &file]));
         report.errors.push(ToolError {
             cause: ErrorCause::Interrupted,

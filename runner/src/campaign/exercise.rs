@@ -1,0 +1,376 @@
+//! Compares what a scenario asked for with what its runs exercised. Runs, sweeps, searches and merges all get
+//! their verdict on that from here. docs/VERDICTS.md has the rules.
+
+use std::collections::BTreeSet;
+
+use chaosrun_simulator::internal::is_search_source;
+
+use super::report::location;
+use super::sweep::Sweep;
+use crate::explore::search::Search;
+use crate::outcome::exercise::{ExerciseAccount, FaultCounts, OperationCounts};
+use crate::outcome::model::{PropertyKind, PropertyOrigin, PropertyResult, RunReport, Verdict};
+use crate::outcome::time::{counted, thousands};
+use crate::plan::fault::{FaultGenerator, FaultTrigger, ScheduledFaults};
+use crate::plan::model::GuestSource;
+use crate::plan::property::{ConsistencyLevel, PropertyCheck};
+use crate::plan::workload::{WorkloadClient, WorkloadSpec};
+use crate::plan::{Plan, PlanOrigins, ScenarioLocation};
+use crate::run::injector::FaultInjector;
+use crate::scenario::vocab::Family;
+
+/// A `random` block that drew this many faults and injected none was not just unlucky with its seed.
+const MIN_DRAWS: u64 = 5;
+/// An operation almost never succeeded if it was invoked this often, succeeded less often than this in each
+/// timeline, and succeeded less than once in `INVOCATIONS_PER_SUCCESS`.
+const FEW_OPERATIONS: u64 = 10;
+const INVOCATIONS_PER_SUCCESS: u64 = 20;
+/// The most shortfalls that a report lists.
+const MAX_LISTED: usize = 20;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ShortfallWeight {
+    /// It makes the result inconclusive.
+    Gap,
+    /// It is noted once for all runs.
+    Remark,
+    /// It is noted for the seed, even if others make up for it.
+    SeedRemark,
+}
+
+/// Something that the scenario asked for and its runs did not exercise.
+struct Shortfall<'a> {
+    weight: ShortfallWeight,
+    /// The name of the block in the plan.
+    block: String,
+    location: Option<&'a ScenarioLocation>,
+    text: String,
+}
+
+impl Shortfall<'_> {
+    fn note(&self) -> String {
+        match self.location {
+            Some(at) => format!("{}:{}: {}", at.file, at.line, self.text),
+            None => self.text.clone(),
+        }
+    }
+
+    fn property(&self) -> PropertyResult {
+        let name = format!("exercised: {}", self.block.trim_start_matches("trigger "));
+        PropertyResult {
+            origin: PropertyOrigin::BuiltIn,
+            reason: format!("{}; add `optional=#true` if that is intended", self.note()),
+            declared_at: self.location.map(location),
+            ..PropertyResult::new(name, PropertyKind::Reachable, Verdict::Inconclusive)
+        }
+    }
+}
+
+/// The comparison of a plan with an account.
+struct ExerciseAudit<'a> {
+    plan: &'a Plan,
+    origins: &'a PlanOrigins,
+    account: &'a ExerciseAccount,
+    found: Vec<Shortfall<'a>>,
+}
+
+/// Why faults had no effect, as a predicate.
+fn failure_to_act(counts: &FaultCounts) -> String {
+    match (counts.injected, counts.effects.keys().next()) {
+        (0, _) => {
+            "was never injected: it had no target or call, or the budget or a guest forbade it"
+                .to_owned()
+        }
+        (_, Some(unit)) => format!("had no effect: no {unit}"),
+        (_, None) => "had no effect: no node applied it".to_owned(),
+    }
+}
+
+impl<'a> ExerciseAudit<'a> {
+    fn shortfalls(
+        plan: &'a Plan,
+        origins: &'a PlanOrigins,
+        account: &'a ExerciseAccount,
+    ) -> Vec<Shortfall<'a>> {
+        let mut audit = Self {
+            plan,
+            origins,
+            account,
+            found: Vec::new(),
+        };
+        if account.complete > 0 {
+            plan.faults
+                .schedule
+                .iter()
+                .for_each(|trigger| audit.trigger(trigger));
+            plan.faults
+                .random
+                .iter()
+                .for_each(|generator| audit.generator(generator));
+            workloads(plan).for_each(|workload| audit.workload(workload));
+            audit.remarks();
+        }
+        audit
+            .found
+            .retain(|shortfall| !plan.optional.contains(&shortfall.block));
+        audit
+            .found
+            .sort_by_key(|shortfall| shortfall.weight != ShortfallWeight::Gap);
+        audit.found.truncate(MAX_LISTED);
+        audit.found
+    }
+
+    fn add(&mut self, weight: ShortfallWeight, block: &str, text: String) {
+        let location = match block
+            .strip_prefix("workload ")
+            .filter(|_| !self.origins.faults.contains_key(block))
+        {
+            Some(name) => self.origins.properties.get(&format!("history: {name}")),
+            None => self.origins.faults.get(block),
+        };
+        self.found.push(Shortfall {
+            weight,
+            block: block.to_owned(),
+            location,
+            text,
+        });
+    }
+
+    /// The weight of a block without effect. A search's own faults stand in for the blocks that `repeat`.
+    fn weight_of_block(&self, repeats: bool) -> ShortfallWeight {
+        let sources = self.account.faults.keys().map(String::as_str);
+        let substitutes = self
+            .account
+            .faults_of(sources.filter(|name| is_search_source(name)));
+        // A scenario that fixes single decisions has chosen which of its faults happen.
+        match repeats && substitutes.effective > 0 || !self.plan.run.decisions.is_empty() {
+            true => ShortfallWeight::Remark,
+            false => ShortfallWeight::Gap,
+        }
+    }
+
+    fn trigger(&mut self, trigger: &ScheduledFaults) {
+        let repeats = matches!(
+            trigger.trigger,
+            FaultTrigger::Every { .. } | FaultTrigger::Between { .. }
+        );
+        let counts = |name: &str| self.account.faults_of([name].into_iter());
+        let all = trigger
+            .faults
+            .iter()
+            .map(|fault| (&fault.name, counts(&fault.name)));
+        let idle: Vec<_> = all.filter(|(_, counts)| counts.effective == 0).collect();
+        let Some((name, counts)) = idle.first() else {
+            return;
+        };
+        let weight = match idle.len() == trigger.faults.len() {
+            true => self.weight_of_block(repeats),
+            false => ShortfallWeight::Remark,
+        };
+        let text = match self.account.fired.contains_key(&trigger.name) {
+            true => format!("`{name}` {}", failure_to_act(counts)),
+            false => format!("the trigger never fired, so `{name}` was never injected"),
+        };
+        self.add(weight, &trigger.name, text);
+    }
+
+    fn generator(&mut self, generator: &FaultGenerator) {
+        let (account, name) = (self.account, generator.name.as_str());
+        let (counts, draws) = (
+            account.faults_of([name].into_iter()),
+            account.fired.get(name).copied().unwrap_or(0),
+        );
+        if counts.effective == 0 {
+            let was_blocked = counts.injected == 0 && (counts.skipped > 1 || draws >= MIN_DRAWS);
+            let is_chance = account.timelines == 1 && !was_blocked;
+            let weight = if is_chance {
+                ShortfallWeight::SeedRemark
+            } else {
+                self.weight_of_block(true)
+            };
+            let text = match draws {
+                0 => format!("`{name}` drew no fault"),
+                _ if counts.injected == 0 => format!("`{name}` {}", failure_to_act(&counts)),
+                _ => format!(
+                    "`{name}` injected {}, all without effect",
+                    counted(counts.injected, "fault", "faults")
+                ),
+            };
+            return self.add(weight, name, text);
+        }
+        let kinds = account.faults[name]
+            .iter()
+            .filter(|(_, counts)| counts.effective == 0);
+        let idle: Vec<&str> = kinds.map(|(kind, _)| kind.as_str()).collect();
+        if !idle.is_empty() {
+            let text = format!("these kinds of `{name}` had no effect: {}", idle.join(", "));
+            self.add(ShortfallWeight::Remark, name, text);
+        }
+    }
+
+    fn workload(&mut self, workload: &WorkloadSpec) {
+        let (account, block) = (self.account, format!("workload {}", workload.name));
+        let mut problems = Vec::new();
+        for (name, &OperationCounts { invoked, ok, .. }) in
+            account.operations.get(&workload.name).into_iter().flatten()
+        {
+            // Final reads are repeated until they succeed.
+            if !["final-read", "drain"].contains(&name.as_str())
+                && invoked >= FEW_OPERATIONS
+                && ok < FEW_OPERATIONS.saturating_mul(account.timelines)
+                && ok.saturating_mul(INVOCATIONS_PER_SUCCESS) < invoked
+            {
+                problems.push(format!(
+                    "`{name}` succeeded in {} of {} attempts",
+                    thousands(ok),
+                    thousands(invoked)
+                ));
+            }
+        }
+        let servers = account.servers.get(&workload.name).into_iter().flatten();
+        let silent = servers.filter(|(_, has_answered)| !**has_answered);
+        problems.extend(silent.map(|(node, _)| format!("the workload never reached {node}")));
+        if !problems.is_empty() {
+            self.add(ShortfallWeight::Gap, &block, problems.join("; "));
+        }
+    }
+
+    /// What passing properties let go, and I/O that faults at system calls cannot reach.
+    fn remarks(&mut self) {
+        let (plan, account) = (self.plan, self.account);
+        for (property, excuses) in &account.excuses {
+            for (what, count) in excuses {
+                let text = format!("`{property}` excused {what}: {}", thousands(*count));
+                self.add(ShortfallWeight::Remark, "", text);
+            }
+        }
+        let scheduled = plan.faults.schedule.iter();
+        let mut kinds = (scheduled
+            .clone()
+            .flat_map(|trigger| &trigger.faults)
+            .map(|fault| fault.action.kind()))
+        .chain(
+            plan.faults
+                .random
+                .iter()
+                .flat_map(|generator| generator.kinds.iter().copied()),
+        );
+        let relies_on_calls = plan.explore.is_some()
+            || scheduled
+                .clone()
+                .any(|trigger| matches!(trigger.trigger, FaultTrigger::Call(_)))
+            || kinds.any(|kind| kind.family() == Family::Operation);
+        if relies_on_calls && !account.untraced_io.is_empty() {
+            let programs =
+                Vec::from_iter(account.untraced_io.iter().map(String::as_str)).join(", ");
+            let text = format!("faults at system calls cannot reach the I/O of {programs}");
+            self.add(ShortfallWeight::Remark, "", text);
+        }
+    }
+}
+
+fn workloads(plan: &Plan) -> impl Iterator<Item = &WorkloadSpec> {
+    plan.guests
+        .values()
+        .filter_map(|guest| match &guest.program {
+            GuestSource::Workload { spec } => Some(&**spec),
+            _ => None,
+        })
+}
+
+/// Says which level stands for `repeatable-read`, where that may not be the one that the server promises.
+fn isolation_note(plan: &Plan, workload: &WorkloadSpec, report: &RunReport) -> Option<String> {
+    let name = format!("history: {}", workload.name);
+    let property = plan
+        .properties
+        .iter()
+        .find(|property| property.name == name)?;
+    let PropertyCheck::History { check, .. } = &property.check else {
+        return None;
+    };
+    let has_failed = report
+        .findings
+        .iter()
+        .any(|finding| finding.property == name);
+    let text = match (workload.isolation?, workload.client, check.level?) {
+        (
+            ConsistencyLevel::RepeatableRead,
+            WorkloadClient::Mysql,
+            ConsistencyLevel::ReadCommitted,
+        ) => {
+            "was checked as read-committed, because InnoDB documents that writes see later commits; for a \
+             server that promises more, set `level=\"snapshot-isolation\"`"
+        }
+        (ConsistencyLevel::RepeatableRead, _, ConsistencyLevel::SnapshotIsolation)
+            if has_failed =>
+        {
+            "was checked as snapshot-isolation, which PostgreSQL documents; for a server that promises less, \
+             set `level=\"read-committed\"`"
+        }
+        _ => return None,
+    };
+    Some(format!("`repeatable-read` of `{}` {text}", workload.name))
+}
+
+/// Adds the notes about what one run did not exercise.
+pub(super) fn add_run_notes(plan: &Plan, origins: &PlanOrigins, report: &mut RunReport) {
+    let shortfalls = ExerciseAudit::shortfalls(plan, origins, &report.exercised);
+    let mut notes: Vec<String> = shortfalls.iter().map(Shortfall::note).collect();
+    notes.extend(workloads(plan).filter_map(|workload| isolation_note(plan, workload, report)));
+    report.notes.extend(notes);
+}
+
+/// Replaces the notes of single runs with the judgement of all runs and branches of a scenario together.
+pub(super) fn judge(sweep: &Sweep<'_>, reports: &mut [RunReport], search: Option<&Search>) {
+    // Other shards may fill a gap, and a search of an older release has no account of its earlier branches.
+    let is_whole = !sweep.is_partial
+        && sweep.site.shard().is_none()
+        && search.is_none_or(|search| search.tally.exercised.timelines >= search.branches);
+    let search = search.map(|search| &search.tally.exercised);
+    let (plan, origins) = (sweep.selected.plan(), &sweep.selected.compiled.origins);
+    let mut total = search.cloned().unwrap_or_default();
+    for report in reports.iter_mut() {
+        let own = ExerciseAudit::shortfalls(plan, origins, &report.exercised).into_iter();
+        let replaced =
+            own.filter(|it| search.is_some() || it.weight != ShortfallWeight::SeedRemark);
+        let replaced: BTreeSet<String> = replaced.map(|it| it.note()).collect();
+        report.notes.retain(|note| !replaced.contains(note));
+        total.merge(&report.exercised);
+    }
+    let is_decisive = is_whole
+        && reports
+            .iter()
+            .all(|report| report.totals.failed == 0 && report.errors.is_empty());
+    let shortfalls = ExerciseAudit::shortfalls(plan, origins, &total).into_iter();
+    let (gaps, remarks): (Vec<_>, Vec<_>) =
+        shortfalls.partition(|it| is_decisive && it.weight == ShortfallWeight::Gap);
+    for report in reports.iter_mut().filter(|_| !gaps.is_empty()) {
+        report
+            .properties
+            .extend(gaps.iter().map(Shortfall::property));
+        *report = report.clone().finish();
+    }
+    let Some(first) = reports.first_mut() else {
+        return;
+    };
+    for note in remarks.iter().map(Shortfall::note) {
+        if !first.notes.contains(&note) {
+            first.notes.push(note);
+        }
+    }
+    first.exercised.merge(&search.cloned().unwrap_or_default());
+    if let Some(&seed) = sweep
+        .seeds
+        .first()
+        .filter(|_| search.is_some() || plan.ready.seed.is_some())
+    {
+        let injector = FaultInjector::new(plan, &crate::run::tape(plan, seed));
+        first.notes.extend(injector.lost_generators().iter().map(|name| {
+            format!(
+                "machine model {0} loses all faults of `{name}` after this start-up; remove `model {0}`, or \
+                 start a new search",
+                plan.model
+            )
+        }));
+    }
+}
