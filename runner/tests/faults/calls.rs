@@ -2,6 +2,7 @@
 //! rewrites a file.
 
 use chaosrun::explore::reproducer::{Reproducer, ScheduledFault, scenario_text};
+use chaosrun::outcome::event::RunEventKind;
 use chaosrun_test_support::ScratchDir;
 use serde_json::{Value, json};
 
@@ -111,20 +112,17 @@ fn a_power_loss_during_a_flush_keeps_exactly_the_chosen_pages() {
 
 #[test]
 #[ignore = "merge: needs the tiny kernel"]
-fn a_trap_that_never_fires_changes_nothing_and_is_noted() {
+fn a_trap_that_never_fires_changes_nothing_and_is_not_counted() {
     let (armed, plain) = (
         outcome(PAGES, "before syscall=rename { kill }"),
         outcome(PAGES, ""),
     );
     assert!(armed.chain == plain.chain && plain.chain.len() > 10);
-    assert!(
-        armed
-            .notes
-            .iter()
-            .any(|note| note.contains("@before rename")),
-        "{:?}",
-        armed.notes
-    );
+    let Some(RunEventKind::Exercised { account }) = armed.events.last().map(|event| &event.kind)
+    else {
+        panic!("the run has no account");
+    };
+    assert!(account.fired.is_empty(), "{account:?}");
 }
 
 #[test]

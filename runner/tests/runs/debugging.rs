@@ -145,6 +145,8 @@ fn a_session_shows_faults_nodes_and_events_at_each_time() {
         "faults",
         "frames",
         "nodes",
+        // Between two ticks of the guest.
+        "goto +2500us",
         "threads a",
         "next nmi",
         "console a",

@@ -54,7 +54,13 @@ fn islands_that_exchange_climb_higher() {
             .as_i64()
             .unwrap()
     };
-    let (with, without) = (height(""), height("--no-exchange"));
+    // With one seed, the two often tie.
+    let total = |options: &str| -> i64 {
+        (1..=3)
+            .map(|seed| height(&format!("--search-seed {seed} {options}")))
+            .sum()
+    };
+    let (with, without) = (total(""), total("--no-exchange"));
     assert!(with > without, "{with} {without}");
 }
 

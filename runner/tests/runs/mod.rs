@@ -3,6 +3,8 @@
 //! check exit codes, printed output and output files.
 
 mod antithesis;
+mod call_table;
+mod canaries;
 mod checkers;
 mod comparing;
 mod containers;
@@ -10,6 +12,7 @@ mod coverage;
 mod cpu_models;
 mod debugging;
 mod evidence;
+mod exercise;
 mod exploring;
 mod findings;
 mod findings_store;
@@ -37,6 +40,7 @@ mod shards;
 mod signals;
 mod snapshot_cache;
 mod snapshots;
+mod soundness;
 mod starter;
 mod techniques;
 mod test_commands;

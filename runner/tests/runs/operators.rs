@@ -172,7 +172,7 @@ fn kernel_modules_are_loaded_with_their_dependencies() {
 fn a_command_follows_the_end_of_a_fault() {
     let faults = r#"at "300ms" { process-kill "b" restart-after="200ms"; }
         after fault="process" on="b" { exec "a" { command "chaosrun-guest" "event" "after"; }; }
-        after fault="process" on="a" { exec "a" { command "chaosrun-guest" "event" "never"; }; }"#;
+        after fault="process" on="a" optional=#true { exec "a" { command "chaosrun-guest" "event" "never"; }; }"#;
     let project = shop_project("0", faults);
     let result = project.run(&["--seed", "1"]);
     assert_eq!(result.code, PASSED, "{result:?}");

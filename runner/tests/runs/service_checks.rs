@@ -12,7 +12,7 @@ fn restart(restarted: &str, seconds: u32) -> RunResult {
         ready port=80
     }}
     node n1 {{ guest app }}
-    faults {{ at "1s" {{ process-kill n1 restart-after="10ms" }} }}
+    faults {{ at "1s" {{ process-kill n1 restart-after="10ms" }}; quiet "0s" }}
     properties {{ service-checks }}
     run duration="{seconds}s"
 }}"##
@@ -58,6 +58,10 @@ fn a_crash_of_a_child_process_fails() {
             "echo ==7==ERROR: AddressSanitizer: heap-use-after-free",
             "a sanitizer",
         ),
+        (
+            r"printf '\033[1ma.c:1:2:\033[31m runtime error: \033[0m\n'",
+            "a sanitizer",
+        ),
     ] {
         let result = restart(script, 10);
         let reason = result
@@ -92,4 +96,119 @@ fn only_damage_and_io_errors_excuse_an_abort() {
             .prints("· 1 fault ·")
             .has_verdict("no-crash", verdict);
     }
+}
+
+/// Runs a script as a service that is restarted when it exits, and is healthy while `/tmp/up` exists.
+fn supervise(script: &str, more: &str) -> RunResult {
+    supervise_with("always", "1s", script, more)
+}
+
+fn supervise_with(restart: &str, duration: &str, script: &str, more: &str) -> RunResult {
+    let scenario = format!(
+        r##"scenario test schema=1 {{
+            guest app restart={restart} {{
+                packages busybox
+                command sh -c #"{script}"#
+                ready {{ command test -e "/tmp/up" }}
+            }}
+            node n1 {{ guest app; disk data size="16MiB" filesystem=ext4 mount="/data" }}
+            properties {{ service-checks; never orphan console=orphaned }}
+            run duration="{duration}"
+            {more}
+        }}"##
+    );
+    run(&scenario, &[]).1
+}
+
+#[test]
+fn the_default_quiet_period_finds_a_service_that_turns_unhealthy_or_keeps_exiting() {
+    for (script, cause) in [
+        (
+            "sleep 2; rm /tmp/up; sleep 99",
+            Some("fails its health check"),
+        ),
+        (
+            "sleep 2; rm /tmp/up; sleep 5; touch /tmp/up; sleep 99",
+            None,
+        ),
+        ("sleep 2; exit 1", Some("keeps exiting")),
+        ("sleep 2; exit 0", None),
+        (
+            "echo >>/tmp/n; sleep 1; [ $(wc -l </tmp/n) -gt 4 ] && sleep 99; exit 1",
+            None,
+        ),
+    ] {
+        let result = supervise(&format!("touch /tmp/up; {script}"), "");
+        let reason = result.has_verdict("services-recover", cause.map_or("pass", |_| "fail"));
+        assert!(
+            reason.contains(cause.unwrap_or("is ready")),
+            "{script}: {reason}"
+        );
+    }
+}
+
+#[test]
+fn healing_leaves_a_file_system_that_accepts_writes() {
+    let script = "while mktemp -p /data && sync /data; do touch /tmp/up; sleep 0.1; done; \
+        rm /tmp/up; exit 1";
+    let result = supervise(
+        script,
+        r#"faults { at "200ms" { disk-write-error data for="300ms" } }"#,
+    );
+    assert_eq!(result.exits(PASSED).report()["nodes"][0]["boots"], 2);
+}
+
+#[test]
+fn a_service_that_stops_on_a_full_disk_gets_one_restart() {
+    let serve = "while echo x >$(mktemp -p /data); do touch /tmp/up; sleep 0.1; done; exit 1";
+    let run = |script: &str, fault| {
+        supervise_with(
+            "never",
+            "1s",
+            script,
+            &format!(r#"faults {{ at "200ms" {{ {fault} }} }}"#),
+        )
+    };
+    let full = r#"disk-full data for="300ms""#;
+    let result = run(serve, full);
+    result
+        .exits(PASSED)
+        .has_note("`exit: app` excused exits after a memory or I/O fault: 1");
+    assert_eq!(result.report()["nodes"][0]["boots"], 1);
+    run(&format!("test -e /tmp/up && exit 1; {serve}"), full).has_verdict("exit: app", "fail");
+    run("touch /tmp/up; sleep 0.5; exit 1", r#"pause for="1ms""#).has_verdict("exit: app", "fail");
+}
+
+#[test]
+fn a_service_is_not_blamed_for_a_damaged_file_system() {
+    let more = r#"faults {
+        at "100ms" { kill restart-after="100ms"; bit-flip data offset="1KiB" length="1KiB" bits=64 }
+        quiet "11s"
+    }"#;
+    let result = supervise_with("always", "15s", "touch /tmp/up; sleep 99", more);
+    let reason = result
+        .exits(INCONCLUSIVE)
+        .has_verdict("services-recover", "inconclusive");
+    assert!(
+        reason.starts_with("a fault damaged a file system on n1"),
+        "{reason}"
+    );
+    assert_eq!(result.report()["totals"]["inconclusive"], 1);
+}
+
+#[test]
+fn a_child_does_not_see_its_parent_being_killed() {
+    let script = "mkfifo /tmp/p$$; (cat /tmp/p$$; echo orphaned) & exec 3>/tmp/p$$; \
+        touch /tmp/up; exec sleep 99";
+    let more = r#"faults { every "100ms" { process-kill n1 restart-after="1ms" }; quiet "100ms" }"#;
+    supervise(script, more).has_verdict("orphan", "pass");
+}
+
+#[test]
+fn a_search_does_not_pass_if_a_service_stays_down_in_some_timeline() {
+    let script = "mkdir /data/lock || sleep 99; sync; touch /tmp/up; sleep 99";
+    let more = r#"faults { random "1/s" from=kill for="1ms"; quiet "500ms" }; explore rounds=3"#;
+    supervise(script, more)
+        .exits(INCONCLUSIVE)
+        .prints("could not be decided");
 }

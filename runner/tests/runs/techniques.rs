@@ -13,7 +13,7 @@ pub fn store(mode: &str, explore: &str) -> Project {
     kernel "tiny"
     guest "store" crate="{}" {{ args "store" "{mode}" }}
     node "n1" {{ guest "store"; memory "64MiB"; disk "data" size="16MiB" filesystem="ext4" mount="/data" }}
-    faults {{ random rate="1/1000h" from="power-loss" for="10ms"; quiet "400ms" }}
+    faults {{ random rate="1/1000h" from="power-loss" for="10ms" optional=#true; quiet "400ms" }}
     properties {{ monotonic "kept" }}
     ready seed=1
     run duration="1s"
@@ -132,7 +132,7 @@ fn logger(word: &str, explore: &str) -> Project {
     kernel "tiny"
     guest "logger" {{ packages "busybox"; command "busybox" "sh" "-c" "{script}" }}
     node "n1" {{ guest "logger"; memory "64MiB" }}
-    faults {{ random rate="1/1000h" from="process-kill" for="10ms"; quiet "400ms" }}
+    faults {{ random rate="1/1000h" from="process-kill" for="10ms" optional=#true; quiet "400ms" }}
     properties {{ never "interrupted" console="/^busy/" }}
     ready after="500ms" seed=1
     run duration="3s"

@@ -98,3 +98,72 @@ fn the_seed_decides_the_mix_and_the_history() {
     assert!(first == run("1", "2"));
     assert_ne!(first.0, run("2", "1").0);
 }
+
+/// The rows of the manual's table of bugs: the name of each in `store.py`, and the generators that catch it.
+fn documented_bugs() -> impl Iterator<Item = (&'static str, String)> {
+    let (_, table) = include_str!("../../../docs/WORKLOADS.md")
+        .split_once("| a server that | is caught by |")
+        .unwrap();
+    let rows = table
+        .lines()
+        .skip(2)
+        .take_while(|line| line.starts_with('|'));
+    rows.map(|row| {
+        let (bug, generators) = row[2..].split_once(" | ").unwrap();
+        let names = Vec::from_iter(generators.split('`').skip(1).step_by(2));
+        (bug.split(' ').next().unwrap(), names.join(" "))
+    })
+}
+
+fn assert_caught(bug: &str, generators: &str) {
+    let result = project(generators, bug, "rate=\"60/s\" timeout=\"10s\"", [3, 3]).run(&[]);
+    for generator in generators.split(' ') {
+        result.has_verdict(&format!("history: {generator}"), "fail");
+    }
+}
+
+#[test]
+fn generators_catch_a_store_that_ignores_their_condition() {
+    let (bug, generators) = documented_bugs()
+        .find(|(bug, _)| *bug == "ignores")
+        .unwrap();
+    assert_caught(bug, &generators);
+}
+
+#[test]
+#[ignore = "takes over 20 CPU seconds"]
+fn each_generator_catches_the_bugs_that_the_manual_lists_in_one_seed() {
+    assert_eq!(documented_bugs().count(), 10);
+    documented_bugs().for_each(|(bug, generators)| assert_caught(bug, &generators));
+}
+
+#[test]
+fn unusual_but_correct_stores_pass() {
+    for (bug, keys) in [("quotes", ""), ("slow", "timeout=\"300ms\"")] {
+        let result = project("set", bug, &format!("rate=\"50/s\" {keys}"), [2, 4]).run(&[]);
+        result
+            .exits(PASSED)
+            .prints("recovery: checked in 1 of 1 timeline");
+    }
+}
+
+#[test]
+fn a_connection_leaves_a_follower_that_refuses_writes() {
+    let project = project("set", "follower", "rate=\"50/s\"", [1, 3]);
+    let scenario = std::fs::read_to_string(project.path("test.kdl")).unwrap();
+    std::fs::write(
+        project.path("test.kdl"),
+        scenario.replace("concurrency=2", "concurrency=1"),
+    )
+    .unwrap();
+    project.run(&[]).exits(PASSED);
+}
+
+#[test]
+fn a_kind_of_operation_that_almost_never_succeeds_is_inconclusive() {
+    let result = project("set", "unreadable", "rate=\"50/s\" reads=\"50%\"", [1, 4]).run(&[]);
+    let reason = result
+        .exits(INCONCLUSIVE)
+        .has_verdict("exercised: workload set", "inconclusive");
+    assert!(reason.contains("`read` succeeded in 0 of"), "{reason}");
+}

@@ -365,6 +365,16 @@ const CONSTANTS: &[(&str, &str, &str)] = &[
         "MAX_STEPS",
     ),
     (
+        "a number in an EDN history",
+        "judge/src/property/history_file/edn.rs",
+        "MAX_NUMBER_BYTES",
+    ),
+    (
+        "histories, or kinds of operation in one, that a verdict counts",
+        "judge/src/outcome/exercise.rs",
+        "MAX_NAMES",
+    ),
+    (
         "size of a history file",
         "judge/src/property/history_file/mod.rs",
         "MAX_FILE_BYTES",

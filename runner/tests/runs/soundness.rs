@@ -1,0 +1,82 @@
+//! Correct systems must survive default searches with every kind of fault, and must notice every canary.
+
+use std::path::{Path, PathBuf};
+
+use crate::runs::harness::{PASSED, Project};
+
+/// Each generator with its operations.
+const GENERATORS: [(&str, &str); 11] = [
+    ("register", "read write"),
+    ("cas-register", "read write cas"),
+    ("set", "add read"),
+    ("counter", "add read"),
+    ("bank", "setup transfer read"),
+    ("list-append", "txn"),
+    ("rw-register", "txn"),
+    ("queue", "enqueue dequeue"),
+    ("log", "send poll"),
+    ("unique-ids", "generate"),
+    ("lock", "acquire release"),
+];
+
+fn path(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("{name}.kdl"))
+}
+
+/// Also asserts that only the history catches lost data, which the scenario would miss without it.
+fn assert_sound(body: &str, generator: &str) {
+    let scenario = format!("scenario test schema=1 {{\n{body}\nexplore rounds=2\n}}");
+    let result = Project::new(&scenario).run(&["--canaries"]);
+    let canaries = &result.exits(PASSED).report()["exercised"]["canaries"];
+    assert_eq!(
+        canaries["all servers lose data"],
+        serde_json::json!([format!("history: {generator}")])
+    );
+}
+
+fn assert_reference_sound(name: &str) {
+    let (generator, operations) = GENERATORS
+        .iter()
+        .find(|(generator, _)| generator.replace('-', "_") == name)
+        .unwrap();
+    let keys = r#"method=POST path="/" result="/value" fail=409"#;
+    let request = |f| format!(r##"request {f} {keys} body=#"["{f}", {{key}}, {{value}}]"#;"##);
+    let requests: String = operations.split(' ').map(request).collect();
+    let base = path("tests/runs/soundness/reference");
+    let body = format!(
+        "include {base:?}; guest store {{ env GENERATOR={generator} }}
+         workload {generator} client=http on=proxy {{ {requests} }}"
+    );
+    assert_sound(&body, generator);
+}
+
+fn assert_service_sound(name: &str, generator: &str) {
+    let base = path(&format!("../scenarios/services/{}", name.replace('_', "-")));
+    let faults = path("tests/runs/soundness/faults");
+    let kinds = if name == "nats" { "unsynced" } else { "all" };
+    let more = match name {
+        // A Sentinel that notices a pause or a clock jump stops acting for 30 seconds.
+        "redis_sentinel" => r#"faults { quiet "45s" }; run duration="57s""#,
+        _ => "",
+    };
+    assert_sound(
+        &format!("include {base:?} variant=right; include {faults:?} variant={kinds}; {more}"),
+        generator,
+    );
+}
+
+macro_rules! searches {
+    ($check:ident: $($name:ident $($generator:literal)?),*) => {$(
+        #[test]
+        #[ignore = "takes minutes"]
+        fn $name() {
+            $check(stringify!($name) $(, $generator)?);
+        }
+    )*};
+}
+
+searches!(assert_reference_sound: register, cas_register, set, counter, bank, list_append, rw_register, queue,
+    log, unique_ids, lock);
+searches!(assert_service_sound: etcd "cas-register", garage "set", mariadb "set", mongodb "set",
+    nats "log", postgresql "list-append", rabbitmq "queue", redis_sentinel "set", sqlite "set",
+    web "set", zookeeper "cas-register");
