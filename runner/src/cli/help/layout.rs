@@ -110,7 +110,7 @@ const LAYOUTS: &[(&str, &[Section], &str)] = &[
         &[
             (
                 MAIN,
-                "seed seeds out fail-fast record from dashboard findings discard-findings",
+                "seed seeds out fail-fast canaries record from dashboard findings discard-findings",
             ),
             SELECTION,
             WORKERS,
@@ -128,7 +128,7 @@ const LAYOUTS: &[(&str, &[Section], &str)] = &[
             (
                 MAIN,
                 "for rounds wall-limit stop-after plateau out dashboard findings discard-findings \
-                 fail-fast record",
+                 fail-fast canaries record",
             ),
             (
                 "Search strategy",
