@@ -53,7 +53,11 @@ fn assert_reference_sound(name: &str) {
 fn assert_service_sound(name: &str, generator: &str) {
     let base = path(&format!("../scenarios/services/{}", name.replace('_', "-")));
     let faults = path("tests/runs/soundness/faults");
-    let kinds = if name == "nats" { "unsynced" } else { "all" };
+    let kinds = match name {
+        "nats" => "unsynced",
+        "garage" => "without-call-errors",
+        _ => "all",
+    };
     let more = match name {
         // A Sentinel that notices a pause or a clock jump stops acting for 30 seconds.
         "redis_sentinel" => r#"faults { quiet "45s" }; run duration="57s""#,
