@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::exercise::workloads;
 use super::monitor::{BatchMonitor, MonitorOptions};
 use super::sweep::{Sweep, mark_interrupted};
 use crate::executor::{RunTask, TaskError, run_batch};
@@ -13,7 +14,8 @@ use crate::outcome::time::counted;
 use crate::plan::Plan;
 use crate::plan::fault::{Canary, CanaryHarm};
 use crate::plan::model::{NodeSpec, ProcessSpec};
-use crate::plan::workload::WORKLOAD_NODE;
+use crate::plan::property::PropertyCheck;
+use crate::plan::workload::{RecoveryGoal, WORKLOAD_NODE};
 use crate::property::CheckResult;
 use crate::run::{RunEndReason, RunOutcome};
 
@@ -130,6 +132,23 @@ canary: canary(&nodes, CanaryHarm::Outage),
             return None;
         };
         (std::mem::take(to_ns) > 0).then_some(canary)
+    }
+
+    /// Whether this is a stale replica whose answers a workload compares with those of its peers. If they
+    /// still agree, the replica has no data of its own.
+    fn is_compared(&self, plan: &Plan) -> bool {
+        let compares = |name: &String| {
+            let (workload, goal) = (name.clone(), RecoveryGoal::ReplicasAgree);
+            let check = PropertyCheck::Recovery { workload, goal };
+            plan.properties
+                .iter()
+                .any(|property| property.check == check)
+        };
+        let mut servers = workloads(plan)
+            .filter(|workload| compares(&workload.name))
+            .flat_map(|it| &it.servers);
+        matches!(&self.canary.harm, CanaryHarm::Rollback { cut_from, .. } if !cut_from.is_empty())
+            && servers.any(|server| server.node == plan.nodes[self.canary.nodes[0]].name)
     }
 
     /// The properties that passed in the control and noticed the canary.
@@ -269,6 +288,13 @@ fn try_all(sweep: &Sweep<'_>, report: &mut RunReport) -> Result<Vec<PropertyResu
     for (trial, catchers) in caught {
         let property = format!("canary: {}", trial.name);
         match catchers {
+            Ok(catchers) if catchers.is_empty() && trial.is_compared(sweep.selected.plan()) => {
+                let why = "that server gave the right answers without its data";
+                report.notes.push(format!(
+                    "the canary \"{}\" does not apply: {why}",
+                    trial.name
+                ));
+            }
             Ok(catchers) => {
                 let advice = format!("this scenario would not notice {}", trial.advice);
                 gaps.extend(catchers.is_empty().then(|| undecided(&property, advice)));

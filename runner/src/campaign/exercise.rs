@@ -269,7 +269,7 @@ impl<'a> ExerciseAudit<'a> {
     }
 }
 
-fn workloads(plan: &Plan) -> impl Iterator<Item = &WorkloadSpec> {
+pub(super) fn workloads(plan: &Plan) -> impl Iterator<Item = &WorkloadSpec> {
     plan.guests
         .values()
         .filter_map(|guest| match &guest.program {
