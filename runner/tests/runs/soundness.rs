@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::runs::harness::{PASSED, Project};
+use crate::runs::harness::Project;
 
 /// Each generator with its operations.
 const GENERATORS: [(&str, &str); 11] = [
@@ -27,7 +27,13 @@ fn path(name: &str) -> PathBuf {
 fn assert_sound(body: &str, generator: &str) {
     let scenario = format!("scenario test schema=1 {{\n{body}\nexplore rounds=2\n}}");
     let result = Project::new(&scenario).run(&["--canaries"]);
-    let canaries = &result.exits(PASSED).report()["exercised"]["canaries"];
+    let (report, canaries) = (result.report(), &result.report()["exercised"]["canaries"]);
+    assert_eq!(result.errors(), []);
+    for property in report["properties"].as_array().unwrap() {
+        // Only generators that compare their servers can tell that a proxy has no data.
+        let is_excused = property["name"] == "canary: proxy2 stays behind";
+        assert!(property["verdict"] == "pass" || is_excused, "{property:#}");
+    }
     assert_eq!(
         canaries["all servers lose data"],
         serde_json::json!([format!("history: {generator}")])
@@ -53,18 +59,22 @@ fn assert_reference_sound(name: &str) {
 fn assert_service_sound(name: &str, generator: &str) {
     let base = path(&format!("../scenarios/services/{}", name.replace('_', "-")));
     let faults = path("tests/runs/soundness/faults");
-    let kinds = match name {
-        "nats" => "unsynced",
-        "garage" => "without-call-errors",
-        _ => "all",
-    };
-    let more = match name {
+    // docs/BUGS.md lists what the faults of the examples for Garage and NATS can break.
+    let (without, kinds, more) = match name {
+        "garage" => ("without=faults", "unsynced", r#"faults { quiet "10s" }"#),
+        "nats" => (
+            "without=faults",
+            "without-crashes",
+            r#"faults { quiet "40s" }"#,
+        ),
         // A Sentinel that notices a pause or a clock jump stops acting for 30 seconds.
-        "redis_sentinel" => r#"faults { quiet "45s" }; run duration="57s""#,
-        _ => "",
+        "redis_sentinel" => ("", "all", r#"faults { quiet "45s" }; run duration="57s""#),
+        _ => ("", "all", ""),
     };
     assert_sound(
-        &format!("include {base:?} variant=right; include {faults:?} variant={kinds}; {more}"),
+        &format!(
+            "include {base:?} variant=right {without}; include {faults:?} variant={kinds}; {more}"
+        ),
         generator,
     );
 }
