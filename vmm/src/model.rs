@@ -106,6 +106,11 @@ impl MachineModel {
         !matches!(self, Self::V1 | Self::V2)
     }
 
+    /// Whether call sites ignore the random parts of file names, and not only words with digits.
+    pub(crate) const fn identifies_files_by_role(self) -> bool {
+        !matches!(self, Self::V1 | Self::V2)
+    }
+
     pub(crate) fn is_implied(&self) -> bool {
         *self == Self::V1
     }

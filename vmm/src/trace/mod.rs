@@ -4,6 +4,7 @@
 //! decides what happens to the call. See docs/design/calls.md.
 
 mod call;
+mod role;
 mod stack;
 mod table;
 mod tasks;
@@ -12,6 +13,8 @@ mod tracer;
 pub use call::{
     CallEvent, CallFate, CallKind, CallPhase, CallTrap, TRAP_STOP_NS, ThreadIdentity, TracedCall,
 };
+#[doc(hidden)]
+pub use role::file_role;
 pub(crate) use tracer::SyscallTracer;
 
 use chaosrun_x86::UserContext;

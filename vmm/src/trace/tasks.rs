@@ -8,7 +8,9 @@ use serde::{Deserialize, Serialize};
 use syscalls::x86_64::Sysno;
 
 use super::table::{CallObject, kinds, object, syncs_by_flag};
-use super::{CallKind, RAX, RSP, ThreadIdentity, ThreadView, TracedCall, displaced, mix};
+use super::{
+    CallKind, RAX, RSP, ThreadIdentity, ThreadView, TracedCall, displaced, file_role, mix,
+};
 use crate::model::MachineModel;
 use crate::validate::{Validity, require, require_counters};
 
@@ -341,6 +343,11 @@ impl TaskTable {
         };
         let (kind, port, target) = match file {
             None => (on_file?, None, 0),
+            Some(OpenFile::File { ref path, .. }) if model.identifies_files_by_role() => (
+                on_file?,
+                None,
+                file_role(path).bytes().map(u64::from).fold(0, mix),
+            ),
             Some(OpenFile::File { template, .. }) => (on_file?, None, template),
             Some(OpenFile::Socket { port, is_client }) => {
                 // An event loop sends everything from one place, but the size hints at the message type.
