@@ -94,6 +94,8 @@ pub struct TapeHints {
     pub sequences: bool,
     /// The numbers that are serialized as `probe`.
     pub probe: Option<[u32; 4]>,
+    /// The number that is serialized as `quiet_after_ns`.
+    pub quiet_after_ns: Option<u64>,
 }
 
 /// A seed with overrides, which together determine every random decision of a run.
@@ -107,7 +109,7 @@ pub struct Tape {
     /// The boot seed, which replaces all other seeds until it is removed.
     #[serde(rename = "first", default, skip_serializing_if = "Option::is_none")]
     boot_seed: Option<u64>,
-    // The next six fields are the `TapeHints`. They are inline to keep the serialized form flat.
+    // The next seven fields are the `TapeHints`. They are inline to keep the serialized form flat.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     storms: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -120,6 +122,8 @@ pub struct Tape {
     sequences: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     probe: Option<[u32; 4]>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    quiet_after_ns: Option<u64>,
     /// Ranges of decisions that use another seed. Later entries take precedence.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     redraws: Vec<TapeRedraw>,
@@ -208,6 +212,7 @@ impl Tape {
             vary: self.vary,
             sequences: self.sequences,
             probe: self.probe,
+            quiet_after_ns: self.quiet_after_ns,
         }
     }
 
@@ -215,6 +220,7 @@ impl Tape {
     pub fn set_hints(&mut self, hints: TapeHints) {
         (self.storms, self.ambushes, self.steps) = (hints.storms, hints.ambushes, hints.steps);
         (self.vary, self.sequences, self.probe) = (hints.vary, hints.sequences, hints.probe);
+        self.quiet_after_ns = hints.quiet_after_ns;
     }
 
     /// Draws a range of decisions from another seed. Overrides take precedence.
@@ -447,6 +453,7 @@ mod tests {
         let hints = TapeHints {
             vary: true,
             sequences: true,
+            quiet_after_ns: None,
             probe: Some([1, 2, 3, 4]),
             storms: true,
             ambushes: false,

@@ -9,6 +9,7 @@ pub use crate::explore::islands::MAX_ISLANDS;
 pub use crate::explore::islands::epoch::{EpochExecutor, EpochRequest, EpochResult, IslandState};
 pub use crate::explore::islands::schedule::{EXCHANGE_LAG, EpochId, EpochSchedule, IslandProgress};
 pub use crate::explore::search::exchange::EpochReport;
+pub use crate::explore::search::failures::FailureCandidate;
 pub use crate::explore::search::portfolio::Portfolio;
 pub use crate::host_memory::estimate::{MemoryRefused, check_memory, concurrent_runs};
 pub use crate::host_memory::monitor::{MonitorHooks, is_shortage, shortage, start_monitor};

@@ -5,7 +5,9 @@
     reason = "this module wraps the host's clock"
 )]
 
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use rustix::time::{ClockId, clock_gettime};
 
 /// The current time on the host's monotonic clock.
 pub(crate) fn now() -> Instant {
@@ -25,4 +27,39 @@ pub(super) fn utc_date() -> String {
     chrono::DateTime::<chrono::Utc>::from(SystemTime::now())
         .date_naive()
         .to_string()
+}
+
+/// The CPU time that all threads of this process have used.
+fn cpu_time() -> Duration {
+    Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap_or_default()
+}
+
+/// The end of a budget of wall time, CPU time or both. The default never passes.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Deadline {
+    wall: Option<Instant>,
+    cpu: Option<Duration>,
+}
+
+impl Deadline {
+    pub fn after(wall: Option<Duration>, cpu: Option<Duration>) -> Self {
+        Self {
+            wall: wall.and_then(|budget| now().checked_add(budget)),
+            cpu: cpu.and_then(|budget| cpu_time().checked_add(budget)),
+        }
+    }
+
+    pub fn has_passed(self) -> bool {
+        self.wall.is_some_and(|end| now() >= end) || self.cpu.is_some_and(|end| cpu_time() >= end)
+    }
+
+    /// The deadline that grants `parts` in `of` of what is left.
+    pub fn share(self, parts: u32, of: u32) -> Self {
+        let part = |left: Duration| left / of * parts;
+        Self::after(
+            self.wall
+                .map(|end| part(end.saturating_duration_since(now()))),
+            self.cpu.map(|end| part(end.saturating_sub(cpu_time()))),
+        )
+    }
 }

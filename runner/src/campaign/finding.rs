@@ -6,6 +6,7 @@
 use std::path::{Path, PathBuf};
 
 use super::bundler::ImageBundler;
+use super::clock::Deadline;
 use super::error::{CampaignError, Classify, ErrorClass};
 use super::output::finding_dirs::FindingDirs;
 use super::output::{OutputDir, SCENARIO, writing};
@@ -13,11 +14,12 @@ use super::recompile::compile_derived;
 use super::scenario::SelectedScenario;
 use super::site::JobSite;
 use super::sweep::{ReplayMode, Sweep};
-use crate::explore::minimize::Minimized;
+use crate::explore::minimize::{Minimized, claims_minimality};
 use crate::explore::reproducer::{Reproducer, scenario_text};
 use crate::export::ExportKind;
 use crate::outcome::Verdict;
 use crate::outcome::model::{ErrorCause, RunReport, ToolError};
+use crate::outcome::signature::FailureSignature;
 use crate::outcome::text::short_line;
 use crate::plan::model::{ForkSpec, RedrawSpec};
 use crate::property::ReachabilityTally;
@@ -38,11 +40,17 @@ pub(super) struct FindingCandidate<'a> {
     /// The finding's number, counted from one.
     pub number: usize,
     pub property: String,
+    /// The likely cause, before minimizing.
+    pub signature: FailureSignature,
+    /// Whether the failure may come after another one, so that its runs must not stop there.
+    pub continued: bool,
+    /// When minimizing must stop.
+    pub deadline: Deadline,
     /// The times at which seeds change, with the new seeds.
     pub forks: Vec<ForkSpec>,
     /// Individual decisions that are redrawn with other seeds.
     pub redraws: Vec<RedrawSpec>,
-    /// A sentence for the scenario's header that says where the failure was found.
+    /// Text for the scenario's header that says where the failure was found.
     pub provenance: String,
     /// The number of timelines in which the property failed.
     pub timelines: u64,
@@ -68,6 +76,22 @@ impl FindingCandidate<'_> {
         Reproducer::drawn(plan, self.sweep.seeds[0], &self.forks, &self.redraws)
     }
 
+    /// The signature, with the faults and the site that remain if minimizing was complete.
+    pub fn signature_after(&self, minimized: Option<&Minimized>) -> FailureSignature {
+        match minimized.filter(|minimized| minimized.complete) {
+            Some(minimized) => FailureSignature {
+                symptom: self.signature.symptom.clone(),
+                faults: minimized.fault_kinds(),
+                site: self
+                    .signature
+                    .site
+                    .clone()
+                    .filter(|site| minimized.needs_site(site)),
+            },
+            None => self.signature.clone(),
+        }
+    }
+
     /// Writes the finding's scenario to its directory, runs it there, and returns the report.
     pub fn report(
         &self,
@@ -85,8 +109,12 @@ impl FindingCandidate<'_> {
             (self.sweep.campaign).note(&format!("saved the scenario as {}", file.display()));
         }
         let dir = dirs.create(self.number).classify(ErrorClass::Host)?;
-        // If minimizing was interrupted this time, an earlier result is at least as good.
-        let earlier = minimized.is_none().then(|| self.earlier(dirs)).flatten();
+        // If minimizing was skipped or interrupted this time, an earlier result may be better.
+        let earlier = self.earlier(dirs).filter(|(text, _)| match minimized {
+            Some(minimized) => !minimized.complete && claims_minimality(text),
+            None => true,
+        });
+        let minimized = minimized.filter(|_| earlier.is_none());
         let (text, seed) =
             earlier.unwrap_or_else(|| (self.text(&dir, reproducer, minimized), reproducer.seed));
         let out_dir = dirs
@@ -123,7 +151,13 @@ impl FindingCandidate<'_> {
         let earlier = dirs.earlier().get(&self.number)?;
         let plan =
             compile_derived(self.sweep.selected, &dirs.path(self.number), &earlier.text)?.plan;
-        let is_same = earlier.failed.contains(&self.property) && plan.hash() == earlier.plan;
+        let is_same = earlier.failed.contains(&self.property)
+            && plan.hash() == earlier.plan
+            && self
+                .provenance
+                .lines()
+                .skip(1)
+                .all(|line| earlier.text.contains(line));
         (self.from_search && is_same).then(|| (earlier.text.clone(), earlier.seed))
     }
 
@@ -157,7 +191,8 @@ impl FindingCandidate<'_> {
         reproducer: &Reproducer,
         minimized: Option<&Minimized>,
     ) -> String {
-        let plan = &self.sweep.selected.compiled.plan;
+        let plan = &mut self.sweep.selected.plan().clone();
+        plan.run.stop_on_failure &= !self.continued;
         let variant = match plan.variant.as_str() {
             "" => String::new(),
             variant => format!("-{variant}"),
@@ -185,6 +220,13 @@ impl FindingCandidate<'_> {
     /// Adds what the search and the minimizer know to the report. If the run did not reproduce the failure,
     /// execution is not deterministic, and an internal error is added instead.
     fn annotate(&self, report: &mut RunReport, minimized: Option<&Minimized>) {
+        let cause = self.signature_after(minimized);
+        for finding in &mut report.findings {
+            // Other properties that fail in this run are taken to have the same cause.
+            let seen = finding.observed().faults;
+            finding.signature.faults = &cause.faults & &seen;
+            finding.signature.site = cause.site.clone().filter(|_| cause.faults.is_subset(&seen));
+        }
         let mut findings = report.findings.iter_mut();
         if let Some(finding) = findings.find(|finding| finding.property == self.property) {
             finding.seen_in_timelines = self.timelines;

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::error::{CampaignError, Classify, ErrorClass};
 use super::json_file::read_json;
 use super::output::SCENARIO;
+use crate::outcome::signature::FailureSignature;
 use crate::recording::write_atomically;
 
 const ENTRY_FILE: &str = "finding.json";
@@ -20,7 +21,7 @@ const FORMAT: u32 = 1;
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum FindingStatus {
-    /// The property failed for the first time, or again after it had stopped failing.
+    /// It failed for the first time, or again after it had stopped failing.
     New,
     /// It had failed before, and still does.
     Ongoing,
@@ -38,18 +39,21 @@ impl FindingStatus {
     }
 }
 
-/// A property that has failed in a scenario.
+/// One cause for which a property has failed in a scenario.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct StoredFinding {
     format: u32,
-    /// A hash of the scenario's and the property's names, and the name of its directory.
+    /// A hash of the scenario, the property and the first signature, and the name of its directory.
     pub id: String,
     /// The scenario's name and variant.
     pub scenario: String,
     /// The property's name.
     pub property: String,
+    /// Which failures of the property it stands for. A finding from e4ee711a has none, and stands for all.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub signature: Option<FailureSignature>,
     /// How it failed the last time.
     pub summary: String,
     /// What the last campaign learned.
@@ -63,10 +67,16 @@ pub struct StoredFinding {
 }
 
 impl StoredFinding {
-    pub(super) fn new(scenario: &str, property: &str, today: &str) -> Self {
+    pub(super) fn new(
+        scenario: &str,
+        property: &str,
+        signature: &FailureSignature,
+        today: &str,
+    ) -> Self {
         Self {
             format: FORMAT,
-            id: id_of(scenario, property),
+            id: id_of(scenario, property, signature),
+            signature: Some(signature.clone()),
             scenario: scenario.to_owned(),
             property: property.to_owned(),
             summary: String::new(),
@@ -76,10 +86,18 @@ impl StoredFinding {
             suppressed: None,
         }
     }
+
+    /// Whether a failure is this finding. Only a finding without a signature explains one without.
+    pub(super) fn explains(&self, property: &str, observed: Option<&FailureSignature>) -> bool {
+        let explains =
+            |own: &FailureSignature| observed.is_some_and(|observed| own.explains(observed));
+        self.property == property && self.signature.as_ref().is_none_or(explains)
+    }
 }
 
-fn id_of(scenario: &str, property: &str) -> String {
-    blake3::hash(format!("{scenario}\0{property}").as_bytes()).to_hex()[..10].to_owned()
+fn id_of(scenario: &str, property: &str, signature: &FailureSignature) -> String {
+    blake3::hash(format!("{scenario}\0{property}\0{signature}").as_bytes()).to_hex()[..10]
+        .to_owned()
 }
 
 #[derive(Debug, thiserror::Error, miette::Diagnostic)]

@@ -49,7 +49,7 @@ pub fn new_search(
     root: &RootState,
 ) -> Search {
     let islands = (explore.islands.count > 1).then(|| IslandProgress::new(explore.islands, None));
-    let portfolio = Portfolio::new(plan, explore, &[1]);
+    let portfolio = Portfolio::new(plan, explore, &[1], false);
     Search::with_portfolio(
         settings,
         portfolio,

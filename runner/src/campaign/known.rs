@@ -15,11 +15,12 @@ use crate::filter::FilterSubject;
 use crate::outcome::Verdict;
 use crate::outcome::finding::{Finding, FindingKind};
 use crate::outcome::model::{ErrorCause, RunReport, SkippedProperty, ToolError};
+use crate::outcome::signature::{FailureSignature, template};
 use crate::outcome::text::short_line;
 use crate::run::{RunEndReason, RunOutcome};
 
 /// The failures that one run proves, as opposed to properties that no run has reached.
-fn violations(report: &RunReport) -> impl Iterator<Item = &Finding> {
+pub(super) fn violations(report: &RunReport) -> impl Iterator<Item = &Finding> {
     let findings = report.findings.iter();
     findings.filter(|finding| {
         !matches!(
@@ -32,13 +33,13 @@ fn violations(report: &RunReport) -> impl Iterator<Item = &Finding> {
 pub(super) struct KnownFindings<'a> {
     store: &'a FindingsStore,
     scenario: String,
-    /// The scenario's findings at the start of the campaign, by property.
+    /// The scenario's findings at the start of the campaign, by ID.
     earlier: BTreeMap<String, StoredFinding>,
     /// A shard leaves the reproducers and the store to `merge`.
     is_shard: bool,
     /// The reports of the reproducers that still violate a property.
     failing: Vec<RunReport>,
-    /// The properties whose reproducers gave no verdict, with the reason.
+    /// The IDs of the findings whose reproducers gave no verdict, with the reason.
     undecided: BTreeMap<String, &'static str>,
 }
 
@@ -54,12 +55,17 @@ impl<'a> KnownFindings<'a> {
             undecided: BTreeMap::new(),
         };
         known.earlier = known.read()?;
-        for (property, finding) in known.earlier.clone() {
-            if known.is_shard || known.reproducing().contains(&property) {
+        for (id, finding) in known.earlier.clone() {
+            // A run does not show the site of its fault, so such a finding needs its own reproducer.
+            let has_site = finding
+                .signature
+                .as_ref()
+                .is_some_and(|it| it.site.is_some());
+            if known.is_shard || !has_site && known.reproducing().contains(&id) {
                 continue;
             }
             if let Some(why) = known.run_reproducer(&finding, sweep)? {
-                known.undecided.insert(property, why);
+                known.undecided.insert(id, why);
             }
         }
         Ok(known)
@@ -71,9 +77,7 @@ impl<'a> KnownFindings<'a> {
             .list()?
             .into_iter()
             .filter(|finding| finding.scenario == self.scenario);
-        Ok(own
-            .map(|finding| (finding.property.clone(), finding))
-            .collect())
+        Ok(own.map(|finding| (finding.id.clone(), finding)).collect())
     }
 
     /// Returns why the run would not show a fix, if so.
@@ -105,7 +109,8 @@ impl<'a> KnownFindings<'a> {
             return Ok(Some("its reproducer no longer fits the scenario"));
         };
         let run = &compiled.plan.run;
-        let report = sweep.run_derived(&dir, (&text, run.seed_first), false)?;
+        let mut report = sweep.run_derived(&dir, (&text, run.seed_first), false)?;
+        self.recognize(&finding.id, &mut report);
         let mut results = report
             .properties
             .iter()
@@ -121,21 +126,57 @@ impl<'a> KnownFindings<'a> {
         Ok(is_unclear.then_some("its reproducer's run was inconclusive"))
     }
 
-    /// The properties that a reproducer has violated, so that a search need not report them again.
-    pub fn reproducing(&self) -> BTreeSet<String> {
-        self.failing
-            .iter()
-            .flat_map(violations)
-            .map(|finding| finding.property.clone())
-            .collect()
+    /// Gives the failures in the report of a finding's reproducer its faults and site. If only numbers in the
+    /// symptom have changed, such as the line of a panic, the finding follows.
+    fn recognize(&mut self, id: &str, report: &mut RunReport) {
+        let Some(StoredFinding {
+            property,
+            signature: Some(signature),
+            ..
+        }) = self.earlier.get_mut(id)
+        else {
+            return;
+        };
+        for failure in &mut report.findings {
+            let symptom = &failure.signature.symptom;
+            if failure.property == *property && template(symptom) == template(&signature.symptom) {
+                signature.symptom.clone_from(symptom);
+            }
+            if signature.faults.is_subset(&failure.observed().faults) {
+                failure.signature.faults.clone_from(&signature.faults);
+                failure.signature.site.clone_from(&signature.site);
+            }
+        }
     }
 
-    /// Whether a failure of `property` is no reason to stop searching.
-    pub fn is_known(&self, property: &str) -> bool {
-        self.earlier.contains_key(property)
+    /// The IDs of the findings that a reproducer has shown, so that a search need not report them again.
+    pub fn reproducing(&self) -> Vec<String> {
+        let failures = self.failing.iter().flat_map(violations);
+        let stored = failures
+            .filter_map(|failure| self.explaining(&failure.property, Some(&failure.observed())));
+        stored.map(|finding| finding.id.clone()).collect()
     }
 
-    /// The store's directory, if it suppresses a property of this scenario.
+    /// The stored finding that a failure repeats. Such a failure is no reason to stop searching. If several
+    /// explain it, an open one wins, so that a suppression cannot hide it.
+    pub fn explaining(
+        &self,
+        property: &str,
+        observed: Option<&FailureSignature>,
+    ) -> Option<&StoredFinding> {
+        let matches = self
+            .earlier
+            .values()
+            .filter(|finding| finding.explains(property, observed));
+        matches.min_by_key(|it| {
+            (
+                it.status == FindingStatus::NotReproducing,
+                it.suppressed.is_some(),
+            )
+        })
+    }
+
+    /// The store's directory, if it suppresses a finding of this scenario.
     pub fn suppressing_store(&self) -> Option<&Path> {
         self.earlier
             .values()
@@ -156,21 +197,31 @@ impl<'a> KnownFindings<'a> {
         })
     }
 
-    fn suppression(&self, property: &str) -> Option<&str> {
-        self.earlier.get(property)?.suppressed.as_deref()
+    fn suppression(&self, failure: &Finding) -> Option<&str> {
+        self.explaining(&failure.property, Some(&failure.observed()))?
+            .suppressed
+            .as_deref()
     }
 
     /// Whether a reproducer's report shows nothing but suppressed failures.
     pub fn is_suppressed(&self, report: &RunReport) -> bool {
         let mut failures = violations(report).peekable();
-        failures.peek().is_some()
-            && failures.all(|finding| self.suppression(&finding.property).is_some())
+        failures.peek().is_some() && failures.all(|finding| self.suppression(finding).is_some())
     }
 
-    /// Reports the suppressed properties as skipped, since they neither fail the campaign nor hold.
+    /// Reports properties with a suppressed finding as skipped, since they neither fail the campaign nor
+    /// hold. One that fails for another cause still fails.
     pub fn suppress(&self, report: &mut RunReport) {
         for property in std::mem::take(&mut report.properties) {
-            match self.suppression(&property.name) {
+            let mut stored = self
+                .earlier
+                .values()
+                .filter(|it| it.property == property.name);
+            let reason = match report.finding_of(&property) {
+                Some(failure) => self.suppression(failure),
+                None => stored.find_map(|it| it.suppressed.as_deref()),
+            };
+            match reason {
                 None => report.properties.push(property),
                 Some(reason) => report.skipped.push(SkippedProperty {
                     name: property.name,
@@ -181,7 +232,7 @@ impl<'a> KnownFindings<'a> {
         }
         report
             .findings
-            .retain(|finding| self.suppression(&finding.property).is_none());
+            .retain(|finding| self.suppression(finding).is_none());
         *report = report.clone().finish();
     }
 
@@ -235,33 +286,43 @@ impl<'a> KnownFindings<'a> {
     ) -> Result<Vec<Result<String, String>>, CampaignError> {
         // Read again, so that a suppression that was added during the campaign is kept.
         let (mut stored, today) = (self.read()?, clock::utc_date());
+        for (id, finding) in &mut stored {
+            finding.signature = self.earlier.get(id).unwrap_or(finding).signature.clone();
+        }
         let mut failed = BTreeSet::new();
         // A stored reproducer is usually minimized, so it is only replaced once it has stopped failing.
         for report in self.failing.iter().chain(reports) {
-            for failure in violations(report).filter(|failure| failed.insert(&failure.property)) {
-                let property = &failure.property;
-                let was_open = stored
-                    .get(property)
-                    .is_some_and(|it| it.status != FindingStatus::NotReproducing);
-                let finding = stored
-                    .entry(property.clone())
-                    .or_insert_with(|| StoredFinding::new(&self.scenario, property, &today));
+            for failure in violations(report) {
+                let (property, observed) = (&failure.property, failure.observed());
+                // New findings with different signatures stay apart, even if one explains the other.
+                let earlier = self
+                    .explaining(property, Some(&observed))
+                    .and_then(|it| stored.get(&it.id));
+                let was_open = earlier.is_some_and(|it| it.status != FindingStatus::NotReproducing);
+                let new =
+                    || StoredFinding::new(&self.scenario, property, &failure.signature, &today);
+                let mut finding = earlier.cloned().unwrap_or_else(new);
+                if !failed.insert(finding.id.clone()) {
+                    continue;
+                }
                 finding.status = if was_open {
                     FindingStatus::Ongoing
                 } else {
                     FindingStatus::New
                 };
                 (finding.summary, finding.last_seen) = (failure.summary.clone(), today.clone());
-                self.store
-                    .write_reproducer(&finding.id, |dir| reproducer(sweep, report, finding, dir))?;
+                self.store.write_reproducer(&finding.id, |dir| {
+                    reproducer(sweep, report, &finding, dir)
+                })?;
+                stored.insert(finding.id.clone(), finding);
             }
         }
         let mut lines = Vec::new();
-        for (property, finding) in &mut stored {
-            let about = format!("finding {} (`{}`)", finding.id, short_line(property));
+        for (id, finding) in &mut stored {
+            let about = format!("finding {id} (`{}`)", short_line(&finding.property));
             let was_open = finding.status != FindingStatus::NotReproducing;
-            if !failed.contains(property) {
-                if let Some(why) = self.undecided.get(property) {
+            if !failed.contains(id) {
+                if let Some(why) = self.undecided.get(id) {
                     let line = format!("{about} could not be checked: {why}");
                     lines.push(if was_open && finding.suppressed.is_none() {
                         Err(line)
@@ -270,15 +331,14 @@ impl<'a> KnownFindings<'a> {
                     });
                     continue;
                 }
-                if !was_open || !self.is_known(property) {
+                if !was_open || !self.earlier.contains_key(id) {
                     continue;
                 }
                 finding.status = FindingStatus::NotReproducing;
             }
             self.store.write(finding)?;
-            let suppressed = self
-                .suppression(property)
-                .map(|reason| format!("; suppressed: {reason}"));
+            let suppressed = self.earlier.get(id).and_then(|it| it.suppressed.as_ref());
+            let suppressed = suppressed.map(|reason| format!("; suppressed: {reason}"));
             lines.push(Ok(format!(
                 "{about} is {}{}",
                 finding.status.label(),

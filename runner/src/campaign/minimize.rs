@@ -22,6 +22,7 @@ use super::scenario::SelectedScenario;
 use super::site::JobSite;
 use super::sweep::Sweep;
 use crate::outcome::model::RunReport;
+use crate::outcome::signature::FailureSignature;
 use crate::plan::PlanOrigins;
 use crate::recording::{Recording, resolve_path};
 
@@ -208,6 +209,9 @@ fn minimize_all(
             sweep,
             number: reports.len() + 1,
             property: (*property).to_owned(),
+            signature: FailureSignature::default(),
+            continued: !plan.run.stop_on_failure && properties.len() > 1,
+            deadline: sweep.deadline,
             forks: plan.run.forks.clone(),
             redraws: plan.run.redraws.clone(),
             provenance: format!("It was first seen in `{}` with seed {seed}.", plan.name),

@@ -47,6 +47,8 @@ pub struct RunOptions {
     /// The host time for searching and minimizing each scenario. When it is up, the smallest reproducers
     /// so far are reported.
     pub time_budget: Option<std::time::Duration>,
+    /// Like [`Self::time_budget`], in the CPU time of this process.
+    pub cpu_budget: Option<std::time::Duration>,
     /// A store whose reproducers run first, whose suppressions apply, and which receives new findings.
     pub findings: Option<FindingsStore>,
     /// After a pass, run the canaries: faults that no system can survive. A missed one is inconclusive.
@@ -359,9 +361,7 @@ impl Campaign {
             site: JobSite::Local,
             is_partial: false,
             known: None,
-            deadline: options
-                .time_budget
-                .and_then(|budget| super::clock::now().checked_add(budget)),
+            deadline: super::clock::Deadline::after(options.time_budget, options.cpu_budget),
         })
     }
 

@@ -62,7 +62,7 @@ pub struct SearchOptions {
     pub coverage: Option<CoverageSource>,
     /// The seed of the search's own random choices.
     pub seed: Option<u64>,
-    /// Stop after this many properties have failed. Zero means no limit.
+    /// Stop after this many findings. Zero means no limit.
     pub stop_after: Option<u64>,
     /// Stop after this many consecutive rounds that find nothing new.
     pub plateau: Option<u64>,
@@ -95,7 +95,7 @@ impl SearchOptions {
 /// The maximum number of branches in a round, as in the scenario language.
 const MAX_BRANCHES: u64 = 65_536;
 
-/// The reason with which a search stops once enough properties have failed.
+/// The reason with which a search stops once it has enough findings.
 pub(super) const STOP_AFTER_REACHED: &str = "the `stop-after` limit was reached";
 
 /// A search cannot start.
@@ -240,22 +240,13 @@ pub(super) fn run(
         |report: &mut RunReport| sweep.known.is_some_and(|known| known.is_suppressed(report));
     let suppressed: Vec<RunReport> = reports.extract_if(.., is_suppressed).collect();
     if reports.is_empty() {
-        let tally = search.as_ref().map(|search| search.tally.clone());
-        let own_run = Sweep {
-            other_runs: tally.unwrap_or_default(),
-            seeds: vec![sweep.seeds[0]],
-            site: JobSite::Local,
-            ..*sweep
-        };
-        reports = own_run.reports_past_suppressed()?;
-        if let Some(known) = sweep.known {
-            reports.iter_mut().for_each(|report| known.suppress(report));
-        }
+        reports = own_reports(sweep, search.as_ref(), was_cancelled)?;
     }
     let mut unwritten = None;
     if let (Some(search), Some(report)) = (&search, reports.first_mut()) {
         report.exploration = Some(summary(search, explore, &reason));
         unwritten = inconclusive::add_to_report(search, sweep, report).err();
+        inconclusive::add_hidden_time(search, report);
         if was_cancelled {
             let left = explore.rounds.saturating_sub(search.rounds.len() as u64);
             let rounds = match explore.rounds {
@@ -285,6 +276,31 @@ pub(super) fn run(
         unwritten,
         suspects,
     })
+}
+
+/// The reports of a search without findings, which are those of the scenario's own run.
+fn own_reports(
+    sweep: &Sweep<'_>,
+    search: Option<&Search>,
+    was_cancelled: bool,
+) -> Result<Vec<RunReport>, CampaignError> {
+    if was_cancelled && search.is_some() {
+        // That run would be cancelled before it starts, and say nothing about the search.
+        return Ok(vec![sweep.empty_report(sweep.seeds[0]).finish()]);
+    }
+    let own_run = Sweep {
+        other_runs: search
+            .map(|search| search.tally.clone())
+            .unwrap_or_default(),
+        seeds: vec![sweep.seeds[0]],
+        site: JobSite::Local,
+        ..*sweep
+    };
+    let mut reports = own_run.reports_past_suppressed()?;
+    if let Some(known) = sweep.known {
+        reports.iter_mut().for_each(|report| known.suppress(report));
+    }
+    Ok(reports)
 }
 
 /// Says so if the plan cannot keep all cores busy. The number of islands affects the result, so it is never

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use super::{Campaign, CampaignEvent};
 use crate::explore::search::Search;
 use crate::plan::Plan;
 
@@ -10,6 +11,11 @@ use crate::plan::Plan;
 #[derive(Debug, Clone, Copy)]
 #[non_exhaustive]
 pub enum SearchEvent<'a> {
+    /// A step without progress of its own begins, or the last such step has ended.
+    Waiting {
+        /// What is awaited, such as `starting 3 nodes`. `None` ends the wait.
+        what: Option<&'a str>,
+    },
     /// The cluster is ready, and the search starts or resumes.
     Started {
         /// The plan that is searched.
@@ -54,4 +60,15 @@ pub enum SearchEvent<'a> {
     },
     /// The minimizer has finished with the finding, or has given up.
     MinimizeFinished,
+}
+
+impl Campaign {
+    /// Tells observers `what` they are waiting for while `step` runs.
+    pub(super) fn waiting_for<T>(&self, what: &str, step: impl FnOnce() -> T) -> T {
+        let emit = |what| self.emit(CampaignEvent::Search(SearchEvent::Waiting { what }));
+        emit(Some(what));
+        let result = step();
+        emit(None);
+        result
+    }
 }

@@ -100,7 +100,7 @@ pub(super) struct Sweep<'a> {
     /// Whether the cancellation flag stops these runs.
     pub interruptible: bool,
     /// When searching and minimizing must stop.
-    pub deadline: Option<std::time::Instant>,
+    pub deadline: super::clock::Deadline,
     pub site: JobSite<'a>,
     /// Whether results of other shards are missing, which may reach what these runs do not.
     pub is_partial: bool,
@@ -138,11 +138,6 @@ struct FinishedRun {
 }
 
 impl Sweep<'_> {
-    pub fn is_out_of_time(&self) -> bool {
-        self.deadline
-            .is_some_and(|deadline| super::clock::now() >= deadline)
-    }
-
     /// Runs all seeds and writes each run's files, but not the combined reports.
     ///
     /// # Errors

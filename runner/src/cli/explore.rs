@@ -13,6 +13,9 @@ use crate::campaign::SearchOptions;
 use crate::explore::UNLIMITED_ROUNDS;
 use crate::plan::model::{CoverageSource, ExploreMode, SearchTechnique};
 
+/// Ten years.
+const NO_WALL_LIMIT_NS: u64 = 10 * 365 * 24 * 3600 * 1_000_000_000;
+
 /// Search scenarios for runs that violate a property.
 ///
 /// The search forks snapshots of the cluster and continues them with other faults, inputs or vCPU
@@ -53,13 +56,16 @@ pub(super) struct ExploreArgs {
     /// Search and minimize for this much host time, such as `10m`, instead of a number of rounds.
     #[arg(long = "for", id = "for", value_name = "TIME", value_parser = units::duration)]
     time_budget: Option<u64>,
+    /// Like `--for`, but in CPU time, so that other load on the host does not shorten the search.
+    #[arg(long, value_name = "TIME", value_parser = units::duration, conflicts_with = "on")]
+    cpu: Option<u64>,
     /// Which code coverage guides the search.
     #[arg(long, value_enum, value_name = "SOURCE")]
     coverage: Option<CoverageArg>,
     /// Seed for the search's own random choices.
     #[arg(long, value_name = "SEED")]
     search_seed: Option<u64>,
-    /// Stop after this many findings; 0 means no limit.
+    /// Stop after this many findings; 0 means no limit, and is the default with `--for` and `--cpu`.
     #[arg(long, value_name = "N")]
     stop_after: Option<u64>,
     /// Stop after this many consecutive rounds that find nothing new.
@@ -126,8 +132,10 @@ impl From<CoverageArg> for CoverageSource {
 
 impl ExploreArgs {
     pub(super) fn run(self) -> Result<Exit, Failure> {
+        let mut options = self.options.run_options();
+        let has_budget = self.time_budget.or(self.cpu).is_some();
         let search = SearchOptions {
-            rounds: self.rounds.or(self.time_budget.map(|_| UNLIMITED_ROUNDS)),
+            rounds: self.rounds.or(has_budget.then_some(UNLIMITED_ROUNDS)),
             techniques: self.techniques.map(|names| {
                 let all = SearchTechnique::ALL.into_iter();
                 all.filter(|technique| names.iter().any(|name| name == technique.name()))
@@ -140,13 +148,18 @@ impl ExploreArgs {
             mode: self.mode.map(Into::into),
             coverage: self.coverage.map(Into::into),
             seed: self.search_seed,
-            stop_after: self.stop_after,
+            stop_after: self
+                .stop_after
+                .or((has_budget && !options.fail_fast).then_some(0)),
             plateau: self.plateau,
-            wall_limit_ns: self.wall_limit.or(self.time_budget),
+            wall_limit_ns: self
+                .wall_limit
+                .or(self.time_budget)
+                .or(self.cpu.map(|_| NO_WALL_LIMIT_NS)),
         };
         let campaign = self.options.campaign();
         let scenarios = self.options.load(&campaign, &self.files)?;
-        let mut options = self.options.run_options();
+        options.cpu_budget = self.cpu.map(Duration::from_nanos);
         options.time_budget = self.time_budget.map(Duration::from_nanos);
         options.canaries = self.canaries;
         let results = campaign.search(scenarios, &search, &options)?;

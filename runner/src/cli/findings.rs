@@ -13,7 +13,7 @@ use crate::outcome::text::short_line;
 pub(super) struct FindingsArgs {
     /// The findings store.
     dir: PathBuf,
-    /// Keep this finding's property from failing later runs of its scenario.
+    /// Keep failures with this finding's signature from failing later runs of its scenario.
     #[arg(long, value_name = "ID", requires = "reason")]
     suppress: Option<String>,
     /// Why the finding is suppressed, such as a link to its ticket.
@@ -48,6 +48,7 @@ fn describe(finding: &StoredFinding) -> String {
         id,
         scenario,
         property,
+        signature,
         summary,
         status,
         first_seen,
@@ -60,6 +61,12 @@ fn describe(finding: &StoredFinding) -> String {
         summary.clone(),
         format!("first seen {first_seen}, last seen {last_seen}"),
     ];
+    lines.extend(
+        signature
+            .iter()
+            .filter(|it| !it.is_empty())
+            .map(|it| format!("signature: {it}")),
+    );
     lines.extend(
         suppressed
             .iter()

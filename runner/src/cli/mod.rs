@@ -61,6 +61,7 @@ mod sdk;
 mod searching;
 mod seeds;
 mod shell;
+mod site_progress;
 mod snapshot;
 mod stdio;
 mod trace;

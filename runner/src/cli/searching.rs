@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 
 use super::progress::{now, say, show};
+use super::site_progress::SiteProgress;
 use crate::campaign::SearchEvent;
 use crate::explore::search::Search;
 use crate::outcome::text::{path_argument, shell_line, short_line};
@@ -29,6 +30,14 @@ impl SearchDisplay {
         let mut progress = self.search.lock().unwrap_or_else(PoisonError::into_inner);
         let mut spinner = self.spinner.lock().unwrap_or_else(PoisonError::into_inner);
         match event {
+            SearchEvent::Waiting { what } => {
+                clear(spinner.take());
+                *spinner = what
+                    .filter(|_| std::io::stderr().is_terminal())
+                    .and_then(|what| {
+                        start_spinner(what.to_owned(), "{spinner} {prefix} ({elapsed})")
+                    });
+            }
             SearchEvent::Started {
                 plan,
                 max_rounds,
@@ -51,7 +60,10 @@ impl SearchDisplay {
                     progress.finish(search, reason);
                 }
             }
-            SearchEvent::MinimizeStarted { property } => *spinner = start_spinner(property),
+            SearchEvent::MinimizeStarted { property } => {
+                let title = format!("minimizing the faults of `{}`", short_line(property));
+                *spinner = start_spinner(title, "{spinner} {prefix} ({elapsed}), {msg}");
+            }
             SearchEvent::MinimizeProgress { faults, runs } => {
                 if let Some(spinner) = &*spinner {
                     let faults = counted(faults as u64, "fault", "faults");
@@ -73,6 +85,7 @@ struct SearchProgress {
     started: Instant,
     /// The number of branches before this invocation, which do not count toward its speed.
     resumed_branches: u64,
+    resumed: SiteProgress,
     /// When the last progress line was printed, relative to `started`.
     last_line: Duration,
 }
@@ -95,6 +108,7 @@ impl SearchProgress {
             bar,
             started: now(),
             resumed_branches: search.branches,
+            resumed: SiteProgress::of(search),
             last_line: Duration::ZERO,
         }
     }
@@ -128,49 +142,39 @@ impl SearchProgress {
         ));
     }
 
-    /// The status line, such as `192 branches (21.0/s), 34 states (3% chance of a new one), 1 finding`.
+    /// The status line, such as `192 branches (21.0/s), 1 finding; 34 states, nothing new for 3 rounds`.
     fn status(&self, search: &Search) -> String {
         let millis = u64::try_from(self.started.elapsed().as_millis())
             .unwrap_or(u64::MAX)
             .max(1);
         let tenths_per_second =
             (search.branches - self.resumed_branches).saturating_mul(10_000) / millis;
-        let best = search
-            .strategy_stats()
-            .max_by_key(|(_, stats)| (stats.failed, stats.new * 1_000_000 / stats.branches.max(1)));
-        let best = best.map_or(String::new(), |(strategy, _)| {
-            format!("; best strategy: {strategy}")
-        });
-        let sites = search.call_sites();
-        let tried = sites.iter().filter(|site| site.tried > 0).count();
-        let probed = [
-            ((tried, sites.len()), "call site"),
-            (search.transitions(), "transition"),
-        ];
-        let sites = probed
-            .map(|((tried, seen), noun)| match seen {
-                0 => String::new(),
-                _ => format!(
-                    "{tried} of {} tried, ",
-                    counted(seen as u64, noun, &format!("{noun}s"))
-                ),
-            })
-            .concat();
+        let progress = SiteProgress::of(search).describe(self.resumed, self.started.elapsed());
         format!(
-            "{} ({}.{}/s), {} ({}% chance of a new one), {sites}{}{best}",
+            "{} ({}.{}/s), {}; {}",
             counted(search.branches, "branch", "branches"),
             tenths_per_second / 10,
             tenths_per_second % 10,
-            counted(search.corpus.cells() as u64, "state", "states"),
-            search.corpus.novelty_per_mille().div_ceil(10),
-            counted(search.found.len() as u64, "finding", "findings"),
+            counted(search.distinct_failures(|_| true), "finding", "findings"),
+            progress.unwrap_or_else(|| describe_states(search)),
         )
     }
 }
 
-fn start_spinner(property: &str) -> Option<ProgressBar> {
-    let title = format!("minimizing the faults of `{}`", short_line(property));
-    let spinner = show_bar(title, "{spinner} {prefix}, {msg}", ProgressBar::new_spinner)?;
+/// The progress of a search that has no sites, and so no known end.
+fn describe_states(search: &Search) -> String {
+    let states = counted(search.corpus.cells() as u64, "state", "states");
+    match search.plateau() {
+        0 => format!("{states}, still finding new behavior"),
+        rounds => format!(
+            "{states}, nothing new for {}",
+            counted(rounds, "round", "rounds")
+        ),
+    }
+}
+
+fn start_spinner(title: String, template: &str) -> Option<ProgressBar> {
+    let spinner = show_bar(title, template, ProgressBar::new_spinner)?;
     spinner.enable_steady_tick(Duration::from_millis(100));
     Some(spinner)
 }

@@ -87,7 +87,7 @@ fn a_search_reports_its_rounds_strategies_and_assertions() {
     result
         .exits(PASSED)
         .prints("12 branches")
-        .prints("% chance of a new one");
+        .prints("0 findings; ");
     let text = String::from_utf8(result.file("report.txt")).unwrap();
     let column = |head: &str, column: usize| -> Vec<String> {
         let table = text

@@ -38,6 +38,14 @@ fn a_finding_is_new_then_ongoing_then_fixed_and_can_return() {
     invoke(&project, &format!("known/{id}/scenario.kdl --out own")).exits(PROPERTY_FAILED);
     sweep().exits(PROPERTY_FAILED).prints("is ongoing");
 
+    // Without a signature, as e4ee711a stored it, the finding stands for the bug at all of its sites.
+    let mut entry = stored(&project).remove(0);
+    assert!(entry.as_object_mut().unwrap().remove("signature").is_some());
+    fs::write(
+        project.path(&format!("known/{id}/finding.json")),
+        entry.to_string(),
+    )
+    .unwrap();
     invoke(
         &project,
         &format!("findings known --suppress {id} --reason <b>ticket"),

@@ -38,6 +38,7 @@ mod service_checks;
 mod services;
 mod shards;
 mod signals;
+mod signatures;
 mod snapshot_cache;
 mod snapshots;
 mod soundness;

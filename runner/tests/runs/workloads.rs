@@ -167,3 +167,26 @@ fn a_kind_of_operation_that_almost_never_succeeds_is_inconclusive() {
         .has_verdict("exercised: workload set", "inconclusive");
     assert!(reason.contains("`read` succeeded in 0 of"), "{reason}");
 }
+
+#[test]
+fn a_short_timeline_heals_early_and_ends_once_it_is_decided() {
+    let run = |bug| {
+        let project = project("set", bug, "allow=stale-reads", [20, 10]);
+        let text = std::fs::read_to_string(project.path("test.kdl")).unwrap();
+        let fork = r#"#false { fork "500ms" faults=2 quiet-after="500ms" }"#;
+        std::fs::write(project.path("test.kdl"), text.replace("#false", fork)).unwrap();
+        let result = project.run(&[]);
+        let [end, ready] = ["virtual_time_ns", "ready_ns"]
+            .map(|key| result.report()["run"][key].as_u64().unwrap());
+        (result, (end - ready) / 1_000_000_000, project)
+    };
+    let (result, seconds, _project) = run("none");
+    result.exits(PASSED).has_verdict("replicas-agree", "pass");
+    assert!((1..4).contains(&seconds), "{seconds}");
+    // A system that does not recover gets the whole quiet period.
+    let (result, seconds, _project) = run("unreplicated");
+    result
+        .exits(PROPERTY_FAILED)
+        .has_verdict("replicas-agree", "fail");
+    assert_eq!(seconds, 11);
+}

@@ -1,10 +1,12 @@
 //! Findings: violated properties, each with the data needed to reproduce it.
 
+use chaosrun_language::scenario::vocab::FaultKind;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::event::RunEvent;
 use super::model::{Evidence, TimelinePoint};
+use super::signature::FailureSignature;
 
 /// A property violation, with its evidence and the command that reproduces it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -36,9 +38,25 @@ pub struct Finding {
     pub state_hash: Option<String>,
     /// The number of timelines (runs or search branches) in which the failure occurred.
     pub seen_in_timelines: u64,
+    /// What distinguishes this failure from others of the same property.
+    #[serde(default, skip_serializing_if = "FailureSignature::is_empty")]
+    pub signature: FailureSignature,
 }
 
 impl Finding {
+    /// The signature with all faults that preceded the failure, whether or not it needs them.
+    #[doc(hidden)]
+    pub fn observed(&self) -> FailureSignature {
+        // A trigger can precede the kind.
+        let is_kind = |word: &&str| FaultKind::from_name(word).is_some();
+        let steps = self.faults.steps.iter();
+        let kinds = steps.filter_map(|step| step.fault.split([' ', ';']).find(is_kind));
+        FailureSignature {
+            faults: kinds.map(str::to_owned).collect(),
+            ..self.signature.clone()
+        }
+    }
+
     /// The last `max` of the preceding events, after up to `max` earlier disturbances.
     pub(crate) fn last_events(&self, max: usize) -> Vec<&RunEvent> {
         let (early, late) =

@@ -11,6 +11,7 @@ pub mod finding;
 pub mod heap_size;
 pub mod history;
 pub mod model;
+pub mod signature;
 pub mod summary;
 pub mod text;
 pub mod time;

@@ -225,6 +225,7 @@ fn split_brain() -> Finding {
         recording: Some("findings/001.chaos".to_owned()),
         state_hash: None,
         seen_in_timelines: 3,
+        signature: Default::default(),
     }
 }
 

@@ -201,10 +201,17 @@ impl<A: HistoryAnalysis> Checker for HistoryChecker<A> {
         let (cut, unusable) = (end.cut_short(), self.recorder.inconclusive_reason());
         let is_complete = cut.is_none() && unusable.is_none();
         let last = self.analysis.analyze(operations, is_complete);
-        // The anomaly that was found first stays first, wherever the run ends.
+        // The anomaly that was found first stays first, unless it is a cycle that a lost write explains.
         last.anomalies
             .into_iter()
             .for_each(|anomaly| self.findings.add(anomaly));
+        let anomalies = &mut self.findings.anomalies;
+        if anomalies
+            .first()
+            .is_some_and(|first| !first.proof.is_empty())
+        {
+            anomalies.sort_by_key(|anomaly| anomaly.name != "lost");
+        }
         self.findings.violated_levels = last.violated_levels;
         let result = match (self.findings.anomalies.first(), unusable.or(last.undecided)) {
             (Some(first), _) => self.failed(first),

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::outcome::signature::FailureSignature;
 use crate::outcome::text::cut;
 use crate::outcome::{
     EvaluationCounts, Evidence, FaultSchedule, FileLocation, Finding, FindingKind, PropertyKind,
@@ -246,6 +247,10 @@ impl CheckResult {
             recording: None,
             state_hash: None,
             seen_in_timelines: 1,
+            signature: FailureSignature {
+                symptom: self.symptom(),
+                ..FailureSignature::default()
+            },
         })
     }
 }

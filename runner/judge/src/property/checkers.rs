@@ -1,12 +1,12 @@
 //! The checker set of a run: builds a checker for each property of a compiled scenario and
 //! dispatches observations to them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::always::AlwaysChecker;
 use super::assertions::AssertionsChecker;
 use super::check_result::CheckResult;
-use super::checker::{Checker, RunEnd};
+use super::checker::{Checker, ConsoleLine, RunEnd};
 use super::converge::ConvergeChecker;
 use super::custom;
 use super::doubtful::distrust;
@@ -29,6 +29,7 @@ use super::replication::{self, ReplicationChecker};
 use super::services::ServicesChecker;
 use super::sometimes::SometimesChecker;
 use super::subject::{AssertionTracker, CheckSubject};
+use super::symptom::LastWords;
 use super::transactions::IsolationAnalysis;
 use super::unique::UniqueChecker;
 use crate::outcome::PropertyKind;
@@ -41,7 +42,17 @@ pub struct Checkers {
     checkers: Vec<Box<dyn Checker>>,
     lines: LineSplitter,
     now_ns: u64,
-    failed: bool,
+    has_failed: bool,
+    words: LastWords,
+    /// The indices of the checkers that have failed, each with the last words at that time.
+    failed: BTreeMap<usize, LastWords>,
+    /// The indices of the checkers whose failure means that a program or node is gone.
+    fatal: BTreeSet<usize>,
+}
+
+fn deliver(checkers: &mut [Box<dyn Checker>], words: &mut LastWords, line: &ConsoleLine<'_>) {
+    words.line(line);
+    checkers.iter_mut().for_each(|checker| checker.line(line));
 }
 
 impl Checkers {
@@ -54,11 +65,21 @@ impl Checkers {
         if !is_excepted(plan, replication::NAME) {
             checkers.push(Box::new(ReplicationChecker::default()));
         }
+        let is_fatal = |index: &usize| {
+            let kind = kind_of(&plan.properties[*index].check);
+            matches!(
+                kind,
+                PropertyKind::ExitCode | PropertyKind::NoPanic | PropertyKind::NoHang
+            )
+        };
         Self {
             checkers,
             lines: LineSplitter::joining(),
             now_ns: 0,
-            failed: false,
+            has_failed: false,
+            words: LastWords::default(),
+            failed: BTreeMap::new(),
+            fatal: (0..plan.properties.len()).filter(is_fatal).collect(),
         }
     }
 
@@ -69,25 +90,22 @@ impl Checkers {
         for checker in &mut self.checkers {
             checker.observe(observation);
         }
-        let checkers = &mut self.checkers;
+        let (checkers, words) = (&mut self.checkers, &mut self.words);
         match (&observation.kind, observation.node) {
             (ObservationKind::Console(bytes), Some(node)) => {
                 self.lines.push(
                     node,
                     (observation.seq, observation.time_ns),
                     bytes,
-                    |line| {
-                        checkers.iter_mut().for_each(|checker| checker.line(line));
-                    },
+                    |line| deliver(checkers, words, line),
                 );
             }
             (ObservationKind::Node(change), Some(node)) if loses_memory(change) => {
-                self.lines.end(node, |line| {
-                    checkers.iter_mut().for_each(|checker| checker.line(line));
-                });
+                self.lines.end(node, |line| deliver(checkers, words, line));
             }
             _ => {}
         }
+        self.words.observe(observation);
         self.update_failed()
     }
 
@@ -101,7 +119,13 @@ impl Checkers {
     /// Whether any property is known to be violated.
     #[must_use]
     pub const fn has_failed(&self) -> bool {
-        self.failed
+        self.has_failed
+    }
+
+    /// Whether a program has exited or crashed, or a node hangs. Later failures would mostly be consequences.
+    #[doc(hidden)]
+    pub fn has_failed_fatally(&self) -> bool {
+        self.failed.keys().any(|index| self.fatal.contains(index))
     }
 
     /// Advances to `now_ns`, flushing each idle console line at the time when it became idle.
@@ -112,10 +136,9 @@ impl Checkers {
             .filter(|idle_ns| *idle_ns <= now_ns)
         {
             self.advance_checkers(idle_ns);
-            let checkers = &mut self.checkers;
-            self.lines.flush_idle(idle_ns, |line| {
-                checkers.iter_mut().for_each(|checker| checker.line(line));
-            });
+            let (checkers, words) = (&mut self.checkers, &mut self.words);
+            self.lines
+                .flush_idle(idle_ns, |line| deliver(checkers, words, line));
         }
         self.advance_checkers(now_ns);
     }
@@ -130,8 +153,15 @@ impl Checkers {
     }
 
     fn update_failed(&mut self) -> bool {
-        self.failed = self.failed || self.checkers.iter().any(|checker| checker.has_failed());
-        self.failed
+        for (index, checker) in self.checkers.iter().enumerate() {
+            if checker.has_failed() {
+                self.has_failed = true;
+                self.failed
+                    .entry(index)
+                    .or_insert_with(|| self.words.clone());
+            }
+        }
+        self.has_failed
     }
 
     /// Discards unfinished console lines, so that [`Self::finish`] does not treat them as complete.
@@ -149,12 +179,19 @@ impl Checkers {
     #[must_use]
     pub fn finish(mut self, end: &RunEnd) -> Vec<CheckResult> {
         self.advance_to(end.time_ns);
-        let checkers = &mut self.checkers;
-        self.lines.end_all(|line| {
-            checkers.iter_mut().for_each(|checker| checker.line(line));
-        });
-        let decide = |checker: &mut Box<dyn Checker>| checker.finish(end);
-        self.checkers.iter_mut().flat_map(decide).collect()
+        let (checkers, words) = (&mut self.checkers, &mut self.words);
+        self.lines.end_all(|line| deliver(checkers, words, line));
+        let mut results = Vec::new();
+        for (index, checker) in self.checkers.iter_mut().enumerate() {
+            let words = self.failed.get(&index).unwrap_or(&self.words);
+            results.extend(
+                checker
+                    .finish(end)
+                    .into_iter()
+                    .map(|result| words.attach_to(result)),
+            );
+        }
+        results
     }
 }
 

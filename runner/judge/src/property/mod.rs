@@ -43,6 +43,7 @@ pub mod sample;
 mod services;
 pub mod sometimes;
 pub mod subject;
+mod symptom;
 pub mod tally;
 pub mod transactions;
 pub mod unique;

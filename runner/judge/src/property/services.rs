@@ -13,7 +13,7 @@ use super::observation::{
 };
 use super::recovery::unrecovered;
 use crate::outcome::time::{counted, human_duration};
-use crate::outcome::{PropertyKind, PropertyOrigin};
+use crate::outcome::{PropertyKind, PropertyOrigin, TimelinePoint};
 
 const KIND: PropertyKind = PropertyKind::Liveness;
 /// A service that has failed this often without a fault may be in a crash loop.
@@ -103,15 +103,18 @@ impl ServicesChecker {
         }
     }
 
-    fn crash_loop(&self, now_ns: u64) -> Option<String> {
+    fn crash_loop(&self, now_ns: u64) -> Option<(&String, String)> {
         let ((node, service), record) = self
             .uptimes
             .iter()
             .find(|(_, record)| record.is_looping(now_ns))?;
         let longest = human_duration(record.longest_ns);
-        Some(format!(
-            "{service} on {node} keeps exiting: it failed {} times, each after at most {longest}",
-            record.exits
+        let exits = record.exits;
+        Some((
+            node,
+            format!(
+                "{service} on {node} keeps exiting: it failed {exits} times, each after at most {longest}"
+            ),
         ))
     }
 
@@ -125,9 +128,10 @@ impl ServicesChecker {
         }
     }
 
-    fn first_problem(&self) -> Option<String> {
+    /// The first node with a service that is not ready, and a description.
+    fn first_problem(&self) -> Option<(&String, String)> {
         self.services.iter().find_map(|(node, services)| {
-            services.iter().find_map(|(service, health)| match health {
+            let problem = services.iter().find_map(|(service, health)| match health {
                 ServiceHealth::Ready | ServiceHealth::Completed | ServiceHealth::StoppedByFault => {
                     None
                 }
@@ -147,7 +151,8 @@ impl ServicesChecker {
                 ServiceHealth::Exited(status) => {
                     Some(format!("{service} on {node} is down with {status}"))
                 }
-            })
+            });
+            Some((node, problem?))
         })
     }
 }
@@ -278,12 +283,15 @@ impl Checker for ServicesChecker {
                 KIND,
                 "every service is ready, unless a fault keeps it down",
             ),
-            (None, Some(problem)) => {
+            (None, Some((node, problem))) => {
                 let healed_ns = match self.active_faults.is_empty() {
                     true => end.time_ns.saturating_sub(self.healed_ns),
                     false => 0,
                 };
-                unrecovered(&self.name, KIND, &problem, healed_ns).at(end.time_ns)
+                CheckResult {
+                    moment: Some(TimelinePoint::on(node, end.time_ns)),
+                    ..unrecovered(&self.name, KIND, &problem, healed_ns)
+                }
             }
         };
         result.origin = PropertyOrigin::BuiltIn;

@@ -673,6 +673,9 @@ pub struct ForkSpec {
     /// A fault at a call site: the numbers of the node, site, phase and attempt.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub probe: Option<[u32; 4]>,
+    /// Begins the quiet period this long after the fork, and ends the run once everything is decided.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub quiet_after_ns: Option<u64>,
 }
 
 /// How a scenario's runs are divided among CI jobs.

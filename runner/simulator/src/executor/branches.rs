@@ -187,6 +187,8 @@ impl Worker<BranchRequest> for BranchWorker<'_, '_> {
         check_hash(self.root.ready_ns, self.root.state_hash, request.root_hash)?;
         apply_hints(self.cache, self.queue);
         self.runner.observe_sites(false);
+        // A search's path can lead past a failure that it knows.
+        self.runner.survives_failures = request.start_ns.is_some();
         let mut id = SnapshotId::ROOT;
         let ids = request.path.iter().map(|step| {
             id = id.child(&step.segment);
@@ -210,6 +212,7 @@ impl Worker<BranchRequest> for BranchWorker<'_, '_> {
             lock(self.cache).insert(ids[index], index + 1, Arc::clone(&start));
         }
         self.runner.observe_sites(request.list_sites);
+        self.runner.survives_failures = request.survives_failures;
         let (result, end) = self.run_segment(&start, &request.segment, observer)?;
         if request.cache_end && !result.summary.over {
             let end_id = id.child(&request.segment);

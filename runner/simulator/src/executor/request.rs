@@ -25,6 +25,9 @@ pub struct BranchRequest {
     /// The start of a search's branch. A worker's result must end between it and the segment's end.
     #[serde(default)]
     pub(crate) start_ns: Option<u64>,
+    /// Whether the branch continues past failures that leave all programs running.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) survives_failures: bool,
 }
 
 impl BranchRequest {
@@ -38,6 +41,7 @@ impl BranchRequest {
             cache_end: false,
             list_sites: false,
             start_ns: None,
+            survives_failures: false,
         }
     }
 }

@@ -15,6 +15,7 @@ use crate::outcome::summary::NetworkSummary;
 use crate::outcome::{PropertyKind, Verdict};
 use crate::plan::Plan;
 use crate::property::{CheckResult, ReachabilityTally};
+use crate::run::failure::ObservedFailure;
 use crate::run::monitor::operations::undecided_recovery;
 use crate::run::observed::ObservedState;
 use crate::run::{
@@ -52,6 +53,9 @@ pub struct BranchResult {
     /// The states in which published numbers turned around.
     #[serde(default)]
     pub peaks: Vec<PeakState>,
+    /// What is known about each of the summary's failures.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) causes: BTreeMap<String, ObservedFailure>,
 }
 
 /// The feedback that a search receives from one branch.
@@ -100,6 +104,19 @@ impl BranchResult {
         (violated || self.fully_checked).then_some(violated)
     }
 
+    /// Like [`Self::violates`], but a violation with another symptom leaves the question open.
+    pub(super) fn shows(&self, property: &str, symptom: Option<&str>) -> Option<bool> {
+        let shown = self
+            .causes
+            .get(property)
+            .map(|cause| cause.symptom.as_str());
+        self.violates(property).filter(|_| {
+            shown
+                .zip(symptom)
+                .is_none_or(|(shown, wanted)| shown == wanted)
+        })
+    }
+
     /// Splits the outcome of a branch from `start` into its result and its final snapshot.
     ///
     /// # Errors
@@ -142,6 +159,7 @@ impl BranchResult {
         let undecided = inconclusive
             .clone()
             .filter(|one| complete && !one.unreached);
+        let violated = verdicts.iter().filter(|one| one.is_violated());
         let result = Self {
             start_hash: start.state_hash(),
             state_hash: snapshot.state_hash(),
@@ -151,6 +169,9 @@ impl BranchResult {
             decisions: Vec::new(),
             sites: Vec::new(),
             peaks: Vec::new(),
+            causes: violated
+                .map(|one| (one.name.clone(), runner.describe_failure(one)))
+                .collect(),
             summary: BranchSummary {
                 at_ns,
                 over: end.is_some(),

@@ -48,14 +48,14 @@ pub struct TrialBatchResult {
 }
 
 impl TrialBatchResult {
-    /// Runs `trials` until the first one that violates `property` is known. `None` stands for a trial that
-    /// cannot be run. Trials after the first violation are cancelled and do not count, so the result does not
-    /// depend on the number of workers.
+    /// Runs `trials` until the first one that violates `property` with `symptom` is known. `None` stands for
+    /// a trial that cannot be run. Trials after the first violation are cancelled and do not count, so the
+    /// result does not depend on the number of workers.
     #[doc(hidden)]
     pub fn find_first(
         executor: &mut dyn Executor<TrialRequest>,
         trials: &[Option<TrialRequest>],
-        property: &str,
+        (property, symptom): (&str, Option<&str>),
         stop: StopCheck<'_>,
     ) -> Result<Self, ExecutorError> {
         let runnable: Vec<&TrialRequest> = trials.iter().flatten().collect();
@@ -67,7 +67,9 @@ impl TrialBatchResult {
                 false => stop(),
             },
             check: &|id, response: &Response<TrialRequest>| match response {
-                Ok(result) if result.violates(property) != Some(true) => ControlFlow::Continue(()),
+                Ok(result) if result.shows(property, symptom) != Some(true) => {
+                    ControlFlow::Continue(())
+                }
                 Ok(_) => {
                     first_violation.fetch_min(id, Ordering::Relaxed);
                     ControlFlow::Break(())
@@ -90,7 +92,7 @@ impl TrialBatchResult {
                 continue;
             }
             let result = or_no_worker(responses.next().flatten())?;
-            let violates = result.violates(property);
+            let violates = result.shows(property, symptom);
             batch.instructions = batch
                 .instructions
                 .saturating_add(result.summary.instructions);
@@ -153,7 +155,7 @@ impl TrialExecutor {
         property: &str,
         stop: StopCheck<'_>,
     ) -> Result<TrialBatchResult, ExecutorError> {
-        TrialBatchResult::find_first(self, trials, property, stop)
+        TrialBatchResult::find_first(self, trials, (property, None), stop)
     }
 }
 
@@ -195,6 +197,7 @@ impl Worker<TrialRequest> for TrialWorker<'_> {
             .take()
             .expect("an executor is not reused after a failure");
         let mut runner = BranchRunner::new(RunSetup { plan, tape, world });
+        runner.survives_failures = !plan.run.stop_on_failure;
         let start = runner.start_at(self.ready)?;
         let until_ns = start.at_ns().saturating_add(*most_ns).min(runner.end_ns());
         let outcome = runner.run_branch_with_forks(&start, tape, until_ns, observer)?;

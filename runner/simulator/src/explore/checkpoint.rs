@@ -134,6 +134,7 @@ impl SearchCheckpoint {
         }
         let mut checkpoint: Self = serde_json::from_slice(file.state.get().as_bytes())?;
         checkpoint.explore.validate()?;
+        checkpoint.search.iter_mut().for_each(Search::migrate);
         checkpoint.search.iter().try_for_each(Search::validate)?;
         if file.build_id != crate::run::build_id() {
             // An unreleased machine model may differ between builds, and the search may continue regardless.

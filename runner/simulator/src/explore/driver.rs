@@ -11,7 +11,7 @@ use crate::executor::{
     Segment, SegmentTape, SnapshotId, StopCheck, TaskError, with_ordered_queue,
 };
 
-/// A callback before the first round of a search, after each one, and after each newly violated property. It
+/// A callback before the first round of a search, after each one, and after each new kind of failure. It
 /// returns the reason to stop, if any.
 pub type RoundCallback<'a> = &'a mut dyn FnMut(&Search) -> Option<String>;
 
@@ -47,7 +47,8 @@ pub(super) fn drive_until(
             for branch in search.planned().range(queue.outstanding()..) {
                 queue.submit(request(search, branch));
             }
-            let has_news = found.replace(search.found.len()) != Some(search.found.len());
+            let has_news =
+                found.replace(search.signature_count()) != Some(search.signature_count());
             if has_news || search.is_between_rounds() {
                 snapshots.trim(search);
                 if let Some(reason) = on_round(search) {
@@ -74,7 +75,12 @@ fn admit(search: &mut Search, result: &BranchResult, snapshots: &mut SnapshotTra
     // The root has no hash before its first branch, nor has a node that another build added.
     search.tree.set_state_hash(from, result.start_hash);
     snapshots.cached.extend(search.tree.path(from));
-    let node = search.admit_with(&result.summary, &result.sites, &result.peaks);
+    let node = search.admit_with(
+        &result.summary,
+        &result.sites,
+        &result.peaks,
+        &result.causes,
+    );
     snapshots.add_new_nodes(&search.tree);
     match node {
         Some(node) => {
@@ -98,6 +104,7 @@ fn request(search: &Search, branch: &PlannedBranch) -> BranchRequest {
         cache_end: true,
         list_sites: search.observes_calls(),
         start_ns: Some(tree.get(branch.from).at_ns),
+        survives_failures: branch.survives_failures,
     }
 }
 

@@ -16,7 +16,7 @@ use super::reproducer::{Reproducer, ScheduledFault, has_source};
 use super::shrink::{plainer_triggers, shrink};
 use crate::outcome::time::counted;
 use crate::plan::model::ForkSpec;
-use crate::run::injector::ENVIRONMENT;
+use crate::run::injector::{ENVIRONMENT, FaultCall};
 
 #[doc(hidden)]
 pub use crate::compat::explore_minimize::*;
@@ -24,6 +24,8 @@ pub use crate::compat::explore_minimize::*;
 /// Samples are drawn from this many of the last faults. Removals are retimed only with at most this
 /// many faults left.
 const SAMPLE_WINDOW: usize = 10;
+/// The number of last faults that are first tried unchanged.
+const SUFFIX: usize = 4;
 /// Pairs of sample size and number of attempts. Most failures need two or three faults, but it is
 /// faster to hit them in a sample of six and reduce that than to guess them.
 const SAMPLES: [(usize, usize); 3] = [(0, 4), (1, 32), (6, 64)];
@@ -77,6 +79,15 @@ impl Minimized {
             .collect()
     }
 
+    /// Whether a remaining fault waits for a call at this site of a signature.
+    #[doc(hidden)]
+    pub fn needs_site(&self, site: &str) -> bool {
+        let mut faults = self.difference.faults.iter().flatten();
+        faults.any(|scheduled| {
+            FaultCall::of(&scheduled.fault).is_some_and(|call| call.place() == site)
+        })
+    }
+
     /// What the runs established, as a predicate whose subject is the failure:
     /// `needs 2 of 14 faults…`.
     #[doc(hidden)]
@@ -107,7 +118,7 @@ impl Minimized {
             tried if tried.inconclusive => {
                 "a run with one of them removed was inconclusive, so fewer may be enough"
             }
-            _ => "the minimizer ran out of budget before it had tried removing each one",
+            _ => "the minimizer was out of budget or time before it had tried removing each one",
         };
         format!("needs at most {left} of {all}: {caveat}")
     }
@@ -189,7 +200,10 @@ pub fn minimize<E>(
     {
         return Ok(None);
     }
-    let sample = minimizer.sample_last_faults(&from)?;
+    let sample = match minimizer.keep_last_faults(&from)? {
+        None => minimizer.sample_last_faults(&from)?,
+        last => last,
+    };
     let mut best = minimizer.remove_faults(sample.unwrap_or(from))?;
     let complete = !minimizer.stats.out_of_budget;
     best = minimizer.remove_forks(best)?;
@@ -240,6 +254,18 @@ impl<E> Minimizer<'_, E> {
             }
         }
         Ok(None)
+    }
+
+    /// Tries the last few faults alone and at their own times, which suffices for most failures at a call.
+    fn keep_last_faults(&mut self, from: &Reproducer) -> Result<Option<Reproducer>, E> {
+        let faults = from.faults.as_deref().unwrap_or_default();
+        let suffix = faults
+            .last_chunk::<SUFFIX>()
+            .filter(|_| faults.len() > SUFFIX);
+        self.first_failing(
+            MinimizePass::Sample,
+            &with_faults(from, suffix.iter().map(|last| last.to_vec())),
+        )
     }
 
     /// Tries small samples of the last faults with varied timing, and returns the first that

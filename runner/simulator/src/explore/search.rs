@@ -10,10 +10,12 @@
 mod branch;
 mod corpus;
 pub(crate) mod exchange;
+pub(crate) mod failures;
 mod inconclusive;
 pub(crate) mod portfolio;
 mod recent;
 mod settings;
+mod short_timelines;
 mod sites;
 mod validate;
 
@@ -31,12 +33,14 @@ use crate::executor::{AssertionCounts, BranchSummary};
 use crate::outcome::summary::NetworkSummary;
 use crate::plan::model::SearchTechnique;
 use crate::property::ReachabilityTally;
+use crate::run::failure::ObservedFailure;
 use crate::run::observed::ObservedState;
 use crate::run::{PeakState, SiteVisit, TapePolicy};
 pub use branch::{PlannedBranch, Witness};
 pub use corpus::Corpus;
 use corpus::Novelty;
 pub(crate) use exchange::Discoveries;
+use failures::{FailureLog, FailureNews};
 pub use inconclusive::InconclusiveBranches;
 pub(crate) use portfolio::Portfolio;
 use recent::RecentBranches;
@@ -163,6 +167,8 @@ pub struct Search {
     #[serde(default)]
     portfolio: Portfolio,
     draws: StreamState,
+    #[serde(default)]
+    failures: FailureLog,
     /// Set if this search plans no branches itself, but combines the reports of islands.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[doc(hidden)]
@@ -222,6 +228,7 @@ impl Search {
             budget: BudgetSplit::default(),
             portfolio,
             draws,
+            failures: FailureLog::default(),
             islands,
             suspects: BTreeSet::new(),
         };
@@ -262,7 +269,8 @@ impl Search {
 
     fn plan(&mut self) {
         let mut draws = Tape::new(self.settings.seed).resume(&self.draws);
-        let branch = self.choose_branch(&mut draws);
+        let mut branch = self.choose_branch(&mut draws);
+        branch.survives_failures = self.portfolio.survives_failures;
         self.planned.push_back(branch);
         self.draws = draws.state().clone();
     }
@@ -323,9 +331,13 @@ impl Search {
     /// Draws a strategy and a snapshot, and mutates the snapshot's tape.
     fn mutated_branch(&mut self, long_run: Option<u64>, draws: &mut Stream) -> PlannedBranch {
         let strategies = &self.settings.arms;
+        let rewarded_failures = match self.portfolio.avoids_repeats {
+            true => self.failures.count() as u64,
+            false => u64::MAX,
+        };
         let mut strategy = self
             .arms
-            .draw(strategies, draws)
+            .draw(strategies, rewarded_failures, draws)
             .unwrap_or(Strategy::Everything);
         if strategy == Strategy::Decisions {
             match self.recent.draw_mutant(draws) {
@@ -405,13 +417,15 @@ impl Search {
             long_run,
             technique: None,
             probes: 0,
+            site: None,
+            survives_failures: false,
         }
     }
 
     /// Admits the result of the first planned branch, and plans one more. Returns the new tree node
     /// if the branch's end was added to the tree.
     pub fn admit(&mut self, summary: &BranchSummary) -> Option<TreeNodeId> {
-        self.admit_with(summary, &[], &[])
+        self.admit_with(summary, &[], &[], &BTreeMap::new())
     }
 
     pub(super) fn admit_with(
@@ -419,6 +433,7 @@ impl Search {
         summary: &BranchSummary,
         sites: &[SiteVisit],
         peaks: &[PeakState],
+        causes: &BTreeMap<String, ObservedFailure>,
     ) -> Option<TreeNodeId> {
         let branch = self
             .planned
@@ -429,11 +444,14 @@ impl Search {
             None => self.corpus.record_coverage(summary),
             Some(_) => Novelty::default(),
         };
-        let sites = if summary.failures.is_empty() {
-            sites
-        } else {
-            &[]
-        };
+        let news = self.record_failures(&branch, summary, causes);
+        self.portfolio.react_to(
+            news,
+            &branch,
+            self.tree.get(branch.from).at_ns..summary.at_ns,
+        );
+        let is_usable = news == FailureNews::Nothing;
+        let sites = if is_usable { sites } else { &[] };
         let new_sites = self.portfolio.sites.record(self.branches, &branch, sites);
         if let Some(technique) = &branch.technique {
             let stats = self.portfolio.stats.entry(technique.clone()).or_default();
@@ -444,21 +462,16 @@ impl Search {
             );
             self.round.fruitful += u64::from(new_sites > 0);
         }
-        self.record_failures(&branch, summary);
         let schedule = branch.tape.schedule();
         // The branch started a PCT pass, rather than continuing one.
         if schedule.1.is_some() && schedule != self.tree.get(branch.from).tape.schedule() {
             self.recent.add_pct_pass(branch.from, summary.steps);
         }
-        let can_continue =
-            summary.failures.is_empty() && !summary.over && branch.technique.is_none();
+        let can_continue = is_usable && !summary.over && branch.technique.is_none();
         let node_id = can_continue
             .then(|| self.add_to_corpus(&branch, summary, &mut novelty))
             .flatten();
-        if branch.technique.is_none()
-            && summary.failures.is_empty()
-            && self.portfolio.uses(SearchTechnique::Corpus)
-        {
+        if branch.technique.is_none() && is_usable && self.portfolio.uses(SearchTechnique::Corpus) {
             self.offer_peaks(&branch, summary, peaks, &mut novelty);
             let length_ns = u128::from(
                 summary
@@ -578,21 +591,13 @@ impl Search {
         }
     }
 
-    fn record_failures(&mut self, branch: &PlannedBranch, summary: &BranchSummary) {
-        let (tree, round) = (&self.tree, self.rounds.len() as u64 + 1);
-        let witness = |at_ns| Witness::from_branch(branch, tree, at_ns, round);
-        self.gaps.record(summary, || witness(summary.at_ns));
-        for (property, at_ns) in &summary.failures {
-            let witness = witness(*at_ns);
-            let found = self
-                .found
-                .entry(property.clone())
-                .or_insert_with(|| PropertyViolations::new(witness.clone()));
-            found.branches += 1;
-            if found.wants(&witness) {
-                found.others.push(witness);
-            }
-        }
+    /// Brings a search from the checkpoint of a release up to date.
+    pub(super) fn migrate(&mut self) {
+        self.failures.adopt_unsigned(&self.found);
+    }
+
+    pub(super) fn signature_count(&self) -> usize {
+        self.failures.count()
     }
 
     /// The tree nodes from which a future branch may start. Snapshots of other nodes can be
@@ -616,7 +621,8 @@ impl Search {
             .found
             .values()
             .flat_map(|found| found.others.iter().chain([&found.first]));
-        failed.chain(self.gaps.first.iter().map(|(witness, _)| witness))
+        let unchecked = self.gaps.first.iter().map(|(witness, _)| witness);
+        failed.chain(self.failures.witnesses()).chain(unchecked)
     }
 }
 

@@ -202,8 +202,13 @@ pub(super) const SEED_LIMIT: u64 = 1_000_000_000;
 
 impl StrategyBandit {
     /// Draws one of `strategies`, weighted by reward per cost. One draw in five is uniform, so that
-    /// no strategy starves.
-    pub(super) fn draw(&self, strategies: &[Strategy], draws: &mut Stream) -> Option<Strategy> {
+    /// no strategy starves. At most `rewarded_failures` of each strategy count.
+    pub(super) fn draw(
+        &self,
+        strategies: &[Strategy],
+        rewarded_failures: u64,
+        draws: &mut Stream,
+    ) -> Option<Strategy> {
         if strategies.is_empty() {
             return None;
         }
@@ -217,7 +222,7 @@ impl StrategyBandit {
             2 * sum(|stats| stats.instructions) / sum(|stats| stats.branches).max(1) + 1;
         let weight = |strategy: &Strategy| {
             let stats = self.0.get(strategy).copied().unwrap_or_default();
-            let reward = u128::from(stats.new + 10 * stats.failed + 1);
+            let reward = u128::from(stats.new + 10 * stats.failed.min(rewarded_failures) + 1);
             let cost = u128::from(stats.instructions) + baseline_cost;
             let weight = ((reward << 20) * strategy.prior()).saturating_mul(baseline_cost) / cost;
             if uniform {
@@ -279,14 +284,14 @@ mod tests {
         let mut draws = Tape::new(1).stream("draws");
         let all = [Strategy::Faults, Strategy::Inputs];
         let drawn: Vec<_> = (0..1000)
-            .filter_map(|_| strategies.draw(&all, &mut draws))
+            .filter_map(|_| strategies.draw(&all, u64::MAX, &mut draws))
             .collect();
         let faults = drawn
             .iter()
             .filter(|strategy| **strategy == Strategy::Faults)
             .count();
         assert!((750..980).contains(&faults), "{faults}");
-        assert_eq!(strategies.draw(&[], &mut draws), None);
+        assert_eq!(strategies.draw(&[], u64::MAX, &mut draws), None);
     }
 
     #[test]

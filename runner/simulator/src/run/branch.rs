@@ -11,6 +11,7 @@ use chaosrun_vmm::world::{World, WorldCounters};
 use super::call_sites::{SiteSampler, SiteVisit};
 use super::controller::RunController;
 use super::decisions::{DecisionTracker, RandomDecision};
+use super::failure::ObservedFailure;
 use super::monitor::evidence::{self, flood_errors};
 use super::observed::ObservedState;
 use super::outcome::{RunEndReason, network_summaries};
@@ -32,6 +33,8 @@ pub struct BranchRunner<'a> {
     peaks: PeakTracker,
     /// What the last branch exercised.
     account: ExerciseAccount,
+    /// Whether branches continue past failures that are not fatal.
+    pub(crate) survives_failures: bool,
 }
 
 /// The counters at the start of a branch, which its outcome is relative to.
@@ -103,6 +106,7 @@ impl<'a> BranchRunner<'a> {
             sites: None,
             peaks: PeakTracker::default(),
             account: ExerciseAccount::default(),
+            survives_failures: false,
         }
     }
 
@@ -260,8 +264,8 @@ impl<'a> BranchRunner<'a> {
         while end.is_none()
             && (simulation.now() < until_ns || simulation.now() >= simulation.controller.end_ns())
         {
-            let allows_faults =
-                simulation.controller.since_ready() < self.plan.faults.quiet_from_ns;
+            let allows_faults = simulation.controller.since_ready()
+                < simulation.controller.injector().quiet_from_ns();
             let observes = self.sites.is_some() && allows_faults;
             simulation.world.observe_calls(observes);
             simulation.controller.rare_activity = observes.then(Vec::new);
@@ -293,6 +297,11 @@ impl<'a> BranchRunner<'a> {
         self.plan
     }
 
+    /// Describes a violation in the last branch.
+    pub(crate) fn describe_failure(&self, violation: &CheckResult) -> ObservedFailure {
+        self.simulation.controller.describe_failure(violation)
+    }
+
     pub(crate) fn take_account(&mut self) -> ExerciseAccount {
         std::mem::take(&mut self.account)
     }
@@ -311,6 +320,7 @@ impl<'a> BranchRunner<'a> {
     /// Reads the counters just after `from` has been restored.
     fn baseline(&mut self, from: &BranchSnapshot<'a>) -> BranchBaseline {
         self.simulation.controller.restart_account();
+        self.simulation.controller.survives_failures = self.survives_failures;
         let world = &mut self.simulation.world;
         // Discard the coverage of whatever this world executed before.
         world.take_coverage();

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::activity::{RareActivity, mix};
 use super::controller::RunController;
+use crate::plan::Plan;
 use crate::validation::{require, require_plausible};
 
 /// The limit on the sites of one branch. Guests can have any number.
@@ -31,6 +32,9 @@ pub struct SiteVisit {
     /// The hash of the transition that the call follows, if the visit stands for that instead of the site.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub transition: Option<u32>,
+    /// Whether the call's file is outside the node's mounted disks, where durable state is expected.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_peripheral: bool,
 }
 
 impl SiteVisit {
@@ -57,6 +61,22 @@ fn visit_key(event: &CallEvent, transition: Option<u32>) -> u64 {
     let phase = super::tape_policy::phase_number(event.phase);
     let size = event.unflushed_pages.checked_ilog2().unwrap_or(0);
     u64::from(event.call.site) << 16 | u64::from(phase << 8 | size)
+}
+
+/// Searches under older models keep their order of sites.
+fn is_peripheral(plan: &Plan, event: &CallEvent) -> bool {
+    let mut mounts = plan.nodes[event.node]
+        .disks
+        .iter()
+        .flat_map(|disk| &disk.mount)
+        .peekable();
+    plan.model >= 3
+        && mounts.peek().is_some()
+        && event
+            .call
+            .file
+            .as_deref()
+            .is_some_and(|file| mounts.all(|mount| !file.starts_with(mount)))
 }
 
 /// The inferred state of one node.
@@ -146,6 +166,7 @@ impl SiteSampler {
                 probes,
                 count,
                 transition,
+                is_peripheral: transition.is_none() && is_peripheral(controller.plan, event),
             };
             visits.insert(key, (rank, visit));
         }

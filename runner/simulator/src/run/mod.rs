@@ -18,6 +18,7 @@ pub mod cluster;
 mod collect;
 mod controller;
 mod decisions;
+pub(crate) mod failure;
 #[doc(hidden)]
 pub mod fuzz;
 pub(crate) mod hash_chain;

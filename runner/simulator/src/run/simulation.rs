@@ -119,6 +119,7 @@ pub(super) fn apply_fork(tape: &mut Tape, fork: &ForkSpec) {
         vary,
         sequences,
         probe,
+        quiet_after_ns,
     } = *fork;
     if let Some(storms) = storms {
         tape.enable_storms(storms);
@@ -143,6 +144,7 @@ pub(super) fn apply_fork(tape: &mut Tape, fork: &ForkSpec) {
     hints.vary = vary.unwrap_or(hints.vary);
     hints.sequences = sequences.unwrap_or(hints.sequences);
     hints.probe = probe.or(hints.probe);
+    hints.quiet_after_ns = quiet_after_ns.or(hints.quiet_after_ns);
     tape.set_hints(hints);
 }
 

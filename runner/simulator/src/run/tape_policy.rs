@@ -53,7 +53,7 @@ pub(crate) trait TapePolicy {
 
     fn set_probe(&mut self, probe: SiteProbe);
 
-    /// Gives `topic` its own seed, and cancels the old seed's PCT pass or probe.
+    /// Gives `topic` its own seed, and cancels the old seed's PCT pass, probe or early quiet period.
     fn reseed_topic(&mut self, topic: StreamTopic, seed: u64);
 }
 
@@ -119,7 +119,7 @@ impl TapePolicy for Tape {
         let mut hints = self.hints();
         match topic {
             StreamTopic::Schedule => hints.steps = None,
-            StreamTopic::Faults => hints.probe = None,
+            StreamTopic::Faults => (hints.probe, hints.quiet_after_ns) = (None, None),
             StreamTopic::Inputs => {}
         }
         self.set_hints(hints);

@@ -6,6 +6,7 @@
 
 use std::convert::Infallible;
 use std::path::Path;
+use std::sync::OnceLock;
 
 use chaosrun_simulator::internal::execute_runs;
 
@@ -22,9 +23,9 @@ use crate::executor::{
 use crate::explore::burst::CrashBurst;
 use crate::explore::minimize::{BatchOutcome, Minimized, minimize};
 use crate::explore::reproducer::{Reproducer, ScheduledFault};
-use crate::outcome::Verdict;
 use crate::outcome::text::short_line;
 use crate::outcome::time::counted;
+use crate::outcome::{RunEventKind, Verdict};
 use crate::plan::Plan;
 use crate::plan::model::EngineSetting;
 use crate::property::CheckResult;
@@ -39,8 +40,8 @@ const BUDGET_RUNS: u64 = 60;
 /// The maximum number of nodes whose removal is tried. Each takes up to two runs from power-on.
 const MAX_NODES_TRIED: usize = 8;
 
-/// Minimizes a finding's faults, and then its nodes. Returns `None` if it cannot be minimized or the campaign
-/// is cancelled.
+/// Minimizes a finding's faults, and then its nodes. Returns `None` if it cannot be minimized. If the
+/// campaign is cancelled or its time is up, the result is the smallest so far.
 pub(in crate::campaign) fn minimize_finding(
     finding: &FindingCandidate<'_>,
     dirs: &FindingDirs<'_>,
@@ -54,13 +55,40 @@ pub(in crate::campaign) fn minimize_finding(
         campaign,
         finding,
         dir,
+        symptom: OnceLock::new(),
     };
     let mut minimized = minimizer.minimize_faults();
     finding.sweep.site.check()?;
     if let Some(minimized) = &mut minimized {
-        minimizer.remove_nodes(minimized);
+        campaign.waiting_for("trying the failure with fewer nodes", || {
+            minimizer.remove_nodes(minimized)
+        });
     }
     Ok(minimized)
+}
+
+/// When the quiet period began, in nanoseconds since power-on.
+fn quiet_start(outcome: &RunOutcome) -> Option<u64> {
+    outcome.events.iter().find_map(|event| match &event.kind {
+        RunEventKind::Phase { phase } if phase == "quiet" => Some(event.vtime_ns),
+        _ => None,
+    })
+}
+
+/// Replaces the settings of a search with the faults that they produced, and a quiet period that began
+/// `early_ns` early with a shorter run.
+fn with_explicit_faults(
+    mut from: Reproducer,
+    faults: Vec<ScheduledFault>,
+    early_ns: u64,
+) -> Reproducer {
+    from.faults = Some(faults);
+    from.duration_ns -= early_ns;
+    for fork in &mut from.forks {
+        (fork.storms, fork.ambushes, fork.vary, fork.sequences) = Default::default();
+        (fork.probe, fork.quiet_after_ns) = Default::default();
+    }
+    from
 }
 
 struct FindingMinimizer<'a> {
@@ -68,6 +96,8 @@ struct FindingMinimizer<'a> {
     finding: &'a FindingCandidate<'a>,
     /// The finding's directory, to which the include paths of candidates are relative.
     dir: &'a Path,
+    /// The symptom of the original failure, which every candidate must keep.
+    symptom: OnceLock<String>,
 }
 
 /// The timing of the original failure, which bounds the length of trials.
@@ -79,6 +109,10 @@ struct FailureTiming {
 }
 
 impl FindingMinimizer<'_> {
+    fn must_stop(&self) -> bool {
+        self.campaign.is_cancelled() || self.finding.deadline.has_passed()
+    }
+
     /// Finds the smallest reproducer. Returns `None` if the failure does not reproduce with
     /// explicit faults, or if there is nothing to remove.
     fn minimize_faults(&self) -> Option<Minimized> {
@@ -91,13 +125,17 @@ impl FindingMinimizer<'_> {
             self.note_skipped("runs with nodes on KVM cannot be forked deterministically");
             return None;
         }
-        if self.finding.sweep.is_out_of_time() {
+        if self.finding.deadline.has_passed() {
             self.note_skipped("the time was up");
             return None;
         }
         let original = self.finding.unminimized();
-        let (_, outcome) = self.run_from_power_on(&original)?;
+        let rerun = || self.run_from_power_on(&original);
+        let (_, outcome) = self
+            .campaign
+            .waiting_for("repeating the failure to list its faults", rerun)?;
         let violation = CheckResult::violated(&outcome.judgements, &self.finding.property)?;
+        self.symptom.get_or_init(|| violation.symptom());
         let ready_ns = outcome.ready_ns?;
         let at_ns = violation
             .moment
@@ -106,33 +144,24 @@ impl FindingMinimizer<'_> {
         let at_ns = at_ns.checked_sub(ready_ns)?;
         let mut faults = ScheduledFault::from_outcome(&outcome);
         faults.retain(|fault| fault.at_ns <= at_ns);
+        let quiet_ns = quiet_start(&outcome).map_or(plan.faults.quiet_from_ns, |ns| ns - ready_ns);
         // A failure in the quiet period may need the whole run, so its trials are not shortened.
         let tail_ns = (faults.last().map(|fault| at_ns - fault.at_ns))
-            .filter(|_| at_ns < plan.faults.quiet_from_ns)
+            .filter(|_| at_ns < quiet_ns)
             .map(|delay_ns| delay_ns + delay_ns / 4 + EXTRA_TIME_NS);
         let mut from = original.clone();
         if !faults.is_empty() {
-            from.faults = Some(faults);
-            for fork in &mut from.forks {
-                // The faults that these settings produced are explicit now.
-                (
-                    fork.storms,
-                    fork.ambushes,
-                    fork.vary,
-                    fork.sequences,
-                    fork.probe,
-                ) = Default::default();
-            }
+            from = with_explicit_faults(
+                from,
+                faults,
+                plan.faults.quiet_from_ns.saturating_sub(quiet_ns),
+            );
         } else if from.decisions.is_empty() && from.redraws.is_empty() {
             return None;
         }
         let burst = tail_ns.and_then(|_| CrashBurst::before_failure(from.faults.as_ref()?, at_ns));
         let burst = burst.map(|burst| burst.with_events(&outcome.events, ready_ns));
         let minimized = self.run_passes(from, &FailureTiming { at_ns, tail_ns }, burst);
-        if self.campaign.is_cancelled() {
-            // A cancelled run does not fail, but that is no evidence that a fault is needed.
-            return None;
-        }
         let minimized = minimized.unwrap_or_else(|error| {
             self.note_skipped(&error.to_string());
             None
@@ -183,7 +212,10 @@ impl FindingMinimizer<'_> {
         };
         let campaign = self.campaign;
         let stop = || campaign.is_cancelled().then(|| "interrupted".to_owned());
-        let Ok(mut local) = TrialExecutor::new(spec, sweep.local_jobs(), &stop)? else {
+        let start = || TrialExecutor::new(spec, sweep.local_jobs(), &stop);
+        let Ok(mut local) =
+            campaign.waiting_for("starting the cluster to minimize the failure", start)?
+        else {
             self.note_skipped("with `stop-on-failure`, the run ends before the cluster is ready");
             return Ok(None);
         };
@@ -220,7 +252,7 @@ impl FindingMinimizer<'_> {
         if plan.nodes != original.plan.nodes || plan.guests != original.plan.guests {
             return None;
         }
-        plan.run.stop_on_failure = true;
+        plan.run.stop_on_failure = !self.finding.continued;
         let last = candidate.faults.as_ref().and_then(|faults| faults.last());
         // A trigger may fire later than expected.
         let last_ns = last.map_or(0, |fault| {
@@ -238,7 +270,7 @@ impl FindingMinimizer<'_> {
         if !self.finding.sweep.bundler.images.can_remove_nodes() {
             return;
         }
-        let is_cancelled = || self.campaign.is_cancelled() || self.finding.sweep.is_out_of_time();
+        let is_cancelled = || self.must_stop();
         for image in self.finding.sweep.images.iter().rev().take(MAX_NODES_TRIED) {
             let mut fewer = minimized.difference.clone();
             fewer.left_out.insert(0, image.node.clone());
@@ -285,9 +317,11 @@ impl FindingMinimizer<'_> {
         let mut results = outcome.judgements.iter();
         let is_inconclusive =
             results.any(|one| one.name == *property && one.verdict == Verdict::Inconclusive);
-        outcome
-            .violates(&plan, property)
-            .filter(|_| !is_inconclusive)
+        let symptom =
+            CheckResult::violated(&outcome.judgements, property).map(CheckResult::symptom);
+        outcome.violates(&plan, property).filter(|_| {
+            !is_inconclusive && symptom.is_none_or(|shown| self.symptom.get() == Some(&shown))
+        })
     }
 
     /// Compiles and runs a candidate. Returns `None` if it is invalid or cannot be run.
@@ -299,7 +333,7 @@ impl FindingMinimizer<'_> {
             sweep.bundler.images.derive(self.campaign, &compiled).ok()?,
             compiled.plan,
         );
-        plan.run.stop_on_failure = true;
+        plan.run.stop_on_failure = !self.finding.continued;
         let requests = [RunRequest::new(crate::run::tape(&plan, candidate.seed))];
         let spec = ClusterSpec {
             plan: &plan,
@@ -356,9 +390,9 @@ impl<'a> BudgetedTester<'a> {
         tail_ns: Option<u64>,
         stage: u64,
     ) -> Result<(BatchOutcome, bool), ExecutorError> {
-        let sweep = self.minimizer.finding.sweep;
-        // The first batch, the finding itself, always runs.
-        let is_out_of_time = || self.runs > 0 && sweep.is_out_of_time();
+        let (minimizer, is_first) = (self.minimizer, self.runs == 0);
+        // The first batch, the finding itself, runs even if the time is up.
+        let is_out_of_time = || !is_first && minimizer.must_stop();
         if self.spent > stage * self.budget || is_out_of_time() {
             return Ok((BatchOutcome::Unknown, false));
         }
@@ -375,7 +409,10 @@ impl<'a> BudgetedTester<'a> {
         let result = match TrialBatchResult::find_first(
             &mut self.executor,
             &trials,
-            &finding.property,
+            (
+                &finding.property,
+                minimizer.symptom.get().map(String::as_str),
+            ),
             &stop,
         ) {
             Err(ExecutorError::Stopped(_)) if is_out_of_time() => {

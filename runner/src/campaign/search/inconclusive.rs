@@ -6,7 +6,7 @@ use crate::explore::reproducer::{Reproducer, scenario_text};
 use crate::explore::search::{Search, Witness};
 use crate::outcome::model::{ErrorCause, RunReport, ToolError};
 use crate::outcome::text::{path_argument, shell_line};
-use crate::outcome::time::counted;
+use crate::outcome::time::{counted, human_duration};
 
 /// Adds the search's inconclusive branches to `report`, and writes the first one as a scenario. A branch that
 /// would be an error as a plain run is an error here too, unless a property has failed anyway.
@@ -60,4 +60,29 @@ fn reproducer_text(sweep: &Sweep<'_>, branch: &Witness, reason: &str) -> String 
     let comment = format!("`chaosrun explore` could not fully check this run:\n{reason}");
     let (original, dir) = (&sweep.selected.file, sweep.out_dir.path());
     scenario_text(&name, &comment, plan, original, dir, &reproducer)
+}
+
+/// Says how much of the search repeated failures cut off. If they are suppressed and ended most branches,
+/// the search has not tested the rest of the run, and does not pass.
+pub(super) fn add_hidden_time(search: &Search, report: &mut RunReport) {
+    let (branches, hidden_ns) = search.hidden_by_failures();
+    let is_failure = report.totals.failed > 0;
+    if branches <= u64::from(is_failure) {
+        return;
+    }
+    let message = format!(
+        "failures ended {branches} of {} early, and hid {} of virtual time",
+        counted(search.branches, "branch", "branches"),
+        human_duration(hidden_ns)
+    );
+    if is_failure || branches * 2 <= search.branches {
+        return report.notes.push(message);
+    }
+    report.errors.push(ToolError {
+        cause: ErrorCause::Interrupted,
+        code: "chaosrun::explore::unjudged".to_owned(),
+        message: format!("suppressed {message}"),
+        help: Some("fix the suppressed finding, or remove the faults that cause it".to_owned()),
+    });
+    *report = report.clone().finish();
 }

@@ -1,24 +1,55 @@
-//! Turns the violations that a search has recorded into numbered findings: unminimized while the search
-//! runs, and minimized once it has stopped.
+//! Turns the failures that a search has recorded into numbered findings: unminimized while the search runs,
+//! and minimized once it has stopped.
 
-use std::collections::BTreeSet;
+use chaosrun_simulator::internal::FailureCandidate;
 
 use crate::campaign::error::Classify;
-use crate::campaign::finding::{FindingCandidate, failed_properties};
+use crate::campaign::finding::FindingCandidate;
+use crate::campaign::known::violations;
 use crate::campaign::minimize::minimize_finding;
 use crate::campaign::output::finding_dirs::FindingDirs;
 use crate::campaign::sweep::Sweep;
 use crate::campaign::{CampaignError, CampaignEvent, ErrorClass, SearchEvent};
 use crate::explore::search::{Search, Witness};
 use crate::outcome::model::RunReport;
+use crate::outcome::signature::FailureSignature;
+use crate::outcome::text::short_line;
 use crate::plan::model::ExploreSpec;
 
-/// Reports each violated property once. Properties that fail in the same run share a finding.
+/// A property and a signature that appear in a finding.
+struct ReportedCause {
+    property: String,
+    signature: FailureSignature,
+}
+
+impl ReportedCause {
+    /// A finding without a site does not stand for failures at sites, unless the search has seen evidence
+    /// that they are the same.
+    fn covers(&self, failure: &FailureCandidate<'_>) -> bool {
+        let covers = |observed: &FailureSignature| {
+            self.signature.explains(observed)
+                && (self.signature.site.is_some() || observed.site.is_none() || failure.is_spare)
+        };
+        self.property == failure.property && failure.observed.as_ref().is_none_or(covers)
+    }
+
+    /// Whether a minimized finding is this one again, perhaps with an incidental fault more or less.
+    fn is_same(&self, property: &str, signature: &FailureSignature) -> bool {
+        self.property == property
+            && (self.signature.explains(signature) || signature.explains(&self.signature))
+    }
+}
+
+/// Reports each cause once. Properties that fail in the same run share a finding.
 pub(super) struct FindingReporter<'a> {
     sweep: &'a Sweep<'a>,
     dirs: &'a FindingDirs<'a>,
-    /// The properties that already appear in a finding.
-    reported: BTreeSet<String>,
+    /// The causes in the findings so far, except those that the findings store has.
+    reported: Vec<ReportedCause>,
+    /// The IDs of the stored findings that have failed again.
+    seen_again: Vec<String>,
+    /// The properties and timelines that have been considered.
+    handled: Vec<(String, Witness)>,
     /// The number of the last finding.
     count: usize,
 }
@@ -29,21 +60,30 @@ impl<'a> FindingReporter<'a> {
         Self {
             sweep,
             dirs,
-            reported: sweep
+            reported: Vec::new(),
+            seen_again: sweep
                 .known
                 .map(|known| known.reproducing())
                 .unwrap_or_default(),
+            handled: Vec::new(),
             count: 0,
         }
     }
 
     /// Creates a reporter for a running search, which leaves the findings of an earlier invocation untouched.
-    pub fn continuing(sweep: &'a Sweep<'a>, dirs: &'a FindingDirs<'a>) -> Self {
+    pub fn continuing(sweep: &'a Sweep<'a>, dirs: &'a FindingDirs<'a>, search: &Search) -> Self {
         let earlier = dirs.earlier();
         let mut reporter = Self::new(sweep, dirs);
-        reporter
-            .reported
-            .extend(earlier.values().flat_map(|it| it.failed.clone()));
+        for failure in search.failure_candidates() {
+            if earlier
+                .values()
+                .any(|finding| finding.failed.contains(failure.property))
+            {
+                reporter
+                    .handled
+                    .push((failure.property.to_owned(), failure.witness.clone()));
+            }
+        }
         // A finding that a crash left without its recording is written again under the same number.
         let last = earlier
             .iter()
@@ -55,14 +95,21 @@ impl<'a> FindingReporter<'a> {
     /// Writes new findings unminimized, so that they can be inspected at once and survive a crash. Errors are
     /// ignored here, because the final report runs into them again.
     pub fn report_new(&mut self, search: &Search) {
-        while let Some((finding, round)) = self.next(search) {
+        for failure in search.failure_candidates() {
+            if failure.is_spare || !self.is_pending(&failure) {
+                continue;
+            }
+            let finding = self.finding(&failure);
+            self.handled
+                .push((finding.property.clone(), failure.witness.clone()));
+            self.count += 1;
             if let Ok(report) = finding.report_early(self.dirs) {
-                self.reported.extend(failed_properties(&report));
+                self.add(&report);
                 self.sweep
                     .campaign
                     .emit(CampaignEvent::Search(SearchEvent::Found {
                         property: &finding.property,
-                        round,
+                        round: failure.witness.round,
                         dir: &self.dirs.path(finding.number),
                     }));
             }
@@ -71,46 +118,59 @@ impl<'a> FindingReporter<'a> {
 
     /// Reports all findings of a search that has stopped, minimized if `explore` asks for that.
     ///
-    /// As far as `stop-after` allows, other witnesses of a property become findings too if they
-    /// lack a kind of fault that each of its earlier findings needs.
+    /// As far as `stop-after` allows, a spare timeline becomes a finding too if no earlier one explains it.
     pub fn report_all(
         mut self,
         search: &Search,
         explore: &ExploreSpec,
     ) -> Result<Vec<RunReport>, CampaignError> {
-        let max_findings = match explore.stop_after {
-            0 => usize::MAX,
-            limit => limit as usize,
-        };
-        let (mut reports, mut fault_kinds) = (Vec::new(), Vec::new());
-        while let Some((finding, _)) = self.next(search) {
+        let (failures, mut reports) = (search.failure_candidates(), Vec::new());
+        for (index, failure) in failures.iter().enumerate() {
+            let is_new = |report: &&RunReport| {
+                !self
+                    .sweep
+                    .known
+                    .is_some_and(|known| known.is_suppressed(report))
+            };
+            let is_full =
+                (1..=reports.iter().filter(is_new).count() as u64).contains(&explore.stop_after);
+            if failure.is_spare && is_full || !self.is_pending(failure) {
+                continue;
+            }
+            let waiting = failures[index + 1..]
+                .iter()
+                .filter(|later| !later.is_spare && self.is_pending(later));
+            let finding = FindingCandidate {
+                deadline: self.sweep.deadline.share(1, waiting.count() as u32 + 1),
+                ..self.finding(failure)
+            };
             // Only `merge` knows which of the shards' findings remain.
             let minimized = match explore.minimize && self.sweep.site.shard().is_none() {
                 true => minimize_finding(&finding, self.dirs)?,
                 false => None,
             };
-            let report = finding.report(self.dirs, minimized.as_ref())?;
-            self.reported.extend(failed_properties(&report));
-            reports.push(report);
-            let kinds = minimized.map(|minimized| minimized.fault_kinds());
-            if let Some(kinds) = kinds.filter(|kinds| !kinds.is_empty()) {
-                fault_kinds.push((finding.property, vec![kinds]));
-            }
-        }
-        for (property, mut known) in fault_kinds {
-            let violations = &search.found[&property];
-            for witness in &violations.others {
-                let finding =
-                    self.finding(reports.len() + 1, &property, witness, violations.branches);
-                if reports.len() < max_findings
-                    && let Some(minimized) = minimize_finding(&finding, self.dirs)?
-                    && !known
-                        .iter()
-                        .any(|known| known.is_subset(&minimized.fault_kinds()))
-                {
-                    known.push(minimized.fault_kinds());
-                    reports.push(finding.report(self.dirs, Some(&minimized))?);
+            let is_complete = minimized
+                .as_ref()
+                .is_some_and(|minimized| minimized.complete);
+            let signature = finding.signature_after(minimized.as_ref());
+            let is_repeat = self.reported.iter().any(|cause| {
+                let is_same = cause.is_same(failure.property, &signature);
+                // Without a complete result, nothing shows that a spare timeline has another cause.
+                let is_related = cause.property == failure.property
+                    && cause.signature.symptom == signature.symptom;
+                match is_complete {
+                    true => {
+                        is_same
+                            && (failure.is_spare
+                                || signature.site.is_none()
+                                || cause.signature.site.is_some())
+                    }
+                    false => is_related && failure.is_spare,
                 }
+            });
+            if !is_repeat {
+                self.count += 1;
+                self.add(reports.push_mut(finding.report(self.dirs, minimized.as_ref())?));
             }
         }
         // Minimizing can merge findings, so there may be fewer than were written during the search.
@@ -120,37 +180,62 @@ impl<'a> FindingReporter<'a> {
         Ok(reports)
     }
 
-    /// The earliest violation that has not been reported, and the round in which it was found.
-    fn next(&mut self, search: &Search) -> Option<(FindingCandidate<'a>, u64)> {
-        let new = search
-            .found
-            .iter()
-            .filter(|(property, _)| !self.reported.contains(*property));
-        let (property, violations) =
-            new.min_by_key(|(property, found)| (found.first.round, found.first.at_ns, *property))?;
-        self.reported.insert(property.clone());
-        self.count += 1;
-        let finding = self.finding(self.count, property, &violations.first, violations.branches);
-        Some((finding, violations.first.round))
+    fn is_pending(&self, failure: &FailureCandidate<'_>) -> bool {
+        let stored = self
+            .sweep
+            .known
+            .and_then(|known| known.explaining(failure.property, failure.observed.as_ref()));
+        let is_handled = |(property, witness): &(String, Witness)| {
+            property == failure.property && witness == failure.witness
+        };
+        !self.handled.iter().any(is_handled)
+            && !stored.is_some_and(|stored| self.seen_again.contains(&stored.id))
+            && !self.reported.iter().any(|cause| cause.covers(failure))
     }
 
-    fn finding(
-        &self,
-        number: usize,
-        property: &str,
-        witness: &Witness,
-        timelines: u64,
-    ) -> FindingCandidate<'a> {
+    /// A stored finding covers exactly what its own signature explains, so that a suppression hides no more.
+    fn add(&mut self, report: &RunReport) {
+        for failure in violations(report) {
+            match self
+                .sweep
+                .known
+                .and_then(|known| known.explaining(&failure.property, Some(&failure.observed())))
+            {
+                Some(stored) => self.seen_again.push(stored.id.clone()),
+                None => self.reported.push(ReportedCause {
+                    property: failure.property.clone(),
+                    signature: failure.signature.clone(),
+                }),
+            }
+        }
+    }
+
+    /// The next finding, for `failure`.
+    fn finding(&self, failure: &FailureCandidate<'_>) -> FindingCandidate<'a> {
+        let (witness, signature) = (
+            failure.witness,
+            failure.signature.cloned().unwrap_or_default(),
+        );
+        let mut provenance = format!("`chaosrun explore` found it in round {}.", witness.round);
+        if self.sweep.selected.plan().model >= 3 && !signature.is_empty() {
+            provenance += &format!(
+                "\nIt was first seen as: {}",
+                short_line(&signature.to_string())
+            );
+        }
         FindingCandidate {
             sweep: self.sweep,
-            number,
-            property: property.to_owned(),
+            number: self.count + 1,
+            property: failure.property.to_owned(),
+            signature,
+            continued: failure.continued,
             forks: witness.forks.clone(),
             redraws: witness.redraws.clone(),
-            provenance: format!("`chaosrun explore` found it in round {}.", witness.round),
-            timelines,
+            provenance,
+            timelines: failure.branches,
             from_search: true,
             keep: None,
+            deadline: self.sweep.deadline,
         }
     }
 }

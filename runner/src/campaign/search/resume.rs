@@ -31,7 +31,7 @@ use crate::scenario::vocab::NEWEST_MODEL;
 pub struct ResumeOptions {
     /// The total number of rounds, including those already completed.
     pub rounds: Option<u64>,
-    /// Stop after this many properties have failed. Zero means no limit.
+    /// Stop after this many findings. Zero means no limit.
     pub stop_after: Option<u64>,
     /// The limit on host time for this invocation, in nanoseconds.
     pub wall_limit_ns: Option<u64>,

@@ -1,16 +1,19 @@
 //! One invocation of a search: starts the executor, runs rounds until a stop rule applies, and keeps
 //! `checkpoint.json` up to date so that the search survives any interruption.
 
-use std::sync::atomic::Ordering;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use chaosrun_protocol::port::COVERAGE_KERNEL;
 use chaosrun_simulator::internal::{EpochExecutor, IslandProgress, Portfolio};
 use chaosrun_vmm::engine::{CoverageScope, EngineOptions};
+use chaosrun_vmm::tape::Tape;
 
 use super::failed;
 use super::islands::IslandCoordinator;
 use super::reporter::FindingReporter;
+use crate::campaign::known::KnownFindings;
 use crate::campaign::output::finding_dirs::FindingDirs;
 use crate::campaign::remote::{Dispatcher, WorkerFleet};
 use crate::campaign::sweep::Sweep;
@@ -28,6 +31,8 @@ use crate::run::RunEndReason;
 
 /// The minimum host time between two writes of the checkpoint.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(2);
+/// The quarters of a time budget that a search with findings uses. The minimizer gets the rest.
+const SEARCH_QUARTERS: u32 = 3;
 
 /// A search that starts or resumes in this process.
 pub(super) struct SearchSession<'a> {
@@ -35,6 +40,8 @@ pub(super) struct SearchSession<'a> {
     explore: &'a ExploreSpec,
     dirs: &'a FindingDirs<'a>,
     checkpoint: SearchCheckpoint,
+    /// Whether there is a finding for which the time budget must leave room.
+    must_minimize: Arc<AtomicBool>,
 }
 
 impl<'a> SearchSession<'a> {
@@ -61,6 +68,7 @@ impl<'a> SearchSession<'a> {
             explore,
             dirs,
             checkpoint,
+            must_minimize: Arc::default(),
         }
     }
 
@@ -72,20 +80,17 @@ impl<'a> SearchSession<'a> {
     ) -> Result<(Option<Search>, String), CampaignError> {
         let (sweep, explore) = (self.sweep, self.explore);
         let plan = &sweep.selected.compiled.plan;
-        let (started, wall_limit) = (clock::now(), Duration::from_nanos(explore.wall_limit_ns));
-        let cancelled = sweep.campaign.start_running();
-        let stop = || match cancelled.load(Ordering::Relaxed) {
-            true => Some("the search was interrupted".to_owned()),
-            false if sweep.is_out_of_time() => Some("its time was up".to_owned()),
-            false => {
-                (started.elapsed() > wall_limit).then(|| "the `wall-limit` was reached".to_owned())
-            }
-        };
+        let stop = stop_check(sweep, explore, Arc::clone(&self.must_minimize));
         let tape = crate::run::tape(plan, sweep.seeds[0]);
         let mut spec = sweep.cluster(&tape);
         // From here on, the search can be resumed however it ends.
         self.persist();
-        let mut executor = match self.start_executor(&mut spec, explore.coverage, &stop) {
+        let nodes = counted(plan.nodes.len() as u64, "node", "nodes");
+        let start = || self.start_executor(&mut spec, explore.coverage, &stop);
+        let mut executor = match sweep
+            .campaign
+            .waiting_for(&format!("waiting for {nodes} to become ready"), start)
+        {
             Ok(Ok(executor)) => executor,
             // The report of the scenario's own run says why.
             Ok(Err(_)) => return Ok((None, "the cluster never became ready".to_owned())),
@@ -97,16 +102,8 @@ impl<'a> SearchSession<'a> {
             sweep.site.shard().map(|shard| shard.manifest.id),
         );
         let mut search = self.checkpoint.search.take().unwrap_or_else(|| {
-            let root = executor.root();
-            let settings = settings(plan, explore, strategies, root);
-            Search::with_portfolio(
-                settings,
-                Portfolio::new(plan, explore, &sweep.seeds),
-                (explore.islands.count > 1).then_some(progress),
-                tape.without_boot_seed(),
-                root.ready_ns,
-                &root.observed,
-            )
+            let islands = (explore.islands.count > 1).then_some(progress);
+            self.new_search(strategies, executor.root(), &tape, islands)
         });
         let islands = search
             .islands
@@ -137,6 +134,27 @@ impl<'a> SearchSession<'a> {
         };
         tracing::info!(search.branches, cache_misses, reason, "search stopped");
         Ok((Some(search), reason))
+    }
+
+    fn new_search(
+        &self,
+        strategies: Vec<Strategy>,
+        root: &RootState,
+        tape: &Tape,
+        islands: Option<IslandProgress>,
+    ) -> Search {
+        let (sweep, explore, plan) = (self.sweep, self.explore, self.sweep.selected.plan());
+        let expects_failures = sweep
+            .known
+            .is_some_and(|known| known.suppressing_store().is_some());
+        Search::with_portfolio(
+            settings(plan, explore, strategies, root),
+            Portfolio::new(plan, explore, &sweep.seeds, expects_failures),
+            islands,
+            tape.without_boot_seed(),
+            root.ready_ns,
+            &root.observed,
+        )
     }
 
     /// Starts an executor that collects `coverage`. If guests are expected to report coverage but
@@ -213,7 +231,7 @@ impl<'a> SearchSession<'a> {
         });
         self.save(search, islands);
         let mut persisted = clock::now();
-        let mut reporter = FindingReporter::continuing(self.sweep, self.dirs);
+        let mut reporter = FindingReporter::continuing(self.sweep, self.dirs, search);
         let mut on_round = |search: &Search| {
             if islands.is_some() || search.is_between_rounds() {
                 emit(SearchEvent::Round { search });
@@ -222,6 +240,10 @@ impl<'a> SearchSession<'a> {
                 self.save(search, islands);
                 persisted = clock::now();
             }
+            self.must_minimize.store(
+                explore.minimize && new_failures(search, sweep) > 0,
+                Ordering::Relaxed,
+            );
             let reason = stop_reason(search, explore, sweep);
             if reason.is_none() {
                 reporter.report_new(search);
@@ -295,16 +317,50 @@ fn settings(
     }
 }
 
+/// The number of distinct failures that the findings store does not have.
+fn new_failures(search: &Search, sweep: &Sweep<'_>) -> u64 {
+    search.distinct_failures(|failure| {
+        let stored = |known: &KnownFindings<'_>| {
+            known
+                .explaining(failure.property, failure.observed.as_ref())
+                .is_some()
+        };
+        !sweep.known.is_some_and(stored)
+    })
+}
+
+/// The stop rules that depend on the host.
+fn stop_check(
+    sweep: &Sweep<'_>,
+    explore: &ExploreSpec,
+    must_minimize: Arc<AtomicBool>,
+) -> impl Fn() -> Option<String> + Sync {
+    let (started, wall_limit) = (clock::now(), Duration::from_nanos(explore.wall_limit_ns));
+    let cancelled = sweep.campaign.start_running();
+    let all = sweep.deadline;
+    let own_share = all.share(SEARCH_QUARTERS, 4);
+    move || {
+        let deadline = if must_minimize.load(Ordering::Relaxed) {
+            own_share
+        } else {
+            all
+        };
+        match cancelled.load(Ordering::Relaxed) {
+            true => Some("the search was interrupted".to_owned()),
+            false if deadline.has_passed() => Some("its time was up".to_owned()),
+            false => {
+                (started.elapsed() > wall_limit).then(|| "the `wall-limit` was reached".to_owned())
+            }
+        }
+    }
+}
+
 /// The deterministic stop rules, which are checked between rounds and after each finding.
 fn stop_reason(search: &Search, explore: &ExploreSpec, sweep: &Sweep<'_>) -> Option<String> {
     if search.rounds.len() as u64 >= explore.rounds {
         return Some("all rounds were completed".to_owned());
     }
-    let new = search
-        .found
-        .keys()
-        .filter(|name| !sweep.known.is_some_and(|known| known.is_known(name)));
-    if explore.stop_after > 0 && new.count() as u64 >= explore.stop_after {
+    if explore.stop_after > 0 && new_failures(search, sweep) >= explore.stop_after {
         return Some(super::STOP_AFTER_REACHED.to_owned());
     }
     // Other shards may still be finding something.

@@ -127,7 +127,7 @@ const LAYOUTS: &[(&str, &[Section], &str)] = &[
         &[
             (
                 MAIN,
-                "for rounds wall-limit stop-after plateau out dashboard findings discard-findings \
+                "for cpu rounds wall-limit stop-after plateau out dashboard findings discard-findings \
                  fail-fast canaries record",
             ),
             (

@@ -40,9 +40,17 @@ pub(super) fn finding(
         style.bold(&text::short_line(&finding.summary))
     ));
     out.push_str(&format!(
-        "  {}\n\n",
+        "  {}\n",
         style.dim(&context_line(finding, report))
     ));
+    if !finding.signature.is_empty() {
+        let signature = format!(
+            "signature: {}",
+            text::short_line(&finding.signature.to_string())
+        );
+        out.push_str(&format!("  {}\n", style.dim(&signature)));
+    }
+    out.push('\n');
     source_locations(out, report, finding, style);
     for one in &finding.evidence {
         evidence(out, one, MAX_EVIDENCE_LINES, style);

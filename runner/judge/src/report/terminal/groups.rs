@@ -5,7 +5,7 @@ use std::fmt::Write;
 
 use super::style::{TerminalStyle, TextRole};
 use super::{INDENT, TerminalDetail, failure};
-use crate::outcome::finding::{Finding, FindingKind};
+use crate::outcome::finding::Finding;
 use crate::outcome::model::{RunReport, Verdict};
 use crate::outcome::{text, time};
 
@@ -53,7 +53,7 @@ pub(super) fn equal_runs<'a>(
     })
 }
 
-/// Groups the findings of a scenario by property.
+/// Groups the findings of a scenario by property and signature.
 pub(super) fn equal_findings<'a>(
     runs: &[NamedRun<'a>],
     detail: TerminalDetail,
@@ -61,30 +61,17 @@ pub(super) fn equal_findings<'a>(
     let findings =
         (runs.iter()).flat_map(|&run| run.0.findings.iter().map(move |finding| (run, finding)));
     group_by(findings, detail, |&((report, _), finding)| {
-        // One property covers all crashes, however unrelated they are.
-        let crash = (finding.kind == FindingKind::Panic).then(|| crash_signature(&finding.summary));
         (
             scenario(report),
             &finding.property,
             finding.kind.as_str(),
-            crash,
+            &finding.signature,
         )
     })
 }
 
 fn scenario(report: &RunReport) -> (&str, String) {
     (&report.run.scenario_file, report.title())
-}
-
-/// A Rust panic's location. For other crashes, the summary without the words that contain digits, such
-/// as addresses, process IDs and the names of replicas.
-fn crash_signature(summary: &str) -> String {
-    match summary.split_once(" panicked at ") {
-        Some((_, location)) => location.to_owned(),
-        None => (summary.split_whitespace())
-            .filter(|word| !word.contains(char::is_numeric))
-            .collect(),
-    }
 }
 
 /// Appends the seeds of the runs that equal `first`, and the notes that only they have.
@@ -228,18 +215,9 @@ mod tests {
     }
 
     #[test]
-    fn panics_are_equal_only_at_the_same_location() {
+    fn findings_are_equal_only_with_the_same_signature() {
         let mut document = sweep(3);
-        for (report, (node, line)) in
-            document
-                .reports
-                .iter_mut()
-                .zip([("a", 5), ("b", 5), ("a", 6)])
-        {
-            report.findings[0].kind = FindingKind::Panic;
-            report.findings[0].summary =
-                format!("{node}: thread 'main' panicked at a.rs:{line}:1:");
-        }
+        document.reports[2].findings[0].signature.symptom = "panic at a.rs:6:1".to_owned();
         assert_eq!(render(&document).matches("replay command").count(), 2);
     }
 }

@@ -213,6 +213,13 @@ impl Lowerer<'_> {
                 "needs four numbers, and a seed in `faults`",
             );
         }
+        if self.model < 3 || !fork.has("faults") {
+            self.reject_keys(
+                fork,
+                &["quiet-after"],
+                "needs machine model 3, and a seed in `faults`",
+            );
+        }
         ForkSpec {
             at_ns: fork.amount("time").unwrap_or(0),
             faults: fork.unsigned("faults"),
@@ -224,6 +231,7 @@ impl Lowerer<'_> {
             vary: fork.field("vary").map(|_| fork.bool("vary")),
             sequences: fork.field("sequences").map(|_| fork.bool("sequences")),
             probe: probe.map(|numbers| numbers.map(|number| number as u32)),
+            quiet_after_ns: fork.amount("quiet-after"),
         }
     }
 

@@ -458,6 +458,12 @@ pub static FORK: SectionDef = SectionDef {
             "A fault at a call site, as a search chose it: the numbers of the node, site, phase and \
              attempt. Minimizing turns it into `before` or `after`. Requires this fork's `faults` key.",
         ),
+        key(
+            "quiet-after",
+            ValueType::Duration,
+            "Makes this a [short timeline](EXPLORING.md#short-timelines), whose quiet period begins this \
+             long after the fork. Requires this fork's `faults` key.",
+        ),
     ]],
 };
 

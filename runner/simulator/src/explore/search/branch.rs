@@ -28,6 +28,12 @@ pub struct PlannedBranch {
     /// The number of call sites that the timeline probes.
     #[serde(default)]
     pub(super) probes: u32,
+    /// The key of the site that this branch probes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) site: Option<u64>,
+    /// Whether the branch continues past failures that are not fatal.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(in crate::explore) survives_failures: bool,
 }
 
 /// The description of a timeline that violated a property or was inconclusive, sufficient to run it

@@ -9,6 +9,7 @@ use std::ops::RangeInclusive;
 use serde::{Deserialize, Serialize};
 
 use super::corpus::{CorpusMark, Novelty, SharedEntry};
+use super::failures::FailureLog;
 use super::sites::{SiteMark, SiteNews};
 use super::validate::validate_counts;
 use super::{InconclusiveBranches, PropertyViolations, RoundStats, Search, Witness};
@@ -53,6 +54,8 @@ pub struct EpochReport {
     arms: StrategyBandit,
     techniques: BTreeMap<String, StrategyStats>,
     found: BTreeMap<String, PropertyViolations>,
+    #[serde(default)]
+    failures: FailureLog,
     gaps: InconclusiveBranches,
     tally: ReachabilityTally,
     assertions: AssertionCounts,
@@ -91,6 +94,7 @@ impl EpochReport {
         require_plausible("branches", [self.branches])?;
         let strategies = self.arms.0.values().chain(self.techniques.values());
         validate_counts(self.rounds.iter(), strategies, &self.found, &self.gaps)?;
+        self.failures.validate()?;
         self.sites
             .iter()
             .try_for_each(|site| site.0.validate(*times.end()))?;
@@ -172,6 +176,7 @@ impl Search {
             arms: self.arms.since(&baseline.arms),
             techniques: take(&mut self.portfolio.stats),
             found: take(&mut self.found),
+            failures: take(&mut self.failures),
             gaps: take(&mut self.gaps),
             tally: take(&mut self.tally),
             assertions: take(&mut self.assertions),
@@ -192,6 +197,7 @@ impl Search {
             arms,
             techniques,
             found,
+            mut failures,
             gaps,
             tally,
             assertions,
@@ -233,19 +239,14 @@ impl Search {
             ..witness
         };
         self.gaps.merge(gaps, &mut relocate);
-        for (
-            property,
-            PropertyViolations {
-                first,
-                others,
-                branches,
-            },
-        ) in found
-        {
+        failures.adopt_unsigned(&found);
+        self.failures.merge(failures, &mut relocate);
+        for (property, violations) in found {
             let known = self.found.entry(property);
-            let known = known.or_insert_with(|| PropertyViolations::new(relocate(first.clone())));
-            known.branches += branches;
-            for witness in std::iter::once(first).chain(others) {
+            let known = known
+                .or_insert_with(|| PropertyViolations::new(relocate(violations.first.clone())));
+            known.branches += violations.branches;
+            for witness in std::iter::once(violations.first).chain(violations.others) {
                 if known.wants(&witness) {
                     known.others.push(relocate(witness));
                 }

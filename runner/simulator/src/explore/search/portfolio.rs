@@ -5,11 +5,14 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
+use std::ops::Range;
 
 use chaosrun_vmm::tape::{Stream, StreamTopic};
 use serde::{Deserialize, Serialize};
 
+use super::failures::FailureNews;
 use super::settings::{QUIET_ODDS, round_up};
+use super::short_timelines::ShortTimelines;
 use super::sites::SiteTable;
 use super::{PlannedBranch, Search};
 use crate::explore::strategy::{Strategy, StrategyStats};
@@ -59,14 +62,29 @@ pub struct Portfolio {
     pub(super) busy_stretch_ns: Option<u64>,
     pub(super) sites: SiteTable,
     pub(super) stats: BTreeMap<String, StrategyStats>,
+    /// Whether the search spends less on what only repeats a failure, and continues past it. Searches under
+    /// older models keep their course.
+    #[serde(default)]
+    pub(super) avoids_repeats: bool,
+    /// Whether new branches continue past failures that are not fatal.
+    #[serde(default)]
+    pub(super) survives_failures: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    short: Option<ShortTimelines>,
 }
 
 impl Portfolio {
-    /// The techniques that `explore` selects and that can have an effect on `plan`.
+    /// The techniques that `explore` selects and that can have an effect on `plan`. If the search
+    /// `expects_failures`, even its first branches continue past them.
     #[doc(hidden)]
-    pub fn new(plan: &Plan, explore: &ExploreSpec, seeds: &[u64]) -> Self {
+    pub fn new(plan: &Plan, explore: &ExploreSpec, seeds: &[u64], expects_failures: bool) -> Self {
+        let unguided = Self {
+            avoids_repeats: plan.model >= 3,
+            survives_failures: expects_failures,
+            ..Self::default()
+        };
         if explore.mode == ExploreMode::Random {
-            return Self::default();
+            return unguided;
         }
         let (faults, needs_final_reads) = (&plan.faults, plan.node_sets.contains_key(SYSTEM_NODES));
         let adds_faults =
@@ -115,7 +133,8 @@ impl Portfolio {
                 })
                 .collect(),
             needs_final_reads,
-            ..Self::default()
+            short: ShortTimelines::for_plan(plan),
+            ..unguided
         }
     }
 
@@ -131,6 +150,9 @@ impl Portfolio {
             shares: self.shares.clone(),
             needs_final_reads: self.needs_final_reads,
             sites: SiteTable::for_island(island, count),
+            avoids_repeats: self.avoids_repeats,
+            survives_failures: self.survives_failures,
+            short: self.short,
             ..Self::default()
         }
     }
@@ -139,6 +161,35 @@ impl Portfolio {
         self.shares
             .iter()
             .any(|share| share.technique == Some(technique))
+    }
+
+    /// Adapts to the failures of a branch that covered `times`.
+    pub(super) fn react_to(
+        &mut self,
+        news: FailureNews,
+        branch: &PlannedBranch,
+        times: Range<u64>,
+    ) {
+        if !self.avoids_repeats || news == FailureNews::Nothing {
+            return;
+        }
+        self.survives_failures = true;
+        if news == FailureNews::New {
+            return;
+        }
+        if let Some(site) = branch.site {
+            return self.sites.count_repeat(site);
+        }
+        let is_own = |share: &&mut TechniqueShare| {
+            Some(share.technique.map_or("seeds", SearchTechnique::name))
+                == branch.technique.as_deref()
+        };
+        // The branch counts twice.
+        if let Some(share) = self.shares.iter_mut().find(is_own) {
+            share.spent_ns = share
+                .spent_ns
+                .saturating_add(times.end.saturating_sub(times.start));
+        }
     }
 
     /// The index of the share that is next.
@@ -224,7 +275,7 @@ impl Search {
             return self.corpus_branch(draws);
         };
         let (mut replay_ns, mut penalty) = (0, 1);
-        let branch = match self.portfolio.shares[index].technique {
+        let mut branch = match self.portfolio.shares[index].technique {
             Some(SearchTechnique::Corpus) => self.corpus_branch(draws),
             Some(technique) if PROBING.contains(&technique) => {
                 let grid_ns = self.settings.grid_ns;
@@ -248,14 +299,23 @@ impl Search {
                     from: probe.from,
                     tape: probe.tape,
                     probes: probe.depth,
+                    site: Some(probe.site),
                     ..branch
                 }
             }
             technique => self.new_seed(technique, draws),
         };
-        let length_ns = branch
-            .until_ns
-            .saturating_sub(self.tree.get(branch.from).at_ns);
+        let start_ns = self.tree.get(branch.from).at_ns;
+        let short = self.portfolio.short.filter(|_| branch.technique.is_some());
+        let length_ns = short
+            .and_then(|short| {
+                short.shorten(
+                    &mut branch,
+                    self.settings.quiet_ns.saturating_sub(start_ns),
+                    draws,
+                )
+            })
+            .unwrap_or(branch.until_ns.saturating_sub(start_ns));
         let spent_ns = &mut self.portfolio.shares[index].spent_ns;
         *spent_ns =
             spent_ns.saturating_add(length_ns.saturating_add(replay_ns).saturating_mul(penalty));
@@ -298,6 +358,8 @@ impl Search {
             long_run: None,
             technique: Some(technique.map_or("seeds", SearchTechnique::name).to_owned()),
             probes: 0,
+            site: None,
+            survives_failures: false,
         }
     }
 }

@@ -23,6 +23,8 @@ const MAX_SITES: usize = 4_000;
 const MAX_WITH_TRANSITIONS: usize = 1_500;
 /// The limit on probes in one timeline.
 const MAX_DEPTH: u32 = 3;
+const PERIPHERAL_HANDICAP: u64 = 8;
+const REPEAT_HANDICAP: u64 = 3;
 /// The interval between the snapshots along a timeline, which its probes share.
 const SNAPSHOT_EVERY_NS: u64 = 1_000_000_000;
 
@@ -48,6 +50,9 @@ struct SiteEntry {
     /// In a combined search, the faults that islands have tried.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     tried: BTreeSet<u64>,
+    /// The number of attempts that only repeated a known failure.
+    #[serde(default)]
+    repeats: u32,
 }
 
 impl SiteEntry {
@@ -59,7 +64,18 @@ impl SiteEntry {
             snapshot: None,
             attempts: 0,
             tried: BTreeSet::new(),
+            repeats: 0,
         }
+    }
+
+    /// How much less often it is probed than a site that guards durable state or a peer.
+    fn handicap(&self) -> u64 {
+        let place = if self.visit.is_peripheral {
+            PERIPHERAL_HANDICAP
+        } else {
+            1
+        };
+        place * (1 + REPEAT_HANDICAP * u64::from(self.repeats))
     }
 
     /// The technique that probes it.
@@ -116,6 +132,7 @@ pub(super) struct SiteNews(pub SiteVisit, Vec<u64>);
 
 /// The start of a branch that probes a site.
 pub(super) struct ProbeStart {
+    pub site: u64,
     pub from: TreeNodeId,
     pub tape: Tape,
     pub depth: u32,
@@ -202,6 +219,7 @@ impl SiteTable {
                         *known = SiteEntry {
                             attempts: known.attempts,
                             calls: known.calls,
+                            repeats: known.repeats,
                             ..entry
                         };
                     }
@@ -219,6 +237,12 @@ impl SiteTable {
         let used: BTreeSet<u64> = self.sites.values().map(|site| site.timeline).collect();
         self.timelines.retain(|number, _| used.contains(number));
         (self.sites.len() - before) as u64
+    }
+
+    pub fn count_repeat(&mut self, key: u64) {
+        if let Some(site) = self.sites.get_mut(&key) {
+            site.repeats = site.repeats.saturating_add(1);
+        }
     }
 
     pub fn has_sites(&self, technique: SearchTechnique) -> bool {
@@ -243,7 +267,7 @@ impl SiteTable {
         let (key, site) = candidates.min_by_key(|(key, site)| {
             let luck = key.wrapping_mul(salt) >> 48;
             (
-                self.share.attempt(**key, site.attempts),
+                (self.share.attempt(**key, site.attempts) + 1).saturating_mul(site.handicap()),
                 luck * u64::from(site.calls.max(1).ilog2() + 4),
             )
         })?;
@@ -265,6 +289,7 @@ impl SiteTable {
         let passes = attempt / site.visit.probes;
         site.attempts = site.attempts.saturating_add(1);
         Some(ProbeStart {
+            site: *key,
             from,
             tape,
             depth: timeline.depth + 1,

@@ -51,6 +51,7 @@ impl Search {
             }
         }
         self.budget.validate()?;
+        self.failures.validate()?;
         self.corpus.validate()?;
         self.recent.validate()?;
         self.portfolio.validate(settings.end_ns)

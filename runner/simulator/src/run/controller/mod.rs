@@ -5,6 +5,7 @@
 //! that it receives, so a clone that receives the same events reaches the same state. A snapshot of
 //! a run is therefore a world snapshot plus a clone of the controller.
 
+mod early_end;
 mod observe;
 
 use chaosrun_vmm::machine::StateHash;
@@ -12,7 +13,9 @@ use chaosrun_vmm::tape::Tape;
 use chaosrun_vmm::trace::CallEvent;
 use chaosrun_vmm::world::{OperationCommand, WorldCommand, WorldCounters, WorldEvent};
 
+use self::early_end::EarlyEnd;
 use super::activity::{ActivityClock, RareActivity};
+use super::failure::ObservedFailure;
 use super::injector::{
     CommandResult, FaultAction, FaultInjector, FaultLedger, FaultTransition, class_for_checkers,
 };
@@ -73,6 +76,9 @@ pub(super) struct RunController<'a> {
     unimplemented: Option<String>,
     /// Whether a property has definitely failed.
     failed: bool,
+    /// Whether only a fatal failure ends the run, whatever the plan says.
+    pub survives_failures: bool,
+    early_end: EarlyEnd,
     /// A message for each fault that could not be undone.
     unhealed: Vec<String>,
     /// The state that the guests have published, which guides a search.
@@ -133,6 +139,8 @@ impl<'a> RunController<'a> {
             ready_ns: None,
             unimplemented: None,
             failed: false,
+            survives_failures: false,
+            early_end: EarlyEnd::default(),
             unhealed: Vec::new(),
             observed_state: ObservedState::default(),
             log_patterns: LogPatterns::from_plan(plan),
@@ -167,9 +175,13 @@ impl<'a> RunController<'a> {
         self.injector.switch_tape(self.since_ready(), tape);
     }
 
-    /// Whether a property has definitely failed.
+    /// Whether a property has definitely failed, in a way that ends a branch.
     pub fn has_failed(&self) -> bool {
-        self.failed
+        self.failed && (!self.survives_failures || self.checkers.has_failed_fatally())
+    }
+
+    pub fn describe_failure(&self, violation: &CheckResult) -> ObservedFailure {
+        self.faults.failure(violation)
     }
 
     /// The state that the guests have published.
@@ -233,7 +245,10 @@ impl<'a> RunController<'a> {
     /// The end of the run or, until all nodes are ready, the deadline for that.
     pub fn end_ns(&self) -> u64 {
         match self.ready_ns {
-            Some(ready) => ready.saturating_add(self.plan.run.duration_ns),
+            Some(ready) => {
+                let latest = ready.saturating_add(self.injector.duration_ns());
+                self.early_end.decided_ns.unwrap_or(latest)
+            }
             None => self.plan.ready.within_ns,
         }
     }
@@ -248,7 +263,12 @@ impl<'a> RunController<'a> {
     pub fn next_deadline(&self) -> Option<u64> {
         let readiness = self.readiness.deadline();
         let readiness = readiness.filter(|_| self.ready_ns.is_none());
-        let deadlines = [Some(self.end_ns()), self.next_fault_ns(), readiness];
+        let deadlines = [
+            Some(self.end_ns()),
+            self.next_fault_ns(),
+            readiness,
+            self.early_end.next_check_ns,
+        ];
         let reboots = self
             .lifecycles
             .iter()
@@ -298,6 +318,7 @@ impl<'a> RunController<'a> {
         self.flush_idle_lines();
         let failed = self.checkers.advance(now);
         self.note_failure(failed);
+        self.check_early_end();
     }
 
     /// Updates the nodes' readiness. Returns `true` once, when all nodes have become ready.
@@ -359,7 +380,7 @@ impl<'a> RunController<'a> {
         if let Some(what) = &self.unimplemented {
             return Some(RunEndReason::Unimplemented(what.clone()));
         }
-        if self.plan.run.stop_on_failure && self.failed {
+        if self.plan.run.stop_on_failure && self.has_failed() {
             return Some(RunEndReason::Failed);
         }
         if let Some(end) = self.never_ready() {

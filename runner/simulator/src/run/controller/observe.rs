@@ -206,6 +206,7 @@ impl RunController<'_> {
                     }
                     if name == "chaosrun.workload" {
                         self.operations.on_workload_status(self.plan, details);
+                        self.await_early_end(time, details);
                     }
                     if name == "chaosrun.stop-faults" {
                         self.injector

@@ -228,7 +228,7 @@ impl FaultInjector<'_> {
             nodes: [node].into(),
             ..FaultCost::default()
         };
-        if at >= faults.quiet_from_ns
+        if at >= self.quiet_from_ns
             || self.is_setting_up_test()
             || !self.nodes.is_up(node)
             || !self

@@ -58,6 +58,8 @@ pub(super) struct CallTraps {
     /// The call at which faults are being injected, and what they do to it.
     pub trapped: Option<CallEvent>,
     pub fate: CallFate,
+    /// When the last held thread continues. Holds cannot be healed.
+    pub held_until: u64,
     /// Whether any fault was injected at that call.
     pub injected: bool,
 }
@@ -80,6 +82,15 @@ pub(crate) struct FaultCall {
 impl FaultCall {
     pub fn of(fault: &InjectedFault) -> Option<Self> {
         Self::deserialize(fault.details.named.get("call")?).ok()
+    }
+
+    /// What the call operates on, in the words of a signature.
+    pub fn place(&self) -> String {
+        match (&self.file, self.port) {
+            (Some(file), _) => chaosrun_vmm::trace::file_role(file),
+            (None, Some(port)) => format!("port {port}"),
+            (None, None) => self.syscall.clone(),
+        }
     }
 
     /// The trigger that waits for such a call.
@@ -233,7 +244,7 @@ impl FaultInjector<'_> {
         for id in &event.traps {
             self.fire_trap(at, *id, &event);
         }
-        if !self.calls.injected && at < self.plan.faults.quiet_from_ns {
+        if !self.calls.injected && at < self.quiet_from_ns {
             // The stop itself changes the run, so a list of the run's faults must contain it.
             let mut stop = hold(BARE_STOP, TRAP_STOP_NS);
             if let CallPhase::Flush(_) = event.phase {
@@ -309,9 +320,10 @@ impl FaultInjector<'_> {
 
     /// Holds the trapped call for `ns` including the stop, but not into the quiet period.
     pub(super) fn hold_trapped_call(&mut self, ns: u64) {
-        let left = self.plan.faults.quiet_from_ns.saturating_sub(self.now);
+        let left = self.quiet_from_ns.saturating_sub(self.now);
         let fate = &mut self.calls.fate;
         fate.hold_ns = fate.hold_ns.max(ns.saturating_sub(TRAP_STOP_NS).min(left));
+        self.calls.held_until = self.calls.held_until.max(self.now + fate.hold_ns);
     }
 
     /// Adds the trapped call, if there is one, to the event of a fault that starts.

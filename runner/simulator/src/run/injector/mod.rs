@@ -75,6 +75,7 @@ pub use commands::CommandResult;
 pub use details::fault_to_kdl;
 pub(crate) use environment::ENVIRONMENT;
 pub(crate) use ledger::FaultLedger;
+pub(crate) use probe::PROBE;
 pub(super) use repair::class_for_checkers;
 pub(crate) use sequence::SEQUENCE;
 
@@ -218,6 +219,8 @@ pub struct FaultInjector<'p> {
     unhealed: Vec<String>,
     /// The end of the time without faults that a guest has asked for.
     stopped_until: u64,
+    /// The start of the quiet period, which a fork can bring forward.
+    quiet_from_ns: u64,
 }
 
 impl<'p> FaultInjector<'p> {
@@ -269,6 +272,7 @@ impl<'p> FaultInjector<'p> {
             init_faults: BTreeMap::new(),
             unhealed: Vec::new(),
             stopped_until: 0,
+            quiet_from_ns: plan.faults.quiet_from_ns,
         };
         injector.schedule_all();
         injector.arm_ambush(0);
@@ -388,7 +392,7 @@ impl<'p> FaultInjector<'p> {
 
     fn handle(&mut self, at: u64, item: ScheduledEvent) {
         self.now = at;
-        let quiet = self.plan.faults.quiet_from_ns;
+        let quiet = self.quiet_from_ns;
         match item {
             ScheduledEvent::BeginTest => self.begin_test(at),
             ScheduledEvent::StartWorkloads => self.signal_workloads("start"),
@@ -434,8 +438,7 @@ impl<'p> FaultInjector<'p> {
         if self.has_workloads() {
             self.queue.add(0, ScheduledEvent::StartWorkloads);
         }
-        self.queue
-            .add(self.plan.faults.quiet_from_ns, ScheduledEvent::Quiet);
+        self.queue.add(self.quiet_from_ns, ScheduledEvent::Quiet);
         if self.varies() {
             self.queue.add(0, ScheduledEvent::DrawEnvironment);
         }

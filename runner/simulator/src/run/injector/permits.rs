@@ -121,7 +121,7 @@ impl<'p> FaultInjector<'p> {
             nodes: nodes.iter().copied().collect(),
             ..FaultCost::default()
         };
-        (self.stopped_until..self.plan.faults.quiet_from_ns).contains(&at)
+        (self.stopped_until..self.quiet_from_ns).contains(&at)
             && !self.is_setting_up_test()
             && self.budget.allows(at, &cost, 0, &self.nodes.down())
     }

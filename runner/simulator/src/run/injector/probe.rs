@@ -19,7 +19,7 @@ use crate::scenario::vocab::{
     DiskKind, FaultKind, NetworkKind, NodeKind, OperationFaultKind, ProcessKind,
 };
 
-pub(super) const PROBE: &str = "call site";
+pub(crate) const PROBE: &str = "call site";
 const MS: u64 = 1_000_000;
 /// A busy scheduler delays a thread this long, so it needs no permit.
 const FREE_HOLD_NS: u64 = 32 * MS;

@@ -56,7 +56,7 @@ impl FaultInjector<'_> {
     }
 
     fn is_quiet(&self, now: u64) -> bool {
-        (self.plan.faults.quiet_from_ns..self.plan.run.duration_ns).contains(&now)
+        (self.quiet_from_ns..self.duration_ns()).contains(&now)
     }
 
     fn checks_services(&self) -> bool {

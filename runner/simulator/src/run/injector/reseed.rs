@@ -56,7 +56,40 @@ impl FaultInjector<'_> {
             self.arm_ambush(now);
             self.schedule_sequence(now);
             self.arm_probe();
+            self.reschedule_quiet(now);
         }
+    }
+
+    /// Moves the start of the quiet period to where the tape wants it, unless it has begun.
+    fn reschedule_quiet(&mut self, now: u64) {
+        let latest = self.plan.faults.quiet_from_ns;
+        let early = self
+            .tape
+            .hints()
+            .quiet_after_ns
+            .map(|after| now.saturating_add(after));
+        let start = early.map_or(latest, |early| early.max(self.calls.held_until).min(latest));
+        if now < self.quiet_from_ns && start != self.quiet_from_ns {
+            self.queue.remove_first(ScheduledEvent::Quiet);
+            self.queue.add(start, ScheduledEvent::Quiet);
+            self.quiet_from_ns = start;
+        }
+    }
+
+    /// The start of the quiet period.
+    pub(crate) const fn quiet_from_ns(&self) -> u64 {
+        self.quiet_from_ns
+    }
+
+    /// The longest duration of the run. A quiet period that begins early keeps its length.
+    pub(crate) const fn duration_ns(&self) -> u64 {
+        let skipped = self.plan.faults.quiet_from_ns - self.quiet_from_ns;
+        self.plan.run.duration_ns.saturating_sub(skipped)
+    }
+
+    /// Whether the run may end as soon as everything is decided.
+    pub(crate) fn is_short(&self) -> bool {
+        self.tape.hints().quiet_after_ns.is_some()
     }
 
     /// Makes a node's `getrandom` and `/dev/urandom` follow the current tape instead of the boot seed.

@@ -4,15 +4,50 @@
 use std::collections::BTreeMap;
 
 use crate::outcome::event::{FaultStage, InjectedFault};
-use crate::run::injector::FaultTransition;
+use crate::property::CheckResult;
+use crate::run::failure::{ObservedFailure, ProbedSite};
+use crate::run::injector::{FaultCall, FaultTransition, PROBE};
 
-/// The start time of each active fault by ID, in nanoseconds of virtual time.
+/// Times are nanoseconds of virtual time.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct FaultLog {
+    /// The start time of each active fault, by ID.
     began: BTreeMap<u64, u64>,
+    /// When each kind of fault was first injected.
+    kinds: BTreeMap<String, u64>,
+    /// The faults that a search has aimed at call sites, with their times.
+    probes: Vec<(u64, ProbedSite)>,
 }
 
 impl FaultLog {
+    /// Describes a violation together with the faults that preceded it.
+    pub(crate) fn failure(&self, violation: &CheckResult) -> ObservedFailure {
+        let at_ns = violation
+            .moment
+            .as_ref()
+            .map_or(u64::MAX, |moment| moment.vtime_ns);
+        let earlier = self
+            .kinds
+            .iter()
+            .filter(|(_, first_ns)| **first_ns <= at_ns);
+        let probe = self.probes.iter().rfind(|(time_ns, _)| *time_ns <= at_ns);
+        ObservedFailure {
+            symptom: violation.symptom(),
+            faults: earlier.map(|(kind, _)| kind.clone()).collect(),
+            probe: probe.map(|(_, probe)| probe.clone()),
+        }
+    }
+
+    fn remember(&mut self, now: u64, source: &str, fault: &InjectedFault) {
+        self.kinds.entry(fault.name.clone()).or_insert(now);
+        if source == PROBE
+            && let Some(call) = FaultCall::of(fault)
+        {
+            let (fault, site) = (fault.name.clone(), call.place());
+            self.probes.push((now, ProbedSite { fault, site }));
+        }
+    }
+
     /// Builds the event for a fault's transition at `now`.
     pub(crate) fn record(
         &mut self,
@@ -28,6 +63,9 @@ impl FaultLog {
             FaultTransition::LeftOut => FaultStage::LeftOut,
             FaultTransition::WithoutEffect { .. } => FaultStage::WithoutEffect,
         };
+        if logged_stage == FaultStage::Begin {
+            self.remember(now, &source, &fault);
+        }
         match stage {
             FaultTransition::Begin => {
                 let before = self.began.insert(id, now);

@@ -7,6 +7,7 @@ use std::sync::LazyLock;
 use regex::Regex;
 
 use crate::outcome::event::{RunEvent, RunEventKind};
+use crate::outcome::signature::template;
 use crate::outcome::text::cut;
 use crate::outcome::time::{counted, human_duration};
 use crate::plan::workload::WORKLOAD_NODE;
@@ -23,14 +24,6 @@ static ERROR_LEVEL: LazyLock<Regex> = LazyLock::new(|| {
     ))
     .expect("the pattern is valid")
 });
-
-/// A line without its words that have digits, such as times, IDs and addresses.
-fn template(line: &str) -> Vec<&str> {
-    let words = line.split(|c: char| !c.is_alphanumeric());
-    words
-        .filter(|word| !word.is_empty() && !word.contains(char::is_numeric))
-        .collect()
-}
 
 pub(super) fn new_error_notes(events: &[RunEvent]) -> Vec<String> {
     let (mut seen, mut notes, mut had_fault) = (BTreeSet::new(), Vec::new(), false);

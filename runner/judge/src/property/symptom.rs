@@ -1,0 +1,234 @@
+//! Symptoms: the part of a failure's signature that does not depend on its faults.
+
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
+use regex::Regex;
+
+use super::check_result::CheckResult;
+use super::checker::ConsoleLine;
+use super::observation::{InitObservation, NodeChange, Observation, ObservationKind, RunPhase};
+use super::pattern::without_colors;
+use crate::outcome::excerpt::is_boot_noise;
+use crate::outcome::signature::short_template;
+use crate::outcome::text::clip;
+use crate::outcome::{FindingKind, PropertyKind, PropertyOrigin};
+
+const LAST_WORDS: &str = "last words";
+/// The lines of one error, such as a message and its stack trace, are at most this far apart.
+const BURST_NS: u64 = 100_000_000;
+const MAX_LINE_BYTES: usize = 400;
+
+static ERROR_WORD: LazyLock<Regex> = LazyLock::new(|| {
+    Regex::new("(?i-u)error|fatal|panic|fail|corrupt|assert|abort|exception|cannot|unable|invalid")
+        .expect("the pattern is valid")
+});
+
+/// The end of one node's console.
+#[derive(Debug, Clone, Default)]
+struct ConsoleEnd {
+    /// The first error line of the last burst of output, with its time.
+    error: Option<(u64, String)>,
+    last: String,
+}
+
+/// What each node has printed last since a fault stopped it, which often says why a program gave up.
+#[derive(Debug, Clone, Default)]
+pub(super) struct LastWords(BTreeMap<String, ConsoleEnd>);
+
+impl LastWords {
+    pub fn observe(&mut self, observation: &Observation<'_>) {
+        match (&observation.kind, observation.node) {
+            (ObservationKind::Phase(RunPhase::Ready), _) => self.0.clear(),
+            (
+                ObservationKind::Node(NodeChange::Crashed | NodeChange::Restarted)
+                | ObservationKind::Init(InitObservation::Ended { by_fault: true, .. }),
+                Some(node),
+            ) => _ = self.0.remove(node),
+            _ => {}
+        }
+    }
+
+    pub fn line(&mut self, line: &ConsoleLine<'_>) {
+        if !line.ended || line.continued || line.text.trim().is_empty() || is_boot_noise(line.text)
+        {
+            return;
+        }
+        let text = clip(without_colors(line.text).trim(), MAX_LINE_BYTES);
+        let end = self.0.entry(line.node.to_owned()).or_default();
+        end.error
+            .take_if(|(time_ns, _)| line.time_ns.saturating_sub(*time_ns) > BURST_NS);
+        if end.error.is_none() && ERROR_WORD.is_match(&text) {
+            end.error = Some((line.time_ns, text.clone()));
+        }
+        end.last = text;
+    }
+
+    /// Adds the last words of the result's node to a failure that is about a program's end.
+    pub fn attach_to(&self, result: CheckResult) -> CheckResult {
+        let node = result
+            .moment
+            .as_ref()
+            .and_then(|moment| moment.node.as_ref());
+        let end = node.and_then(|node| self.0.get(node));
+        let Some(end) = end.filter(|_| result.is_violated() && result.is_about_a_program()) else {
+            return result;
+        };
+        match &end.error {
+            Some((_, error)) => result.evidence(LAST_WORDS, error),
+            // A program that is killed or stuck did not choose its last line.
+            None if result.reason.contains(" ended with exit code") => {
+                result.evidence(LAST_WORDS, &end.last)
+            }
+            None => result,
+        }
+    }
+}
+
+impl CheckResult {
+    fn evidence_text(&self, label: &str) -> Option<&str> {
+        Some(
+            &self
+                .evidence
+                .iter()
+                .find(|evidence| evidence.label == label)?
+                .text,
+        )
+    }
+
+    /// Whether it reports that a program ended or did not come back, without quoting a cause.
+    fn is_about_a_program(&self) -> bool {
+        match self.kind {
+            PropertyKind::ExitCode => true,
+            PropertyKind::NoPanic => self.reason.contains(" signal "),
+            PropertyKind::Liveness => self.origin == PropertyOrigin::BuiltIn,
+            _ => false,
+        }
+    }
+
+    /// The reason without the node's name, and without what `services-recover` says about time.
+    fn general_reason(&self) -> String {
+        let reason = self
+            .reason
+            .split_once(" without faults, ")
+            .map_or(&*self.reason, |(_, rest)| rest);
+        let reason = reason
+            .split_once(": it failed ")
+            .map_or(reason, |(start, _)| start);
+        match self.moment.as_ref().and_then(|moment| moment.node.as_ref()) {
+            Some(node) => reason.replacen(&format!(" on {node}"), "", 1).replacen(
+                &format!(" of {node}"),
+                "",
+                1,
+            ),
+            None => reason.to_owned(),
+        }
+    }
+
+    /// How the property failed, in words that are equal whenever the same bug shows in the same way.
+    #[doc(hidden)]
+    pub fn symptom(&self) -> String {
+        if let Some(anomaly) = self.evidence_text("anomaly") {
+            return anomaly.to_owned();
+        }
+        if self.failure == Some(FindingKind::Panic)
+            && let Some((_, location)) = self.reason.split_once(" panicked at ")
+        {
+            return format!(
+                "panic at {}",
+                clip(location.trim_end_matches(':'), MAX_LINE_BYTES)
+            );
+        }
+        if self.is_about_a_program()
+            && self
+                .moment
+                .as_ref()
+                .is_some_and(|moment| moment.node.is_some())
+        {
+            // Exit codes and signals are kept, although they are numbers.
+            let reason = clip(&self.general_reason(), MAX_LINE_BYTES);
+            return match self.evidence_text(LAST_WORDS) {
+                Some(words) => format!("{reason}: {}", short_template(words)),
+                None => reason,
+            };
+        }
+        match (self.kind, self.evidence_text("console")) {
+            (PropertyKind::NoPanic, _) => short_template(&self.general_reason()),
+            (PropertyKind::Never, Some(line)) => short_template(&without_colors(line)),
+            _ => String::new(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use chaosrun_language::plan::{NameOnlyResolver, compile_all};
+    use chaosrun_language::scenario::{load_text, source::ScenarioSyntax};
+
+    use super::*;
+    use crate::property::observation::ProcessExitStatus;
+    use crate::property::{Checkers, RunEnd};
+
+    /// The symptom of `property` after `node` prints `before`, exits, and prints something else.
+    fn symptom(property: &str, node: &str, before: &[(u64, &str)]) -> String {
+        let text = format!(
+            r#"scenario s schema=1 {{ guest db binary=db; node n replicas=2 {{ guest db }}
+            properties {{ {property} }}; run duration="9s" }}"#
+        );
+        let mut loaded = load_text(&text, ScenarioSyntax::Kdl, "s.kdl", Path::new("."));
+        let mut checkers =
+            Checkers::new(&compile_all(&mut loaded, &NameOnlyResolver).remove(0).plan);
+        let print = |line: &str| ObservationKind::Console(format!("{line}\n").into_bytes());
+        let exit = ObservationKind::Init(InitObservation::Ended {
+            process: "db".to_owned(),
+            pid: 7,
+            status: ProcessExitStatus::Code(3),
+            by_fault: false,
+        });
+        let lines = before.iter().map(|(ms, line)| (*ms, print(line)));
+        for (ms, kind) in lines.chain([(5_000, exit), (6_000, print("error: a later one"))]) {
+            checkers.observe(&Observation::of_node(ms, ms * 1_000_000, node, kind));
+        }
+        let results = checkers.finish(&RunEnd::completed(9_000_000_000));
+        results
+            .iter()
+            .find(|result| result.is_violated())
+            .unwrap()
+            .symptom()
+    }
+
+    #[test]
+    fn an_exit_is_known_by_the_first_error_of_its_last_output() {
+        let expected = "db ended with exit code 3: FATAL page has a bad checksum";
+        for (node, page) in [("n1", 7), ("n2", 4096)] {
+            let fatal = format!("12:00:0{page} FATAL page {page} has a bad checksum");
+            let lines = [
+                (1, "error: no peer yet"),
+                (4_990, &*fatal),
+                (4_991, "  at fail(db.c)"),
+            ];
+            assert_eq!(symptom("exit", node, &lines), expected);
+        }
+        let lines = [(1, "error: no peer yet"), (4_990, "short manifest")];
+        assert_eq!(
+            symptom("exit", "n1", &lines),
+            "db ended with exit code 3: short manifest"
+        );
+    }
+
+    #[test]
+    fn panics_are_known_by_their_location_and_forbidden_lines_by_their_words() {
+        let panic = [(1, "thread 'worker-3' panicked at src/wal.rs:12:5:")];
+        assert_eq!(
+            symptom("no-panic", "n2", &panic),
+            "panic at src/wal.rs:12:5"
+        );
+        let line = [(1, "BUG: slot 0x1f is in use")];
+        assert_eq!(
+            symptom("never bug console=BUG", "n1", &line),
+            "BUG slot is in use"
+        );
+    }
+}

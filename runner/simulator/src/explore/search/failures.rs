@@ -1,0 +1,422 @@
+//! The failures of a search, grouped by signature, and the timelines that may become findings.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+
+use serde::{Deserialize, Serialize};
+
+use super::{PlannedBranch, PropertyViolations, Search, Witness};
+use crate::executor::BranchSummary;
+use crate::outcome::signature::FailureSignature;
+use crate::run::failure::ObservedFailure;
+use crate::validation::{require, require_plausible};
+
+/// Guests choose their error lines. Further signatures of a property share one group.
+const MAX_GROUPS: usize = 32;
+const MAX_TIMELINES: usize = 8;
+/// A failure that one in this many runs shows without a probe is not tied to a site.
+const WIDESPREAD_ODDS: u64 = 5;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct FailedTimeline {
+    witness: Witness,
+    /// The kinds of all faults before the failure.
+    faults: BTreeSet<String>,
+    /// Whether the timeline went on after its first failure.
+    continued: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct FailureGroup {
+    /// `None` for the failures that a release found, and for those beyond the limit on groups.
+    signature: Option<FailureSignature>,
+    branches: u64,
+    /// The first timeline, and later ones that lack a kind of fault which each earlier one has.
+    timelines: Vec<FailedTimeline>,
+}
+
+impl FailureGroup {
+    fn site(&self) -> Option<&String> {
+        self.signature.as_ref()?.site.as_ref()
+    }
+
+    fn accepts(&self, other: &Self) -> bool {
+        match (&self.signature, &other.signature) {
+            (Some(own), Some(other)) => own.site == other.site && own.explains(other),
+            (own, other) => own == other,
+        }
+    }
+}
+
+/// What the failures of one branch mean for the rest of the search.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum FailureNews {
+    /// There are none, or only those that most branches have and survive.
+    Nothing,
+    Repeated,
+    New,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct FailureLog {
+    /// By property, in the order of discovery.
+    groups: BTreeMap<String, Vec<FailureGroup>>,
+    /// The runs without a probe that have ended.
+    unprobed: u64,
+    /// The branches that a failure ended early, and the virtual time that they had left.
+    cut_branches: u64,
+    cut_ns: u64,
+}
+
+/// A timeline that violates a property, and may need a finding of its own.
+#[derive(Debug, Clone)]
+#[doc(hidden)]
+pub struct FailureCandidate<'a> {
+    pub property: &'a str,
+    /// The likely cause, if the search has recorded one.
+    pub signature: Option<&'a FailureSignature>,
+    /// The same with all faults that preceded the failure.
+    pub observed: Option<FailureSignature>,
+    pub witness: &'a Witness,
+    /// Whether it must be run without `stop-on-failure`.
+    pub continued: bool,
+    /// The number of branches with this signature.
+    pub branches: u64,
+    /// Whether it probably repeats another candidate. Only minimizing that one can tell.
+    pub is_spare: bool,
+}
+
+impl FailureLog {
+    /// Returns the size of the group that the timelines have joined.
+    fn add(
+        &mut self,
+        property: &str,
+        mut new: FailureGroup,
+        mut relocate: impl FnMut(Witness) -> Witness,
+    ) -> u64 {
+        let groups = self.groups.entry(property.to_owned()).or_default();
+        if groups.len() >= MAX_GROUPS && !groups.iter().any(|group| group.accepts(&new)) {
+            new.signature = None;
+        }
+        let index = groups
+            .iter()
+            .position(|group| group.accepts(&new))
+            .unwrap_or_else(|| {
+                let signature = new.signature.clone();
+                groups.push(FailureGroup {
+                    signature,
+                    branches: 0,
+                    timelines: Vec::new(),
+                });
+                groups.len() - 1
+            });
+        let group = &mut groups[index];
+        group.branches += new.branches;
+        let limit = if group.site().is_some() {
+            1
+        } else {
+            MAX_TIMELINES
+        };
+        for timeline in new.timelines {
+            let is_new = !group
+                .timelines
+                .iter()
+                .any(|known| known.faults.is_subset(&timeline.faults));
+            if is_new && group.timelines.len() < limit {
+                let witness = relocate(timeline.witness);
+                group.timelines.push(FailedTimeline {
+                    witness,
+                    ..timeline
+                });
+            }
+        }
+        group.branches
+    }
+
+    /// Adds the log of an island. `relocate` converts the witnesses that are kept.
+    pub fn merge(&mut self, other: Self, mut relocate: impl FnMut(Witness) -> Witness) {
+        self.unprobed += other.unprobed;
+        self.cut_branches += other.cut_branches;
+        self.cut_ns = self.cut_ns.saturating_add(other.cut_ns);
+        for (property, groups) in other.groups {
+            for group in groups {
+                self.add(&property, group, &mut relocate);
+            }
+        }
+    }
+
+    /// Adds the violations that a release recorded, without signatures.
+    pub fn adopt_unsigned(&mut self, found: &BTreeMap<String, PropertyViolations>) {
+        for (property, violations) in found {
+            self.groups.entry(property.clone()).or_insert_with(|| {
+                let first = FailedTimeline {
+                    witness: violations.first.clone(),
+                    faults: BTreeSet::new(),
+                    continued: false,
+                };
+                vec![FailureGroup {
+                    signature: None,
+                    branches: violations.branches,
+                    timelines: vec![first],
+                }]
+            });
+        }
+    }
+
+    /// The number of signatures.
+    pub fn count(&self) -> usize {
+        self.groups.values().map(Vec::len).sum()
+    }
+
+    pub fn witnesses(&self) -> impl Iterator<Item = &Witness> {
+        let timelines = self
+            .groups
+            .values()
+            .flatten()
+            .flat_map(|group| &group.timelines);
+        timelines.map(|timeline| &timeline.witness)
+    }
+
+    pub fn validate(&self) -> io::Result<()> {
+        let groups = || self.groups.values().flatten();
+        require(
+            groups().all(|group| !group.timelines.is_empty()),
+            "a failure has no timeline",
+        )?;
+        let counts = groups().map(|group| group.branches);
+        require_plausible(
+            "failed branches",
+            counts.chain([self.unprobed, self.cut_branches]),
+        )
+    }
+
+    /// Whether `group` probably has the same cause as one of its `peers`. A symptom that appears both with
+    /// and without probes belongs to their sites, unless plain runs often show it.
+    fn is_repeat(&self, group: &FailureGroup, peers: &[FailureGroup]) -> bool {
+        let Some(own) = &group.signature else {
+            return false;
+        };
+        let is_widespread = |group: &FailureGroup| {
+            group.branches >= 2 && group.branches * WIDESPREAD_ODDS >= self.unprobed
+        };
+        let observed = FailureSignature {
+            faults: group.timelines[0].faults.clone(),
+            ..own.clone()
+        };
+        peers
+            .iter()
+            .any(|peer| match (&peer.signature, peer.site(), &own.site) {
+                (Some(other), None, Some(_)) => other.symptom == own.symptom && is_widespread(peer),
+                (Some(other), Some(_), None) => other.explains(&observed) && !is_widespread(group),
+                _ => false,
+            })
+    }
+}
+
+impl Search {
+    /// Records the failures of the branch that is being admitted.
+    pub(super) fn record_failures(
+        &mut self,
+        branch: &PlannedBranch,
+        summary: &BranchSummary,
+        causes: &BTreeMap<String, ObservedFailure>,
+    ) -> FailureNews {
+        let (tree, round, log) = (&self.tree, self.rounds.len() as u64 + 1, &mut self.failures);
+        let witness = |at_ns| Witness::from_branch(branch, tree, at_ns, round);
+        self.gaps.record(summary, || witness(summary.at_ns));
+        log.unprobed += u64::from(branch.probes == 0 && summary.over);
+        let was_cut = summary.over && !summary.complete && !summary.failures.is_empty();
+        if was_cut {
+            log.cut_branches += 1;
+            log.cut_ns = log
+                .cut_ns
+                .saturating_add(branch.until_ns.saturating_sub(summary.at_ns));
+        }
+        let (signatures, mut is_background) = (log.count(), !was_cut && branch.survives_failures);
+        for (property, at_ns) in &summary.failures {
+            let witness = witness(*at_ns);
+            let found = self.found.entry(property.clone());
+            let found = found.or_insert_with(|| PropertyViolations::new(witness.clone()));
+            found.branches += 1;
+            if found.wants(&witness) {
+                found.others.push(witness.clone());
+            }
+            let cause = causes.get(property);
+            let timeline = FailedTimeline {
+                witness,
+                faults: cause.map(|cause| cause.faults.clone()).unwrap_or_default(),
+                continued: branch.survives_failures && !(was_cut && summary.failures.len() == 1),
+            };
+            let signature = cause.map(ObservedFailure::signature);
+            let group = FailureGroup {
+                signature,
+                branches: 1,
+                timelines: vec![timeline],
+            };
+            is_background &= log.add(property, group, |witness| witness) * 2 > self.branches.max(2);
+        }
+        match log.count() > signatures {
+            true => FailureNews::New,
+            false if summary.failures.is_empty() || is_background => FailureNews::Nothing,
+            false => FailureNews::Repeated,
+        }
+    }
+
+    /// The timelines that may become findings, in the order of their discovery and with spare ones last.
+    #[doc(hidden)]
+    pub fn failure_candidates(&self) -> Vec<FailureCandidate<'_>> {
+        let mut all = Vec::new();
+        for (property, groups) in &self.failures.groups {
+            for group in groups {
+                let (signature, is_repeat) = (
+                    group.signature.as_ref(),
+                    self.failures.is_repeat(group, groups),
+                );
+                all.extend(group.timelines.iter().enumerate().map(|(index, timeline)| {
+                    FailureCandidate {
+                        property,
+                        signature,
+                        observed: signature.map(|signature| FailureSignature {
+                            faults: timeline.faults.clone(),
+                            ..signature.clone()
+                        }),
+                        witness: &timeline.witness,
+                        continued: timeline.continued,
+                        branches: group.branches,
+                        is_spare: is_repeat || index > 0,
+                    }
+                }));
+            }
+        }
+        all.sort_by_key(|one| {
+            (
+                one.is_spare,
+                one.witness.round,
+                one.witness.at_ns,
+                one.property,
+            )
+        });
+        all
+    }
+
+    /// The number of failures with different causes, among the candidates that `counts` selects. Properties
+    /// that first failed in the same timeline count once.
+    #[doc(hidden)]
+    pub fn distinct_failures(&self, counts: impl Fn(&FailureCandidate<'_>) -> bool) -> u64 {
+        let mut timelines = Vec::new();
+        for one in self
+            .failure_candidates()
+            .iter()
+            .filter(|one| !one.is_spare && counts(one))
+        {
+            let timeline = (&one.witness.forks, &one.witness.redraws);
+            if !timelines.contains(&timeline) {
+                timelines.push(timeline);
+            }
+        }
+        timelines.len() as u64
+    }
+
+    /// The number of branches that a failure ended early, and the virtual time that they had left.
+    #[doc(hidden)]
+    pub fn hidden_by_failures(&self) -> (u64, u64) {
+        (self.failures.cut_branches, self.failures.cut_ns)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::explore::checkpoint::tests::checkpoint;
+    use crate::run::failure::ProbedSite;
+
+    /// Admits a run that fails with the symptom, faults and probed site, or passes.
+    fn admit(search: &mut Search, failure: Option<(&str, &[&str], Option<&str>)>) {
+        let mut summary = BranchSummary {
+            at_ns: 100,
+            over: true,
+            complete: true,
+            ..BranchSummary::default()
+        };
+        let mut causes = BTreeMap::new();
+        if let Some((symptom, faults, site)) = failure {
+            let probe = site.map(|site| ProbedSite {
+                fault: faults[0].to_owned(),
+                site: site.to_owned(),
+            });
+            let (symptom, faults) = (
+                symptom.to_owned(),
+                faults.iter().map(|it| (*it).to_owned()).collect(),
+            );
+            summary.failures.insert("history".to_owned(), 50);
+            causes.insert(
+                "history".to_owned(),
+                ObservedFailure {
+                    symptom,
+                    faults,
+                    probe,
+                },
+            );
+        }
+        search.admit_with(&summary, &[], &[], &causes);
+    }
+
+    fn signatures(search: &Search, spare: bool) -> Vec<String> {
+        let candidates = search
+            .failure_candidates()
+            .into_iter()
+            .filter(|one| one.is_spare == spare);
+        candidates
+            .map(|one| one.observed.unwrap().to_string())
+            .collect()
+    }
+
+    #[test]
+    fn symptoms_and_sites_separate_the_failures_of_one_property() {
+        let mut search = checkpoint().search.unwrap();
+        (0..30).for_each(|_| admit(&mut search, None));
+        for _ in 0..2 {
+            admit(&mut search, Some(("lost", &["kill"], Some("/wal"))));
+            admit(&mut search, Some(("lost", &["power-loss"], Some("/wal"))));
+            admit(&mut search, Some(("lost", &["kill"], Some("/index"))));
+            admit(&mut search, Some(("duplicate", &["loss"], None)));
+        }
+        admit(&mut search, Some(("lost", &["kill", "loss"], None)));
+        let expected = [
+            "`lost` after kill at /wal",
+            "`lost` after kill at /index",
+            "`duplicate` after loss",
+        ];
+        assert_eq!(signatures(&search, false), expected);
+        assert_eq!(search.distinct_failures(|_| true), 3);
+        assert_eq!(signatures(&search, true), ["`lost` after kill and loss"]);
+    }
+
+    #[test]
+    fn a_failure_that_plain_runs_often_show_is_not_counted_for_each_site() {
+        let mut search = checkpoint().search.unwrap();
+        admit(&mut search, Some(("lost", &["kill", "loss"], None)));
+        admit(
+            &mut search,
+            Some(("lost", &["kill", "loss", "pause"], None)),
+        );
+        admit(&mut search, Some(("lost", &["kill"], Some("/wal"))));
+        admit(&mut search, Some(("lost", &["loss"], None)));
+        assert_eq!(signatures(&search, false), ["`lost` after kill and loss"]);
+        assert_eq!(
+            signatures(&search, true),
+            ["`lost` after kill at /wal", "`lost` after loss"]
+        );
+    }
+
+    #[test]
+    fn endless_symptoms_share_one_more_group() {
+        let mut search = checkpoint().search.unwrap();
+        for number in 0..100 {
+            admit(&mut search, Some((&number.to_string(), &[], None)));
+        }
+        let candidates = search.failure_candidates();
+        assert_eq!(candidates.len(), MAX_GROUPS + 1);
+        assert_eq!(candidates.iter().map(|one| one.branches).sum::<u64>(), 100);
+    }
+}

@@ -1,0 +1,37 @@
+//! What a branch knows about the cause of a failure, before anything is minimized.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use crate::outcome::signature::FailureSignature;
+
+/// A fault that a search injected at a call site.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ProbedSite {
+    /// The kind of fault.
+    pub fault: String,
+    /// The role of the call's file, or its port.
+    pub site: String,
+}
+
+/// A violation, with the faults that preceded it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ObservedFailure {
+    pub symptom: String,
+    /// The kinds of all those faults.
+    pub faults: BTreeSet<String>,
+    /// The last probe among them.
+    pub probe: Option<ProbedSite>,
+}
+
+impl ObservedFailure {
+    /// The likely cause. Probes start from timelines that passed, so the last one is taken to be needed.
+    pub fn signature(&self) -> FailureSignature {
+        FailureSignature {
+            symptom: self.symptom.clone(),
+            faults: self.probe.iter().map(|probe| probe.fault.clone()).collect(),
+            site: self.probe.as_ref().map(|probe| probe.site.clone()),
+        }
+    }
+}
