@@ -14,6 +14,7 @@ use super::request::BranchRequest;
 use crate::outcome::summary::NetworkSummary;
 use crate::outcome::{PropertyKind, Verdict};
 use crate::plan::Plan;
+use crate::property::history::OperationOutcome;
 use crate::property::{CheckResult, ReachabilityTally};
 use crate::run::failure::ObservedFailure;
 use crate::run::monitor::operations::undecided_recovery;
@@ -151,7 +152,8 @@ impl BranchResult {
             false => tally.add_branch(&verdicts),
         }
         tally.exercised = runner.take_account();
-        let undecidable = undecided_at_end(runner.plan(), &verdicts).filter(|_| complete);
+        let is_short = snapshot.tape().hints().quiet_after_ns.is_some();
+        let undecidable = undecided_at_end(runner.plan(), &verdicts, is_short).filter(|_| complete);
         let inconclusive = verdicts
             .iter()
             .filter(|one| one.verdict == Verdict::Inconclusive);
@@ -226,15 +228,31 @@ fn failures(results: &[CheckResult], end_ns: u64) -> BTreeMap<String, u64> {
     with_time.collect()
 }
 
+/// Whether so few operations of a history succeeded that it can only be undecided for lack of them.
+fn is_thin(result: &CheckResult) -> bool {
+    const ENOUGH_OPERATIONS: usize = 32;
+    let Some(history) = &result.history else {
+        return result.counts.passed == 0;
+    };
+    let outcomes = history.operations.iter().map(|operation| operation.outcome);
+    outcomes
+        .filter(|outcome| *outcome == OperationOutcome::Ok)
+        .count()
+        < ENOUGH_OPERATIONS
+}
+
 /// The error for an undecided check of a history or of recovery. Both are decided only at the end of a run,
-/// so one that stays undecided can hide a violation.
-fn undecided_at_end(plan: &Plan, results: &[CheckResult]) -> Option<String> {
+/// so one that stays undecided can hide a violation. A short timeline may merely have had too little load.
+fn undecided_at_end(plan: &Plan, results: &[CheckResult], is_short: bool) -> Option<String> {
     let history = results.iter().find(|result| {
         let is_history = matches!(
             result.kind,
             PropertyKind::Linearizable | PropertyKind::AppendList | PropertyKind::History
         );
-        is_history && result.verdict == Verdict::Inconclusive && !result.unreached
+        is_history
+            && result.verdict == Verdict::Inconclusive
+            && !result.unreached
+            && !(is_short && is_thin(result))
     });
     let result =
         history.or_else(|| undecided_recovery(plan, results).find(|result| !result.unreached))?;
@@ -242,4 +260,27 @@ fn undecided_at_end(plan: &Plan, results: &[CheckResult]) -> Option<String> {
         "`{}` could not be decided: {}",
         result.name, result.reason
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+    use crate::plan::{NameOnlyResolver, compile_all};
+    use crate::scenario::{load_text, source::ScenarioSyntax};
+
+    #[test]
+    fn only_a_short_timeline_may_have_too_few_operations() {
+        let text = r#"scenario s schema=1 { node n; run duration="1s" }"#;
+        let mut loaded = load_text(text, ScenarioSyntax::Kdl, "s.kdl", Path::new("."));
+        let plan = compile_all(&mut loaded, &NameOnlyResolver).remove(0).plan;
+        let is_error = |operations, is_short| {
+            let result = CheckResult::inconclusive("h", PropertyKind::History, "why");
+            undecided_at_end(&plan, &[result.with_counts(operations, 0)], is_short).is_some()
+        };
+        assert!(!is_error(0, true));
+        assert!(is_error(0, false));
+        assert!(is_error(1_000_000, true));
+    }
 }

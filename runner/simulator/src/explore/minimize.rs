@@ -118,7 +118,7 @@ impl Minimized {
             tried if tried.inconclusive => {
                 "a run with one of them removed was inconclusive, so fewer may be enough"
             }
-            _ => "the minimizer was out of budget or time before it had tried removing each one",
+            _ => "the minimizer ran out of budget or time before it had tried removing each one",
         };
         format!("needs at most {left} of {all}: {caveat}")
     }
