@@ -14,7 +14,7 @@ from .common import ROOT, WORK, require, run
 # Redis without a disk loses its data in a power loss.
 WORKLOAD = """scenario "workload" schema=1 {
     model MODEL
-    guest "redis" { packages "redis-server"; command "redis-server" "--protected-mode" "no"; }
+    guest "redis" { packages "redis-server"; command "redis-server" "--protected-mode" "no"; ready port=6379; }
     node "db" { guest "redis"; }
     workload "set" client="redis" on="db"
     faults { at "1s" { power-loss "db" restart-after="100ms"; }; quiet "5s"; }
@@ -45,6 +45,9 @@ def needs_no_compiler(program: Path, work: Path) -> None:
     environment = {"XDG_CACHE_HOME": str(work / "cache"), "PATH": f"{blocked}:{os.environ['PATH']}"}
     for scenario, code in [("workload.kdl", 1), ("pinned.kdl", 1), ("first.kdl", 0)]:
         run(program, scenario, cwd=work, env=environment, code=code)
+        if code:
+            report = json.loads((work / "chaosrun-out/workload/report.json").read_text())["reports"][0]
+            require(report["findings"][0]["property"] == "history: set", f"{scenario} loses data")
 
 
 def binstall_finds(archive: Path) -> None:

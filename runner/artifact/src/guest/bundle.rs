@@ -4,6 +4,7 @@
 //! A bundle is a tar archive of zstd-compressed programs, in which equal programs are links. `.ci/package`
 //! adds it to the executable as an ELF section, because `cargo binstall` installs no other file.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -79,9 +80,9 @@ pub fn write_bundle(store: &ArtifactStore, path: &Path) -> Result<(), ArtifactEr
         let sources = init::sources_of(model);
         for program in [&INIT_PROGRAM, &GUEST_TOOL, &VOIDSTAR] {
             if program.is_in(&sources) {
-                let bytes = init::for_model(store, program, model)?;
-                if *bytes != *program.embedded {
-                    programs.push((program.name(model), bytes.into_owned()));
+                // A program from other sources is needed even if it equals the embedded one.
+                if let Cow::Owned(bytes) = init::for_model(store, program, model)? {
+                    programs.push((program.name(model), bytes));
                 }
             }
         }
