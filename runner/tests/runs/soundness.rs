@@ -67,6 +67,12 @@ fn assert_service_sound(name: &str, generator: &str) {
             "without-crashes",
             r#"faults { quiet "40s" }"#,
         ),
+        // Without a binary log, InnoDB lets clients read a commit before it is durable.
+        "mariadb" => (
+            "",
+            "all",
+            r#"guest mariadb { env OPTIONS="--log-bin=binlog --sync-binlog=1" }"#,
+        ),
         // A Sentinel that notices a pause or a clock jump stops acting for 30 seconds.
         "redis_sentinel" => ("", "all", r#"faults { quiet "45s" }; run duration="57s""#),
         _ => ("", "all", ""),
