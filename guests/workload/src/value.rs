@@ -60,6 +60,24 @@ impl ValueCodec {
     }
 }
 
+/// Turns strings that spell a number or a boolean into one, for servers that store only text.
+pub fn unquote(value: Value) -> Value {
+    match value {
+        Value::String(text) => match (text.parse::<i64>(), text.parse::<bool>()) {
+            // IDs such as `007` and `7` must stay distinct.
+            (Ok(number), _) if number.to_string() == text => number.into(),
+            (_, Ok(flag)) => flag.into(),
+            _ => text.into(),
+        },
+        Value::Array(items) => items.into_iter().map(unquote).collect(),
+        Value::Object(fields) => fields
+            .into_iter()
+            .map(|(name, value)| (name, unquote(value)))
+            .collect(),
+        other => other,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -83,23 +101,5 @@ mod tests {
             }
             assert_eq!(ValueCodec::Fixed(61).encode(value).len(), 61);
         }
-    }
-}
-
-/// Turns strings that spell a number or a boolean into one, for servers that store only text.
-pub fn unquote(value: Value) -> Value {
-    match value {
-        Value::String(text) => match (text.parse::<i64>(), text.parse::<bool>()) {
-            // IDs such as `007` and `7` must stay distinct.
-            (Ok(number), _) if number.to_string() == text => number.into(),
-            (_, Ok(flag)) => flag.into(),
-            _ => text.into(),
-        },
-        Value::Array(items) => items.into_iter().map(unquote).collect(),
-        Value::Object(fields) => fields
-            .into_iter()
-            .map(|(name, value)| (name, unquote(value)))
-            .collect(),
-        other => other,
     }
 }
