@@ -148,14 +148,14 @@ fn a_log_line_directs_faults_to_a_short_phase_that_has_no_call_site_of_its_own()
         &logger("busy", "techniques=transitions"),
         "never: interrupted",
     );
-    assert_eq!(finding.matches("process-kill").count(), 1, "{finding}");
+    assert_eq!(finding.matches("{ process-kill").count(), 1, "{finding}");
     logger("busy", "techniques=call-sites")
         .run(&[])
         .exits(PASSED);
     logger("safe", "techniques=transitions")
         .run(&[])
         .exits(PASSED)
-        .prints("transitions tried");
+        .prints(" transitions; ");
 }
 
 #[test]
