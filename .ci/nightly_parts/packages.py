@@ -14,7 +14,11 @@ from .common import ROOT, WORK, require, run
 # Redis without a disk loses its data in a power loss.
 WORKLOAD = """scenario "workload" schema=1 {
     model MODEL
-    guest "redis" { packages "redis-server"; command "redis-server" "--protected-mode" "no"; ready port=6379; }
+    guest "redis" {
+        packages "redis-server"
+        command "redis-server" "--protected-mode" "no"
+        ready port=6379
+    }
     node "db" { guest "redis"; }
     workload "set" client="redis" on="db"
     faults { at "1s" { power-loss "db" restart-after="100ms"; }; quiet "5s"; }
