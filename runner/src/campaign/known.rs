@@ -30,6 +30,11 @@ pub(super) fn violations(report: &RunReport) -> impl Iterator<Item = &Finding> {
     })
 }
 
+/// Whether two symptoms are panics in the same file. Other numbers, such as exit codes, identify a cause.
+fn is_moved_panic(stored: &str, now: &str) -> bool {
+    stored.starts_with("panic at ") && template(stored) == template(now)
+}
+
 pub(super) struct KnownFindings<'a> {
     store: &'a FindingsStore,
     scenario: String,
@@ -126,8 +131,8 @@ impl<'a> KnownFindings<'a> {
         Ok(is_unclear.then_some("its reproducer's run was inconclusive"))
     }
 
-    /// Gives the failures in the report of a finding's reproducer its faults and site. If only numbers in the
-    /// symptom have changed, such as the line of a panic, the finding follows.
+    /// Gives the failures in the report of a finding's reproducer its faults and site. If its panic has moved
+    /// to another line, the finding follows.
     fn recognize(&mut self, id: &str, report: &mut RunReport) {
         let Some(StoredFinding {
             property,
@@ -139,7 +144,7 @@ impl<'a> KnownFindings<'a> {
         };
         for failure in &mut report.findings {
             let symptom = &failure.signature.symptom;
-            if failure.property == *property && template(symptom) == template(&signature.symptom) {
+            if failure.property == *property && is_moved_panic(&signature.symptom, symptom) {
                 signature.symptom.clone_from(symptom);
             }
             if signature.faults.is_subset(&failure.observed().faults) {
@@ -419,4 +424,25 @@ fn reproducer(
         dir,
         &reproducer,
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_finding_follows_a_panic_but_not_another_signal() {
+        assert!(is_moved_panic(
+            "panic at wal.rs:12:5",
+            "panic at wal.rs:19:5"
+        ));
+        assert!(!is_moved_panic(
+            "panic at wal.rs:12:5",
+            "panic at index.rs:12:5"
+        ));
+        assert!(!is_moved_panic(
+            "db was killed by signal 6",
+            "db was killed by signal 11"
+        ));
+    }
 }
