@@ -153,7 +153,7 @@ canary: canary(&nodes, CanaryHarm::Outage),
 
     /// The properties that passed in the control and noticed the canary.
     fn catchers(&self, control: &[CheckResult], results: &[CheckResult]) -> Vec<String> {
-        // A rollback breaks connections. A stall because of that is no sign that anything looked at the data.
+        // A rollback breaks connections, so a stall does not show that the data was checked.
         let needs_data_check = match &self.canary.harm {
             CanaryHarm::Rollback { cut_from, .. } => cut_from.is_empty(),
             CanaryHarm::Outage => false,

@@ -1,6 +1,6 @@
 //! Canaries: faults that no system can survive, which show whether a scenario's properties can fail.
 //!
-//! No scenario can contain one. The fault injector and the checkers are not told of them.
+//! No scenario can contain one. They bypass the fault injector and the checkers.
 
 /// A canary in a plan.
 #[derive(Debug, Clone, PartialEq, Eq)]
