@@ -41,6 +41,11 @@ pub(super) const fn has_second_workload_program(model: u32) -> bool {
     model >= 3
 }
 
+/// Whether faults on `all` leave out the node that runs Maelstrom's clients and services.
+pub(super) const fn spares_maelstrom_clients(model: u32) -> bool {
+    model >= 3
+}
+
 pub(super) const fn date() -> i64 {
     DEFAULT_DATE_NS
 }

@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Lowerer, clip};
+use crate::plan::compat;
 use crate::plan::fault::{FaultTarget, NodePick};
+use crate::plan::guest::GuestSpec;
 use crate::plan::workload::SYSTEM_NODES;
 use crate::scenario::block::{FieldValue, ScenarioBlock};
 use crate::scenario::codes;
@@ -145,7 +147,12 @@ impl Lowerer<'_> {
     /// Narrows `all` to the system under test, and rejects a set that names the workload's node.
     pub(super) fn without_workload_node(&mut self, set: String, span: Span) -> Option<String> {
         let Some(system) = self.sets.get(SYSTEM_NODES) else {
-            return Some(set);
+            return Some(
+                match set == "all" && compat::spares_maelstrom_clients(self.model) {
+                    true => self.without_maelstrom_clients(set),
+                    false => set,
+                },
+            );
         };
         if set == "all" {
             return Some(SYSTEM_NODES.to_owned());
@@ -165,17 +172,41 @@ impl Lowerer<'_> {
 
     /// Narrows a set to the nodes without test commands, if it has any.
     pub(super) fn without_test_nodes(&mut self, set: String) -> String {
-        let mut members = self.members(&set).to_vec();
-        members.retain(|node| {
-            self.nodes[*node]
-                .guests
-                .iter()
-                .all(|guest| self.guests[guest].0.tests.is_none())
-        });
+        let members = self.members_without(&set, |guest| guest.tests.is_some());
         match members.is_empty() {
             true => set,
             false => self.intern_set(format!("{set} without tests"), || members),
         }
+    }
+
+    /// Like a workload, Maelstrom's clients would reuse their values after a restart, and its services
+    /// would lose their data.
+    fn without_maelstrom_clients(&mut self, set: String) -> String {
+        let members = self.members_without(&set, |guest| {
+            let mut words = guest
+                .command
+                .iter()
+                .chain(&guest.args)
+                .flat_map(|word| word.split(' '));
+            words.any(|word| word == "maelstrom-client")
+        });
+        match members.is_empty() || members.len() == self.members(&set).len() {
+            true => set,
+            false => self.intern_set(format!("{set} but Maelstrom's clients"), || members),
+        }
+    }
+
+    /// The nodes of a set that run no guest for which `is_spared` holds.
+    fn members_without(&self, set: &str, is_spared: impl Fn(&GuestSpec) -> bool) -> Vec<usize> {
+        let mut members = self.members(set).to_vec();
+        members.retain(|node| {
+            let mut guests = self.nodes[*node]
+                .guests
+                .iter()
+                .filter_map(|name| self.guests.get(name));
+            !guests.any(|(guest, _)| is_spared(guest))
+        });
+        members
     }
 
     fn intersect(&mut self, a: &str, b: &str) -> String {
