@@ -25,6 +25,13 @@ const MARGIN_NS: u64 = 200_000_000;
 /// Canaries strike this long before the quiet period, whose announcement a rollback would undo.
 const LEAD_NS: u64 = 1_000_000;
 
+const LOST_DATA: &str = "all servers lose data";
+const READ_BACK: &str =
+    "add a `workload`, or have a client read its writes back in the quiet period";
+const READ_REPLICAS: &str = "read from every replica in the quiet period, or add `converge`";
+const PROBE_SERVICE: &str =
+    "give it a `ready` probe and add `service-checks`, or check a client's `progress`";
+
 /// The verdicts of a run, or why it has none.
 type RunVerdicts = Result<Vec<CheckResult>, String>;
 
@@ -100,27 +107,25 @@ impl CanaryTrial {
         };
         let servers = servers(plan, clients);
         let mut trials = Vec::from_iter((!servers.is_empty()).then(|| Self {
-name: "all servers lose data".to_owned(),
-advice: "lost data; add a `workload`, or have a client read its writes back in the quiet period".to_owned(),
-canary: canary(&servers, rollback(&[])),
-}));
+            name: LOST_DATA.to_owned(),
+            advice: format!("lost data; {READ_BACK}"),
+            canary: canary(&servers, rollback(&[])),
+        }));
         for (service, nodes) in services(plan, &servers) {
             if let [peers @ .., last] = &nodes[..]
                 && !peers.is_empty()
             {
                 trials.push(Self {
-name: format!("{} stays behind", plan.nodes[*last].name),
-advice: format!("a stale replica of `{service}`; read from every replica in the quiet period, or \
-                         add `converge`"),
-canary: canary(&[*last], rollback(peers)),
-});
+                    name: format!("{} stays behind", plan.nodes[*last].name),
+                    advice: format!("a stale replica of `{service}`; {READ_REPLICAS}"),
+                    canary: canary(&[*last], rollback(peers)),
+                });
             }
             trials.push(Self {
-name: format!("{service} stays down"),
-advice: format!("that `{service}` is gone; give it a `ready` probe and add `service-checks`, or \
-                     check a client's `progress`"),
-canary: canary(&nodes, CanaryHarm::Outage),
-});
+                name: format!("{service} stays down"),
+                advice: format!("that `{service}` is gone; {PROBE_SERVICE}"),
+                canary: canary(&nodes, CanaryHarm::Outage),
+            });
         }
         trials
     }
@@ -134,18 +139,24 @@ canary: canary(&nodes, CanaryHarm::Outage),
         (std::mem::take(to_ns) > 0).then_some(canary)
     }
 
-    /// Whether this is a stale replica whose answers a workload compares with those of its peers. If they
-    /// still agree, the replica has no data of its own.
-    fn is_compared(&self, plan: &Plan) -> bool {
-        let compares = |name: &String| {
-            let (workload, goal) = (name.clone(), RecoveryGoal::ReplicasAgree);
-            let check = PropertyCheck::Recovery { workload, goal };
+    /// Whether this is a stale replica whose answers a workload checks: against those of its peers, or with
+    /// a history that is among the `data_checks`. If they are still right, it has no data of its own.
+    fn is_checked(&self, plan: &Plan, data_checks: &[String]) -> bool {
+        let checks = |name: &String| {
             plan.properties
                 .iter()
-                .any(|property| property.check == check)
+                .any(|property| match &property.check {
+                    PropertyCheck::Recovery { workload, goal } => {
+                        workload == name && *goal == RecoveryGoal::ReplicasAgree
+                    }
+                    _ => {
+                        property.name == format!("history: {name}")
+                            && data_checks.contains(&property.name)
+                    }
+                })
         };
         let mut servers = workloads(plan)
-            .filter(|workload| compares(&workload.name))
+            .filter(|workload| checks(&workload.name))
             .flat_map(|it| &it.servers);
         matches!(&self.canary.harm, CanaryHarm::Rollback { cut_from, .. } if !cut_from.is_empty())
             && servers.any(|server| server.node == plan.nodes[self.canary.nodes[0]].name)
@@ -287,8 +298,15 @@ fn try_all(sweep: &Sweep<'_>, report: &mut RunReport) -> Result<Vec<PropertyResu
     let mut gaps = Vec::new();
     for (trial, catchers) in caught {
         let property = format!("canary: {}", trial.name);
+        let data_checks = report
+            .exercised
+            .canaries
+            .get(LOST_DATA)
+            .map_or(&[][..], Vec::as_slice);
         match catchers {
-            Ok(catchers) if catchers.is_empty() && trial.is_compared(sweep.selected.plan()) => {
+            Ok(catchers)
+                if catchers.is_empty() && trial.is_checked(sweep.selected.plan(), data_checks) =>
+            {
                 let why = "that server gave the right answers without its data";
                 report.notes.push(format!(
                     "the canary \"{}\" does not apply: {why}",
@@ -331,4 +349,69 @@ pub(super) fn run(sweep: &Sweep<'_>, reports: &mut [RunReport]) {
     }
     report.properties.extend(gaps);
     *report = report.clone().finish();
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use crate::campaign::{Campaign, CampaignOptions, RunOptions};
+    use crate::outcome::Verdict;
+
+    /// The language cannot take a workload's checker away, so this edits the plan.
+    fn assert_missed_without_history(example: &str) {
+        let scratch = chaosrun_test_support::ScratchDir::new();
+        let file = format!("../scenarios/services/{}.kdl", example.replace('_', "-"));
+        let campaign = Campaign::new(CampaignOptions::default());
+        let mut scenarios = campaign
+            .load(&[Path::new(env!("CARGO_MANIFEST_DIR")).join(file)])
+            .unwrap();
+        scenarios.retain(|scenario| scenario.plan().variant == "right");
+        let plan = &mut scenarios[0].compiled.plan;
+        plan.properties
+            .retain(|property| !property.name.starts_with("history: "));
+        (plan.faults.schedule, plan.faults.random) = Default::default();
+        let options = RunOptions {
+            out: Some(scratch.path().join("out")),
+            canaries: true,
+            ..RunOptions::default()
+        };
+        let results = campaign.run(&scenarios, &options).unwrap();
+        let properties = &results.document.reports[0].properties;
+        let canary = properties
+            .iter()
+            .find(|it| it.name == "canary: all servers lose data");
+        let canary =
+            canary.unwrap_or_else(|| panic!("{:#?}", results.document.reports[0].exercised));
+        assert_eq!(canary.verdict, Verdict::Inconclusive);
+        assert!(
+            canary.reason.contains("would not notice lost data"),
+            "{}",
+            canary.reason
+        );
+    }
+
+    macro_rules! lost_data_is_missed_without_the_history_of {
+        ($($example:ident),*) => {$(
+            #[test]
+            #[ignore = "runs a real server several times"]
+            fn $example() {
+                assert_missed_without_history(stringify!($example));
+            }
+        )*};
+    }
+
+    lost_data_is_missed_without_the_history_of!(
+        etcd,
+        garage,
+        mariadb,
+        mongodb,
+        nats,
+        postgresql,
+        rabbitmq,
+        redis_sentinel,
+        sqlite,
+        web,
+        zookeeper
+    );
 }

@@ -2,7 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::runs::harness::Project;
+use serde_json::{Value, json};
+
+use crate::runs::harness::{PASSED, Project};
 
 /// Each generator with its operations.
 const GENERATORS: [(&str, &str); 11] = [
@@ -23,20 +25,31 @@ fn path(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("{name}.kdl"))
 }
 
-/// Also asserts that only the history catches lost data, which the scenario would miss without it.
-fn assert_sound(body: &str, generator: &str) {
+/// Searches a scenario, and returns the report after checking that all of it passes.
+fn search(body: &str, options: &[&str]) -> Value {
     let scenario = format!("scenario test schema=1 {{\n{body}\nexplore rounds=2\n}}");
-    let result = Project::new(&scenario).run(&["--canaries"]);
-    let (report, canaries) = (result.report(), &result.report()["exercised"]["canaries"]);
+    let result = Project::new(&scenario).run(options);
     assert_eq!(result.errors(), []);
-    for property in report["properties"].as_array().unwrap() {
-        // Only generators that compare their servers can tell that a proxy has no data.
-        let is_excused = property["name"] == "canary: proxy2 stays behind";
-        assert!(property["verdict"] == "pass" || is_excused, "{property:#}");
+    for property in result.report()["properties"].as_array().unwrap() {
+        assert_eq!(property["verdict"], "pass", "{property:#}");
     }
+    result.exits(PASSED).report().clone()
+}
+
+fn assert_sound(body: &str, generator: &str) {
     assert_eq!(
-        canaries["all servers lose data"],
-        serde_json::json!([format!("history: {generator}")])
+        search(body, &["--canaries"])["exercised"]["canaries"]["all servers lose data"],
+        json!([format!("history: {generator}")])
+    );
+}
+
+/// These examples have their own clients instead of a workload.
+fn assert_example_sound(name: &str, kinds: &str) {
+    let base = path(&format!("../scenarios/services/{}", name.replace('_', "-")));
+    let faults = path("tests/runs/soundness/faults");
+    search(
+        &format!("include {base:?} variant=right; include {faults:?} variant={kinds}"),
+        &[],
     );
 }
 
@@ -100,3 +113,5 @@ searches!(assert_reference_sound: register, cas_register, set, counter, bank, li
 searches!(assert_service_sound: etcd "cas-register", garage "set", mariadb "set", mongodb "set",
     nats "log", postgresql "list-append", rabbitmq "queue", redis_sentinel "set", sqlite "set",
     web "set", zookeeper "cas-register");
+// The client of `postgresql-replica` fails over once, so only the example's own crash may happen.
+searches!(assert_example_sound: maelstrom "diskless", postgresql_replica "without-crashes");
