@@ -230,6 +230,7 @@ impl FindingCandidate<'_> {
         let mut findings = report.findings.iter_mut();
         if let Some(finding) = findings.find(|finding| finding.property == self.property) {
             finding.seen_in_timelines = self.timelines;
+            finding.refocus(|symptom| symptom == cause.symptom);
             if let Some(minimized) = minimized {
                 finding.faults.minimal = minimized.complete;
                 finding.faults.original_count = minimized.faults_before as u64;

@@ -89,8 +89,11 @@ impl StoredFinding {
 
     /// Whether a failure is this finding. Only a finding without a signature explains one without.
     pub(super) fn explains(&self, property: &str, observed: Option<&FailureSignature>) -> bool {
-        let explains =
-            |own: &FailureSignature| observed.is_some_and(|observed| own.explains(observed));
+        // A fault that was not aimed may have hit another site, and a suppression must not guess.
+        let explains = |own: &FailureSignature| {
+            let needs_site = self.suppressed.is_some() && own.site.is_some();
+            observed.is_some_and(|it| own.explains(it) && (it.site.is_some() || !needs_site))
+        };
         self.property == property && self.signature.as_ref().is_none_or(explains)
     }
 }

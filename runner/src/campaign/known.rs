@@ -143,6 +143,9 @@ impl<'a> KnownFindings<'a> {
             return;
         };
         for failure in &mut report.findings {
+            if failure.property == *property {
+                failure.refocus(|symptom| symptom == signature.symptom);
+            }
             let symptom = &failure.signature.symptom;
             if failure.property == *property && is_moved_panic(&signature.symptom, symptom) {
                 signature.symptom.clone_from(symptom);
@@ -203,9 +206,30 @@ impl<'a> KnownFindings<'a> {
     }
 
     fn suppression(&self, failure: &Finding) -> Option<&str> {
-        self.explaining(&failure.property, Some(&failure.observed()))?
+        self.suppression_of(&failure.property, &failure.observed())
+    }
+
+    /// The reason for which a failure is suppressed, if it is.
+    pub fn suppression_of(&self, property: &str, observed: &FailureSignature) -> Option<&str> {
+        self.explaining(property, Some(observed))?
             .suppressed
             .as_deref()
+    }
+
+    /// Turns each suppressed failure into a later one of its property that is not suppressed, if there is one.
+    pub fn expose(&self, report: &mut RunReport) {
+        for failure in &mut report.findings {
+            let (property, observed) = (failure.property.clone(), failure.observed());
+            if self.suppression(failure).is_some() {
+                failure.refocus(|symptom| {
+                    let later = FailureSignature {
+                        symptom: symptom.to_owned(),
+                        ..observed.clone()
+                    };
+                    self.suppression_of(&property, &later).is_none()
+                });
+            }
+        }
     }
 
     /// Whether a reproducer's report shows nothing but suppressed failures.
@@ -245,6 +269,7 @@ impl<'a> KnownFindings<'a> {
     /// the status of each finding.
     pub fn settle(&self, sweep: &Sweep<'_>, reports: &mut Vec<RunReport>) {
         reports.extend(self.failing.iter().cloned());
+        reports.iter_mut().for_each(|report| self.expose(report));
         let updated = if self.is_shard {
             Ok(Vec::new())
         } else {

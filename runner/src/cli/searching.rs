@@ -155,7 +155,11 @@ impl SearchProgress {
             counted(search.branches, "branch", "branches"),
             tenths_per_second / 10,
             tenths_per_second % 10,
-            counted(search.distinct_failures(|_| true), "finding", "findings"),
+            counted(
+                search.distinct_failures(|failure| failure.behind.is_none()),
+                "finding",
+                "findings"
+            ),
             progress.unwrap_or_else(|| describe_states(search)),
         )
     }

@@ -98,6 +98,29 @@ fn a_search_continues_past_a_suppressed_failure() {
 
 #[test]
 #[ignore = "merge: needs the tiny kernel"]
+fn a_suppressed_failure_that_always_comes_first_hides_no_other_of_its_property() {
+    let project = store("args warn", "never problem console=PROBLEM");
+    invoke(&project, "test.kdl --seeds 1..1 --findings known").exits(PROPERTY_FAILED);
+    suppress(&project, &stored(&project)[0]);
+    invoke(&project, "test.kdl --seeds 1..1 --findings known").exits(PASSED);
+    let search = || invoke(&project, "explore test.kdl --rounds 3 --findings known");
+    search()
+        .exits(PROPERTY_FAILED)
+        .prints("signature: `PROBLEM data was lost` after process-kill");
+    let open = stored(&project)
+        .into_iter()
+        .filter(|it| it["suppressed"].is_null());
+    open.for_each(|finding| suppress(&project, &finding));
+    search().exits(PASSED);
+    assert!(
+        stored(&project)
+            .iter()
+            .all(|finding| finding["status"] == "ongoing")
+    );
+}
+
+#[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn a_search_does_not_pass_if_a_suppressed_exit_ends_its_branches() {
     let project = store("args exit", "exit");
     let run = invoke(&project, "test.kdl --seeds 1..1 --findings known");

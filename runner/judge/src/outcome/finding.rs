@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::event::RunEvent;
 use super::model::{Evidence, TimelinePoint};
-use super::signature::FailureSignature;
+use super::signature::{ALSO, FailureSignature, other_symptoms};
 
 /// A property violation, with its evidence and the command that reproduces it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -55,6 +55,21 @@ impl Finding {
             faults: kinds.map(str::to_owned).collect(),
             ..self.signature.clone()
         }
+    }
+
+    /// Makes this a finding about the first of the property's further failures whose symptom `is_wanted`.
+    #[doc(hidden)]
+    pub fn refocus(&mut self, is_wanted: impl Fn(&str) -> bool) {
+        let wanted = other_symptoms(&self.evidence)
+            .find(|(symptom, _)| *symptom != self.signature.symptom && is_wanted(symptom));
+        let Some((symptom, summary)) = wanted else {
+            return;
+        };
+        let (symptom, summary) = (symptom.to_owned(), format!("{summary} ({symptom})"));
+        let first = std::mem::replace(&mut self.signature.symptom, symptom);
+        let reason = std::mem::replace(&mut self.summary, summary);
+        self.evidence
+            .insert(0, Evidence::new(&format!("{ALSO}{first}"), reason));
     }
 
     /// The last `max` of the preceding events, after up to `max` earlier disturbances.

@@ -6,8 +6,11 @@ use std::fmt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::Evidence;
 use super::text::cut;
 
+/// Starts the label of evidence for a further failure of the property. The symptom follows.
+pub(crate) const ALSO: &str = "also ";
 const MAX_TEMPLATE_BYTES: usize = 160;
 /// At one site, these faults all interrupt the same step of a program.
 const CRASHES: [&str; 4] = ["kill", "power-loss", "process-kill", "restart"];
@@ -64,6 +67,13 @@ impl fmt::Display for FailureSignature {
         ];
         out.write_str(&Vec::from_iter(parts.into_iter().flatten()).join(" "))
     }
+}
+
+/// The further failures that `evidence` lists, each as its symptom and a summary.
+pub(crate) fn other_symptoms(evidence: &[Evidence]) -> impl Iterator<Item = (&str, &str)> {
+    evidence
+        .iter()
+        .filter_map(|it| Some((it.label.strip_prefix(ALSO)?, it.text.lines().next()?)))
 }
 
 /// The words of a line, without those that have digits, such as times, IDs and addresses.

@@ -7,6 +7,7 @@ use super::check_result::{CheckResult, ObservationRef};
 use super::checker::{Checker, RunEnd};
 use super::history::{ClientOperation, HistoryRecorder};
 use super::observation::Observation;
+use crate::outcome::signature::ALSO;
 use crate::outcome::{CycleStep, FindingKind, PropertyKind};
 
 /// Completed operations before the first check. The history is rechecked whenever that count doubles,
@@ -146,7 +147,7 @@ impl<A: HistoryAnalysis> HistoryChecker<A> {
                 self.lines(other),
                 other.proof.clone(),
             ];
-            failed = failed.evidence(&format!("also {}", other.name), lines.concat().join("\n"));
+            failed = failed.evidence(&format!("{ALSO}{}", other.name), lines.concat().join("\n"));
             self.attach_cycle(&mut failed, other);
         }
         failed

@@ -12,6 +12,7 @@ use super::custom;
 use super::doubtful::distrust;
 use super::eventually::EventuallyChecker;
 use super::exit::{ExitChecker, loses_memory};
+use super::later::LaterFailures;
 use super::linearizable::LinearizableChecker;
 use super::lines::LineSplitter;
 use super::models;
@@ -39,20 +40,53 @@ use chaosrun_language::plan::property::{PropertyCheck, PropertySpec, PropertySub
 /// All checkers of a plan. Cloning the set forks its state, which snapshots rely on.
 #[derive(Clone)]
 pub struct Checkers {
-    checkers: Vec<Box<dyn Checker>>,
+    listeners: RunListeners,
     lines: LineSplitter,
     now_ns: u64,
     has_failed: bool,
-    words: LastWords,
     /// The indices of the checkers that have failed, each with the last words at that time.
     failed: BTreeMap<usize, LastWords>,
     /// The indices of the checkers whose failure means that a program or node is gone.
     fatal: BTreeSet<usize>,
 }
 
-fn deliver(checkers: &mut [Box<dyn Checker>], words: &mut LastWords, line: &ConsoleLine<'_>) {
-    words.line(line);
-    checkers.iter_mut().for_each(|checker| checker.line(line));
+/// All that receives observations and console lines.
+#[derive(Clone)]
+struct RunListeners {
+    checkers: Vec<Box<dyn Checker>>,
+    words: LastWords,
+    /// By the index of the checker that they follow.
+    later: BTreeMap<usize, LaterFailures>,
+}
+
+impl RunListeners {
+    fn deliver(&mut self, at: (u64, Option<&str>), handle: impl Fn(&mut dyn Checker)) {
+        self.checkers
+            .iter_mut()
+            .for_each(|checker| handle(&mut **checker));
+        for (index, later) in &mut self.later {
+            later.follow(&*self.checkers[*index], at, &self.words, &handle);
+        }
+    }
+
+    fn line(&mut self, line: &ConsoleLine<'_>) {
+        self.words.line(line);
+        self.deliver((line.time_ns, Some(line.node)), |checker| {
+            checker.line(line)
+        });
+    }
+}
+
+/// Whether the property's checker fails for single lines or exits, which can have different symptoms.
+const fn fails_repeatedly(check: &PropertyCheck) -> bool {
+    matches!(
+        check,
+        PropertyCheck::Never {
+            subject: PropertySubject::Console { .. }
+        } | PropertyCheck::Exit { .. }
+            | PropertyCheck::NoPanic { .. }
+            | PropertyCheck::NoCrash
+    )
 }
 
 impl Checkers {
@@ -72,12 +106,19 @@ impl Checkers {
                 PropertyKind::ExitCode | PropertyKind::NoPanic | PropertyKind::NoHang
             )
         };
+        let later = (0..plan.properties.len())
+            .filter(|index| fails_repeatedly(&plan.properties[*index].check))
+            .map(|index| (index, LaterFailures::new(checkers[index].clone())))
+            .collect();
         Self {
-            checkers,
+            listeners: RunListeners {
+                checkers,
+                words: LastWords::default(),
+                later,
+            },
             lines: LineSplitter::joining(),
             now_ns: 0,
             has_failed: false,
-            words: LastWords::default(),
             failed: BTreeMap::new(),
             fatal: (0..plan.properties.len()).filter(is_fatal).collect(),
         }
@@ -87,25 +128,25 @@ impl Checkers {
     /// which ends the run under `stop-on-failure`.
     pub fn observe(&mut self, observation: &Observation<'_>) -> bool {
         self.advance_to(observation.time_ns);
-        for checker in &mut self.checkers {
-            checker.observe(observation);
-        }
-        let (checkers, words) = (&mut self.checkers, &mut self.words);
+        let listeners = &mut self.listeners;
+        listeners.deliver((observation.time_ns, observation.node), |checker| {
+            checker.observe(observation)
+        });
         match (&observation.kind, observation.node) {
             (ObservationKind::Console(bytes), Some(node)) => {
                 self.lines.push(
                     node,
                     (observation.seq, observation.time_ns),
                     bytes,
-                    |line| deliver(checkers, words, line),
+                    |line| listeners.line(line),
                 );
             }
             (ObservationKind::Node(change), Some(node)) if loses_memory(change) => {
-                self.lines.end(node, |line| deliver(checkers, words, line));
+                self.lines.end(node, |line| listeners.line(line));
             }
             _ => {}
         }
-        self.words.observe(observation);
+        listeners.words.observe(observation);
         self.update_failed()
     }
 
@@ -136,9 +177,8 @@ impl Checkers {
             .filter(|idle_ns| *idle_ns <= now_ns)
         {
             self.advance_checkers(idle_ns);
-            let (checkers, words) = (&mut self.checkers, &mut self.words);
             self.lines
-                .flush_idle(idle_ns, |line| deliver(checkers, words, line));
+                .flush_idle(idle_ns, |line| self.listeners.line(line));
         }
         self.advance_checkers(now_ns);
     }
@@ -146,19 +186,19 @@ impl Checkers {
     fn advance_checkers(&mut self, now_ns: u64) {
         if now_ns > self.now_ns {
             self.now_ns = now_ns;
-            for checker in &mut self.checkers {
+            for checker in &mut self.listeners.checkers {
                 checker.advance(now_ns);
             }
         }
     }
 
     fn update_failed(&mut self) -> bool {
-        for (index, checker) in self.checkers.iter().enumerate() {
+        for (index, checker) in self.listeners.checkers.iter().enumerate() {
             if checker.has_failed() {
                 self.has_failed = true;
                 self.failed
                     .entry(index)
-                    .or_insert_with(|| self.words.clone());
+                    .or_insert_with(|| self.listeners.words.clone());
             }
         }
         self.has_failed
@@ -179,17 +219,24 @@ impl Checkers {
     #[must_use]
     pub fn finish(mut self, end: &RunEnd) -> Vec<CheckResult> {
         self.advance_to(end.time_ns);
-        let (checkers, words) = (&mut self.checkers, &mut self.words);
-        self.lines.end_all(|line| deliver(checkers, words, line));
+        self.lines.end_all(|line| self.listeners.line(line));
+        let RunListeners {
+            checkers,
+            words,
+            later,
+        } = &mut self.listeners;
         let mut results = Vec::new();
-        for (index, checker) in self.checkers.iter_mut().enumerate() {
-            let words = self.failed.get(&index).unwrap_or(&self.words);
-            results.extend(
-                checker
-                    .finish(end)
-                    .into_iter()
-                    .map(|result| words.attach_to(result)),
-            );
+        for (index, checker) in checkers.iter_mut().enumerate() {
+            let words = self.failed.get(&index).unwrap_or(words);
+            for result in checker.finish(end) {
+                let result = words.attach_to(result);
+                results.push(
+                    later
+                        .get(&index)
+                        .iter()
+                        .fold(result, |it, later| later.attach_to(it)),
+                );
+            }
         }
         results
     }

@@ -25,6 +25,7 @@ pub mod history;
 pub mod history_file;
 mod invariants;
 pub mod json;
+mod later;
 pub mod linearizable;
 pub mod lines;
 mod models;

@@ -10,13 +10,13 @@ use super::checker::ConsoleLine;
 use super::observation::{InitObservation, NodeChange, Observation, ObservationKind, RunPhase};
 use super::pattern::without_colors;
 use crate::outcome::excerpt::is_boot_noise;
-use crate::outcome::signature::short_template;
+use crate::outcome::signature::{other_symptoms, short_template};
 use crate::outcome::text::clip;
 use crate::outcome::{FindingKind, PropertyKind, PropertyOrigin};
 
 const LAST_WORDS: &str = "last words";
 /// The lines of one error, such as a message and its stack trace, are at most this far apart.
-const BURST_NS: u64 = 100_000_000;
+pub(super) const BURST_NS: u64 = 100_000_000;
 const MAX_LINE_BYTES: usize = 400;
 
 static ERROR_WORD: LazyLock<Regex> = LazyLock::new(|| {
@@ -125,6 +125,12 @@ impl CheckResult {
         }
     }
 
+    /// The symptoms of the property's other failures in this run.
+    #[doc(hidden)]
+    pub fn other_symptoms(&self) -> impl Iterator<Item = &str> {
+        other_symptoms(&self.evidence).map(|(symptom, _)| symptom)
+    }
+
     /// How the property failed, in words that are equal whenever the same bug shows in the same way.
     #[doc(hidden)]
     pub fn symptom(&self) -> String {
@@ -173,6 +179,10 @@ mod tests {
 
     /// The symptom of `property` after `node` prints `before`, exits, and prints something else.
     fn symptom(property: &str, node: &str, before: &[(u64, &str)]) -> String {
+        violation(property, node, before).symptom()
+    }
+
+    fn violation(property: &str, node: &str, before: &[(u64, &str)]) -> CheckResult {
         let text = format!(
             r#"scenario s schema=1 {{ guest db binary=db; node n replicas=2 {{ guest db }}
             properties {{ {property} }}; run duration="9s" }}"#
@@ -192,11 +202,32 @@ mod tests {
             checkers.observe(&Observation::of_node(ms, ms * 1_000_000, node, kind));
         }
         let results = checkers.finish(&RunEnd::completed(9_000_000_000));
-        results
-            .iter()
-            .find(|result| result.is_violated())
-            .unwrap()
-            .symptom()
+        results.into_iter().find(CheckResult::is_violated).unwrap()
+    }
+
+    #[test]
+    fn a_failure_lists_the_later_ones_that_have_other_symptoms() {
+        let others = |property, lines: &[(u64, &str)]| {
+            Vec::from_iter(
+                violation(property, "n1", lines)
+                    .other_symptoms()
+                    .map(str::to_owned),
+            )
+        };
+        let lines = [
+            (1, "BUG cold 1\nBUG lost 2"),
+            (2, "BUG cold 3"),
+            (3, "BUG lost 4"),
+        ];
+        assert_eq!(others("never bug console=BUG", &lines), ["BUG lost"]);
+        let panics = [
+            (1, "thread 'a' panicked at wal.rs:1:5:"),
+            (2, "thread 'b' panicked at poisoned.rs:2:5:"),
+            (900, "thread 'a' panicked at index.rs:3:5:"),
+        ];
+        assert_eq!(others("no-panic", &panics), ["panic at index.rs:3:5"]);
+        let flood = Vec::from_iter(('a'..='z').map(|letter| format!("BUG {letter}"))).join("\n");
+        assert_eq!(others("never bug console=BUG", &[(1, &flood)]).len(), 17);
     }
 
     #[test]

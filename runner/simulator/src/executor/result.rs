@@ -107,15 +107,15 @@ impl BranchResult {
 
     /// Like [`Self::violates`], but a violation with another symptom leaves the question open.
     pub(super) fn shows(&self, property: &str, symptom: Option<&str>) -> Option<bool> {
-        let shown = self
+        let has_symptom = |(cause, wanted): (&ObservedFailure, &str)| {
+            cause.symptom == wanted || cause.others.iter().any(|other| other == wanted)
+        };
+        let is_same = self
             .causes
             .get(property)
-            .map(|cause| cause.symptom.as_str());
-        self.violates(property).filter(|_| {
-            shown
-                .zip(symptom)
-                .is_none_or(|(shown, wanted)| shown == wanted)
-        })
+            .zip(symptom)
+            .is_none_or(has_symptom);
+        self.violates(property).filter(|_| is_same)
     }
 
     /// Splits the outcome of a branch from `start` into its result and its final snapshot.

@@ -23,6 +23,9 @@ pub(crate) struct ObservedFailure {
     pub faults: BTreeSet<String>,
     /// The last probe among them.
     pub probe: Option<ProbedSite>,
+    /// The symptoms of the property's further failures.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub others: Vec<String>,
 }
 
 impl ObservedFailure {

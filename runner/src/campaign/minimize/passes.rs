@@ -135,11 +135,16 @@ impl FindingMinimizer<'_> {
             .campaign
             .waiting_for("repeating the failure to list its faults", rerun)?;
         let violation = CheckResult::violated(&outcome.judgements, &self.finding.property)?;
-        self.symptom.get_or_init(|| violation.symptom());
+        let later = violation
+            .other_symptoms()
+            .find(|it| *it == self.finding.signature.symptom);
+        self.symptom
+            .get_or_init(|| later.map_or_else(|| violation.symptom(), str::to_owned));
         let ready_ns = outcome.ready_ns?;
         let at_ns = violation
             .moment
             .as_ref()
+            .filter(|_| later.is_none())
             .map_or(outcome.end_ns, |point| point.vtime_ns);
         let at_ns = at_ns.checked_sub(ready_ns)?;
         let mut faults = ScheduledFault::from_outcome(&outcome);
@@ -317,11 +322,15 @@ impl FindingMinimizer<'_> {
         let mut results = outcome.judgements.iter();
         let is_inconclusive =
             results.any(|one| one.name == *property && one.verdict == Verdict::Inconclusive);
-        let symptom =
-            CheckResult::violated(&outcome.judgements, property).map(CheckResult::symptom);
-        outcome.violates(&plan, property).filter(|_| {
-            !is_inconclusive && symptom.is_none_or(|shown| self.symptom.get() == Some(&shown))
-        })
+        let has_symptom = |result: &CheckResult| {
+            let wanted = self.symptom.get().map(String::as_str);
+            Some(&*result.symptom()) == wanted
+                || result.other_symptoms().any(|it| Some(it) == wanted)
+        };
+        let is_same = CheckResult::violated(&outcome.judgements, property).is_none_or(has_symptom);
+        outcome
+            .violates(&plan, property)
+            .filter(|_| !is_inconclusive && is_same)
     }
 
     /// Compiles and runs a candidate. Returns `None` if it is invalid or cannot be run.

@@ -67,6 +67,12 @@ fn reproducer_text(sweep: &Sweep<'_>, branch: &Witness, reason: &str) -> String 
 pub(super) fn add_hidden_time(search: &Search, report: &mut RunReport) {
     let (branches, hidden_ns) = search.hidden_by_failures();
     let is_failure = report.totals.failed > 0;
+    if search.has_merged_failures() && !is_failure {
+        return add_suppressed(
+            report,
+            "failures had too many signatures to compare them all",
+        );
+    }
     if branches <= u64::from(is_failure) {
         return;
     }
@@ -75,9 +81,13 @@ pub(super) fn add_hidden_time(search: &Search, report: &mut RunReport) {
         counted(search.branches, "branch", "branches"),
         human_duration(hidden_ns)
     );
-    if is_failure || branches * 2 <= search.branches {
-        return report.notes.push(message);
+    match is_failure || branches * 2 <= search.branches {
+        true => report.notes.push(message),
+        false => add_suppressed(report, &message),
     }
+}
+
+fn add_suppressed(report: &mut RunReport, message: &str) {
     report.errors.push(ToolError {
         cause: ErrorCause::Interrupted,
         code: "chaosrun::explore::unjudged".to_owned(),

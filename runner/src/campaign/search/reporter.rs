@@ -40,6 +40,16 @@ impl ReportedCause {
     }
 }
 
+/// Whether a failure can be a finding. One that follows another of its property is only evidence for that,
+/// unless that is suppressed.
+pub(super) fn is_exposed(sweep: &Sweep<'_>, failure: &FailureCandidate<'_>) -> bool {
+    failure.behind.as_ref().is_none_or(|first| {
+        sweep
+            .known
+            .is_some_and(|known| known.suppression_of(failure.property, first).is_some())
+    })
+}
+
 /// Reports each cause once. Properties that fail in the same run share a finding.
 pub(super) struct FindingReporter<'a> {
     sweep: &'a Sweep<'a>,
@@ -103,8 +113,8 @@ impl<'a> FindingReporter<'a> {
             self.handled
                 .push((finding.property.clone(), failure.witness.clone()));
             self.count += 1;
-            if let Ok(report) = finding.report_early(self.dirs) {
-                self.add(&report);
+            if let Ok(mut report) = finding.report_early(self.dirs) {
+                self.add(&mut report);
                 self.sweep
                     .campaign
                     .emit(CampaignEvent::Search(SearchEvent::Found {
@@ -132,8 +142,12 @@ impl<'a> FindingReporter<'a> {
                     .known
                     .is_some_and(|known| known.is_suppressed(report))
             };
-            let is_full =
-                (1..=reports.iter().filter(is_new).count() as u64).contains(&explore.stop_after);
+            let limit = if failure.is_surplus {
+                1
+            } else {
+                explore.stop_after
+            };
+            let is_full = (1..=reports.iter().filter(is_new).count() as u64).contains(&limit);
             if failure.is_spare && is_full || !self.is_pending(failure) {
                 continue;
             }
@@ -188,13 +202,18 @@ impl<'a> FindingReporter<'a> {
         let is_handled = |(property, witness): &(String, Witness)| {
             property == failure.property && witness == failure.witness
         };
-        !self.handled.iter().any(is_handled)
+        is_exposed(self.sweep, failure)
+            && !self.handled.iter().any(is_handled)
             && !stored.is_some_and(|stored| self.seen_again.contains(&stored.id))
             && !self.reported.iter().any(|cause| cause.covers(failure))
     }
 
     /// A stored finding covers exactly what its own signature explains, so that a suppression hides no more.
-    fn add(&mut self, report: &RunReport) {
+    fn add(&mut self, report: &mut RunReport) {
+        self.sweep
+            .known
+            .iter()
+            .for_each(|known| known.expose(report));
         for failure in violations(report) {
             match self
                 .sweep

@@ -12,7 +12,7 @@ use chaosrun_vmm::tape::Tape;
 
 use super::failed;
 use super::islands::IslandCoordinator;
-use super::reporter::FindingReporter;
+use super::reporter::{FindingReporter, is_exposed};
 use crate::campaign::known::KnownFindings;
 use crate::campaign::output::finding_dirs::FindingDirs;
 use crate::campaign::remote::{Dispatcher, WorkerFleet};
@@ -325,7 +325,7 @@ fn new_failures(search: &Search, sweep: &Sweep<'_>) -> u64 {
                 .explaining(failure.property, failure.observed.as_ref())
                 .is_some()
         };
-        !sweep.known.is_some_and(stored)
+        is_exposed(sweep, failure) && !sweep.known.is_some_and(stored)
     })
 }
 

@@ -11,9 +11,12 @@ use crate::outcome::signature::FailureSignature;
 use crate::run::failure::ObservedFailure;
 use crate::validation::{require, require_plausible};
 
+/// Beyond this many signatures of a property, sites are ignored.
+const MAX_SITED_GROUPS: usize = 32;
 /// Guests choose their error lines. Further signatures of a property share one group.
-const MAX_GROUPS: usize = 32;
-const MAX_TIMELINES: usize = 8;
+const MAX_GROUPS: usize = 256;
+/// Further timelines of a group are only worth minimizing if a search would otherwise pass.
+const MAX_SPARE_TIMELINES: usize = 8;
 /// A failure that one in this many runs shows without a probe is not tied to a site.
 const WIDESPREAD_ODDS: u64 = 5;
 
@@ -31,8 +34,12 @@ struct FailureGroup {
     /// `None` for the failures that a release found, and for those beyond the limit on groups.
     signature: Option<FailureSignature>,
     branches: u64,
-    /// The first timeline, and later ones that lack a kind of fault which each earlier one has.
+    /// The first timeline, and each later one whose kinds of faults include those of no other. A cause
+    /// that explains these explains all.
     timelines: Vec<FailedTimeline>,
+    /// The symptom of the property's first failure, if this one came later in the same timelines.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    behind: Option<String>,
 }
 
 impl FailureGroup {
@@ -42,9 +49,29 @@ impl FailureGroup {
 
     fn accepts(&self, other: &Self) -> bool {
         match (&self.signature, &other.signature) {
+            (Some(_), Some(_)) if self.behind != other.behind => false,
             (Some(own), Some(other)) => own.site == other.site && own.explains(other),
             (own, other) => own == other,
         }
+    }
+
+    fn keep(&mut self, timeline: FailedTimeline, relocate: impl FnOnce(Witness) -> Witness) {
+        if self
+            .timelines
+            .iter()
+            .any(|known| known.faults.is_subset(&timeline.faults))
+        {
+            return;
+        }
+        let mut is_first = true;
+        self.timelines.retain(|known| {
+            std::mem::take(&mut is_first) || !timeline.faults.is_subset(&known.faults)
+        });
+        let witness = relocate(timeline.witness);
+        self.timelines.push(FailedTimeline {
+            witness,
+            ..timeline
+        });
     }
 }
 
@@ -66,6 +93,9 @@ pub(super) struct FailureLog {
     /// The branches that a failure ended early, and the virtual time that they had left.
     cut_branches: u64,
     cut_ns: u64,
+    /// Whether a property had more signatures than are told apart.
+    #[serde(default)]
+    is_incomplete: bool,
 }
 
 /// A timeline that violates a property, and may need a finding of its own.
@@ -84,6 +114,10 @@ pub struct FailureCandidate<'a> {
     pub branches: u64,
     /// Whether it probably repeats another candidate. Only minimizing that one can tell.
     pub is_spare: bool,
+    /// Whether it is spare, and so many others are that it is only a last check before a pass.
+    pub is_surplus: bool,
+    /// The failure of the property that came first in this timeline, unless this one did.
+    pub behind: Option<FailureSignature>,
 }
 
 impl FailureLog {
@@ -95,8 +129,17 @@ impl FailureLog {
         mut relocate: impl FnMut(Witness) -> Witness,
     ) -> u64 {
         let groups = self.groups.entry(property.to_owned()).or_default();
-        if groups.len() >= MAX_GROUPS && !groups.iter().any(|group| group.accepts(&new)) {
-            new.signature = None;
+        let exceeds = |limit, new: &FailureGroup| {
+            groups.len() >= limit && !groups.iter().any(|group| group.accepts(new))
+        };
+        if exceeds(MAX_SITED_GROUPS, &new) {
+            new.signature
+                .iter_mut()
+                .for_each(|signature| signature.site = None);
+        }
+        if exceeds(MAX_GROUPS, &new) {
+            (new.signature, new.behind) = (None, None);
+            self.is_incomplete = true;
         }
         let index = groups
             .iter()
@@ -107,28 +150,14 @@ impl FailureLog {
                     signature,
                     branches: 0,
                     timelines: Vec::new(),
+                    behind: new.behind.clone(),
                 });
                 groups.len() - 1
             });
         let group = &mut groups[index];
         group.branches += new.branches;
-        let limit = if group.site().is_some() {
-            1
-        } else {
-            MAX_TIMELINES
-        };
         for timeline in new.timelines {
-            let is_new = !group
-                .timelines
-                .iter()
-                .any(|known| known.faults.is_subset(&timeline.faults));
-            if is_new && group.timelines.len() < limit {
-                let witness = relocate(timeline.witness);
-                group.timelines.push(FailedTimeline {
-                    witness,
-                    ..timeline
-                });
-            }
+            group.keep(timeline, &mut relocate);
         }
         group.branches
     }
@@ -136,6 +165,7 @@ impl FailureLog {
     /// Adds the log of an island. `relocate` converts the witnesses that are kept.
     pub fn merge(&mut self, other: Self, mut relocate: impl FnMut(Witness) -> Witness) {
         self.unprobed += other.unprobed;
+        self.is_incomplete |= other.is_incomplete;
         self.cut_branches += other.cut_branches;
         self.cut_ns = self.cut_ns.saturating_add(other.cut_ns);
         for (property, groups) in other.groups {
@@ -158,6 +188,7 @@ impl FailureLog {
                     signature: None,
                     branches: violations.branches,
                     timelines: vec![first],
+                    behind: None,
                 }]
             });
         }
@@ -205,6 +236,7 @@ impl FailureLog {
         };
         peers
             .iter()
+            .filter(|peer| peer.behind == group.behind)
             .any(|peer| match (&peer.signature, peer.site(), &own.site) {
                 (Some(other), None, Some(_)) => other.symptom == own.symptom && is_widespread(peer),
                 (Some(other), Some(_), None) => other.explains(&observed) && !is_widespread(group),
@@ -252,8 +284,17 @@ impl Search {
                 signature,
                 branches: 1,
                 timelines: vec![timeline],
+                behind: None,
             };
-            is_background &= log.add(property, group, |witness| witness) * 2 > self.branches.max(2);
+            is_background &=
+                log.add(property, group.clone(), |witness| witness) * 2 > self.branches.max(2);
+            for symptom in cause.iter().flat_map(|cause| &cause.others) {
+                let mut later = group.clone();
+                later.timelines[0].continued = true;
+                later.behind = (later.signature.as_mut())
+                    .map(|signature| std::mem::replace(&mut signature.symptom, symptom.clone()));
+                log.add(property, later, |witness| witness);
+            }
         }
         match log.count() > signatures {
             true => FailureNews::New,
@@ -273,17 +314,22 @@ impl Search {
                     self.failures.is_repeat(group, groups),
                 );
                 all.extend(group.timelines.iter().enumerate().map(|(index, timeline)| {
+                    let observed = signature.map(|signature| FailureSignature {
+                        faults: timeline.faults.clone(),
+                        ..signature.clone()
+                    });
+                    let behind = group.behind.clone().zip(observed.clone());
                     FailureCandidate {
                         property,
                         signature,
-                        observed: signature.map(|signature| FailureSignature {
-                            faults: timeline.faults.clone(),
-                            ..signature.clone()
-                        }),
+                        observed,
                         witness: &timeline.witness,
                         continued: timeline.continued,
                         branches: group.branches,
                         is_spare: is_repeat || index > 0,
+                        is_surplus: index >= MAX_SPARE_TIMELINES
+                            || index > 0 && group.site().is_some(),
+                        behind: behind.map(|(symptom, own)| FailureSignature { symptom, ..own }),
                     }
                 }));
             }
@@ -315,6 +361,12 @@ impl Search {
             }
         }
         timelines.len() as u64
+    }
+
+    /// Whether a property failed in so many ways that some were not told apart.
+    #[doc(hidden)]
+    pub const fn has_merged_failures(&self) -> bool {
+        self.failures.is_incomplete
     }
 
     /// The number of branches that a failure ended early, and the virtual time that they had left.
@@ -355,6 +407,7 @@ mod tests {
                     symptom,
                     faults,
                     probe,
+                    others: Vec::new(),
                 },
             );
         }
@@ -390,6 +443,35 @@ mod tests {
         assert_eq!(signatures(&search, false), expected);
         assert_eq!(search.distinct_failures(|_| true), 3);
         assert_eq!(signatures(&search, true), ["`lost` after kill and loss"]);
+    }
+
+    #[test]
+    fn no_timeline_is_dropped_that_a_cause_of_the_others_would_not_explain() {
+        let mut search = checkpoint().search.unwrap();
+        for kind in ('a'..='l').map(String::from) {
+            admit(&mut search, Some(("lost", &["kill", &kind], None)));
+        }
+        assert_eq!(search.failure_candidates().len(), 12);
+        admit(&mut search, Some(("lost", &["kill"], None)));
+        assert_eq!(signatures(&search, true), ["`lost` after kill"]);
+    }
+
+    #[test]
+    fn a_new_symptom_is_kept_apart_after_any_number_of_sites() {
+        let mut search = checkpoint().search.unwrap();
+        for site in 0..300 {
+            admit(
+                &mut search,
+                Some(("cold", &["kill"], Some(&site.to_string()))),
+            );
+        }
+        admit(&mut search, Some(("lost", &["kill"], Some("/wal"))));
+        assert!(signatures(&search, false).contains(&"`lost` after kill".to_owned()));
+        assert!(!search.has_merged_failures());
+        for symptom in 0..300 {
+            admit(&mut search, Some((&symptom.to_string(), &["kill"], None)));
+        }
+        assert!(search.has_merged_failures());
     }
 
     #[test]

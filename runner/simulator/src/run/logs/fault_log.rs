@@ -35,6 +35,7 @@ impl FaultLog {
             symptom: violation.symptom(),
             faults: earlier.map(|(kind, _)| kind.clone()).collect(),
             probe: probe.map(|(_, probe)| probe.clone()),
+            others: violation.other_symptoms().map(str::to_owned).collect(),
         }
     }
 

@@ -1,0 +1,82 @@
+//! The failures of a property after its first one. A checker reports only that, so a known failure that
+//! always comes first would hide all others.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::check_result::CheckResult;
+use super::checker::{Checker, RunEnd};
+use super::symptom::{BURST_NS, LastWords};
+use crate::outcome::PropertyKind;
+use crate::outcome::signature::ALSO;
+
+/// Guests choose their lines. Further symptoms share the name [`OTHERS`].
+const MAX_SYMPTOMS: usize = 16;
+const OTHERS: &str = "further failures";
+
+/// Follows a checker that has failed with a new one, and so on.
+#[derive(Clone)]
+pub(super) struct LaterFailures {
+    unused: Arc<dyn Checker>,
+    /// The follower, with the time and node of the failure before it.
+    current: Option<(Box<dyn Checker>, u64, Option<String>)>,
+    /// The reason of the first failure with each symptom.
+    reasons: BTreeMap<String, String>,
+}
+
+impl LaterFailures {
+    /// `unused` must be able to start in the middle of a run.
+    pub fn new(unused: Box<dyn Checker>) -> Self {
+        Self {
+            unused: unused.into(),
+            current: None,
+            reasons: BTreeMap::new(),
+        }
+    }
+
+    /// Has the follower `handle` what the `first` checker has just seen at this time and node.
+    pub fn follow(
+        &mut self,
+        first: &dyn Checker,
+        (time_ns, node): (u64, Option<&str>),
+        words: &LastWords,
+        handle: impl FnOnce(&mut dyn Checker),
+    ) {
+        match &mut self.current {
+            None if !first.has_failed() => return,
+            None => {}
+            Some((checker, last_ns, last_node)) => {
+                handle(&mut **checker);
+                if !checker.has_failed() {
+                    return;
+                }
+                // A crash often shows several times, for example as a panic and then as an abort.
+                let is_echo =
+                    last_node.as_deref() == node && time_ns.saturating_sub(*last_ns) <= BURST_NS;
+                for result in checker.finish(&RunEnd::completed(time_ns)) {
+                    if result.is_violated() && (result.kind == PropertyKind::Never || !is_echo) {
+                        let result = words.attach_to(result);
+                        let symptom = Some(result.symptom()).filter(|it| {
+                            self.reasons.len() < MAX_SYMPTOMS || self.reasons.contains_key(it)
+                        });
+                        let symptom = symptom.unwrap_or_else(|| OTHERS.to_owned());
+                        self.reasons.entry(symptom).or_insert(result.reason);
+                    }
+                }
+            }
+        }
+        self.current = Some((self.unused.boxed_clone(), time_ns, node.map(str::to_owned)));
+    }
+
+    /// Adds the other symptoms to the evidence of the first checker's result.
+    pub fn attach_to(&self, result: CheckResult) -> CheckResult {
+        let first = result.symptom();
+        let others = self
+            .reasons
+            .iter()
+            .filter(|(symptom, _)| **symptom != first);
+        others.fold(result, |result, (symptom, reason)| {
+            result.evidence(&format!("{ALSO}{symptom}"), reason)
+        })
+    }
+}
