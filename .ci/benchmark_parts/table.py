@@ -27,6 +27,14 @@ def cell(subject: Subject, results: list[Result]) -> str:
     return f"clean for {sum(result.seconds for result in results):.0f}"
 
 
+def geometric_mean(results: list[Result]) -> str:
+    """A trial without a failure counts with the time that it ran, which makes the mean a lower bound."""
+    if not results:
+        return ""
+    mean = statistics.geometric_mean(max(result.seconds, 0.01) for result in results)
+    return f"{'' if all(result.failed for result in results) else '>'}{mean:.1f}"
+
+
 def table(subjects: list[Subject], results: list[Result]) -> str:
     def select(method: str, *chosen: Subject) -> list[Result]:
         names = {subject.name for subject in chosen}
@@ -39,4 +47,5 @@ def table(subjects: list[Subject], results: list[Result]) -> str:
     bugs = [select(method, *(s for s in subjects if not s.is_control)) for method in methods]
     found = [f"{sum(result.failed is not None for result in each)}/{len(each)}" for each in bugs]
     rows.append(["**trials with a failure**", *found])
+    rows.append(["**geometric mean**", *map(geometric_mean, bugs)])
     return "\n".join(f"| {' | '.join(row)} |" for row in rows)

@@ -12,7 +12,7 @@ from pathlib import Path
 from .subject import Subject
 
 TECHNIQUES = ["corpus", "environment", "sequences", "call-sites", "crash-states", "transitions"]
-METHODS = ["seeds", "explore", *TECHNIQUES]
+METHODS = ["seeds", "baseline", "explore", *TECHNIQUES]
 # Trials use disjoint ranges of seeds, so that they are independent.
 SEEDS_PER_TRIAL = 10_000
 PROPERTY_FAILED = 1
@@ -33,7 +33,7 @@ def arguments(subject: Subject, method: str, number: int) -> list[str]:
     common = [*subject.selection(), "--jobs", "1", "--replay", "none"]
     if method == "seeds":
         return ["run", *common, "--seeds", f"{seed}..{seed + SEEDS_PER_TRIAL - 1}", "--fail-fast"]
-    only = [] if method == "explore" else ["--techniques", method]
+    only = ["--techniques", method] if method in TECHNIQUES else []
     return ["explore", *common, "--seed", str(seed), "--search-seed", str(seed), "--for", "1000h", *only]
 
 
