@@ -82,7 +82,9 @@ def semver_checks() -> Path:
     installed = shutil.which("cargo-semver-checks")
     program = Path(installed) if installed else WORK / "tools" / "bin" / "cargo-semver-checks"
     if not program.exists():
-        run("cargo", "install", "--locked", "--debug", "--root", WORK / "tools", "cargo-semver-checks@0.51.0")
+        # Its own profile optimizes 400 dependencies, which takes longer than all checks.
+        quick = ["--debug", "--config", 'profile.dev.package."*".opt-level=0']
+        run("cargo", "install", "--locked", *quick, "--root", WORK / "tools", "cargo-semver-checks@0.51.0")
     return program
 
 
