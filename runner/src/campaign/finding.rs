@@ -222,6 +222,9 @@ impl FindingCandidate<'_> {
     fn annotate(&self, report: &mut RunReport, minimized: Option<&Minimized>) {
         let cause = self.signature_after(minimized);
         for finding in &mut report.findings {
+            if finding.property == self.property {
+                finding.refocus(|symptom| symptom == cause.symptom);
+            }
             // Other properties that fail in this run are taken to have the same cause.
             let seen = finding.observed().faults;
             finding.signature.faults = &cause.faults & &seen;
@@ -230,7 +233,6 @@ impl FindingCandidate<'_> {
         let mut findings = report.findings.iter_mut();
         if let Some(finding) = findings.find(|finding| finding.property == self.property) {
             finding.seen_in_timelines = self.timelines;
-            finding.refocus(|symptom| symptom == cause.symptom);
             if let Some(minimized) = minimized {
                 finding.faults.minimal = minimized.complete;
                 finding.faults.original_count = minimized.faults_before as u64;

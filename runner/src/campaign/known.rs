@@ -1,6 +1,7 @@
 //! A scenario's known findings during one campaign: their reproducers run first, new failures are added to
 //! the store, and suppressed ones are taken out of the verdict.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::{fs, io};
@@ -166,7 +167,7 @@ impl<'a> KnownFindings<'a> {
     }
 
     /// The stored finding that a failure repeats. Such a failure is no reason to stop searching. If several
-    /// explain it, an open one wins, so that a suppression cannot hide it.
+    /// explain it, an open one wins, so that a suppression cannot hide it, and then the most specific.
     pub fn explaining(
         &self,
         property: &str,
@@ -180,6 +181,11 @@ impl<'a> KnownFindings<'a> {
             (
                 it.status == FindingStatus::NotReproducing,
                 it.suppressed.is_some(),
+                Reverse(
+                    it.signature
+                        .as_ref()
+                        .map(|it| (it.site.is_some(), it.faults.len())),
+                ),
             )
         })
     }
@@ -216,17 +222,19 @@ impl<'a> KnownFindings<'a> {
             .as_deref()
     }
 
-    /// Turns each suppressed failure into a later one of its property that is not suppressed, if there is one.
+    /// Turns each suppressed failure into a later one of its property that is not suppressed, if any.
     pub fn expose(&self, report: &mut RunReport) {
         for failure in &mut report.findings {
-            let (property, observed) = (failure.property.clone(), failure.observed());
             if self.suppression(failure).is_some() {
+                let mut whole = failure.clone();
+                whole.refocus(|_| true);
+                let (property, observed) = (&whole.property, whole.observed());
                 failure.refocus(|symptom| {
                     let later = FailureSignature {
                         symptom: symptom.to_owned(),
                         ..observed.clone()
                     };
-                    self.suppression_of(&property, &later).is_none()
+                    self.suppression_of(property, &later).is_none()
                 });
             }
         }

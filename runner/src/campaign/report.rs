@@ -58,14 +58,17 @@ pub fn build_report(
         let declared = origins.properties.get(&result.name).map(location);
         report.properties.push(result.to_property(declared));
         let number = report.findings.len() as u32 + 1;
+        let (faults, mut later_faults) = fault_schedule(outcome, result);
+        later_faults.retain(|_| result.other_symptoms().next().is_some());
         let finding = result.to_finding(
             number,
             context.seed,
             failure_events(outcome, result),
-            fault_schedule(outcome, result),
+            faults,
             context.command.clone(),
         );
         report.findings.extend(finding.map(|mut finding| {
+            finding.later_faults = later_faults;
             let at = finding.moment.vtime_ns;
             let after = outcome.chain.iter().find(|hash| hash.time.as_nanos() >= at);
             finding.state_hash = after.map(|hash| format!("{:032x}", hash.chain));
@@ -280,27 +283,26 @@ fn is_continuation_line<'a>(
     false
 }
 
-/// The faults injected before a failure.
-fn fault_schedule(outcome: &RunOutcome, result: &CheckResult) -> FaultSchedule {
+/// The faults injected before a failure, and those after it.
+fn fault_schedule(outcome: &RunOutcome, result: &CheckResult) -> (FaultSchedule, Vec<FaultStep>) {
     let time_ns = result
         .moment
         .as_ref()
         .map_or(u64::MAX, |time_ns| time_ns.vtime_ns);
     let injected = outcome.events.iter().filter_map(|event| match &event.kind {
-        RunEventKind::Fault(record) if event.vtime_ns <= time_ns => {
-            record.fault.is_start().then(|| FaultStep {
-                at_ns: event.vtime_ns,
-                fault: fault_to_kdl(&record.fault),
-            })
-        }
+        RunEventKind::Fault(record) => record.fault.is_start().then(|| FaultStep {
+            at_ns: event.vtime_ns,
+            fault: fault_to_kdl(&record.fault),
+        }),
         _ => None,
     });
-    let steps: Vec<FaultStep> = injected.collect();
-    FaultSchedule {
+    let (steps, later): (Vec<_>, _) = injected.partition(|step| step.at_ns <= time_ns);
+    let before = FaultSchedule {
         minimal: false,
         original_count: steps.len() as u64,
         steps,
-    }
+    };
+    (before, later)
 }
 
 /// Adds the built-in `replay-is-identical` property.

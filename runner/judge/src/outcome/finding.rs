@@ -41,6 +41,10 @@ pub struct Finding {
     /// What distinguishes this failure from others of the same property.
     #[serde(default, skip_serializing_if = "FailureSignature::is_empty")]
     pub signature: FailureSignature,
+    /// The faults after the failure, if the property failed again later.
+    #[serde(skip)]
+    #[doc(hidden)]
+    pub later_faults: Vec<FaultStep>,
 }
 
 impl Finding {
@@ -66,10 +70,12 @@ impl Finding {
             return;
         };
         let (symptom, summary) = (symptom.to_owned(), format!("{summary} ({symptom})"));
+        self.faults.original_count += self.later_faults.len() as u64;
+        self.faults.steps.append(&mut self.later_faults);
         let first = std::mem::replace(&mut self.signature.symptom, symptom);
         let reason = std::mem::replace(&mut self.summary, summary);
         self.evidence
-            .insert(0, Evidence::new(&format!("{ALSO}{first}"), reason));
+            .insert(0, Evidence::new(format!("{ALSO}{first}"), reason));
     }
 
     /// The last `max` of the preceding events, after up to `max` earlier disturbances.

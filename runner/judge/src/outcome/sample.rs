@@ -226,6 +226,7 @@ fn split_brain() -> Finding {
         state_hash: None,
         seen_in_timelines: 3,
         signature: Default::default(),
+        later_faults: Vec::new(),
     }
 }
 

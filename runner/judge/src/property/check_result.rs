@@ -247,6 +247,7 @@ impl CheckResult {
             recording: None,
             state_hash: None,
             seen_in_timelines: 1,
+            later_faults: Vec::new(),
             signature: FailureSignature {
                 symptom: self.symptom(),
                 ..FailureSignature::default()
