@@ -243,6 +243,10 @@ fn failure_text(
         text::short_line(&property.name),
         text::short_line(summary)
     ));
+    let signature = finding
+        .map(|finding| &finding.signature)
+        .filter(|it| !it.is_empty());
+    lines.extend(signature.map(|it| format!("signature: {}", text::short_line(&it.to_string()))));
     lines.extend(checked_line(property));
     if let Some(location) = &property.declared_at {
         lines.push(format!("declared at: {}", attribute(&location.to_string())));

@@ -349,6 +349,18 @@ fn skipped(out: &mut String, report: &RunReport, style: TerminalStyle) {
 /// 41.2 s`.
 fn run_statistics(report: &RunReport) -> String {
     let run = &report.run;
+    // An interrupted search has no run of its own.
+    if let Some(exploration) = report
+        .exploration
+        .as_ref()
+        .filter(|_| report.nodes.is_empty())
+    {
+        return format!(
+            "{} · {} of virtual time",
+            time::counted(exploration.branches, "branch", "branches"),
+            time::human_duration(exploration.virtual_time_ns)
+        );
+    }
     let faults = report
         .faults_injected
         .values()

@@ -23,17 +23,37 @@
  */
 
 /**
+ * @typedef {Object} Finding
+ * @property {string} property
+ * @property {string} summary
+ * @property {Evidence[]} evidence
+ * @property {Object} faults
+ * @property {{ symptom?: string, faults?: string[], site?: string }} [signature]
+ */
+
+/**
  * @typedef {Object} RunDetails
  * @property {Object} report
  * @property {{ seed: string, command: string }} report.run
  * @property {PropertyResult[]} report.properties
- * @property {{ property: string, summary: string, evidence: Evidence[], faults: Object }[]} report.findings
+ * @property {Finding[]} report.findings
  * @property {Record<string, { lines: string[] }>} sources The scenario's files.
  * @property {string[][][]} commands Pairs of title and command line, for each finding.
  */
 
 /** @type {SourceExcerpt[]} */
 const GUEST_EXCERPTS = JSON.parse(document.getElementById('excerpts')?.textContent ?? '[]');
+
+/**
+ * @param {Finding} [finding]
+ * @returns {HTMLElement | string}
+ */
+function signatureOf(finding) {
+  if (!finding?.signature) return '';
+  const { symptom, faults, site } = finding.signature;
+  const cause = `${faults ? ` after ${faults.join(' and ')}` : ''}${site ? ` at ${site}` : ''}`;
+  return h('p', { className: 'context' }, h('span', {}, 'Signature: ', symptom ? h('code', {}, symptom) : '', cause));
+}
 
 /**
  * Describes one failed property at a time. The earliest is the default, since later ones often follow from it.
@@ -69,6 +89,7 @@ function failureSection(run, title, timeline) {
     body.replaceChildren(
       h('p', { className: 'reason' }, finding?.summary ?? property.reason),
       h('p', { className: 'context' }, failureTime(property.moment), `${title}, seed ${run.report.run.seed}`),
+      signatureOf(finding),
       h('div', { className: 'panels' },
         sourcePanel(property, run),
         evidence.length ? h('div', { className: 'evidence', tabIndex: 0 }, evidenceOf(evidence)) : null,
