@@ -34,6 +34,7 @@ use crate::explore::search::Search;
 use crate::explore::strategy::Strategy;
 use crate::explore::summary::summary;
 use crate::outcome::model::{ErrorCause, RunReport, ToolError};
+use crate::outcome::text::short_line;
 use crate::plan::default_explore;
 use crate::plan::model::{
     CoverageSource, EngineSetting, ExploreMode, ExploreSpec, SearchTechnique,
@@ -375,7 +376,7 @@ fn mark_out_of_memory(report: &mut RunReport, reason: &str) {
     *report = report.clone().finish();
 }
 
-/// Keeps a search from passing if it ran no branch, or none of a technique that was selected by name.
+/// Keeps a search from passing if it ran no branch, or never used a technique or sites that were selected.
 fn mark_unexplored(
     report: &mut RunReport,
     search: Option<&Search>,
@@ -391,13 +392,29 @@ fn mark_unexplored(
             "`--for` and `wall-limit` include the time to boot the nodes and for them to become ready",
         ),
         Some(search) => {
-            let Some(unused) = explore.techniques.iter().find(|it| !search.has_run(**it)) else {
-                return;
-            };
-            (
-                format!("used the technique `{}`", unused.name()),
-                "check that the mode and the scenario's faults allow this technique, or search for longer",
-            )
+            let sites = search.call_sites();
+            let unmatched = explore.sites.iter().find(|filter| {
+                !sites
+                    .iter()
+                    .any(|it| filter.matches(&it.program, it.file.as_deref(), it.port))
+            });
+            match (
+                unmatched,
+                explore.techniques.iter().find(|it| !search.has_run(**it)),
+            ) {
+                (Some(filter), _) => (
+                    format!(
+                        "saw a call that matches `{}`",
+                        short_line(&filter.to_string())
+                    ),
+                    "without `sites`, report.txt lists all call sites",
+                ),
+                (None, Some(unused)) => (
+                    format!("used the technique `{}`", unused.name()),
+                    "check that the mode and the scenario's faults allow this technique, or search longer",
+                ),
+                (None, None) => return,
+            }
         }
     };
     report.errors.push(ToolError {

@@ -41,23 +41,21 @@ fn recordings_and_snapshots_need_no_project() {
 }
 
 #[test]
-fn islands_continue_as_if_this_build_had_begun_them() {
+fn islands_keep_their_history_and_continue() {
     for dir in projects() {
-        let search = |out: &str| {
-            let mut file = dir.json(&format!("{out}/checkpoint.json"));
-            let search = file["state"]["search"].take();
-            (search["rounds"].clone(), search["found"].clone())
-        };
+        let search = || dir.json("islands/checkpoint.json")["state"]["search"].take();
+        let before = search();
         assert_exit(&dir.run(&["resume", "islands", "--rounds=4"]), 1, &[]);
         assert_replayed(&dir.run(&["reproduce", "islands/findings/001"]));
-
-        let pinned = format!("model {}; ready ", dir.json("plan.json")["model"]);
-        dir.edit("scenario.kdl", "ready ", &pinned);
-        let explore = "explore scenario.kdl --islands 2 --branches 2 --epoch-instructions 1 --rounds 4 \
-                       --stop-after 0 --out new";
-        assert_exit(&dir.run(&Vec::from_iter(explore.split(' '))), 1, &[]);
-        assert_eq!(search("islands").0.as_array().unwrap().len(), 4);
-        assert_eq!(search("islands"), search("new"));
+        let after = search();
+        let [old, new] = [&before, &after].map(|search| search["rounds"].as_array().unwrap());
+        assert!((1..4).contains(&old.len()) && new.len() == 4 && new.starts_with(old));
+        for (property, found) in before["found"].as_object().unwrap() {
+            assert_eq!(
+                after["found"][property]["first"]["forks"],
+                found["first"]["forks"]
+            );
+        }
     }
 }
 

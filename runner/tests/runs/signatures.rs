@@ -85,6 +85,26 @@ fn three_bugs_that_fail_one_property_are_three_findings_and_are_suppressed_one_b
 
 #[test]
 #[ignore = "merge: needs the tiny kernel"]
+fn a_search_probes_only_the_selected_sites_and_does_not_pass_without_any() {
+    let project = store("", "never problem console=PROBLEM");
+    let text = std::fs::read_to_string(project.path("test.kdl")).unwrap();
+    let search = |sites: &str| {
+        let text = text.replace("=call-sites", &format!("=call-sites {{ sites {sites} }}"));
+        std::fs::write(project.path("test.kdl"), text).unwrap();
+        project.run(&[])
+    };
+    let index = search(r#"program="st*" file="*/index""#);
+    assert_eq!(
+        signatures(index.exits(PROPERTY_FAILED).reports(), "site"),
+        ["/data/index".to_owned()].into()
+    );
+    search("port=80")
+        .exits(INCONCLUSIVE)
+        .prints("saw a call that matches `sites port=80`");
+}
+
+#[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn a_search_continues_past_a_suppressed_failure() {
     let project = store(
         "args warn",

@@ -2,6 +2,7 @@
 //! it stops.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -13,7 +14,7 @@ use super::model::ConsolePattern;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum ExploreMode {
-    /// All of the other modes, weighted by how productive each has been.
+    /// Faults, inputs and the interleaving of vCPUs.
     Hybrid,
     /// Fault schedules.
     Faults,
@@ -162,6 +163,52 @@ pub struct ExploreSpec {
     /// How the search is divided into islands.
     #[serde(default, skip_serializing_if = "IslandSpec::is_default")]
     pub islands: IslandSpec,
+    /// The call sites at which faults may be aimed; all if empty.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub sites: Vec<SiteFilter>,
+}
+
+/// Selects the call sites that match all of its fields.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct SiteFilter {
+    /// A glob pattern for the file name of the calling program.
+    pub program: Option<String>,
+    /// A glob pattern for the absolute path of the call's file.
+    pub file: Option<String>,
+    /// The server's port.
+    pub port: Option<u16>,
+}
+
+impl SiteFilter {
+    /// Whether a call of `program` on this file or port is selected.
+    #[must_use]
+    pub fn matches(&self, program: &str, file: Option<&str>, port: Option<u16>) -> bool {
+        let allows = |pattern: &Option<String>, text: Option<&str>| {
+            pattern.as_ref().is_none_or(|pattern| {
+                text.is_some_and(|text| {
+                    glob::Pattern::new(pattern).is_ok_and(|glob| glob.matches(text))
+                })
+            })
+        };
+        self.port.is_none_or(|own| Some(own) == port)
+            && allows(&self.program, Some(program))
+            && allows(&self.file, file)
+    }
+}
+
+impl fmt::Display for SiteFilter {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str("sites")?;
+        self.program
+            .iter()
+            .try_for_each(|program| write!(out, " program={program:?}"))?;
+        self.file
+            .iter()
+            .try_for_each(|file| write!(out, " file={file:?}"))?;
+        self.port
+            .iter()
+            .try_for_each(|port| write!(out, " port={port}"))
+    }
 }
 
 /// The division of a search into islands, which advance in epochs.

@@ -20,7 +20,7 @@ use super::property::{PropertyCheck, PropertySpec};
 pub use super::disk::{DiskSource, DiskSpec, Filesystem};
 pub use super::explore::{
     CoverageSource, ExploreMode, ExploreSpec, GoalDirection, IslandSpec, SearchGoal,
-    SearchTechnique,
+    SearchTechnique, SiteFilter,
 };
 pub use super::guest::{GuestSource, GuestSpec, ReadinessProbe, RestartPolicy, RootStorage};
 

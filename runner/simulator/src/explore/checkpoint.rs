@@ -22,7 +22,9 @@ use crate::plan::model::ExploreSpec;
 /// The checkpoint's file name in a search's output directory.
 pub const FILE_NAME: &str = "checkpoint.json";
 /// The format version. Raise it when [`SearchCheckpoint`] changes incompatibly.
-const FORMAT: u32 = 12;
+const FORMAT: u32 = 13;
+/// The oldest version that is read. It has the state of other schedulers, which is dropped.
+const FIRST_FORMAT: u32 = 12;
 /// The maximum size of a checkpoint that is read.
 const MAX_BYTES: u64 = 1 << 30;
 
@@ -70,7 +72,9 @@ pub enum CheckpointError {
     #[error("invalid checkpoint: {0}")]
     Text(#[from] serde_json::Error),
     /// The file has another format version.
-    #[error("the checkpoint has format version {found}, but this chaosrun reads version {FORMAT}")]
+    #[error(
+        "the checkpoint has format version {found}, but this chaosrun reads {FIRST_FORMAT} to {FORMAT}"
+    )]
     Format {
         /// The file's format version.
         found: u32,
@@ -126,7 +130,7 @@ impl SearchCheckpoint {
             return Err(io::Error::from(io::ErrorKind::FileTooLarge).into());
         }
         let file: CheckpointFile = serde_json::from_slice(&fs::read(path)?)?;
-        if file.format != FORMAT {
+        if !(FIRST_FORMAT..=FORMAT).contains(&file.format) {
             return Err(CheckpointError::Format { found: file.format });
         }
         if blake3::hash(file.state.get().as_bytes()).to_hex().as_str() != file.blake3 {

@@ -9,7 +9,6 @@
 //! To run a complete search with findings and reports, use
 //! `Campaign::search`.
 
-mod budget;
 pub mod burst;
 mod cell;
 pub mod checkpoint;

@@ -14,20 +14,21 @@ pub(crate) mod failures;
 mod inconclusive;
 pub(crate) mod portfolio;
 mod recent;
+mod scheduler;
 mod settings;
 mod short_timelines;
 mod sites;
+mod stages;
 mod validate;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use chaosrun_vmm::tape::{Stream, StreamState, Tape};
+use chaosrun_vmm::tape::{StreamState, Tape};
 use serde::{Deserialize, Serialize};
 
-use super::budget::{BudgetSplit, LONG_BRANCH_FACTOR, RoundSplit};
 use super::goal::TimeLeft;
 use super::islands::IslandProgress;
-use super::strategy::{Strategy, StrategyBandit};
+use super::strategy::StrategyBandit;
 use super::tree::{ROOT, SearchTree, TreeNodeId};
 use crate::executor::{AssertionCounts, BranchSummary};
 use crate::outcome::summary::NetworkSummary;
@@ -44,17 +45,17 @@ use failures::{FailureLog, FailureNews};
 pub use inconclusive::InconclusiveBranches;
 pub(crate) use portfolio::Portfolio;
 use recent::RecentBranches;
+use scheduler::{BranchYield, StageScheduler};
 pub use settings::SearchSettings;
-use settings::{QUIET_ODDS, round_up};
+use stages::LongRun;
 
 #[doc(hidden)]
 pub use crate::compat::explore_search::*;
 
 /// The maximum number of witnesses stored for one violated property.
 const MAX_WITNESSES: usize = 3;
-/// After each of its branches, a long ambush run continues with probability 1 in this. Its crashes
-/// are spent by then.
-const AMBUSH_CONTINUE_ODDS: u64 = 4;
+/// The number of branches that a search with probes plans before it has any result.
+const FIRST_WINDOW: u64 = 2;
 /// Short branches are shortened to about this many instructions.
 const SHORT_BRANCH_INSTRUCTIONS: u128 = 100_000_000;
 
@@ -85,17 +86,6 @@ impl PropertyViolations {
             && !is_related(&self.first)
             && !self.others.iter().any(is_related)
     }
-}
-
-/// A run that continues over several rounds whether or not it finds anything new. Many bugs take
-/// longer than one branch to develop and show no novelty meanwhile.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-struct LongRun {
-    /// The tree node that it has reached.
-    at: TreeNodeId,
-    /// The strategy that started it.
-    #[serde(rename = "arm")]
-    strategy: Strategy,
 }
 
 /// The statistics of one round.
@@ -159,11 +149,11 @@ pub struct Search {
     planned: VecDeque<PlannedBranch>,
     /// The statistics of the current round.
     round: RoundStats,
-    /// The long runs in progress. Fresh runs have numbers below `settings.branches`.
+    /// The long runs that wait for their next branch.
     #[serde(rename = "runners")]
     long_runs: BTreeMap<u64, LongRun>,
-    #[serde(rename = "shares")]
-    budget: BudgetSplit,
+    #[serde(default)]
+    scheduler: StageScheduler,
     #[serde(default)]
     portfolio: Portfolio,
     draws: StreamState,
@@ -225,7 +215,7 @@ impl Search {
             planned: VecDeque::new(),
             round: RoundStats::default(),
             long_runs: BTreeMap::new(),
-            budget: BudgetSplit::default(),
+            scheduler: StageScheduler::default(),
             portfolio,
             draws,
             failures: FailureLog::default(),
@@ -233,12 +223,18 @@ impl Search {
             suspects: BTreeSet::new(),
         };
         if islands.is_none() {
-            (0..search.settings.branches).for_each(|_| search.plan());
+            // Probes need the calls of a branch, so the first ones leave most of the window to them.
+            let first = match search.observes_calls() {
+                true => FIRST_WINDOW.max(search.portfolio.own_seeds.len() as u64),
+                false => u64::MAX,
+            };
+            (0..first.min(search.settings.branches)).for_each(|_| search.plan());
         }
         search
     }
 
-    /// The branches to run, in order. There are always `settings.branches` of them, or none with islands.
+    /// The branches to run, in order. There are `settings.branches` of them, but none with islands, and
+    /// possibly fewer before the first result.
     #[must_use]
     pub fn planned(&self) -> &VecDeque<PlannedBranch> {
         &self.planned
@@ -267,161 +263,6 @@ impl Search {
             .chain((self.round != RoundStats::default()).then_some(&self.round))
     }
 
-    fn plan(&mut self) {
-        let mut draws = Tape::new(self.settings.seed).resume(&self.draws);
-        let mut branch = self.choose_branch(&mut draws);
-        branch.survives_failures = self.portfolio.survives_failures;
-        self.planned.push_back(branch);
-        self.draws = draws.state().clone();
-    }
-
-    fn corpus_branch(&mut self, draws: &mut Stream) -> PlannedBranch {
-        let all = self.settings.branches;
-        let slot = (self.branches + self.planned.len() as u64 - self.portfolio.planned) % all;
-        let RoundSplit { fresh, long } = match self.settings.arms.is_empty() {
-            true => RoundSplit {
-                fresh: all,
-                long: 0,
-            },
-            false => self.budget.split(all),
-        };
-        let long_run = match slot < fresh {
-            true => Some(slot),
-            false => (slot < fresh + long).then_some(all + slot),
-        };
-        self.next_branch(long_run, draws)
-    }
-
-    /// Continues or starts the given long run, or plans a short branch if there is none.
-    fn next_branch(&mut self, long_run: Option<u64>, draws: &mut Stream) -> PlannedBranch {
-        if let Some(LongRun { at, strategy }) =
-            long_run.and_then(|number| self.long_runs.remove(&number))
-        {
-            let node = self.tree.get(at);
-            let is_quiet = |at_ns| at_ns > self.settings.quiet_ns;
-            let entered_quiet = is_quiet(node.at_ns) && !is_quiet(self.tree.get(node.parent).at_ns);
-            let odds = match strategy {
-                Strategy::Fresh => 1,
-                Strategy::Ambushes => AMBUSH_CONTINUE_ODDS,
-                _ if entered_quiet => QUIET_ODDS,
-                _ => 1,
-            };
-            if draws.below(odds) == 0 {
-                return self.branch(at, node.tape.clone(), strategy, long_run);
-            }
-        }
-        match long_run {
-            Some(number) if number < self.settings.branches => self.fresh_branch(number, draws),
-            _ => self.mutated_branch(long_run, draws),
-        }
-    }
-
-    /// The first branch of a run with new seeds.
-    fn fresh_branch(&self, long_run: u64, draws: &mut Stream) -> PlannedBranch {
-        let tape = &self.tree.get(ROOT).tape;
-        // The very first branch is the scenario's own run, with its seed unchanged.
-        let is_first = self.branches == 0 && self.planned.is_empty();
-        let tape = match is_first && self.portfolio.sites.island() == 0 {
-            true => tape.clone(),
-            false => Strategy::Fresh.mutate(tape, draws),
-        };
-        self.branch(ROOT, tape, Strategy::Fresh, Some(long_run))
-    }
-
-    /// Draws a strategy and a snapshot, and mutates the snapshot's tape.
-    fn mutated_branch(&mut self, long_run: Option<u64>, draws: &mut Stream) -> PlannedBranch {
-        let strategies = &self.settings.arms;
-        let rewarded_failures = match self.portfolio.avoids_repeats {
-            true => self.failures.count() as u64,
-            false => u64::MAX,
-        };
-        let mut strategy = self
-            .arms
-            .draw(strategies, rewarded_failures, draws)
-            .unwrap_or(Strategy::Everything);
-        if strategy == Strategy::Decisions {
-            match self.recent.draw_mutant(draws) {
-                Some(mutant) => {
-                    return PlannedBranch { long_run, ..mutant };
-                }
-                None => strategy = strategies[0],
-            }
-        }
-        let pct_pass = (strategy == Strategy::Pct)
-            .then(|| self.recent.draw_pct_pass(draws))
-            .flatten();
-        let preferred = match strategy {
-            Strategy::Pct => pct_pass.map(|(from, _)| from),
-            Strategy::Ambushes => self.recent.draw_crash_candidate(draws),
-            Strategy::Storms if long_run.is_some() && draws.below(4) != 0 => {
-                Some(self.healthy_start())
-            }
-            _ => None,
-        };
-        let from =
-            preferred.unwrap_or_else(|| self.corpus.choose(&self.tree, &self.settings, draws));
-        let mut tape = self.tree.get(from).tape.clone();
-        if from == ROOT && strategy == Strategy::Storms {
-            // Otherwise every storm from the root would meet the same cluster, for example with the
-            // same first leader.
-            tape = Strategy::Fresh.mutate(&tape, draws);
-        }
-        let mut tape = strategy.mutate(&tape, draws);
-        if strategy == Strategy::Pct {
-            tape.set_pct_steps(pct_pass.map_or(0, |(_, steps)| steps));
-        }
-        self.branch(from, tape, strategy, long_run)
-    }
-
-    /// An early tree node of a fresh run. Corpus entries descend from few timelines and were
-    /// selected for being unusual, but many bugs need a cluster that is healthy when the storm
-    /// begins.
-    fn healthy_start(&self) -> TreeNodeId {
-        let half_ns = self.tree.get(ROOT).at_ns.midpoint(self.settings.quiet_ns);
-        let fresh = self
-            .planned
-            .iter()
-            .filter(|branch| branch.arm == Strategy::Fresh);
-        fresh
-            .map(|branch| branch.from)
-            .filter(|at| self.tree.get(*at).depth < self.settings.depth)
-            .find(|at| self.tree.get(*at).at_ns < half_ns)
-            .unwrap_or(ROOT)
-    }
-
-    fn branch(
-        &self,
-        from: TreeNodeId,
-        tape: Tape,
-        strategy: Strategy,
-        long_run: Option<u64>,
-    ) -> PlannedBranch {
-        let factor = match (strategy, long_run) {
-            (Strategy::Ambushes, _) => LONG_BRANCH_FACTOR / 2,
-            (_, Some(_)) => LONG_BRANCH_FACTOR,
-            (_, None) => 1,
-        };
-        let busy_ns = self.portfolio.busy_stretch_ns;
-        let length_ns = factor.saturating_mul(busy_ns.unwrap_or(self.settings.stretch_ns));
-        let until = self.tree.get(from).at_ns.saturating_add(length_ns);
-        // A short branch is only continued with another tape, so it may end off the grid.
-        let until = match busy_ns.is_some() && long_run.is_none() {
-            true => until,
-            false => round_up(until, self.settings.grid_ns),
-        };
-        PlannedBranch {
-            from,
-            tape,
-            until_ns: until.min(self.settings.end_ns),
-            arm: strategy,
-            long_run,
-            technique: None,
-            probes: 0,
-            site: None,
-            survives_failures: false,
-        }
-    }
-
     /// Admits the result of the first planned branch, and plans one more. Returns the new tree node
     /// if the branch's end was added to the tree.
     pub fn admit(&mut self, summary: &BranchSummary) -> Option<TreeNodeId> {
@@ -445,14 +286,10 @@ impl Search {
             Some(_) => Novelty::default(),
         };
         let news = self.record_failures(&branch, summary, causes);
-        self.portfolio.react_to(
-            news,
-            &branch,
-            self.tree.get(branch.from).at_ns..summary.at_ns,
-        );
+        self.portfolio.react_to(news, &branch);
         let is_usable = news == FailureNews::Nothing;
-        let sites = if is_usable { sites } else { &[] };
-        let new_sites = self.portfolio.sites.record(self.branches, &branch, sites);
+        let sites = self.portfolio.wanted(if is_usable { sites } else { &[] });
+        let new_sites = self.portfolio.sites.record(self.branches, &branch, &sites);
         if let Some(technique) = &branch.technique {
             let stats = self.portfolio.stats.entry(technique.clone()).or_default();
             stats.add(
@@ -471,25 +308,35 @@ impl Search {
         let node_id = can_continue
             .then(|| self.add_to_corpus(&branch, summary, &mut novelty))
             .flatten();
+        let length_ns = summary
+            .at_ns
+            .saturating_sub(self.tree.get(branch.from).at_ns);
         if branch.technique.is_none() && is_usable && self.portfolio.uses(SearchTechnique::Corpus) {
             self.offer_peaks(&branch, summary, peaks, &mut novelty);
-            let length_ns = u128::from(
-                summary
-                    .at_ns
-                    .saturating_sub(self.tree.get(branch.from).at_ns),
-            );
-            let affordable_ns =
-                length_ns * SHORT_BRANCH_INSTRUCTIONS / u128::from(summary.instructions.max(1));
+            let affordable_ns = u128::from(length_ns) * SHORT_BRANCH_INSTRUCTIONS
+                / u128::from(summary.instructions.max(1));
             self.portfolio.busy_stretch_ns = u64::try_from(affordable_ns)
                 .ok()
                 .filter(|ns| (1..self.settings.stretch_ns).contains(ns));
         }
+        let gain = match news {
+            FailureNews::New => BranchYield::NewFailure,
+            // A probe's site pays for that instead.
+            FailureNews::Repeated if branch.site.is_none() => BranchYield::KnownFailure,
+            // Nearly every branch of a large program hits some new edge.
+            _ if new_sites + novelty.outcomes > 0 || novelty.cell || novelty.goal_progress => {
+                BranchYield::Novelty
+            }
+            _ => BranchYield::Nothing,
+        };
+        self.scheduler
+            .charge_result(&branch, (summary.instructions, length_ns), gain);
         self.record_stats(&branch, summary, novelty);
         self.round.cells = self.corpus.cells() as u64;
         if self.is_between_rounds() {
             self.rounds.push(std::mem::take(&mut self.round));
         }
-        self.plan();
+        (self.planned.len() as u64..self.settings.branches).for_each(|_| self.plan());
         node_id
     }
 
@@ -571,15 +418,10 @@ impl Search {
         self.tally.merge(&summary.tally);
         self.assertions.merge(&summary.assertions);
         self.add_traffic(&summary.traffic);
-        if branch.technique.is_some() {
-            return;
+        if branch.technique.is_none() {
+            let stats = self.arms.0.entry(branch.arm).or_default();
+            stats.add(summary.instructions, novelty.count(), failed);
         }
-        if branch.arm != Strategy::Fresh {
-            self.budget
-                .record(branch.long_run.is_some(), novelty.count() > 0);
-        }
-        self.arms
-            .record(branch.arm, summary.instructions, novelty.count(), failed);
     }
 
     fn add_traffic(&mut self, traffic: &[NetworkSummary]) {

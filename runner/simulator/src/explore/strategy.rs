@@ -1,8 +1,4 @@
-//! Mutation strategies, and the multi-armed bandit that divides the search's budget among them.
-//!
-//! No strategy is best for every system, so the bandit tries all of them and favors those with the
-//! most novelty per cost. Cost is counted in guest instructions, never in host time, which would
-//! make the search nondeterministic.
+//! The mutation strategies of the corpus, and their statistics.
 
 use std::collections::BTreeMap;
 
@@ -59,14 +55,14 @@ impl Strategy {
         }
     }
 
-    /// A multiplier for the bandit's weight. Bugs that need two overlapping faults produce no
-    /// novelty before they strike, so novelty alone undervalues storms and ambushes.
-    const fn prior(self) -> u128 {
+    /// Its weight among the strategies. Bugs that need two overlapping faults produce no novelty before they
+    /// strike, so novelty alone undervalues storms and ambushes.
+    pub(super) const fn prior(self) -> u64 {
         match self {
-            Self::Storms => 8,
-            // An ambush is over much sooner than a storm.
-            Self::Ambushes => 32,
-            _ => 1,
+            Self::Storms | Self::Ambushes => 8,
+            // Most redraws change nothing that matters.
+            Self::Decisions => 1,
+            _ => 2,
         }
     }
 
@@ -193,7 +189,7 @@ impl StrategyStats {
     }
 }
 
-/// The bandit's state: the statistics of every strategy that has run.
+/// The statistics of every strategy that has run.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StrategyBandit(pub BTreeMap<Strategy, StrategyStats>);
 
@@ -201,39 +197,6 @@ pub struct StrategyBandit(pub BTreeMap<Strategy, StrategyStats>);
 pub(super) const SEED_LIMIT: u64 = 1_000_000_000;
 
 impl StrategyBandit {
-    /// Draws one of `strategies`, weighted by reward per cost. One draw in five is uniform, so that
-    /// no strategy starves. At most `rewarded_failures` of each strategy count.
-    pub(super) fn draw(
-        &self,
-        strategies: &[Strategy],
-        rewarded_failures: u64,
-        draws: &mut Stream,
-    ) -> Option<Strategy> {
-        if strategies.is_empty() {
-            return None;
-        }
-        let uniform = draws.below(5) == 0;
-        // The cost of two average branches is added to every strategy's cost, so that an untried
-        // strategy is neither favored nor excluded.
-        let sum = |part: fn(&StrategyStats) -> u64| {
-            u128::from(self.0.values().map(part).fold(0, u64::saturating_add))
-        };
-        let baseline_cost =
-            2 * sum(|stats| stats.instructions) / sum(|stats| stats.branches).max(1) + 1;
-        let weight = |strategy: &Strategy| {
-            let stats = self.0.get(strategy).copied().unwrap_or_default();
-            let reward = u128::from(stats.new + 10 * stats.failed.min(rewarded_failures) + 1);
-            let cost = u128::from(stats.instructions) + baseline_cost;
-            let weight = ((reward << 20) * strategy.prior()).saturating_mul(baseline_cost) / cost;
-            if uniform {
-                1
-            } else {
-                weight.clamp(1, 1 << 40) as u64
-            }
-        };
-        Some(strategies[weighted_index(strategies.iter().map(weight), draws)?])
-    }
-
     /// The statistics of the branches since `earlier`.
     pub(super) fn since(&self, earlier: &Self) -> Self {
         let mut added = self.clone();
@@ -245,14 +208,6 @@ impl StrategyBandit {
             stats.failed -= before.failed;
         }
         added
-    }
-
-    /// Adds a finished branch to its strategy's statistics.
-    pub(super) fn record(&mut self, strategy: Strategy, instructions: u64, new: u64, failed: bool) {
-        self.0
-            .entry(strategy)
-            .or_default()
-            .add(instructions, new, failed);
     }
 }
 
@@ -273,26 +228,6 @@ pub(super) fn weighted_index(
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn productive_strategies_are_favored_but_none_starves() {
-        let mut strategies = StrategyBandit::default();
-        for _ in 0..50 {
-            strategies.record(Strategy::Faults, 1_000, 3, false);
-            strategies.record(Strategy::Inputs, 1_000, 0, false);
-        }
-        let mut draws = Tape::new(1).stream("draws");
-        let all = [Strategy::Faults, Strategy::Inputs];
-        let drawn: Vec<_> = (0..1000)
-            .filter_map(|_| strategies.draw(&all, u64::MAX, &mut draws))
-            .collect();
-        let faults = drawn
-            .iter()
-            .filter(|strategy| **strategy == Strategy::Faults)
-            .count();
-        assert!((750..980).contains(&faults), "{faults}");
-        assert_eq!(strategies.draw(&[], u64::MAX, &mut draws), None);
-    }
 
     #[test]
     fn a_strategy_reseeds_only_its_topics() {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::Lowerer;
 use super::enums::{choice, variant};
 use crate::plan::compat;
+use crate::plan::explore::SiteFilter;
 use crate::plan::model::{
     CoverageSource, DecisionSpec, ExploreMode, ExploreSpec, ForkSpec, GoalDirection,
     InterleaveSpec, IslandSpec, NodeSpec, ReadySignal, ReadySpec, RedrawSpec, RunSpec, SearchGoal,
@@ -242,6 +243,20 @@ impl Lowerer<'_> {
         if block.has("coverage-on") {
             explore.coverage_on = self.nodes_of(block, "coverage-on");
         }
+        for sites in block.blocks("sites") {
+            if sites.has("file") {
+                self.reject_keys(
+                    sites,
+                    &["port"],
+                    "can't be combined with `file`; write two `sites` blocks",
+                );
+            }
+            explore.sites.push(SiteFilter {
+                program: self.glob(sites, "program", &[""]),
+                file: self.glob(sites, "file", &["/", "*"]),
+                port: sites.unsigned("port").map(|port| port as u16),
+            });
+        }
         for log in block.blocks("log") {
             if let (Some(name), Some(pattern)) = (log.text("name"), self.pattern(log, "console"))
                 && explore.logs.insert(name.to_owned(), pattern).is_some()
@@ -279,6 +294,7 @@ fn explore_settings(block: &ScenarioBlock) -> ExploreSpec {
         depth: block.unsigned("depth").unwrap_or(0),
         coverage: coverage(block),
         coverage_on: None,
+        sites: Vec::new(),
         logs: BTreeMap::new(),
         plateau: block.unsigned("plateau"),
         goals: [

@@ -121,8 +121,8 @@ const SYSCALL: KeyDef = key(
     "The [kinds of system call](CALLS.md#calls) to wait for.",
 );
 
-/// The keys that narrow `syscall`.
-const CALL: &[KeyDef] = &[
+/// The keys that select calls by their program and object.
+pub(super) const CALL: &[KeyDef] = &[
     key(
         "program",
         ValueType::Text,
@@ -138,6 +138,10 @@ const CALL: &[KeyDef] = &[
         ValueType::Int(1, 65_535),
         "The server's port, for a call on either end of a connection.",
     ),
+];
+
+/// The other keys that narrow `syscall`.
+const OCCURRENCE: &[KeyDef] = &[
     key(
         "site",
         ValueType::Int(0, u32::MAX as i64),
@@ -167,6 +171,7 @@ static BEFORE: SectionDef = SectionDef {
     groups: &[
         &[SYSCALL.required()],
         CALL,
+        OCCURRENCE,
         &[
             key(
                 "flush",
@@ -237,6 +242,7 @@ pub static AFTER: SectionDef = SectionDef {
             SYSCALL,
         ],
         CALL,
+        OCCURRENCE,
         &[OPTIONAL],
         KINDS,
     ],

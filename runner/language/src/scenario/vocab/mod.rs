@@ -6,6 +6,7 @@
 
 mod cluster;
 mod container;
+mod explore;
 mod fault;
 mod kinds;
 mod network;
@@ -17,6 +18,7 @@ pub use cluster::{
     CLOCK, CONSOLE, DISK, FILE, GUEST, GUEST_USE, INTERLEAVE, KERNEL, NIC, NODE, TEMPLATE,
 };
 pub(crate) use container::{IMAGE_KEYS, STACK_KEYS};
+pub use explore::{EXPLORE, LOG};
 pub use fault::{AFTER, AT, BETWEEN, BUDGET, EVERY, FAULTS, RANDOM};
 pub use kinds::{
     ClockKind, DiskKind, Family, FaultKind, InterruptKind, KINDS, MemoryKind, NetworkKind,
@@ -24,9 +26,7 @@ pub use kinds::{
 };
 pub use network::{LINK, NETWORK};
 pub use property::{HISTORY_MODELS, ISOLATION_LEVELS, PROPERTIES, TOLERATED_ANOMALIES};
-pub use root::{
-    AXIS, DECIDE, EXPLORE, FORK, INCLUDE, LOG, MATRIX, READY, REDRAW, ROOT, RUN, SHARD, VARIANT,
-};
+pub use root::{AXIS, DECIDE, FORK, INCLUDE, MATRIX, READY, REDRAW, ROOT, RUN, SHARD, VARIANT};
 pub(crate) use workload::GENERATORS;
 
 #[doc(hidden)]

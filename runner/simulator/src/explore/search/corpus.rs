@@ -105,7 +105,7 @@ pub(super) struct Novelty {
 }
 
 impl Novelty {
-    /// The branch's reward for the bandit. Coverage and goal progress together count at most once.
+    /// The number of new things. Coverage and goal progress together count at most once.
     pub fn count(self) -> u64 {
         u64::from(self.cell) + self.outcomes + u64::from(self.edge.is_some() || self.goal_progress)
     }

@@ -1,76 +1,62 @@
-//! The division of a search among its techniques.
-//!
-//! The scenario's own seeds run first, each to its end. After that, the next branch belongs to the technique
-//! that has used the least virtual time for its weight.
+//! The presets of a search: which stages a mode and a list of techniques stand for, and with what weights.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
-use std::ops::Range;
 
-use chaosrun_vmm::tape::{Stream, StreamTopic};
 use serde::{Deserialize, Serialize};
 
 use super::failures::FailureNews;
-use super::settings::{QUIET_ODDS, round_up};
 use super::short_timelines::ShortTimelines;
 use super::sites::SiteTable;
+use super::stages::{ForkStage, StageId};
 use super::{PlannedBranch, Search};
 use crate::explore::strategy::{Strategy, StrategyStats};
-use crate::explore::tree::ROOT;
 use crate::outcome::summary::CallSiteSummary;
 use crate::plan::Plan;
 use crate::plan::fault::FaultTrigger;
-use crate::plan::model::{ExploreMode, ExploreSpec, SearchTechnique};
+use crate::plan::model::{ExploreMode, ExploreSpec, SearchTechnique, SiteFilter};
 use crate::plan::workload::SYSTEM_NODES;
-use crate::run::TapePolicy;
+use crate::run::SiteVisit;
 use crate::validation::require;
 
 /// The limit on the scenario's own seeds, so that a long range leaves rounds for the search.
 const MAX_OWN_SEEDS: usize = 32;
-/// How long a probe runs if its failure can show before the end of the run, besides the time of a boot.
-const PROBE_NS: u64 = 1_000_000_000;
-/// One in this many such probes runs to the end anyway, for the properties that are checked there.
-const FULL_PROBE_ODDS: u64 = 16;
-/// The limit on the factor by which probing yields to other techniques once all sites have been tried.
-const MAX_REPEAT_PENALTY: u64 = 4;
-/// The techniques that inject a fault at a call of an earlier branch.
-const PROBING: [SearchTechnique; 3] = [
-    SearchTechnique::CallSites,
-    SearchTechnique::CrashStates,
-    SearchTechnique::Transitions,
-];
+/// A technique's weight is multiplied by this, so that its stages can divide it.
+const WEIGHT_SCALE: u64 = 1_000;
+/// Fresh runs, the control group, get one part in this many of the corpus's weight.
+const FRESH_DIVISOR: u64 = 5;
 
 /// A technique's share of the search. Plain seeds have no technique.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 struct TechniqueShare {
     technique: Option<SearchTechnique>,
     weight: u64,
-    spent_ns: u64,
 }
 
 /// The techniques of a search and their state. The default has only the corpus.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[doc(hidden)]
 pub struct Portfolio {
-    own_seeds: VecDeque<u64>,
+    /// The scenario's seeds that have not run yet. They come first, and run to their end.
+    pub(super) own_seeds: VecDeque<u64>,
     shares: Vec<TechniqueShare>,
     /// Whether lost data shows only in the final reads of a workload.
-    needs_final_reads: bool,
-    /// The number of planned branches that were not the corpus's.
-    pub(super) planned: u64,
+    pub(super) needs_final_reads: bool,
     /// The length of a short branch if guests are so busy that `checkpoint-every` costs too much.
     pub(super) busy_stretch_ns: Option<u64>,
     pub(super) sites: SiteTable,
     pub(super) stats: BTreeMap<String, StrategyStats>,
-    /// Whether the search spends less on what only repeats a failure, and continues past it. Searches under
-    /// older models keep their course.
+    /// Whether the search continues past failures, and avoids the sites that repeat one.
     #[serde(default)]
     pub(super) avoids_repeats: bool,
     /// Whether new branches continue past failures that are not fatal.
     #[serde(default)]
     pub(super) survives_failures: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    short: Option<ShortTimelines>,
+    pub(super) short: Option<ShortTimelines>,
+    /// The sites that may be probed; all if empty.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    filters: Vec<SiteFilter>,
 }
 
 impl Portfolio {
@@ -115,6 +101,8 @@ impl Portfolio {
             0 => 1,
             // Each seed draws another mix of operations, and some bugs need nothing else.
             _ if needs_final_reads => 5,
+            // Only they leave the rates and times of faults as the user wrote them.
+            _ if adds_faults && has_faults && explore.techniques.is_empty() => 4,
             // The corpus has fresh runs of its own.
             _ => 0,
         };
@@ -126,14 +114,11 @@ impl Portfolio {
         Self {
             own_seeds: seeds.iter().copied().take(MAX_OWN_SEEDS).collect(),
             shares: shares
-                .map(|(technique, weight)| TechniqueShare {
-                    technique,
-                    weight,
-                    spent_ns: 0,
-                })
+                .map(|(technique, weight)| TechniqueShare { technique, weight })
                 .collect(),
             needs_final_reads,
             short: ShortTimelines::for_plan(plan),
+            filters: explore.sites.clone(),
             ..unguided
         }
     }
@@ -153,6 +138,7 @@ impl Portfolio {
             avoids_repeats: self.avoids_repeats,
             survives_failures: self.survives_failures,
             short: self.short,
+            filters: self.filters.clone(),
             ..Self::default()
         }
     }
@@ -163,48 +149,39 @@ impl Portfolio {
             .any(|share| share.technique == Some(technique))
     }
 
-    /// Adapts to the failures of a branch that covered `times`.
-    pub(super) fn react_to(
-        &mut self,
-        news: FailureNews,
-        branch: &PlannedBranch,
-        times: Range<u64>,
-    ) {
+    /// The stages and their weights, if the corpus has these `strategies`.
+    pub(super) fn stages(&self, strategies: &[Strategy]) -> Vec<(StageId, u64)> {
+        if self.shares.is_empty() {
+            return corpus_stages(strategies, WEIGHT_SCALE);
+        }
+        let stages = self.shares.iter().flat_map(|share| {
+            let weight = share.weight.saturating_mul(WEIGHT_SCALE);
+            let single = StageId::of(share.technique).map(|stage| vec![(stage, weight)]);
+            single.unwrap_or_else(|| corpus_stages(strategies, weight))
+        });
+        stages.collect()
+    }
+
+    /// The visits whose sites the user lets the search probe.
+    pub(super) fn wanted<'v>(&self, visits: &'v [SiteVisit]) -> Vec<&'v SiteVisit> {
+        let is_wanted = |visit: &&SiteVisit| {
+            let call = &visit.event.call;
+            let matches =
+                |it: &SiteFilter| it.matches(&call.program, call.file.as_deref(), call.port);
+            self.filters.is_empty() || self.filters.iter().any(matches)
+        };
+        visits.iter().filter(is_wanted).collect()
+    }
+
+    /// Adapts to the failures of a branch.
+    pub(super) fn react_to(&mut self, news: FailureNews, branch: &PlannedBranch) {
         if !self.avoids_repeats || news == FailureNews::Nothing {
             return;
         }
         self.survives_failures = true;
-        if news == FailureNews::New {
-            return;
+        if let (FailureNews::Repeated, Some(site)) = (news, branch.site) {
+            self.sites.count_repeat(site);
         }
-        if let Some(site) = branch.site {
-            return self.sites.count_repeat(site);
-        }
-        let is_own = |share: &&mut TechniqueShare| {
-            Some(share.technique.map_or("seeds", SearchTechnique::name))
-                == branch.technique.as_deref()
-        };
-        // The branch counts twice.
-        if let Some(share) = self.shares.iter_mut().find(is_own) {
-            share.spent_ns = share
-                .spent_ns
-                .saturating_add(times.end.saturating_sub(times.start));
-        }
-    }
-
-    /// The index of the share that is next.
-    fn next_share(&self) -> Option<usize> {
-        let ready = self
-            .shares
-            .iter()
-            .enumerate()
-            .filter(|(_, share)| match share.technique {
-                Some(technique) if PROBING.contains(&technique) => self.sites.has_sites(technique),
-                _ => true,
-            });
-        ready
-            .min_by_key(|(_, share)| share.spent_ns / share.weight)
-            .map(|(index, _)| index)
     }
 
     /// Checks the deserialized portfolio of runs that end at `end_ns`.
@@ -217,12 +194,35 @@ impl Portfolio {
     }
 }
 
+/// Divides the corpus's weight among fresh runs, and the short and long branches of each strategy.
+fn corpus_stages(strategies: &[Strategy], weight: u64) -> Vec<(StageId, u64)> {
+    let stage = |strategy, is_long| StageId::Forks(ForkStage { strategy, is_long });
+    let fresh = if strategies.is_empty() {
+        weight
+    } else {
+        weight / FRESH_DIVISOR
+    };
+    let parts = 2 * strategies
+        .iter()
+        .map(|strategy| strategy.prior())
+        .sum::<u64>();
+    let mut stages = vec![(stage(Strategy::Fresh, true), fresh)];
+    for &strategy in strategies {
+        let own = ((weight - fresh) / parts).max(1) * strategy.prior();
+        stages.extend([false, true].map(|is_long| (stage(strategy, is_long), own)));
+    }
+    stages
+}
+
 impl Search {
     /// Whether branches must report their call sites.
     pub(crate) fn observes_calls(&self) -> bool {
-        PROBING
+        let mut stages = self
+            .portfolio
+            .shares
             .iter()
-            .any(|technique| self.portfolio.uses(*technique))
+            .map(|share| StageId::of(share.technique));
+        stages.any(|stage| matches!(stage, Some(StageId::Probes(_))))
     }
 
     /// Whether a technique has completed a branch.
@@ -259,107 +259,5 @@ impl Search {
                 .iter()
                 .map(|(name, stats)| (name.as_str(), stats)),
         )
-    }
-
-    pub(super) fn choose_branch(&mut self, draws: &mut Stream) -> PlannedBranch {
-        if let Some(seed) = self.portfolio.own_seeds.pop_front() {
-            let mut branch = self.whole_run(None);
-            if seed != branch.tape.seed() {
-                StreamTopic::ALL
-                    .into_iter()
-                    .for_each(|topic| branch.tape.reseed_topic(topic, seed));
-            }
-            return branch;
-        }
-        let Some(index) = self.portfolio.next_share() else {
-            return self.corpus_branch(draws);
-        };
-        let (mut replay_ns, mut penalty) = (0, 1);
-        let mut branch = match self.portfolio.shares[index].technique {
-            Some(SearchTechnique::Corpus) => self.corpus_branch(draws),
-            Some(technique) if PROBING.contains(&technique) => {
-                let grid_ns = self.settings.grid_ns;
-                let probe =
-                    self.portfolio
-                        .sites
-                        .next_probe(technique, &mut self.tree, grid_ns, draws);
-                let probe = probe.expect("the share is ready");
-                (replay_ns, penalty) = (probe.replay_ns, MAX_REPEAT_PENALTY.min(probe.passes + 1));
-                let mut branch = self.whole_run(Some(technique));
-                if !self.portfolio.needs_final_reads && draws.below(FULL_PROBE_ODDS) != 0 {
-                    let until_ns = self
-                        .tree
-                        .get(probe.from)
-                        .at_ns
-                        .saturating_add(PROBE_NS)
-                        .saturating_add(self.tree.get(ROOT).at_ns);
-                    branch.until_ns = branch.until_ns.min(round_up(until_ns, grid_ns));
-                }
-                PlannedBranch {
-                    from: probe.from,
-                    tape: probe.tape,
-                    probes: probe.depth,
-                    site: Some(probe.site),
-                    ..branch
-                }
-            }
-            technique => self.new_seed(technique, draws),
-        };
-        let start_ns = self.tree.get(branch.from).at_ns;
-        let short = self.portfolio.short.filter(|_| branch.technique.is_some());
-        let length_ns = short
-            .and_then(|short| {
-                short.shorten(
-                    &mut branch,
-                    self.settings.quiet_ns.saturating_sub(start_ns),
-                    draws,
-                )
-            })
-            .unwrap_or(branch.until_ns.saturating_sub(start_ns));
-        let spent_ns = &mut self.portfolio.shares[index].spent_ns;
-        *spent_ns =
-            spent_ns.saturating_add(length_ns.saturating_add(replay_ns).saturating_mul(penalty));
-        branch
-    }
-
-    fn new_seed(
-        &mut self,
-        technique: Option<SearchTechnique>,
-        draws: &mut Stream,
-    ) -> PlannedBranch {
-        let mut branch = self.whole_run(technique);
-        branch.tape = Strategy::Fresh.mutate(&branch.tape, draws);
-        let mut hints = branch.tape.hints();
-        hints.sequences = technique == Some(SearchTechnique::Sequences);
-        hints.vary = technique == Some(SearchTechnique::Environment)
-            || hints.sequences
-                && self.portfolio.uses(SearchTechnique::Environment)
-                && draws.below(2) == 0;
-        branch.tape.set_hints(hints);
-        // A healthy cluster executes the most instructions and shows the least.
-        if technique.is_some() && !self.portfolio.needs_final_reads && draws.below(QUIET_ODDS) != 0
-        {
-            let until_ns = round_up(
-                self.settings.quiet_ns.saturating_add(PROBE_NS),
-                self.settings.grid_ns,
-            );
-            branch.until_ns = branch.until_ns.min(until_ns);
-        }
-        branch
-    }
-
-    fn whole_run(&mut self, technique: Option<SearchTechnique>) -> PlannedBranch {
-        self.portfolio.planned += 1;
-        PlannedBranch {
-            from: ROOT,
-            tape: self.tree.get(ROOT).tape.clone(),
-            until_ns: self.settings.end_ns,
-            arm: Strategy::Everything,
-            long_run: None,
-            technique: Some(technique.map_or("seeds", SearchTechnique::name).to_owned()),
-            probes: 0,
-            site: None,
-            survives_failures: false,
-        }
     }
 }

@@ -16,8 +16,6 @@ use crate::plan::workload::SYSTEM_NODES;
 const LONG_ODDS: u64 = 8;
 /// The least time from a probe to the quiet period. Init needs up to half of it to apply a fault.
 const MIN_LOAD_NS: u64 = 100_000_000;
-/// What recovery and the final reads are assumed to cost when techniques share the search.
-const CHECKS_NS: u64 = 1_000_000_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ShortTimelines {
@@ -64,16 +62,10 @@ impl ShortTimelines {
         })
     }
 
-    /// Usually makes `branch` short, and then returns its expected length. Only probes cut the `load_ns` that
-    /// remain before the quiet period.
-    pub fn shorten(
-        self,
-        branch: &mut PlannedBranch,
-        load_ns: u64,
-        draws: &mut Stream,
-    ) -> Option<u64> {
+    /// Usually makes `branch` short. Only probes cut the `load_ns` that remain before the quiet period.
+    pub fn shorten(self, branch: &mut PlannedBranch, load_ns: u64, draws: &mut Stream) {
         if draws.below(LONG_ODDS) == 0 {
-            return None;
+            return;
         }
         let least_ns = MIN_LOAD_NS << draws.below(if self.is_cluster { 5 } else { 1 });
         let load_ns = match branch.site {
@@ -83,6 +75,5 @@ impl ShortTimelines {
         let mut hints = branch.tape.hints();
         hints.quiet_after_ns = Some(load_ns);
         branch.tape.set_hints(hints);
-        Some(load_ns.saturating_add(CHECKS_NS))
     }
 }

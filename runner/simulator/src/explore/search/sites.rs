@@ -200,12 +200,12 @@ impl SiteTable {
     }
 
     /// Records the sites of branch number `number`, and returns how many were new.
-    pub fn record(&mut self, number: u64, branch: &PlannedBranch, visits: &[SiteVisit]) -> u64 {
+    pub fn record(&mut self, number: u64, branch: &PlannedBranch, visits: &[&SiteVisit]) -> u64 {
         if branch.probes >= MAX_DEPTH || visits.is_empty() {
             return 0;
         }
         let before = self.sites.len();
-        for visit in visits {
+        for &visit in visits {
             let entry = SiteEntry::new(visit.clone(), number);
             let is_full = self.is_full_for(visit);
             match self.sites.get_mut(&visit.key()) {
@@ -410,7 +410,10 @@ impl ObservedTimeline {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
+    use crate::explore::checkpoint::tests::checkpoint;
 
     #[test]
     fn islands_divide_the_attempts_at_a_site_without_gaps_or_overlap() {
@@ -422,6 +425,30 @@ mod tests {
                 BTreeSet::from_iter(0..5 * islands)
             );
         }
+    }
+
+    #[test]
+    fn peripheral_files_and_repeated_failures_get_fewer_attempts() {
+        let visit = |site: u32, is_peripheral: bool| -> SiteVisit {
+            let call = json!({"kind": "fsync", "program": "db", "site": site});
+            let event = json!({
+                "node": 0, "time": 50, "phase": "before", "unflushed_pages": 0, "traps": [], "call": call,
+            });
+            let visit =
+                json!({"probes": 1, "count": 1, "event": event, "is_peripheral": is_peripheral});
+            serde_json::from_value(visit).unwrap()
+        };
+        let visits = [visit(1, false), visit(2, true), visit(3, false)];
+        let (mut search, mut table) = (checkpoint().search.unwrap(), SiteTable::default());
+        table.record(0, &search.planned()[0], &visits.each_ref());
+        table.count_repeat(visits[2].key());
+        let mut draws = Tape::new(1).stream("draws");
+        for _ in 0..110 {
+            table
+                .next_probe(SearchTechnique::CallSites, &mut search.tree, 5, &mut draws)
+                .unwrap();
+        }
+        assert_eq!(Vec::from_iter(table.mark().into_values()), [80, 10, 20]);
     }
 
     #[test]

@@ -4,7 +4,9 @@
 use chaosrun_vmm::engine::EdgeHit;
 use chaosrun_vmm::tape::StreamTopic;
 
+use super::stages::{ForkStage, SearchStage};
 use super::*;
+use crate::explore::strategy::Strategy;
 use crate::plan::model::RedrawSpec;
 use crate::run::observed::ObservedValue;
 
@@ -244,7 +246,16 @@ fn most_long_storms_begin_in_runs_of_fresh_seeds_and_none_too_deep() {
         maze.round();
         let search = &mut maze.search;
         let mut draws = Tape::new(storms).stream("draws");
-        let from = search.mutated_branch(Some(u64::MAX), &mut draws).from;
+        let from = {
+            let stage = ForkStage {
+                strategy: Strategy::Storms,
+                is_long: true,
+            };
+            search
+                .long_runs
+                .retain(|_, run| run.strategy != Strategy::Storms);
+            stage.plan(search, &mut draws).branch.from
+        };
         assert!(search.tree.get(from).depth < 3);
         let is_fresh =
             |branch: &PlannedBranch| branch.arm == Strategy::Fresh && branch.from == from;

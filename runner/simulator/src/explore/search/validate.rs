@@ -38,10 +38,6 @@ impl Search {
         require_plausible("random draws", [self.draws.next])?;
         let strategies = self.strategy_stats().map(|(_, stats)| stats);
         validate_counts(self.all_rounds(), strategies, &self.found, &self.gaps)?;
-        require(
-            self.portfolio.planned <= self.branches + self.planned.len() as u64,
-            "the search has more whole runs than branches",
-        )?;
         // The combined search of islands plans no branches of its own.
         match self.islands {
             Some(progress) => progress.validate()?,
@@ -50,7 +46,7 @@ impl Search {
                 self.portfolio.sites.validate_timelines()?;
             }
         }
-        self.budget.validate()?;
+        self.scheduler.validate()?;
         self.failures.validate()?;
         self.corpus.validate()?;
         self.recent.validate()?;

@@ -1,0 +1,70 @@
+//! The stages that inject a fault at a call of an earlier branch.
+
+use chaosrun_vmm::tape::Stream;
+use serde::{Deserialize, Serialize};
+
+use super::{SearchStage, StagePlan};
+use crate::explore::search::settings::round_up;
+use crate::explore::search::{PlannedBranch, Search};
+use crate::explore::tree::ROOT;
+use crate::plan::model::SearchTechnique;
+
+/// How long a probe runs if its failure can show before the end of the run, besides the time of a boot.
+pub(super) const PROBE_NS: u64 = 1_000_000_000;
+/// One in this many such probes runs to the end anyway, for the properties that are checked there.
+const FULL_PROBE_ODDS: u64 = 16;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(in crate::explore::search) enum ProbeStage {
+    CallSites,
+    CrashStates,
+    Transitions,
+}
+
+impl ProbeStage {
+    const fn technique(self) -> SearchTechnique {
+        match self {
+            Self::CallSites => SearchTechnique::CallSites,
+            Self::CrashStates => SearchTechnique::CrashStates,
+            Self::Transitions => SearchTechnique::Transitions,
+        }
+    }
+}
+
+impl SearchStage for ProbeStage {
+    fn is_ready(&self, search: &Search) -> bool {
+        search.portfolio.sites.has_sites(self.technique())
+    }
+
+    fn plan(&self, search: &mut Search, draws: &mut Stream) -> StagePlan {
+        let (technique, grid_ns) = (self.technique(), search.settings.grid_ns);
+        let probe = search
+            .portfolio
+            .sites
+            .next_probe(technique, &mut search.tree, grid_ns, draws);
+        let probe = probe.expect("the stage is ready");
+        let mut branch = PlannedBranch {
+            from: probe.from,
+            tape: probe.tape,
+            probes: probe.depth,
+            site: Some(probe.site),
+            ..search.whole_run(technique.name())
+        };
+        if !search.portfolio.needs_final_reads && draws.below(FULL_PROBE_ODDS) != 0 {
+            let length_ns = PROBE_NS.saturating_add(search.tree.get(ROOT).at_ns);
+            let until_ns = search.tree.get(branch.from).at_ns.saturating_add(length_ns);
+            branch.until_ns = branch.until_ns.min(round_up(until_ns, grid_ns));
+        }
+        search.shorten(&mut branch, draws);
+        StagePlan {
+            branch,
+            replay_ns: probe.replay_ns,
+            passes: probe.passes,
+        }
+    }
+
+    fn owns(&self, branch: &PlannedBranch) -> bool {
+        branch.technique.as_deref() == Some(self.technique().name())
+    }
+}
