@@ -80,7 +80,7 @@ fn histories() {
 }
 
 #[test]
-#[ignore = "takes over 20 CPU seconds"]
+#[ignore = "takes over 10 CPU seconds"]
 fn one_combination_of_the_matrix_and_one_variant() {
     let both = [
         "-E",

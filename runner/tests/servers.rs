@@ -100,7 +100,7 @@ fn mariadb_with_one_seed() {
 }
 
 #[test]
-#[ignore = "merge: builds a client"]
+#[ignore = "takes over 10 CPU seconds"]
 fn postgresql_with_few_seeds() {
     assert_service_briefly("postgresql", "asynchronous-commit", "✗ history");
 }

@@ -170,7 +170,7 @@ fn console(outputs: Vec<MachineOutput>) -> String {
 }
 
 #[test]
-#[ignore = "takes over 20 CPU seconds"]
+#[ignore = "takes over 10 CPU seconds"]
 fn a_replayed_boot_matches_the_machine_at_every_step() {
     let image = |text: &str| images(text, &compiled(text))[0].clone();
     // At this rate an instruction takes a fractional number of nanoseconds.
@@ -262,7 +262,7 @@ fn runs_are_the_same_whether_boots_are_executed_again_or_not() {
 }
 
 #[test]
-#[ignore = "takes over 20 CPU seconds"]
+#[ignore = "takes over 10 CPU seconds"]
 fn random_restores_do_not_change_a_run() {
     let compiled = reboots_plan();
     let images = images(REBOOTS, &compiled);
@@ -316,7 +316,7 @@ impl BootFileStore for SharedStore {
 }
 
 #[test]
-#[ignore = "takes over 20 CPU seconds"]
+#[ignore = "takes over 10 CPU seconds"]
 fn a_boot_of_another_image_is_refused() {
     let compiled = reboots_plan();
     let images = images(REBOOTS, &compiled);
@@ -491,7 +491,7 @@ fn schedule(stream: &mut Stream) -> Vec<Step> {
 }
 
 #[test]
-#[ignore = "takes over 20 CPU seconds"]
+#[ignore = "takes over 10 CPU seconds"]
 fn worlds_with_replayed_boots_restore_and_fork_correctly() {
     rounds(1..4);
 }

@@ -147,7 +147,7 @@ fn a_varied_environment_draws_only_a_disk_latency_that_is_left_open() {
 }
 
 #[test]
-#[ignore = "takes over 20 CPU seconds"]
+#[ignore = "takes over 10 CPU seconds"]
 fn drawn_faults_repeat_the_run_exactly_when_they_are_spelled_out() {
     let dir = ScratchDir::new();
     let original = dir.path().join("original.kdl");

@@ -45,7 +45,7 @@ impl BatchObserver for SilentObserver {
 }
 
 #[test]
-#[ignore = "takes over 20 CPU seconds"]
+#[ignore = "takes over 10 CPU seconds"]
 fn runs_resumed_from_serialized_snapshots_match_an_uninterrupted_run() {
     let mut compiled = reboots_plan();
     // Some snapshots are taken before this fork and some after it.
@@ -177,7 +177,7 @@ impl ReadyCache for MemoryReadyCache {
 }
 
 #[test]
-#[ignore = "takes over 20 CPU seconds"]
+#[ignore = "takes over 10 CPU seconds"]
 fn a_ready_snapshot_is_reused_if_only_later_settings_differ() {
     let stored = MemoryReadyCache::default();
     let images = images(READY, &compiled(READY));

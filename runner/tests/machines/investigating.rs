@@ -95,7 +95,7 @@ impl Suspect {
 }
 
 #[test]
-#[ignore = "takes over 20 CPU seconds"]
+#[ignore = "takes over 10 CPU seconds"]
 fn watchpoints_agree_with_single_steps_for_aliases_the_kernel_and_devices() {
     let suspect = Suspect::new("writes", "", "");
     let process = &suspect.json("debug out", "threads n")[0][0]["process"];

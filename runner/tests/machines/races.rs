@@ -50,14 +50,14 @@ fn assert_race_found(program: &Path) {
 }
 
 #[test]
-#[ignore = "merge: needs the tiny kernel"]
+#[ignore = "takes over 10 CPU seconds"]
 fn a_race_of_a_few_instructions_in_c_is_found() {
     let scratch = ScratchDir::under(env!("CARGO_TARGET_TMPDIR"));
     assert_race_found(&programs::c_program(scratch.path(), "bank"));
 }
 
 #[test]
-#[ignore = "takes over 20 CPU seconds"]
+#[ignore = "takes over 10 CPU seconds"]
 fn a_race_of_goroutines_is_found() {
     let scratch = ScratchDir::under(env!("CARGO_TARGET_TMPDIR"));
     assert_race_found(&programs::go_program(scratch.path(), "bank"));

@@ -242,7 +242,7 @@ fn rounds(count: u32) {
 }
 
 #[test]
-#[ignore = "takes over 20 CPU seconds"]
+#[ignore = "takes over 10 CPU seconds"]
 fn restored_and_forked_worlds_match_an_uninterrupted_one() {
     rounds(50);
 }

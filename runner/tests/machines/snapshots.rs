@@ -221,7 +221,7 @@ fn check_restores(setup: Setup) {
 }
 
 #[test]
-#[ignore = "merge: needs the tiny kernel"]
+#[ignore = "takes over 10 CPU seconds"]
 fn restored_worlds_repeat_their_execution() {
     check_restores(Setup {
         vcpus: [1, 2, 1],
@@ -233,7 +233,7 @@ fn restored_worlds_repeat_their_execution() {
 }
 
 #[test]
-#[ignore = "takes over 20 CPU seconds"]
+#[ignore = "takes over 10 CPU seconds"]
 fn restored_worlds_with_random_interleaving_repeat_their_execution() {
     let random = Interleaving::Random {
         min: 1000,
@@ -261,7 +261,7 @@ fn restored_interpreted_worlds_repeat_their_execution() {
 }
 
 #[test]
-#[ignore = "merge: needs the tiny kernel"]
+#[ignore = "takes over 10 CPU seconds"]
 fn forks_on_several_threads_do_not_affect_each_other_or_the_parent() {
     let setup = Setup {
         vcpus: [1, 2, 1],

@@ -62,7 +62,7 @@ fn unmodified_go_program_computes_the_same_as_on_the_host() {
 }
 
 #[test]
-#[ignore = "takes over 20 CPU seconds"]
+#[ignore = "takes over 10 CPU seconds"]
 fn cpython_computes_the_same_as_on_the_host() {
     let output = prints_the_same(programs::mixture());
     assert!(output.contains("\nslept True\n"), "{output}");

@@ -105,7 +105,7 @@ fn the_python_sdk_runs_unchanged() {
 }
 
 #[test]
-#[ignore = "merge: downloads and builds crates"]
+#[ignore = "takes over 10 CPU seconds"]
 fn the_rust_sdk_runs_unchanged() {
     let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join("antithesis-rust");
     fs::create_dir_all(&dir).unwrap();

@@ -41,7 +41,7 @@ fn redirect(mut stream: TcpStream, archives: &[String]) -> Option<String> {
 }
 
 #[test]
-#[ignore = "takes over 20 CPU seconds"]
+#[ignore = "takes over 10 CPU seconds"]
 fn a_dated_suite_fetches_packages_and_kernel_from_that_date() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();

@@ -49,7 +49,7 @@ fn axe() -> String {
 }
 
 #[test]
-#[ignore = "merge: needs Chromium and Python"]
+#[ignore = "takes over 10 CPU seconds"]
 fn a_report_is_accessible_and_makes_no_network_requests() {
     let page = address(&report().join("report.html"));
     let axe = axe();

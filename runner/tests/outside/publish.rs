@@ -6,7 +6,7 @@ use std::process::Command;
 use chaosrun_test_support::ScratchDir;
 
 #[test]
-#[ignore = "takes over 20 CPU seconds"]
+#[ignore = "takes over 10 CPU seconds"]
 fn the_sdk_can_be_published() {
     // Cargo caches unpacked and built crates by directory name and crate version, so a reused
     // target directory would verify stale sources.

@@ -113,7 +113,7 @@ fn every_coverage_interface_reaches_the_search() {
 }
 
 #[test]
-#[ignore = "merge: needs the tiny kernel"]
+#[ignore = "takes over 10 CPU seconds"]
 fn guidance_steers_the_search_through_the_librarys_random_numbers() {
     let more = r#"kernel tiny; properties { never "n stays low" console="the top" }
     run duration="4s" hash-every="20ms"

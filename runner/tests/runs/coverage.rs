@@ -9,7 +9,7 @@ use crate::runs::exploring::{chaosrun, puzzle, search_state};
 use crate::runs::harness::{PASSED, PROPERTY_FAILED, Project, guest};
 
 #[test]
-#[ignore = "takes over 20 CPU seconds"]
+#[ignore = "takes over 10 CPU seconds"]
 fn coverage_alone_solves_the_safe_puzzle_by_redrawing_decisions() {
     let scenario = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios/puzzles/safe.kdl");
     let project = Project::new("");

@@ -375,7 +375,7 @@ exec sleep 1000
 }
 
 #[test]
-#[ignore = "merge: needs the tiny kernel"]
+#[ignore = "takes over 10 CPU seconds"]
 fn invalid_debugger_commands_are_reported() {
     let (_project, recording) = failing();
     for (line, why) in [

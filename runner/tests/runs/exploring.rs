@@ -57,7 +57,7 @@ pub fn search_state(dir: &Path) -> Value {
 }
 
 #[test]
-#[ignore = "merge: needs the tiny kernel"]
+#[ignore = "takes over 10 CPU seconds"]
 fn a_goal_drives_a_published_value_further_than_an_unguided_search() {
     let climb = |goal: &str| {
         let explore = format!(r#"mode="inputs" checkpoint-every="20ms" {goal}"#);
@@ -208,7 +208,7 @@ fn input_search_solves_a_maze_and_writes_a_reproducer() {
 }
 
 #[test]
-#[ignore = "merge: needs the tiny kernel"]
+#[ignore = "takes over 10 CPU seconds"]
 fn a_search_finds_data_loss_only_in_stores_that_are_not_durable() {
     let scenario = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios/puzzles/stores.kdl");
     let project = Project::new("");
@@ -243,7 +243,7 @@ pub fn lossy_store(until: &str, rest: &str) -> Project {
 }
 
 #[test]
-#[ignore = "merge: needs the tiny kernel"]
+#[ignore = "takes over 10 CPU seconds"]
 fn a_property_is_found_once_for_each_kind_of_fault_that_breaks_it() {
     let project = lossy_store(
         "400ms",
@@ -276,7 +276,7 @@ fn a_property_is_found_once_for_each_kind_of_fault_that_breaks_it() {
 }
 
 #[test]
-#[ignore = "merge: needs the tiny kernel"]
+#[ignore = "takes over 10 CPU seconds"]
 fn minimize_honors_out_but_never_overwrites_its_recording() {
     let project = lossy_store("400ms", r#"run duration="1s""#);
     project.run(&[]).exits(PROPERTY_FAILED);
@@ -295,7 +295,7 @@ fn minimize_honors_out_but_never_overwrites_its_recording() {
 }
 
 #[test]
-#[ignore = "merge: needs the tiny kernel"]
+#[ignore = "takes over 10 CPU seconds"]
 fn minimize_removes_unrelated_nodes() {
     let project = lossy_store(
         "400ms",
@@ -344,7 +344,7 @@ fn minimize_keeps_a_node_whose_absence_causes_the_failure() {
 }
 
 #[test]
-#[ignore = "takes over 20 CPU seconds"]
+#[ignore = "takes over 10 CPU seconds"]
 fn storms_and_ambushes_are_deterministic_across_restores() {
     let times = ["", "storms=#true", "ambushes=#true"].map(|manner| {
         let project = lossy_store("3s", &format!(

@@ -31,7 +31,7 @@ fn a_use_before_initialization_is_found() {
 }
 
 #[test]
-#[ignore = "merge: needs the tiny kernel"]
+#[ignore = "takes over 10 CPU seconds"]
 fn a_race_on_wrapping_queue_counters_is_found() {
     let demo = |bits| {
         Project::new(&format!(
@@ -54,7 +54,7 @@ fn a_race_on_wrapping_queue_counters_is_found() {
 }
 
 #[test]
-#[ignore = "merge: needs the tiny kernel"]
+#[ignore = "takes over 10 CPU seconds"]
 fn findings_and_reports_are_the_same_with_any_number_of_workers() {
     let project = lossy_store("400ms", SEARCH);
     let [one, two, eight] = ["1", "2", "8"].map(|jobs| {
@@ -115,7 +115,7 @@ fn a_search_reports_its_rounds_strategies_and_assertions() {
 }
 
 #[test]
-#[ignore = "merge: needs the tiny kernel"]
+#[ignore = "takes over 10 CPU seconds"]
 fn the_command_that_replays_a_failure_works_when_it_is_pasted() {
     let project = lossy_store("400ms", SEARCH);
     let text = fs::read_to_string(project.path("test.kdl")).unwrap();

@@ -24,7 +24,7 @@ fn edit(project: &Project, from: &str, to: &str) {
 }
 
 #[test]
-#[ignore = "merge: needs the tiny kernel"]
+#[ignore = "takes over 10 CPU seconds"]
 fn a_finding_is_new_then_ongoing_then_fixed_and_can_return() {
     let project = store("early", "techniques=call-sites");
     // Plain seeds do not find this bug, so only the stored reproducer can fail them.
@@ -133,7 +133,7 @@ fn a_cluster_that_never_becomes_ready_cannot_pass() {
 }
 
 #[test]
-#[ignore = "merge: needs the tiny kernel"]
+#[ignore = "takes over 10 CPU seconds"]
 fn a_merge_does_not_pass_if_a_shard_stopped_at_a_suppressed_failure() {
     let script = "\nchaosrun-guest ready; sleep 0.1; echo first; exec sleep 1000\n";
     let project = client(script, r#"never "a" console="first""#);

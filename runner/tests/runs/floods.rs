@@ -135,7 +135,7 @@ fn assert_rate_limited(result: &RunResult) {
 }
 
 #[test]
-#[ignore = "merge: needs the tiny kernel"]
+#[ignore = "takes over 10 CPU seconds"]
 fn a_search_is_inconclusive_if_some_branches_were_rate_limited() {
     let more = r#"run duration="400ms"; explore mode="random" rounds=1 branches=12"#;
     let project = Project::new(&cluster("maybe messages event", "speed 100", more));

@@ -9,7 +9,7 @@ use crate::runs::harness::{HOST_ERROR, INCONCLUSIVE, PASSED, PROPERTY_FAILED};
 use crate::runs::techniques::store;
 
 #[test]
-#[ignore = "merge: needs the tiny kernel"]
+#[ignore = "takes over 10 CPU seconds"]
 fn the_result_depends_neither_on_threads_nor_on_interruptions() {
     let project = maze("islands=4 epoch-instructions=50000000 rounds=300");
     let expected = OutputFiles::take(project.run(&[]).exits(PROPERTY_FAILED));
@@ -39,7 +39,7 @@ fn the_result_depends_neither_on_threads_nor_on_interruptions() {
 }
 
 #[test]
-#[ignore = "merge: needs the tiny kernel"]
+#[ignore = "takes over 10 CPU seconds"]
 fn islands_that_exchange_climb_higher() {
     let explore =
         r#"mode=inputs checkpoint-every="20ms" highest=height islands=8 rounds=12 stop-after=0"#;
@@ -65,7 +65,7 @@ fn islands_that_exchange_climb_higher() {
 }
 
 #[test]
-#[ignore = "takes over 20 CPU seconds"]
+#[ignore = "takes over 10 CPU seconds"]
 fn islands_probe_call_sites_and_report_them_together() {
     let explore = "techniques=call-sites islands=3 epoch-instructions=300000000 minimize=#false";
     store("early", explore)

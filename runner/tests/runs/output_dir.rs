@@ -108,7 +108,7 @@ fn an_output_directory_in_use_is_refused() {
 }
 
 #[test]
-#[ignore = "takes over 20 CPU seconds"]
+#[ignore = "takes over 10 CPU seconds"]
 fn findings_survive_everything_but_a_request_to_discard_them() {
     let project = lossy_store("400ms", SEARCH);
     project.run(&[]).exits(PROPERTY_FAILED);

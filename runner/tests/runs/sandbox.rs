@@ -7,7 +7,7 @@ use crate::runs::harness::PROPERTY_FAILED;
 use crate::runs::techniques::store;
 
 #[test]
-#[ignore = "merge: needs the tiny kernel"]
+#[ignore = "takes over 10 CPU seconds"]
 fn a_search_and_its_finding_write_the_same_files_without_the_sandbox() {
     let project = store("early", "techniques=call-sites");
     let field = Regex::new(r#"\s*"sandbox": ?\[[^\]]*\],"#).unwrap();

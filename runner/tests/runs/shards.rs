@@ -42,7 +42,7 @@ exec sleep 1000
 }
 
 #[test]
-#[ignore = "takes over 20 CPU seconds"]
+#[ignore = "takes over 10 CPU seconds"]
 fn merged_sweeps_and_searches_equal_those_of_one_machine() {
     let islands = "techniques=call-sites islands=4 epoch-instructions=300000000 exchange=#false";
     for (project, command, code) in [

@@ -139,7 +139,7 @@ fn a_full_disk_or_a_concurrent_writer_does_not_change_results() {
 }
 
 #[test]
-#[ignore = "merge: needs the tiny kernel"]
+#[ignore = "takes over 10 CPU seconds"]
 fn a_missing_damaged_or_foreign_ready_snapshot_does_not_change_results() {
     let project = project_with_cache(SLOW_TO_START);
     let expected = state_hash(&project, &mut project.command(&["--boot", "fresh"]));
@@ -214,7 +214,7 @@ fn an_expired_search_ends_the_same_with_and_without_a_ready_snapshot() {
 }
 
 #[test]
-#[ignore = "merge: needs the tiny kernel"]
+#[ignore = "takes over 10 CPU seconds"]
 fn a_search_that_fetched_packages_can_be_minimized_and_resumed() {
     let project = project_with_cache(
         r#"scenario "cold" schema=1 {

@@ -36,7 +36,7 @@ fn a_new_project_has_a_valid_scenario() {
 }
 
 #[test]
-#[ignore = "merge: builds a crate and runs a search"]
+#[ignore = "takes over 10 CPU seconds"]
 fn the_quick_start_finds_minimizes_and_fixes_the_bug() {
     let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/QUICKSTART.md");
     let page = fs::read_to_string(page).unwrap();

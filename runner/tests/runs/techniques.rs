@@ -24,7 +24,7 @@ pub fn store(mode: &str, explore: &str) -> Project {
 }
 
 #[test]
-#[ignore = "takes over 20 CPU seconds"]
+#[ignore = "takes over 10 CPU seconds"]
 fn faults_at_calls_and_flushes_find_a_lost_write_and_are_minimized_to_one_trigger() {
     store("early", r#"mode="random""#).run(&[]).exits(PASSED);
     for (technique, expected) in [
@@ -50,7 +50,7 @@ fn faults_at_calls_and_flushes_find_a_lost_write_and_are_minimized_to_one_trigge
 }
 
 #[test]
-#[ignore = "merge: needs the tiny kernel"]
+#[ignore = "takes over 10 CPU seconds"]
 fn a_sound_store_passes_all_techniques_with_any_workers_and_across_a_resume() {
     let project = store("right", "");
     let result = project.run(&["--jobs", "1"]);
@@ -142,7 +142,7 @@ fn logger(word: &str, explore: &str) -> Project {
 }
 
 #[test]
-#[ignore = "merge: needs the tiny kernel"]
+#[ignore = "takes over 10 CPU seconds"]
 fn a_log_line_directs_faults_to_a_short_phase_that_has_no_call_site_of_its_own() {
     let finding = race(
         &logger("busy", "techniques=transitions"),
@@ -183,7 +183,7 @@ fn a_failure_of_the_scenarios_own_seed_is_reported_after_one_branch() {
 }
 
 #[test]
-#[ignore = "merge: needs the tiny kernel"]
+#[ignore = "takes over 10 CPU seconds"]
 fn a_search_does_not_pass_if_a_selected_technique_never_ran() {
     store("right", "mode=inputs techniques=corpus")
         .run(&[])
@@ -213,7 +213,7 @@ fn a_best_value_counts_even_if_it_falls_again_within_the_branch() {
 }
 
 #[test]
-#[ignore = "merge: needs the tiny kernel"]
+#[ignore = "takes over 10 CPU seconds"]
 fn a_stall_lets_a_sleeping_thread_overtake() {
     let project = |program, interleave| {
         puzzle(

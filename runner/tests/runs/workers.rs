@@ -155,7 +155,7 @@ impl LoopbackNats {
 }
 
 #[test]
-#[ignore = "takes over 20 CPU seconds"]
+#[ignore = "takes over 10 CPU seconds"]
 fn one_to_eight_workers_give_the_files_of_a_search_in_one_process() {
     let project = store(
         "early",
@@ -175,7 +175,7 @@ fn one_to_eight_workers_give_the_files_of_a_search_in_one_process() {
 }
 
 #[test]
-#[ignore = "takes over 20 CPU seconds"]
+#[ignore = "takes over 10 CPU seconds"]
 fn sweeps_plain_searches_minimizing_and_verifying_are_jobs_too() {
     let server = LoopbackNats::new("max_payload: 64KB");
     let _workers = [server.worker("2"), server.worker("1")];
@@ -198,7 +198,7 @@ fn sweeps_plain_searches_minimizing_and_verifying_are_jobs_too() {
 }
 
 #[test]
-#[ignore = "merge: needs the tiny kernel"]
+#[ignore = "takes over 10 CPU seconds"]
 fn a_search_survives_the_loss_of_a_worker_the_store_and_the_coordinator() {
     let project = maze("islands=4 epoch-instructions=50000000 rounds=300");
     let expected = OutputFiles::take(project.run(&[]).exits(PROPERTY_FAILED));

@@ -131,7 +131,7 @@ fn generators_catch_a_store_that_ignores_their_condition() {
 }
 
 #[test]
-#[ignore = "takes over 20 CPU seconds"]
+#[ignore = "takes over 10 CPU seconds"]
 fn each_generator_catches_the_bugs_that_the_manual_lists_in_one_seed() {
     assert_eq!(documented_bugs().count(), 10);
     documented_bugs().for_each(|(bug, generators)| assert_caught(bug, &generators));

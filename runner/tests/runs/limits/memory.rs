@@ -127,7 +127,7 @@ fn many_state_hashes_fit_in_little_memory() {
 }
 
 #[test]
-#[ignore = "merge: needs the tiny kernel"]
+#[ignore = "takes over 10 CPU seconds"]
 fn a_run_with_endless_faults_is_stopped() {
     build_guest();
     let faults = r#"faults { every "1ns" { pause "n" for="1ns"; } }; run duration="1h""#;

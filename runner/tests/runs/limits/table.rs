@@ -490,6 +490,7 @@ fn constant(file: &str, name: &str) -> u64 {
 }
 
 #[test]
+#[ignore = "takes over 10 CPU seconds"]
 fn every_limit_with_an_exit_code_is_refused_just_beyond_its_maximum() {
     let rows: Vec<Row> = rows()
         .into_iter()
