@@ -72,13 +72,13 @@ fn assert_reference_sound(name: &str) {
 fn assert_service_sound(name: &str, generator: &str) {
     let base = path(&format!("../scenarios/services/{}", name.replace('_', "-")));
     let faults = path("tests/runs/soundness/faults");
-    // docs/BUGS.md lists what the faults of the examples for Garage and NATS can break.
+    // docs/BUGS.md lists what the faults of the examples can break in Garage and in NATS's replication.
     let (without, kinds, more) = match name {
         "garage" => ("without=faults", "unsynced", r#"faults { quiet "10s" }"#),
         "nats" => (
             "without=faults",
             "without-crashes",
-            r#"faults { quiet "40s" }"#,
+            r#"workload log { options replicas="1" }; faults { quiet "40s" }"#,
         ),
         // Without a binary log, InnoDB lets clients read a commit before it is durable.
         "mariadb" => (
