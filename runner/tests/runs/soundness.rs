@@ -80,6 +80,8 @@ fn assert_service_sound(name: &str, generator: &str) {
             "without-crashes",
             r#"workload log { options replicas="1" }; faults { quiet "40s" }"#,
         ),
+        // A crash while it creates a quorum queue can leave that unusable.
+        "rabbitmq" => ("", "all-after-setup", ""),
         // Without a binary log, InnoDB lets clients read a commit before it is durable.
         "mariadb" => (
             "",
