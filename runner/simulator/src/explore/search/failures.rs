@@ -442,7 +442,11 @@ mod tests {
         ];
         assert_eq!(signatures(&search, false), expected);
         assert_eq!(search.distinct_failures(|_| true), 3);
-        assert_eq!(signatures(&search, true), ["`lost` after kill and loss"]);
+        let spare = [
+            "`lost` after power-loss at /wal",
+            "`lost` after kill and loss",
+        ];
+        assert_eq!(signatures(&search, true), spare);
     }
 
     #[test]
@@ -494,11 +498,11 @@ mod tests {
     #[test]
     fn endless_symptoms_share_one_more_group() {
         let mut search = checkpoint().search.unwrap();
-        for number in 0..100 {
+        for number in 0..300 {
             admit(&mut search, Some((&number.to_string(), &[], None)));
         }
         let candidates = search.failure_candidates();
         assert_eq!(candidates.len(), MAX_GROUPS + 1);
-        assert_eq!(candidates.iter().map(|one| one.branches).sum::<u64>(), 100);
+        assert_eq!(candidates.iter().map(|one| one.branches).sum::<u64>(), 300);
     }
 }
