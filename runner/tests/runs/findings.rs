@@ -100,7 +100,7 @@ fn a_search_reports_its_rounds_strategies_and_assertions() {
     assert_eq!(column("round ", 0), ["1", "2", "3"], "{text}");
     assert_eq!(
         column("strategy ", 0),
-        ["fresh", "inputs", "seeds"],
+        ["decisions", "fresh", "inputs", "seeds"],
         "{text}"
     );
     let branches = column("strategy ", 1)
