@@ -177,6 +177,15 @@ pub(super) fn write(tree: &Initrd, path: &Path) -> io::Result<()> {
 /// Reads the tree of an image from the cache, without times and attributes. Only the files that `wanted`
 /// accepts get their content.
 pub(super) fn read(path: &Path, wanted: impl Fn(&[u8]) -> bool) -> io::Result<Initrd> {
+    read_through(path, wanted, |content| content)
+}
+
+/// Like [`read`], but files get what `filter` returns for their content.
+pub(super) fn read_through(
+    path: &Path,
+    wanted: impl Fn(&[u8]) -> bool,
+    mut filter: impl FnMut(Vec<u8>) -> Vec<u8>,
+) -> io::Result<Initrd> {
     let file = File::open(path)?;
     let bytes = |at: u64, length: u64| {
         let mut bytes = vec![0; length as usize];
@@ -204,7 +213,7 @@ pub(super) fn read(path: &Path, wanted: impl Fn(&[u8]) -> bool) -> io::Result<In
                     tree.link(&at, other).map_err(io::Error::other)?;
                     continue;
                 }
-                None => FsNode::File(data()?),
+                None => FsNode::File(filter(data()?)),
             },
             8 => FsNode::File(Vec::new()),
             10 => FsNode::Symlink(data()?),

@@ -94,6 +94,7 @@ pub use store::ArtifactStore;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::guest::bundle::write_bundle;
+    pub use crate::node_image::programs::{code_pages, is_executable, program_pages};
 }
 
 #[doc(hidden)]

@@ -97,6 +97,15 @@ pub(super) fn device(major: u32, minor: u32) -> u32 {
 /// # Errors
 /// The file cannot be read or is not an uncompressed squashfs image.
 pub(super) fn read(path: &Path, wanted: impl Fn(&[u8]) -> bool) -> Result<Initrd, ArtifactError> {
+    read_through(path, wanted, |content| content)
+}
+
+/// Like [`read`], but files get what `filter` returns for their content.
+pub(super) fn read_through(
+    path: &Path,
+    wanted: impl Fn(&[u8]) -> bool,
+    mut filter: impl FnMut(Vec<u8>) -> Vec<u8>,
+) -> Result<Initrd, ArtifactError> {
     let failed = |error: BackhandError| ArtifactError::io("read", path)(io::Error::other(error));
     let file = File::open(path).map_err(ArtifactError::io("read", path))?;
     let kind = Kind::new_v4(&NoCompression);
@@ -116,7 +125,7 @@ pub(super) fn read(path: &Path, wanted: impl Fn(&[u8]) -> bool) -> Result<Initrd
                     let mut file = reader.file(file).reader();
                     (file.read_to_end(&mut content)).map_err(ArtifactError::io("read", path))?;
                 }
-                FsNode::File(content)
+                FsNode::File(filter(content))
             }
             InnerNode::Symlink(link) => FsNode::Symlink(link.link.as_os_str().as_bytes().to_vec()),
             InnerNode::CharacterDevice(found) => {

@@ -7,10 +7,10 @@ use std::fmt::Write;
 
 use chaosrun_vmm::machine::{MachineProbe, ProbedSlice};
 use iced_x86::{Decoder, DecoderOptions};
-use object::{Object, ObjectSegment, ObjectSymbol, SymbolKind};
+use object::{Object, ObjectSymbol, SymbolKind};
 use serde::Serialize;
 
-use super::session::{SymbolizedElf, demangled, is_executable, source_path};
+use super::session::{SymbolizedElf, demangled, source_path};
 use crate::outcome::text;
 
 const PAGE: usize = 4096;
@@ -28,25 +28,12 @@ pub(crate) struct ExecutedCode {
 
 /// The address and content of a program's executable pages, as the kernel maps them.
 fn code_pages(program: &[u8]) -> Vec<(u64, Vec<u8>)> {
-    let (file, mut pages) = (object::File::parse(program), Vec::new());
-    for segment in file
-        .iter()
-        .flat_map(|file| file.segments())
-        .filter(is_executable)
-        .take(8)
-    {
-        let (start, length) = segment.file_range();
-        let end = start.saturating_add(length).min(program.len() as u64);
-        for offset in (start & !0xfff..end).step_by(PAGE) {
-            let mut page = Vec::from_iter(program[offset as usize..].iter().copied().take(PAGE));
-            page.resize(PAGE, 0);
-            pages.push((
-                segment.address().wrapping_sub(start).wrapping_add(offset),
-                page,
-            ));
-        }
-    }
-    pages
+    let padded =
+        |(address, page): (u64, &[u8])| (address, [page, &[0; PAGE][page.len()..]].concat());
+    chaosrun_artifact::internal::code_pages(program)
+        .into_iter()
+        .map(padded)
+        .collect()
 }
 
 impl ExecutedCode {

@@ -43,7 +43,7 @@ use crate::run::{RunError, RunObserver, RunOutcome, RunSetup};
 use commands::{DebugCommand, PromptLine};
 pub use files::ProgramLookup;
 use files::{GuestFileCache, OwnedLookup};
-pub(crate) use files::{SymbolizedElf, demangled, is_executable, source_path};
+pub(crate) use files::{SymbolizedElf, demangled, source_path};
 pub(crate) use gdb::GdbStream;
 pub use output::DebugOutput;
 pub(crate) use preemptions::Preemption;

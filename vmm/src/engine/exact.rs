@@ -204,6 +204,14 @@ impl Engine for ExactEngine {
         self.cpu_mut(vcpu).edit_registers(edit);
     }
 
+    fn watch_edges(&mut self, edges: &[u32]) {
+        self.code.watch_edges(edges);
+    }
+
+    fn halt(&mut self, vcpu: u32) {
+        self.cpu_mut(vcpu).halt();
+    }
+
     fn cover(&mut self, vcpu: u32, counts: bool) {
         self.cpu_mut(vcpu).set_coverage_enabled(counts);
     }

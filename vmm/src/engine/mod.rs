@@ -16,6 +16,8 @@ use chaosrun_x86::{
 };
 
 use crate::ram::WarmCaches;
+#[doc(hidden)]
+pub use chaosrun_x86::ProgramPages;
 pub use chaosrun_x86::{CoverageScope, EdgeHit};
 use serde::{Deserialize, Serialize};
 
@@ -320,6 +322,18 @@ pub trait Engine: Send {
     /// that do not report system calls ignore this.
     fn edit_registers(&mut self, vcpu: u32, edit: &mut dyn FnMut(&mut [u64; 16], &mut u64)) {
         let _ = (vcpu, edit);
+    }
+
+    /// Sets the coverage edges, in ascending order, after which vCPUs stop and report to the bus.
+    #[doc(hidden)]
+    fn watch_edges(&mut self, edges: &[u32]) {
+        let _ = edges;
+    }
+
+    /// Halts a running `vcpu` until its next interrupt.
+    #[doc(hidden)]
+    fn halt(&mut self, vcpu: u32) {
+        let _ = vcpu;
     }
 
     /// Enables or disables [coverage](EngineOptions::coverage) collection for `vcpu`.

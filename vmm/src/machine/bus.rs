@@ -99,6 +99,13 @@ impl Bus for MachinePlatform {
         }
     }
 
+    fn watched_edge(&mut self, at: &mut BusAccess, user: &UserContext<'_>, edge: u32) {
+        let now = self.access_time(at);
+        if let Some(tracer) = &mut self.tracer {
+            tracer.on_edge(at.vcpu, user, edge, now);
+        }
+    }
+
     fn read_mmio(&mut self, at: &mut BusAccess, gpa: u64, size: u8) -> u64 {
         let vcpu = at.vcpu as usize;
         let value = match self.mmio_target(at.vcpu, gpa) {

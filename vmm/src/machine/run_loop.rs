@@ -243,10 +243,7 @@ impl Machine {
             if self.scheduler.awaits_shared_access() {
                 self.engine.pause_at_shared_access(vcpu);
             }
-            exit = Some(
-                self.engine
-                    .run(vcpu, &mut self.ram, &mut self.platform, budget)?,
-            );
+            exit = Some(self.run_vcpu(vcpu, budget)?);
         }
         let retired = self.engine.retired(vcpu);
         // Virtual time is derived from this count and must not run backwards.

@@ -1,5 +1,7 @@
 //! The connection between a machine and the [tracer](crate::trace) that its node lends it.
 
+use chaosrun_x86::CpuExit;
+
 use super::{Machine, MachineStop};
 use crate::engine::EngineError;
 use crate::time::VirtTime;
@@ -16,6 +18,28 @@ impl Machine {
         let stop = self.run_until(until);
         *tracer = self.platform.tracer.take();
         stop
+    }
+
+    /// Runs a vCPU with the tracer's edges watched, and halts it if it has returned to a held thread.
+    pub(super) fn run_vcpu(&mut self, vcpu: u32, budget: u64) -> Result<CpuExit, EngineError> {
+        let edges = self
+            .platform
+            .tracer
+            .as_ref()
+            .map(|tracer| tracer.watched_edges());
+        self.engine.watch_edges(&edges.unwrap_or_default());
+        let exit = self
+            .engine
+            .run(vcpu, &mut self.ram, &mut self.platform, budget)?;
+        if self
+            .platform
+            .tracer
+            .as_mut()
+            .is_some_and(|tracer| tracer.edges.take_halt())
+        {
+            self.engine.halt(vcpu);
+        }
+        Ok(exit)
     }
 
     /// Reports a flush that is due, and lets time pass during a trap's stop. Returns whether the machine is
@@ -56,8 +80,12 @@ impl Machine {
             .release(self.now())
             .filter(|_| fate != CallFate::default())
         {
-            self.engine
-                .edit_registers(vcpu, &mut |regs, rip| tracer.divert(fate, regs, rip));
+            match tracer.hold_at_edge(fate.hold_ns) {
+                true => self.engine.halt(vcpu),
+                false => self
+                    .engine
+                    .edit_registers(vcpu, &mut |regs, rip| tracer.divert(fate, regs, rip)),
+            }
         }
     }
 }

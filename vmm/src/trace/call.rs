@@ -29,6 +29,8 @@ pub enum CallKind {
     Receive,
     Connect,
     Accept,
+    /// Not a call, but a coverage edge that the thread has taken. The site is the edge's ID.
+    Edge,
 }
 
 impl CallKind {
@@ -47,6 +49,7 @@ impl CallKind {
             Self::Receive => "receive",
             Self::Connect => "connect",
             Self::Accept => "accept",
+            Self::Edge => "edge",
         }
     }
 
@@ -146,6 +149,21 @@ pub struct CallTrap {
 }
 
 impl CallTrap {
+    /// A trap at a coverage edge.
+    #[doc(hidden)]
+    pub fn at_edge(edge: u32) -> Self {
+        Self {
+            phase: CallPhase::After,
+            kinds: vec![CallKind::Edge.name().to_owned()],
+            site: Some(edge),
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn edge(&self) -> Option<u32> {
+        self.site.filter(|_| self.kinds == [CallKind::Edge.name()])
+    }
+
     pub(super) fn matches(&self, call: &TracedCall, phase: CallPhase) -> bool {
         let is_named =
             |name: &String| name == call.kind.name() || name == "sync" && call.kind.is_sync();
@@ -156,6 +174,8 @@ impl CallTrap {
             (pattern, _) => pattern.is_none(),
         };
         self.phase == phase
+ // Otherwise the edges that happen to be observed would change the run.
+ && (call.kind == CallKind::Edge) == self.edge().is_some()
             && self.site.is_none_or(|site| site == call.site)
             && (self.kinds.is_empty() || self.kinds.iter().any(is_named))
             && (self.port.is_none() || self.port == call.port)

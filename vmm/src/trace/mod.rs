@@ -4,6 +4,7 @@
 //! decides what happens to the call. See docs/design/calls.md.
 
 mod call;
+mod edges;
 mod role;
 mod stack;
 mod table;

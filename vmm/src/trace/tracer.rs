@@ -6,6 +6,7 @@ use chaosrun_x86::UserContext;
 use serde::{Deserialize, Serialize};
 use syscalls::x86_64::Sysno;
 
+use super::edges::EdgeTracer;
 use super::table::{changes_process, kinds, untraced_interface};
 use super::tasks::TaskTable;
 use super::{
@@ -29,7 +30,7 @@ const SYSCALL_BYTES: u64 = 2;
 const EINPROGRESS: i64 = 115;
 
 /// The page table and stack pointer of a thread, which are equal when it enters and leaves a call.
-type CallKey = (u64, u64);
+pub(super) type CallKey = (u64, u64);
 
 /// A call in progress.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -60,6 +61,7 @@ struct TrapStop {
     phase: CallPhase,
     /// The vCPU, key and return address of the call. A flush has none.
     caller: Option<(u32, CallKey, u64)>,
+    is_at_edge: bool,
 }
 
 /// The tracer of one node. Times are machine time.
@@ -71,6 +73,7 @@ pub(crate) struct SyscallTracer {
     pub events: Vec<CallEvent>,
     /// The programs that have submitted I/O which cannot be traced, each with its interface.
     pub untraced_io: BTreeSet<String>,
+    pub edges: EdgeTracer,
     tasks: TaskTable,
     pending: BTreeMap<CallKey, PendingCall>,
     diverted: BTreeMap<CallKey, DivertedCall>,
@@ -102,7 +105,9 @@ impl SyscallTracer {
 
     /// Forgets everything about the current boot.
     pub fn power_off(&mut self) {
+        self.edges.power_off();
         *self = Self {
+            edges: std::mem::take(&mut self.edges),
             traps: std::mem::take(&mut self.traps),
             untraced_io: std::mem::take(&mut self.untraced_io),
             ..Self::default()
@@ -170,6 +175,9 @@ impl SyscallTracer {
         now: impl Fn() -> VirtTime,
     ) -> bool {
         let key = key_of(user);
+        if self.edges.on_return(key, user.rip, &now) {
+            return true;
+        }
         if self.diverted.contains_key(&key) && self.wake(user, now()) {
             return false;
         }
@@ -255,6 +263,50 @@ impl SyscallTracer {
         self.stop.is_some()
     }
 
+    /// The edges that are observed or trapped, in ascending order.
+    pub fn watched_edges(&self) -> Vec<u32> {
+        let trapped = self.traps.values().filter_map(CallTrap::edge);
+        let mut edges = Vec::from_iter(trapped.chain(self.edges.observed.keys().copied()));
+        edges.sort_unstable();
+        edges
+    }
+
+    /// Handles a watched edge that a thread has taken.
+    pub fn on_edge(&mut self, vcpu: u32, user: &UserContext<'_>, edge: u32, now: VirtTime) {
+        let observed = self.edges.count_hit(edge) && self.observes;
+        if let Some(program) = self.tasks.program(ThreadView(user)) {
+            let call = TracedCall {
+                kind: CallKind::Edge,
+                program: program.into(),
+                file: None,
+                port: None,
+                site: edge,
+            };
+            self.report(
+                call,
+                CallPhase::After,
+                now,
+                observed,
+                Some((vcpu, key_of(user), user.rip)),
+            );
+        }
+    }
+
+    /// Holds the [released](Self::release) thread if it is at an edge, and returns whether it is.
+    pub fn hold_at_edge(&mut self, ns: u64) -> bool {
+        let Some(TrapStop {
+            until: now,
+            caller: Some((_, key, rip)),
+            is_at_edge: true,
+            ..
+        }) = self.stop
+        else {
+            return false;
+        };
+        self.edges.hold(key, rip, now, ns);
+        true
+    }
+
     /// Handles a disk flush that is about to complete.
     pub fn on_flush(&mut self, now: VirtTime, unflushed_pages: impl FnOnce() -> u64) {
         if let Some((call, flushes @ ..FLUSHES_MAX)) = &mut self.last_sync {
@@ -285,6 +337,7 @@ impl SyscallTracer {
                 until: time.after(STOP_MAX_NS),
                 phase,
                 caller,
+                is_at_edge: call.kind == CallKind::Edge,
             });
         } else if !observed {
             return None;
@@ -322,6 +375,7 @@ impl SyscallTracer {
             until: now,
             phase,
             caller: Some((_, key, rip)),
+            ..
         }) = self.stop
         else {
             return;

@@ -6,6 +6,8 @@ use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, OnceLock};
 
+use chaosrun_x86::ProgramPages;
+
 use super::code_pool::CodeStorePool;
 use crate::machine::{BootSnapshot, ImageId, MachineConfig, MachineError};
 use crate::model::MachineModel;
@@ -32,7 +34,7 @@ pub trait BootFileStore: Send + Sync {
 /// A cache of boot snapshots, keyed by image and machine model. Clones share it. The default is
 /// disabled, so that every machine executes its own boot. Results are the same either way.
 #[derive(Clone, Default)]
-pub struct BootCache(Option<Arc<BootCacheInner>>);
+pub struct BootCache(Option<Arc<BootCacheInner>>, Option<Arc<ProgramPages>>);
 
 impl fmt::Debug for BootCache {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -89,10 +91,23 @@ impl BootCache {
 
     /// An enabled cache, held in memory and, if given, in `files`.
     pub fn enabled(files: Option<Box<dyn BootFileStore>>) -> Self {
-        Self(Some(Arc::new(BootCacheInner {
-            files,
-            ..BootCacheInner::default()
-        })))
+        Self(
+            Some(Arc::new(BootCacheInner {
+                files,
+                ..BootCacheInner::default()
+            })),
+            None,
+        )
+    }
+
+    /// The same cache, for worlds whose images have these programs under test.
+    #[doc(hidden)]
+    pub fn with_programs(self, pages: Option<ProgramPages>) -> Self {
+        Self(self.0, pages.map(Arc::new))
+    }
+
+    pub(super) fn programs(&self) -> Option<Arc<ProgramPages>> {
+        self.1.clone()
     }
 
     /// The boot snapshot of `image`, recorded now if necessary. `None` if the cache is disabled or
@@ -120,7 +135,7 @@ impl BootCache {
 
     /// This cache, or a new in-memory one if this is disabled.
     pub(super) fn or_in_memory(&self) -> Self {
-        Self(Some(self.0.clone().unwrap_or_default()))
+        Self(Some(self.0.clone().unwrap_or_default()), self.programs())
     }
 
     /// The pool of JIT code stores for worlds that use this cache.

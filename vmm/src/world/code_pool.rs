@@ -30,8 +30,7 @@ impl CodeLease {
         parent: Option<&CodeStore>,
         pool: Option<&CodeStorePool>,
     ) -> Self {
-        let making = |store: &CodeStore| (store.covered(), store.has_pauses());
-        let fits = |store: &CodeStore| making(store) == making(&new);
+        let fits = |store: &CodeStore| store.suits(&new);
         let parent = parent.filter(|parent| fits(parent));
         let lent = pool.filter(|_| parent.is_none()).map(|pool| {
             let mut all = pool.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -45,7 +44,8 @@ impl CodeLease {
         });
         let store = parent
             .or(lent.as_deref())
-            .map_or(new, CodeStore::with_separate_coverage);
+            .map(|store| store.in_place_of(&new));
+        let store = store.unwrap_or(new);
         Self { store, _lent: lent }
     }
 }

@@ -140,6 +140,10 @@ impl WorldConfig {
 
     /// Creates an empty code store with this world's settings.
     pub(super) fn new_code(&self) -> CodeStore {
-        CodeStore::new(self.coverage_scope(), self.uses_preemption_points())
+        CodeStore::for_programs(
+            self.coverage_scope(),
+            self.uses_preemption_points(),
+            self.boots.programs(),
+        )
     }
 }

@@ -367,6 +367,12 @@ impl World {
         self.code.take_coverage()
     }
 
+    /// Like [`Self::take_coverage`], without resetting the counts.
+    #[doc(hidden)]
+    pub fn peek_coverage(&self) -> Vec<EdgeHit> {
+        self.code.peek_coverage()
+    }
+
     /// The in-flight frames, in order of arrival.
     pub fn frames_in_flight(&self) -> Vec<InFlightInfo> {
         self.fabric.frames_in_flight()

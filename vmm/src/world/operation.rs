@@ -117,6 +117,18 @@ impl World {
         self.observed = enabled.then(Vec::new);
     }
 
+    /// Sets the coverage edges whose next few hits on each node are observed like calls.
+    #[doc(hidden)]
+    pub fn observe_edges(&mut self, edges: &[u32]) {
+        for node in &mut self.nodes {
+            node.state
+                .tracer
+                .get_or_insert_default()
+                .edges
+                .observe(edges);
+        }
+    }
+
     /// Takes the [observed](Self::observe_calls) calls. Those of each node are in order.
     pub fn take_observed_calls(&mut self) -> impl Iterator<Item = CallEvent> {
         self.observed.iter_mut().flat_map(|calls| calls.drain(..))

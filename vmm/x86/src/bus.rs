@@ -68,4 +68,7 @@ pub trait Bus {
     fn system_call(&mut self, _: &mut BusAccess, _: &UserContext<'_>) {}
     /// Reports a SYSRET or IRET to 64-bit user mode. The bus may change the registers and `rip`.
     fn user_return(&mut self, _: &mut BusAccess, _: &mut UserContext<'_>) {}
+    /// Reports that user code has taken a watched coverage edge. The CPU stops afterwards.
+    #[doc(hidden)]
+    fn watched_edge(&mut self, _: &mut BusAccess, _: &UserContext<'_>, _edge: u32) {}
 }

@@ -78,6 +78,10 @@ impl Cpu {
             _ => self.in_interrupt_handler,
         };
         self.coverage_counters = self.code().jit.store().coverage().counters(is_ignored);
+        if self.coverage_counters.is_null() && self.code().edges.is_active() {
+            // The interpreter looks at edges only if this is set. Without coverage, nothing reads from it.
+            self.coverage_counters = std::ptr::dangling();
+        }
     }
 
     /// Whether the TSS I/O permission bitmap grants the coverage port (see

@@ -122,6 +122,8 @@ mod watch;
 mod word;
 
 pub use bus::{Bus, BusAccess, UserContext};
+#[doc(hidden)]
+pub use coverage::ProgramPages;
 pub use coverage::{CoverageScope, EdgeHit};
 pub use cpu::Cpu;
 pub use cpuid::PHYSICAL_BITS;

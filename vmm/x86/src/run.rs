@@ -164,8 +164,7 @@ impl Cpu {
                 Ok(NextBlock::Decoded(block)) => self.enter_block(block),
                 Err(FaultRaised) => BlockFlow::Fault,
             };
-            // The block has refunded the instructions that it did not execute.
-            self.rest = 0;
+            self.end_block();
             let exit = match flow {
                 BlockFlow::Block if single => self.finish_single_step(before),
                 BlockFlow::Block => None,
@@ -180,6 +179,15 @@ impl Cpu {
             if let Some(exit) = exit {
                 return exit;
             }
+        }
+    }
+
+    #[inline]
+    fn end_block(&mut self) {
+        // The block has refunded the instructions that it did not execute.
+        self.rest = 0;
+        if self.stop {
+            self.report_watched_edge();
         }
     }
 

@@ -63,6 +63,10 @@ impl DiskFile {
         })
     }
 
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
+    }
+
     /// The hexadecimal content hash.
     #[must_use]
     pub fn hash(&self) -> &str {

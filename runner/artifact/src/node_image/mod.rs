@@ -49,6 +49,7 @@ mod content;
 mod image;
 mod modules;
 mod parts;
+pub(crate) mod programs;
 mod setup;
 mod start;
 mod symbols;

@@ -77,25 +77,34 @@ impl ImageBuilder<'_> {
 impl NodeImage {
     /// The program of a crate or binary guest, if it is in the initial RAM disk.
     pub fn program(&self, guest: &str) -> Option<&[u8]> {
+        let path = program_path(guest);
+        // With a root disk, the path has the prefix of the directory of added files.
+        let found = self
+            .initrd_files()
+            .find(|(name, _)| name.ends_with(&path.as_bytes()[1..]));
+        found.map(|(_, content)| content)
+    }
+
+    /// The names and contents of the entries of the initial RAM disk, up to any compressed part.
+    pub(super) fn initrd_files(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
         // An entry of the `newc` format: a header of hexadecimal fields, the name, the content.
         const HEADER: usize = 110;
-        let path = program_path(guest);
         let mut rest = &self.initrd[..];
-        while let Some(header) = rest.get(..HEADER).filter(|it| it.starts_with(b"070701")) {
+        std::iter::from_fn(move || {
+            // Another archive may follow, after padding.
+            rest = &rest[rest.iter().position(|byte| *byte != 0)?..];
+            let header = rest.get(..HEADER).filter(|it| it.starts_with(b"070701"))?;
             let field = |at: usize| {
                 usize::from_str_radix(std::str::from_utf8(&header[at..at + 8]).ok()?, 16).ok()
             };
             let (size, name_end) = (field(54)?, HEADER + field(94)?);
             let name = rest.get(HEADER..name_end)?.strip_suffix(&[0])?;
             let start = name_end.next_multiple_of(4);
-            // With a root disk, the path has the prefix of the directory of added files.
-            if name.ends_with(&path.as_bytes()[1..]) {
-                return rest.get(start..start + size);
-            }
-            rest = rest.get((start + size).next_multiple_of(4)..)?;
-            // Another archive may follow, after padding.
-            rest = &rest[rest.iter().position(|byte| *byte != 0)?..];
-        }
-        None
+            let content = rest.get(start..start + size)?;
+            rest = rest
+                .get((start + size).next_multiple_of(4)..)
+                .unwrap_or_default();
+            Some((name, content))
+        })
     }
 }

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use addr2line::{Loader, demangle_auto};
-use object::{Object, ObjectSegment, ObjectSymbol, SegmentFlags};
+use object::{Object, ObjectSegment, ObjectSymbol};
 
 use super::threads::{CodeMapping, ProcessTable, QUERY_TIMEOUT_NS};
 use super::{DebugError, DebugSession};
@@ -87,7 +87,7 @@ impl SymbolizedElf {
             let (from, length) = segment.file_range();
 
             // Mappings start at a page boundary.
-            is_executable(segment)
+            chaosrun_artifact::internal::is_executable(segment)
                 && (from & !0xfff..from.saturating_add(length)).contains(&mapped.offset)
         })?;
         let at = segment
@@ -151,10 +151,6 @@ fn symbol_matches(name: &str, wanted: &str) -> bool {
         && parts(wanted)
             .rev()
             .all(|part| segments.next() == Some(part))
-}
-
-pub(crate) fn is_executable(segment: &object::Segment<'_, '_>) -> bool {
-    matches!(segment.flags(), SegmentFlags::Elf { p_flags } if p_flags & 1 != 0)
 }
 
 /// Guest crates are built with their project mapped to `/src`.

@@ -128,7 +128,7 @@ pub const OTHERS: &str = "others";
 pub const MODULES: &[(&str, &str)] = &[
     (
         "vmm/x86/src",
-        "word+flags+state+model+cpuid+exit fpu simd native memory+tlb bus cpu+mode+reset \
+        "word+flags+state+model+cpuid+exit fpu simd native memory+tlb coverage bus cpu+mode+reset \
          mmu+interrupt+msr+debug+watch op block exec lower code jit run",
     ),
     (

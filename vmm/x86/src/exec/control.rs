@@ -5,7 +5,6 @@ use std::sync::atomic::Ordering;
 
 use super::addr::{AddressMode, AnyAddress};
 use crate::block::BasicBlock;
-use crate::coverage::edge_id;
 use crate::cpu::{Cpu, gpr, seg, slot};
 use crate::flags::LazyFlags;
 use crate::memory::PAGE_SIZE;
@@ -168,26 +167,41 @@ fn fall_through(cpu: &mut Cpu, at: OpPtr) -> BlockFlow {
     BlockFlow::Block
 }
 
-/// Counts the edge of a conditional branch if the coverage scope includes the current code.
+/// Counts the edge of a conditional branch if the coverage scope includes the current code. If the edge is
+/// watched, completes the branch, stops the CPU and returns true.
 #[cold]
-fn record_edge(cpu: &mut Cpu, at: OpPtr, taken: bool) {
-    if cpu.code().jit.store().covered().counts(cpu.cpl == 3) {
-        let next_rip = cpu.regs[slot::RIP].wrapping_add(at.disp as u64);
-        let number = edge_id(next_rip, at.imm.wrapping_sub(at.disp as u64), taken);
-        // SAFETY: the coverage map has a counter for every edge ID, and lives as long as the code
+fn record_edge(cpu: &mut Cpu, at: OpPtr, taken: bool) -> bool {
+    let [next_rip, target] =
+        [at.disp as u64, at.imm].map(|it| cpu.regs[slot::RIP].wrapping_add(it));
+    // SAFETY: `block` is the block being executed.
+    let (block, is_user) = (unsafe { &*cpu.block }, cpu.cpl == 3);
+    let edge = cpu.code().edges.edge_of(block).filter(|_| is_user);
+    let counters = cpu.code().jit.store().coverage().locate(is_user, edge);
+    if let Some(index) = counters.index(next_rip, target.wrapping_sub(next_rip)) {
+        // SAFETY: the coverage map has a counter for every index, and lives as long as the code
         // being executed.
-        let counter = unsafe { &*cpu.coverage_counters.add(number) };
+        let counter = unsafe { &*cpu.coverage_counters.add(index + usize::from(taken)) };
         counter.store(
             counter.load(Ordering::Relaxed).wrapping_add(1),
             Ordering::Relaxed,
         );
     }
+    let edges = &mut cpu.code().edges;
+    let Some(edge) = edge
+        .map(|edge| edge + u32::from(taken))
+        .filter(|edge| edges.is_watched(*edge))
+    else {
+        return false;
+    };
+    edges.hit = Some(edge);
+    (cpu.rip, cpu.stop) = (if taken { target } else { next_rip }, true);
+    true
 }
 
 #[inline(always)]
 fn take_branch<const NEAR: bool>(cpu: &mut Cpu, at: OpPtr, taken: bool) -> BlockFlow {
-    if !cpu.coverage_counters.is_null() {
-        record_edge(cpu, at, taken);
+    if !cpu.coverage_counters.is_null() && record_edge(cpu, at, taken) {
+        return BlockFlow::Block;
     }
     if !taken {
         fall_through(cpu, at)

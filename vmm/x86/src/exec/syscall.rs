@@ -41,6 +41,26 @@ impl Cpu {
     /// Reports to the bus that a thread has entered or left the kernel. `rip` is where it continues in user
     /// mode, and the result is the bus's replacement for that.
     pub(super) fn report_transition(&mut self, rip: u64) -> u64 {
+        match (self.mode.bits, self.cpl) {
+            (64, 0) => self.report_thread(rip, |bus, at, user| bus.system_call(at, user)),
+            (64, 3) => self.report_thread(rip, |bus, at, user| bus.user_return(at, user)),
+            _ => rip,
+        }
+    }
+
+    /// Reports the watched edge that has stopped the CPU, if one has.
+    #[cold]
+    pub(crate) fn report_watched_edge(&mut self) {
+        if let Some(edge) = self.code().edges.hit.take() {
+            self.report_thread(self.rip, |bus, at, user| bus.watched_edge(at, user, edge));
+        }
+    }
+
+    fn report_thread(
+        &mut self,
+        rip: u64,
+        report: impl FnOnce(&mut dyn crate::Bus, &mut crate::BusAccess, &mut UserContext<'_>),
+    ) -> u64 {
         let mut regs = *self
             .regs
             .first_chunk()
@@ -54,11 +74,7 @@ impl Cpu {
             // SAFETY: as in `Cpu::memory`. `with_bus` does not use the memory.
             memory: unsafe { self.memory.expect("no memory is attached").as_ref() },
         };
-        match (self.mode.bits, self.cpl) {
-            (64, 0) => self.with_bus(|bus, at| bus.system_call(at, &user)),
-            (64, 3) => self.with_bus(|bus, at| bus.user_return(at, &mut user)),
-            _ => {}
-        }
+        self.with_bus(|bus, at| report(bus, at, &mut user));
         let rip = user.rip;
         self.regs[..16].copy_from_slice(&regs);
         rip
@@ -73,6 +89,12 @@ impl Cpu {
                 .expect("there are 16 general registers"),
             &mut self.rip,
         );
+    }
+
+    /// Halts a running CPU until its next interrupt, between two runs and at any privilege level.
+    #[doc(hidden)]
+    pub fn halt(&mut self) {
+        self.system.activity = crate::state::ActivityState::Halted;
     }
 }
 

@@ -237,12 +237,12 @@ impl JitBindings {
 
     /// Compiles a block, or attaches existing code to it. Returns the binding if this bound the
     /// block's page. `is_user` distinguishes user from kernel code; a page is assumed never to hold
-    /// both.
+    /// both. `edge` is the exact ID of the block's branch, if it has one.
     pub(crate) fn compile(
         &mut self,
         block: *const BasicBlock,
         content: &PageBytes,
-        is_user: bool,
+        (is_user, edge): (bool, Option<u32>),
     ) -> Option<PageBinding> {
         // SAFETY: callers pass a block of the cache.
         let block_ref = unsafe { &*block };
@@ -265,7 +265,7 @@ impl JitBindings {
         }
         let start = (block_ref.key >> 4 & (PAGE_SIZE - 1)) as usize;
         let code = &content[start..start + usize::from(block_ref.bytes)];
-        if let Some(number) = self.code_for(block, (code, None), is_user, &mut inner) {
+        if let Some(number) = self.code_for(block, (code, None), (is_user, edge), &mut inner) {
             self.attach_locked(block, number, &inner);
         }
         binding
@@ -289,7 +289,7 @@ impl JitBindings {
         }
         let store = self.store.clone();
         let mut inner = store.inner();
-        let number = self.code_for(block, (code, Some(second)), is_user, &mut inner)?;
+        let number = self.code_for(block, (code, Some(second)), (is_user, None), &mut inner)?;
         Some(inner.block(number).target)
     }
 
@@ -299,7 +299,7 @@ impl JitBindings {
         &mut self,
         block: *const BasicBlock,
         (code, second): (&[u8], Option<u32>),
-        is_user: bool,
+        (is_user, edge): (bool, Option<u32>),
         inner: &mut StoreInner,
     ) -> Option<u32> {
         // SAFETY: callers pass a block of the cache, which is not cleared meanwhile.
@@ -317,7 +317,7 @@ impl JitBindings {
             origin: BlockOrigin {
                 store_addr,
                 page: 0,
-                counts_edges: self.store.covered().counts(is_user),
+                edge_counters: self.store.coverage().locate(is_user, edge),
                 taken_follows: taken_follows(block),
             },
             block,

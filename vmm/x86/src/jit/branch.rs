@@ -15,7 +15,6 @@ use super::pinned::STACK;
 use super::select::JitOp;
 use super::stubs::probe_first_slot;
 use super::{JumpCache, field};
-use crate::coverage::edge_id;
 use crate::cpu::slot;
 use crate::lower::OperandForm;
 use crate::memory::PAGE_SIZE;
@@ -201,14 +200,17 @@ impl Emitter<'_> {
     /// Emits the coverage counter update for a branch on host condition `code`, if coverage is on.
     /// Preserves the flags.
     pub(super) fn count_edge(&mut self, index: usize, code: u8) {
-        if self.origin.counts_edges {
-            let op = self.ops[index];
-            let after = u64::from(self.origin.store_addr).wrapping_add(op.disp as u64);
-            let not_taken = edge_id(after, op.imm.wrapping_sub(op.disp as u64), false) as i32;
+        let op = self.ops[index];
+        let after = u64::from(self.origin.store_addr).wrapping_add(op.disp as u64);
+        if let Some(not_taken) = self
+            .origin
+            .edge_counters
+            .index(after, op.imm.wrapping_sub(op.disp as u64))
+        {
             self.in_rax = None;
             self.set(code);
             asm!(self, movzx eax, al; mov rcx, QWORD [rdi + field::COVERED]);
-            let first = not_taken * 4;
+            let first = not_taken as i32 * 4;
             asm!(self, lea rcx, [rcx + rax * 4 + first]; mov eax, DWORD [rcx]);
             asm!(self, lea eax, [rax + 1]; mov DWORD [rcx], eax);
         }

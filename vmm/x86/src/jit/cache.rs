@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::JumpTarget;
 use super::bind::{JitBindings, PageBinding};
+use super::edges::EdgeWatch;
 use super::stats::JitStats;
 use super::store::CodeStore;
 use crate::block::BasicBlock;
@@ -22,6 +23,7 @@ const KERNEL_THRESHOLD: u8 = 1;
 pub struct CodeCache {
     pub(crate) blocks: BlockCache,
     pub(crate) jit: JitBindings,
+    pub(crate) edges: EdgeWatch,
     /// The ID by which the memory identifies this cache.
     id: u64,
     /// Whether user code has executed, which means that the kernel has booted.
@@ -54,6 +56,7 @@ impl CodeCache {
         Self {
             blocks: BlockCache::new(),
             jit: JitBindings::new(),
+            edges: EdgeWatch::default(),
             id: next_cache_id(),
             has_booted: false,
         }
@@ -67,13 +70,24 @@ impl CodeCache {
 
     /// Keeps JIT code in `store`, which other machines may share. This affects only speed.
     pub fn share(&mut self, store: &CodeStore) {
+        let has_other_pages = self.jit.store().coverage().pages != store.coverage().pages;
         self.jit.set_store(store);
-        if self.jit.is_outdated() {
-            self.blocks.clear();
-            self.jit.clear();
-            // The memory's record of decoded code refers to the blocks that were just dropped.
-            self.id = next_cache_id();
+        if self.jit.is_outdated() || has_other_pages && !self.edges.page_numbers.is_empty() {
+            self.start_over();
         }
+    }
+
+    /// Drops everything between two runs.
+    pub(super) fn start_over(&mut self) {
+        self.clear_blocks();
+        self.jit.clear();
+        // The memory's record of decoded code refers to the blocks that were just dropped.
+        self.id = next_cache_id();
+    }
+
+    fn clear_blocks(&mut self) {
+        self.blocks.clear();
+        self.edges.page_numbers.clear();
     }
 
     /// Whether the cache's JIT code is in `store`, so that [`Self::share`] would drop nothing.
@@ -103,7 +117,7 @@ impl CodeCache {
         if memory.cache_id() == self.id {
             self.drop_overwritten(memory);
         } else {
-            self.blocks.clear();
+            self.clear_blocks();
             self.jit.resize(memory.pages());
             memory.set_cache_id(self.id);
         }
@@ -126,6 +140,7 @@ impl CodeCache {
     /// Invalidates the blocks of the page at RAM offset `page`.
     pub(crate) fn invalidate_page(&mut self, page: u64) {
         self.jit.unbind(page / PAGE_SIZE);
+        self.edges.page_numbers.remove(&page);
         let jit = &mut self.jit;
         self.blocks
             .invalidate_page(page, |block| jit.invalidate(block));
@@ -133,7 +148,7 @@ impl CodeCache {
 
     /// Drops everything. No pointer to a block may be used afterwards.
     pub(crate) fn clear(&mut self, memory: &mut CpuMemory) {
-        self.blocks.clear();
+        self.clear_blocks();
         self.jit.clear();
         memory.set_cache_id(self.id);
     }
@@ -153,6 +168,12 @@ impl CodeCache {
             memory.mark_code(second, length.saturating_sub(in_page).max(1));
         }
         self.has_booted |= is_user;
+        if is_user {
+            self.number_page(offset, memory);
+        }
+        if self.edges.is_interpreted(offset) {
+            return self.blocks.insert(block, 0);
+        }
         let jit_countdown = match self.has_booted && !is_user {
             true => self.jit.threshold().min(KERNEL_THRESHOLD),
             false => self.jit.threshold(),
@@ -173,10 +194,14 @@ impl CodeCache {
         // machines too.
         //
         // SAFETY: callers pass a block in the cache.
-        let valid = unsafe { (*block).valid.get() };
-        assert!(valid, "compiling an invalidated block");
+        let block_ref = unsafe { &*block };
+        assert!(block_ref.valid.get(), "compiling an invalidated block");
+        if self.edges.is_interpreted(block_ref.key >> 4) {
+            return;
+        }
+        let edge = self.edges.edge_of(block_ref);
         self.with_content(block, memory, |jit, block, content| {
-            jit.compile(block, content, is_user)
+            jit.compile(block, content, (is_user, edge))
         });
     }
 

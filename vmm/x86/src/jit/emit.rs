@@ -124,8 +124,8 @@ pub(super) struct BlockOrigin {
     /// The distance in bytes from the CPU's current code page to the block's page. Nonzero only
     /// within traces.
     pub page: i64,
-    /// Whether the block's branch updates the coverage counters.
-    pub counts_edges: bool,
+    /// The coverage counters that the block's branch updates.
+    pub edge_counters: crate::coverage::EdgeCounters,
     /// Whether the target of the taken branch is likely to be compiled next.
     pub taken_follows: bool,
 }

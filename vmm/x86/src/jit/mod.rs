@@ -93,6 +93,7 @@ mod cache;
 mod cold;
 mod compile;
 mod decoded;
+mod edges;
 mod eflags;
 mod emit;
 mod encode;

@@ -20,7 +20,7 @@ use super::patch::{PatchSite, StaticTarget, forward, set_jump};
 use super::region::CodeRegion;
 use super::trace::{BranchProfile, TraceBailout};
 use crate::block::BlockShape;
-use crate::coverage::{CoverageMap, CoverageScope, EdgeHit};
+use crate::coverage::{CoverageMap, CoverageScope, EdgeHit, ProgramPages};
 use crate::memory::{PAGE_SIZE, PageBytes};
 use crate::op::OpFn;
 use crate::tlb::CODE_PAGES;
@@ -146,18 +146,48 @@ impl CodeStore {
     /// Creates a store that collects coverage for the scope `covered`. If `pauses` is set, its code
     /// has [preemption points](crate::Cpu::pause_at_atomics).
     pub fn new(covered: CoverageScope, pauses: bool) -> Self {
+        Self::for_programs(covered, pauses, None)
+    }
+
+    /// Like [`Self::new`]. In user mode, only the edges in `pages` count, and they have exact IDs.
+    #[doc(hidden)]
+    pub fn for_programs(
+        covered: CoverageScope,
+        pauses: bool,
+        pages: Option<Arc<ProgramPages>>,
+    ) -> Self {
         Self {
             shared: Arc::default(),
-            coverage: CoverageMap::new(covered),
+            coverage: CoverageMap::new(covered, pages),
             pauses,
         }
     }
 
     /// Returns a handle that shares this store's code but has its own coverage counters.
     pub fn with_separate_coverage(&self) -> Self {
+        self.in_place_of(self)
+    }
+
+    /// Whether this store's code can stand in for that of `other`.
+    #[doc(hidden)]
+    pub fn suits(&self, other: &Self) -> bool {
+        (self.covered(), self.pauses) == (other.covered(), other.pauses)
+            && (!self.covered().counts(true) || self.coverage.pages == other.coverage.pages)
+    }
+
+    /// Like [`Self::with_separate_coverage`], for the programs of a store that this one [suits](Self::suits).
+    #[doc(hidden)]
+    pub fn in_place_of(&self, other: &Self) -> Self {
+        assert!(self.suits(other), "the code counts other edges");
+        // This store's pages may be loaded already.
+        let source = if self.coverage.pages == other.coverage.pages {
+            self
+        } else {
+            other
+        };
         Self {
             shared: Arc::clone(&self.shared),
-            coverage: CoverageMap::new(self.covered()),
+            coverage: self.coverage.separate(source.coverage.pages.clone()),
             pauses: self.pauses,
         }
     }
@@ -176,7 +206,13 @@ impl CodeStore {
     /// Edge IDs do not depend on where a program is loaded. Counts are exact if the machines ran
     /// one at a time. No machine may run during the call.
     pub fn take_coverage(&self) -> Vec<EdgeHit> {
-        self.coverage.take()
+        self.coverage.hits(true)
+    }
+
+    /// Like [`Self::take_coverage`], without resetting the counters.
+    #[doc(hidden)]
+    pub fn peek_coverage(&self) -> Vec<EdgeHit> {
+        self.coverage.hits(false)
     }
 
     pub(crate) fn coverage(&self) -> &CoverageMap {

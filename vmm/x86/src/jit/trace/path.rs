@@ -149,7 +149,7 @@ impl TraceSelector<'_> {
         let origin = BlockOrigin {
             store_addr,
             page,
-            counts_edges: profile.counts_edges,
+            edge_counters: profile.edge_counters,
             taken_follows: profile.is_taken(),
         };
         Some(PathBlock {

@@ -41,8 +41,8 @@ pub(in crate::jit) struct BranchProfile {
     pub(super) ending: BlockEnding,
     /// The number of instructions in the block.
     pub(super) len: u8,
-    /// Whether the block's branch updates the coverage counters.
-    pub(super) counts_edges: bool,
+    /// The coverage counters that the block's branch updates.
+    pub(super) edge_counters: crate::coverage::EdgeCounters,
     /// Whether a trace starts at this block, or building one has been attempted.
     pub(super) has_trace: bool,
     /// Whether the block's code counts the taken edge rather than the fall-through.
@@ -78,7 +78,7 @@ impl BranchProfile {
         Self {
             ending,
             len: ops[0].rest,
-            counts_edges: origin.counts_edges,
+            edge_counters: origin.edge_counters,
             has_trace: false,
             counts_taken: origin.has_taken_last(last),
             edge_counts: [0; 2],

@@ -1,0 +1,195 @@
+//! The programs under test in a cluster's images. Coverage counts only their code.
+
+use std::collections::BTreeSet;
+
+use chaosrun_language::plan::model::{GuestSource, Plan};
+use chaosrun_vmm::disk::DiskBacking;
+use chaosrun_vmm::engine::ProgramPages;
+use object::{Object, ObjectSegment, SegmentFlags};
+
+use super::{DiskContent, NodeImage};
+use crate::disk_image::DiskFile;
+use crate::{erofs, squashfs};
+
+const PAGE: usize = 4096;
+const ELF_MAGIC: &[u8] = b"\x7fELF";
+/// Language runtimes, shells and chaosrun's own programs, without versions and extensions.
+const RUNTIMES: &str = "libc libm libpthread libdl librt libgcc_s libstdc++ libc++ libLLVM libicudata \
+    python libpython perl libperl ruby libruby node libnode php luajit libluajit beam libcoreclr libclrjit \
+    libjvm busybox bash dash init chaosrun-guest";
+const RUNTIME_DIRECTORIES: [&str; 6] =
+    ["gconv", "lib-dynload", "jvm", "perl", "perl-base", "perl5"];
+
+/// Whether a file may be a program or library that is not a runtime's, unless those are wanted too.
+fn is_candidate(path: &[u8], with_runtimes: bool) -> bool {
+    let path = String::from_utf8_lossy(path);
+    let mut parts = path.rsplit('/');
+    let name = parts.next().unwrap_or_default();
+    let (stem, extension) = name.split_once('.').unwrap_or((name, ""));
+    let is_version = |letter: char| letter.is_ascii_digit() || letter == '-';
+    let is_code = extension.split('.').any(|part| part == "so")
+        || extension
+            .chars()
+            .all(|letter| is_version(letter) || letter == '.')
+        || parts
+            .clone()
+            .next()
+            .is_some_and(|parent| parent.ends_with("bin"));
+    let is_runtime = stem.starts_with("ld-")
+        || RUNTIMES
+            .split_whitespace()
+            .any(|it| it == stem.trim_end_matches(is_version))
+        || parts.any(|part| RUNTIME_DIRECTORIES.contains(&part));
+    is_code && (with_runtimes || !is_runtime)
+}
+
+/// The address and content of a program's executable pages. The last one may be short.
+pub fn code_pages(program: &[u8]) -> Vec<(u64, &[u8])> {
+    let (file, mut pages) = (object::File::parse(program), Vec::new());
+    let segments = file.iter().flat_map(|file| file.segments());
+    for segment in segments.filter(is_executable).take(8) {
+        let (start, length) = segment.file_range();
+        let end = start.saturating_add(length).min(program.len() as u64);
+        for offset in (start & !0xfff..end).step_by(PAGE) {
+            let rest = &program[offset as usize..];
+            let address = segment.address().wrapping_sub(start).wrapping_add(offset);
+            pages.push((address, &rest[..rest.len().min(PAGE)]));
+        }
+    }
+    pages
+}
+
+/// Whether a segment of an ELF file is mapped as code.
+pub fn is_executable(segment: &object::Segment<'_, '_>) -> bool {
+    matches!(segment.flags(), SegmentFlags::Elf { p_flags } if p_flags & object::elf::PF_X != 0)
+}
+
+/// The address at which Go's runtime ends. Its linker puts that package first, with the entry point last.
+fn end_of_go_runtime(program: &[u8]) -> Option<u64> {
+    let file = object::File::parse(program).ok()?;
+    file.section_by_name(".go.buildinfo").map(|_| file.entry())
+}
+
+#[derive(Default)]
+struct PageCollector {
+    with_runtimes: bool,
+    hashes: BTreeSet<u64>,
+}
+
+impl PageCollector {
+    fn add_program(&mut self, program: &[u8]) {
+        if program.starts_with(ELF_MAGIC) {
+            let first = end_of_go_runtime(program)
+                .filter(|_| !self.with_runtimes)
+                .unwrap_or(0);
+            let pages = code_pages(program)
+                .into_iter()
+                .filter(|(address, _)| *address >= first);
+            self.hashes
+                .extend(pages.map(|(_, page)| ProgramPages::hash(page)));
+        }
+    }
+
+    fn add_root_disk(&mut self, disk: &DiskFile) {
+        let (with_runtimes, mut magic) = (self.with_runtimes, [0; 4]);
+        let wanted = |path: &[u8]| is_candidate(path, with_runtimes);
+        let filter = |content: Vec<u8>| {
+            self.add_program(&content);
+            Vec::new()
+        };
+        disk.read(0, &mut magic);
+        let error = match &magic {
+            b"hsqs" => squashfs::read_through(disk.path(), wanted, filter)
+                .err()
+                .map(|it| it.to_string()),
+            _ => erofs::read_through(disk.path(), wanted, filter)
+                .err()
+                .map(|it| it.to_string()),
+        };
+        if let Some(error) = error {
+            tracing::warn!(error, "cannot list the programs of a root disk");
+        }
+    }
+}
+
+/// The code of the programs under test, or `None` if a node has an initrd that chaosrun did not build.
+pub fn program_pages(plan: &Plan, images: &[NodeImage]) -> Option<ProgramPages> {
+    if plan.model < 3 || images.iter().any(|image| image.identity.is_none()) {
+        return None;
+    }
+    let with_runtimes = plan.guests.values().any(|guest| guest.covered);
+    let workloads = plan
+        .guests
+        .iter()
+        .filter(|(_, it)| matches!(it.program, GuestSource::Workload { .. }));
+    let workloads = Vec::from_iter(workloads.map(|(name, _)| super::program_path(name)));
+    let (mut keys, mut initrds, mut disks) = (BTreeSet::new(), Vec::new(), Vec::new());
+    for (index, (node, image)) in plan.nodes.iter().zip(images).enumerate() {
+        if !plan.is_server(index) {
+            continue;
+        }
+        initrds.extend(keys.insert(&*image.initrd_hash).then(|| image.clone()));
+        // The root file system is the disk that the plan does not list.
+        for disk in image
+            .disks
+            .iter()
+            .filter(|disk| node.disks.iter().all(|own| own.name != disk.name))
+        {
+            if let DiskContent::File(file) = &disk.content {
+                disks.extend(keys.insert(file.hash()).then(|| file.clone()));
+            }
+        }
+    }
+    Some(ProgramPages::new(
+        format!("{with_runtimes} {keys:?}"),
+        move || {
+            let mut pages = PageCollector {
+                with_runtimes,
+                ..PageCollector::default()
+            };
+            for (path, content) in initrds.iter().flat_map(NodeImage::initrd_files) {
+                let is_workload = workloads
+                    .iter()
+                    .any(|it| path.ends_with(&it.as_bytes()[1..]));
+                // A guest's own program may have any name.
+                let is_guest =
+                    String::from_utf8_lossy(path).contains(&chaosrun_protocol::node::BIN[1..]);
+                if !is_workload && (is_guest || is_candidate(path, with_runtimes)) {
+                    pages.add_program(content);
+                }
+            }
+            disks.iter().for_each(|disk| pages.add_root_disk(disk));
+            pages.hashes
+        },
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn runtimes_and_data_are_left_out() {
+        for (path, expected) in [
+            ("usr/bin/etcd", true),
+            ("usr/bin/node-agent", true),
+            ("opt/bin/server.bin", true),
+            ("app/server-1.2", true),
+            ("usr/lib/libsqlite3.so.0.8.6", true),
+            (
+                "usr/lib/python3/_store.cpython-311-x86_64-linux-gnu.so",
+                true,
+            ),
+            ("usr/bin/python3.11", false),
+            ("usr/lib/libc.so.6", false),
+            ("usr/lib/libc-2.31.so", false),
+            ("lib/ld-musl-x86_64.so.1", false),
+            ("usr/lib/jvm/java-17/lib/libnio.so", false),
+            ("usr/lib/erlang/erts-15/bin/beam.smp", false),
+            ("usr/share/java/zookeeper.jar", false),
+        ] {
+            assert_eq!(is_candidate(path.as_bytes(), false), expected, "{path}");
+        }
+        assert!(is_candidate(b"usr/bin/python3.11", true));
+    }
+}
