@@ -62,5 +62,10 @@ def run_merge_tier(filters: list[str]) -> None:
     run(*CARGO_TEST, "--no-fail-fast", *selections, "--", "--ignored", "--exact", *(it.name for it in tests))
 
 
+def run_all_cases() -> None:
+    """Repeats the default tier with four times the cases in its seeded tests."""
+    run(*CARGO_TEST, env={"CHAOSRUN_ALL_CASES": "1"})
+
+
 if __name__ == "__main__":
     run_merge_tier(sys.argv[1:])

@@ -250,7 +250,8 @@ fn guest_that_writes_to_every_port_ends() {
 #[ignore = "takes over 10 CPU seconds"]
 fn console_flood_reaches_stdout_and_stops_at_the_time_limit() {
     // mov edx, 0x3f8; mov al, 'x'; out dx, al; jmp to the out
-    let run = boot_code(&[0xba, 0xf8, 3, 0, 0, 0xb0, b'x', 0xee, 0xeb, 0xfd]);
+    let code = [0xba, 0xf8, 3, 0, 0, 0xb0, b'x', 0xee, 0xeb, 0xfd];
+    let run = boot(&executable(&code), &["--for", "10ms", "--memory", "64MiB"]);
     run.assert_exit(PASSED, "time limit reached");
     assert!(run.stdout.len() > 100_000 && run.stdout.bytes().all(|byte| byte == b'x'));
 }

@@ -9,6 +9,11 @@ pub use scratch_dir::ScratchDir;
 pub use skip::{HostFeature, not_checked};
 pub use time_limit::limit_time;
 
+/// The number of cases of a seeded test: a quarter of `all`, unless `CHAOSRUN_ALL_CASES` is set.
+pub fn cases(all: u64) -> u64 {
+    std::env::var_os("CHAOSRUN_ALL_CASES").map_or(all.div_ceil(4), |_| all)
+}
+
 /// Prints a line that names the current test. `eprintln!` would be hidden unless the test fails by itself.
 fn announce(label: &str, test: &std::thread::Thread, text: &str) {
     use std::io::Write;

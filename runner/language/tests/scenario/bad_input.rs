@@ -139,7 +139,7 @@ fn large_files_of_mistakes_end_in_bounded_time() {
             "[[a]]\n",
             ".",
         ] {
-            let text = piece.repeat((1 << 18) / piece.len());
+            let text = piece.repeat(chaosrun_test_support::cases(1 << 18) as usize / piece.len());
             assert!(!code_of_text(&text, language).is_empty(), "{piece:?}");
         }
     }
@@ -267,7 +267,7 @@ fn the_fuzz_targets_accept_mutated_examples() {
     for seed in &corpus {
         fuzz_kdl(seed);
         fuzz_toml(seed);
-        for _ in 0..6 {
+        for _ in 0..chaosrun_test_support::cases(6) {
             let mut bytes = seed.clone();
             for _ in 0..=next(4) {
                 let at = next(bytes.len());

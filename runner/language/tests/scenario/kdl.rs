@@ -326,7 +326,7 @@ const PIECES: [&str; 34] = [
 
 proptest! {
     #![proptest_config(ProptestConfig {
-        cases: 5_000,
+        cases: chaosrun_test_support::cases(5_000) as u32,
         rng_seed: RngSeed::Fixed(1),
         failure_persistence: None,
         ..ProptestConfig::default()

@@ -290,7 +290,7 @@ fn random_programs_of_x86_64_v3_agree_with_the_processor() {
 
 fn check_programs(v3: bool) {
     let seed = setting("DIFF_SEED").unwrap_or(DEFAULT_SEED);
-    let count = setting("DIFF_CASES").unwrap_or(PROGRAMS);
+    let count = setting("DIFF_CASES").unwrap_or(chaosrun_test_support::cases(PROGRAMS));
     let range = setting("DIFF_CASE").map_or(0..count, |case| case..case + 1);
     let mut bench = SequenceTester::new(v3);
     let mut reports = Vec::new();

@@ -84,7 +84,7 @@ fn setting(name: &str) -> Option<u64> {
 fn for_all_cases(test: usize, body: fn(&[u8])) {
     watch();
     let seed = setting("HOSTILE_SEED").unwrap_or(DEFAULT_SEED);
-    let count = setting("HOSTILE_CASES").unwrap_or(CASES);
+    let count = setting("HOSTILE_CASES").unwrap_or(chaosrun_test_support::cases(CASES));
     let range = setting("HOSTILE_CASE").map_or(0..count, |case| case..case + 1);
     let mut failed = Vec::new();
     for index in range {

@@ -25,7 +25,11 @@ fn compare(new: fn() -> TestMachine, forms: &[Code], seeds: Range<u64>) {
 fn random_programs_do_the_same_compiled() {
     let forms = forms();
     assert!(forms.len() > 300, "{} forms", forms.len());
-    compare(TestMachine::new, &forms, 0..40);
+    compare(
+        TestMachine::new,
+        &forms,
+        0..chaosrun_test_support::cases(40),
+    );
 }
 
 /// The x86-64-v2 and v3 forms. The few v3 forms that use general registers and flags are weighted
@@ -44,7 +48,11 @@ fn mixed_forms() -> Vec<Code> {
 
 #[test]
 fn random_programs_of_x86_64_v3_do_the_same_compiled() {
-    compare(TestMachine::with_avx, &mixed_forms(), 0..40);
+    compare(
+        TestMachine::with_avx,
+        &mixed_forms(),
+        0..chaosrun_test_support::cases(40),
+    );
 }
 
 #[test]

@@ -206,7 +206,7 @@ fn compare(seeds: Range<u64>) {
 
 #[test]
 fn random_programs_do_the_same_with_traces() {
-    compare(0..60);
+    compare(0..chaosrun_test_support::cases(60));
 }
 
 #[test]

@@ -43,7 +43,10 @@ fn number(name: &str) -> Option<u64> {
 #[test]
 fn jit_matches_interpreter_on_self_modifying_code() {
     let seed = number("CHAOSRUN_HUNT_SEED").unwrap_or(1);
-    compare(seed, number("CHAOSRUN_HUNT_COUNT").unwrap_or(PROGRAMS));
+    compare(
+        seed,
+        number("CHAOSRUN_HUNT_COUNT").unwrap_or(chaosrun_test_support::cases(PROGRAMS)),
+    );
 }
 
 #[test]

@@ -152,7 +152,8 @@ fn whole_sets_agree_with_trying_all_orders() {
     let mut rng = Xorshift(0x0123_4567_89ab_cdef);
     for has_removes in [false, true] {
         let mut orders = [0, 0];
-        for _ in 0..30_000 {
+        let cases = chaosrun_test_support::cases(30_000);
+        for _ in 0..cases {
             let ops = small(&mut rng, has_removes);
             let expected = has_order(&ops, 0, &BTreeSet::new());
             orders[usize::from(expected)] += 1;
@@ -164,6 +165,6 @@ fn whole_sets_agree_with_trying_all_orders() {
                 ObjectVerdict::Undecided(why) => panic!("{why}: {ops:#?}"),
             }
         }
-        assert!(orders[0] > 3_000 && orders[1] > 3_000, "{orders:?}");
+        assert!(orders.iter().all(|count| *count > cases / 10), "{orders:?}");
     }
 }
