@@ -217,6 +217,9 @@ impl<'a> KnownFindings<'a> {
 
     /// The reason for which a failure is suppressed, if it is.
     pub fn suppression_of(&self, property: &str, observed: &FailureSignature) -> Option<&str> {
+        if observed.is_catch_all() {
+            return None;
+        }
         self.explaining(property, Some(observed))?
             .suppressed
             .as_deref()

@@ -11,6 +11,8 @@ use super::text::cut;
 
 /// Starts the label of evidence for a further failure of the property. The symptom follows.
 pub(crate) const ALSO: &str = "also ";
+/// The symptom of all failures of a property in one run beyond those that are told apart.
+pub(crate) const OTHERS: &str = "further failures";
 const MAX_TEMPLATE_BYTES: usize = 160;
 /// At one site, these faults all interrupt the same step of a program.
 const CRASHES: [&str; 4] = ["kill", "power-loss", "process-kill", "restart"];
@@ -35,6 +37,12 @@ pub struct FailureSignature {
 }
 
 impl FailureSignature {
+    /// Whether it stands for any number of causes, so that no suppression may cover it.
+    #[doc(hidden)]
+    pub fn is_catch_all(&self) -> bool {
+        self.symptom == OTHERS
+    }
+
     /// Whether nothing is known besides the property.
     #[doc(hidden)]
     pub fn is_empty(&self) -> bool {

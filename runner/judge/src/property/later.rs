@@ -8,11 +8,10 @@ use super::check_result::CheckResult;
 use super::checker::{Checker, RunEnd};
 use super::symptom::{BURST_NS, LastWords};
 use crate::outcome::PropertyKind;
-use crate::outcome::signature::ALSO;
+use crate::outcome::signature::{ALSO, OTHERS};
 
 /// Guests choose their lines. Further symptoms share the name [`OTHERS`].
 const MAX_SYMPTOMS: usize = 16;
-const OTHERS: &str = "further failures";
 
 /// Follows a checker that has failed with a new one, and so on.
 #[derive(Clone)]

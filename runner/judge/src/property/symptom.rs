@@ -24,6 +24,20 @@ static ERROR_WORD: LazyLock<Regex> = LazyLock::new(|| {
         .expect("the pattern is valid")
 });
 
+static LOWER_LEVEL: LazyLock<Regex> = LazyLock::new(|| {
+    Regex::new(r"(?i-u)\b(warn|warning|notice|info|debug)\b").expect("the pattern is valid")
+});
+
+/// Whether a line reports an error. A warning that mentions one would give different bugs the same symptom.
+fn is_error(line: &str) -> bool {
+    let word = ERROR_WORD.find(line);
+    word.is_some_and(|word| {
+        LOWER_LEVEL
+            .find(line)
+            .is_none_or(|level| word.start() < level.start())
+    })
+}
+
 /// The end of one node's console.
 #[derive(Debug, Clone, Default)]
 struct ConsoleEnd {
@@ -58,7 +72,7 @@ impl LastWords {
         let end = self.0.entry(line.node.to_owned()).or_default();
         end.error
             .take_if(|(time_ns, _)| line.time_ns.saturating_sub(*time_ns) > BURST_NS);
-        if end.error.is_none() && ERROR_WORD.is_match(&text) {
+        if end.error.is_none() && is_error(&text) {
             end.error = Some((line.time_ns, text.clone()));
         }
         end.last = text;
@@ -242,7 +256,11 @@ mod tests {
             ];
             assert_eq!(symptom("exit", node, &lines), expected);
         }
-        let lines = [(1, "error: no peer yet"), (4_990, "short manifest")];
+        let lines = [
+            (1, "error: no peer yet"),
+            (4_989, "# WARNING a save may fail"),
+            (4_990, "short manifest"),
+        ];
         assert_eq!(
             symptom("exit", "n1", &lines),
             "db ended with exit code 3: short manifest"
