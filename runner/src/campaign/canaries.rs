@@ -140,7 +140,8 @@ impl CanaryTrial {
     }
 
     /// Whether this is a stale replica whose answers a workload checks: against those of its peers, or with
-    /// a history that is among the `data_checks`. If they are still right, it has no data of its own.
+    /// a history that is among the `data_checks`. If none is wrong, it has no data of its own or
+    /// refuses to answer.
     fn is_checked(&self, plan: &Plan, data_checks: &[String]) -> bool {
         let checks = |name: &String| {
             plan.properties
@@ -307,7 +308,7 @@ fn try_all(sweep: &Sweep<'_>, report: &mut RunReport) -> Result<Vec<PropertyResu
             Ok(catchers)
                 if catchers.is_empty() && trial.is_checked(sweep.selected.plan(), data_checks) =>
             {
-                let why = "that server gave the right answers without its data";
+                let why = "the workload checks that server's answers, and it gave no wrong one";
                 report.notes.push(format!(
                     "the canary \"{}\" does not apply: {why}",
                     trial.name

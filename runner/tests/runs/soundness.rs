@@ -89,7 +89,12 @@ fn assert_service_sound(name: &str, generator: &str) {
             r#"guest mariadb { env OPTIONS="--log-bin=binlog --sync-binlog=1" }"#,
         ),
         // A Sentinel that notices a pause or a clock jump stops acting for 30 seconds.
-        "redis_sentinel" => ("", "all", r#"faults { quiet "45s" }; run duration="57s""#),
+        // Redis does not restart from the zeros that a failed write leaves (docs/BUGS.md).
+        "redis_sentinel" => (
+            "",
+            "without-write-errors",
+            r#"faults { quiet "45s" }; run duration="57s""#,
+        ),
         _ => ("", "all", ""),
     };
     assert_sound(
