@@ -17,4 +17,4 @@ class Subject:
     is_control: bool = False
 
     def selection(self) -> list[str]:
-        return [str(self.scenario), "-E", f"scenario({self.variant})"]
+        return [str(self.scenario), *(["-E", f"scenario({self.variant})"] if self.variant else [])]
