@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! puzzle maze | climb [guided|logged] | safe
-//! puzzle lost-update | half-made | lock-order | reuse | closed | overtaken | reread
+//! puzzle lost-update | half-made | lock-order | reuse | closed | overtaken | reread | delayed
 //! puzzle store right|unsynced|early|directory
 //! ```
 
@@ -31,6 +31,7 @@ fn main() -> ExitCode {
         "closed" => races::closed,
         "overtaken" => races::overtaken,
         "reread" => races::reread,
+        "delayed" => races::delayed,
         "store" => store::play,
         other => {
             eprintln!("puzzle: unknown puzzle {other:?}");

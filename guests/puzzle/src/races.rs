@@ -232,6 +232,14 @@ pub fn reread() {
     });
 }
 
+/// Like [`overtaken`], with a little work between the two steps, which a single vCPU can be held in.
+pub fn delayed() {
+    check_then_act(|count, checked| {
+        (0..black_box(3)).for_each(|step| _ = black_box(step));
+        count.swap(checked + 1, Ordering::SeqCst)
+    });
+}
+
 fn check_then_act(act: impl Fn(&AtomicU64, u64) -> u64 + Sync) {
     let (count, start) = (AtomicU64::new(0), now());
     let work = |first: u32| {

@@ -5,6 +5,7 @@
     reason = "this module wraps the host's clock"
 )]
 
+use std::cell::Cell;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use rustix::time::{ClockId, clock_gettime};
@@ -34,6 +35,19 @@ fn cpu_time() -> Duration {
     Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap_or_default()
 }
 
+/// Like [`cpu_time`], but up to 10 ms old. Runs ask after each window, and reading it takes a system call.
+fn recent_cpu_time() -> Duration {
+    thread_local! {
+        static LAST: Cell<Option<(Instant, Duration)>> = const { Cell::new(None) };
+    }
+    let recent = LAST
+        .get()
+        .filter(|(read_at, _)| read_at.elapsed() < Duration::from_millis(10));
+    let reading = recent.unwrap_or_else(|| (now(), cpu_time()));
+    LAST.set(Some(reading));
+    reading.1
+}
+
 /// The end of a budget of wall time, CPU time or both. The default never passes.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Deadline {
@@ -50,7 +64,8 @@ impl Deadline {
     }
 
     pub fn has_passed(self) -> bool {
-        self.wall.is_some_and(|end| now() >= end) || self.cpu.is_some_and(|end| cpu_time() >= end)
+        self.wall.is_some_and(|end| now() >= end)
+            || self.cpu.is_some_and(|end| recent_cpu_time() >= end)
     }
 
     /// The deadline that grants `parts` in `of` of what is left.

@@ -14,7 +14,7 @@ use super::sweep::ReplayMode;
 use super::{files, recording, snapshot};
 use crate::outcome::text::short_line;
 use crate::plan::Plan;
-use crate::plan::model::DecisionSpec;
+use crate::plan::model::{DecisionSpec, StartCrash, StartSpec};
 use crate::recording::{Recording, SnapshotFile, resolve_path};
 use crate::scenario::vocab::NEWEST_MODEL;
 
@@ -154,6 +154,17 @@ fn copy_faults(plan: &mut Plan, recording: &Recording) {
     plan.faults.clone_from(&recorded.faults);
     plan.run.clone_from(&recorded.run);
     plan.ready.seed = recorded.ready.seed;
+    let crash = recorded.ready.start.crash.and_then(|crash| {
+        let name = &recorded.nodes.get(crash.node)?.name;
+        Some(StartCrash {
+            node: plan.nodes.iter().position(|node| node.name == *name)?,
+            ..crash
+        })
+    });
+    plan.change_start(StartSpec {
+        crash,
+        ..recorded.ready.start
+    });
     for (selector, nodes) in &recorded.node_sets {
         (plan.node_sets.entry(selector.clone())).or_insert_with(|| nodes.clone());
     }

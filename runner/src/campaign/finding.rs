@@ -21,6 +21,7 @@ use crate::outcome::Verdict;
 use crate::outcome::model::{ErrorCause, RunReport, ToolError};
 use crate::outcome::signature::FailureSignature;
 use crate::outcome::text::short_line;
+use crate::plan::Plan;
 use crate::plan::model::{ForkSpec, RedrawSpec};
 use crate::property::ReachabilityTally;
 
@@ -70,6 +71,15 @@ pub(super) struct KeptScenario<'a> {
 }
 
 impl FindingCandidate<'_> {
+    /// The scenario's plan, with the start that the timeline had.
+    pub fn plan(&self) -> Plan {
+        let mut plan = self.sweep.selected.plan().clone();
+        self.forks
+            .iter()
+            .for_each(|fork| plan.change_start(fork.start));
+        plan
+    }
+
     /// The reproducer of the timeline as it was found.
     pub fn unminimized(&self) -> Reproducer {
         let plan = &self.sweep.selected.compiled.plan;
@@ -191,7 +201,7 @@ impl FindingCandidate<'_> {
         reproducer: &Reproducer,
         minimized: Option<&Minimized>,
     ) -> String {
-        let plan = &mut self.sweep.selected.plan().clone();
+        let plan = &mut self.plan();
         plan.run.stop_on_failure &= !self.continued;
         let variant = match plan.variant.as_str() {
             "" => String::new(),

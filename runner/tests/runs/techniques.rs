@@ -230,3 +230,76 @@ fn a_stall_lets_a_sleeping_thread_overtake() {
         project(program, "random").run(&[]).exits(PASSED);
     }
 }
+
+const RACE: &str = "the count is unchanged after its check";
+
+#[test]
+#[ignore = "merge: needs the tiny kernel"]
+fn a_hold_at_an_edge_finds_a_race_between_two_calls_of_a_single_vcpu() {
+    let project = puzzle("delayed", "", "techniques=edges rounds=100");
+    let text = fs::read_to_string(project.path("test.kdl")).unwrap();
+    fs::write(
+        project.path("test.kdl"),
+        text.replace(r#""2s""#, r#""100ms""#),
+    )
+    .unwrap();
+    project.run(&["--seeds", "1..5"]).exits(PASSED);
+    let finding = race(&project, RACE);
+    assert!(
+        finding.contains("after edge=") && finding.contains("call-hold"),
+        "{finding}"
+    );
+}
+
+#[test]
+#[ignore = "takes over 10 CPU seconds"]
+fn the_environment_gives_a_node_a_second_vcpu() {
+    let project = puzzle("overtaken", "", "techniques=environment rounds=40");
+    let text = fs::read_to_string(project.path("test.kdl")).unwrap();
+    let faults = r#"faults { random rate="1/1000h" from=pause optional=#true; quiet "0s" }; run"#;
+    let text = text
+        .replace(r#""2s""#, r#""300ms""#)
+        .replace("run duration", &format!("{faults} duration"));
+    fs::write(project.path("test.kdl"), text).unwrap();
+    let finding = race(&project, RACE);
+    assert!(finding.contains("start vcpus=2"), "{finding}");
+}
+
+/// A server that creates two files in its first start. Unless it `repairs` them, it needs both or none.
+fn creator(repairs: bool, more: &str) -> Project {
+    let script = format!(
+        "cd /data; if {repairs} || [ ! -e a ]; then for f in a b; do touch $f; sync; done; fi; \
+         [ -e b ] && echo serving && exec sleep 99"
+    );
+    Project::new(&format!(
+        r#"scenario "creator" schema=1 {{
+    kernel "tiny"
+    guest "creator" {{ packages "busybox"; command "busybox" "sh" "-c" "{script}" }}
+    node "n1" {{ guest "creator"; memory "64MiB"; disk "data" size="16MiB" filesystem="ext4" mount="/data" }}
+    faults {{ random rate="1/1000h" from="power-loss" optional=#true; quiet "100ms" }}
+    ready console="serving" within="5s"
+    run duration="300ms"
+    {more}
+}}"#
+    ))
+}
+
+#[test]
+#[ignore = "merge: needs the tiny kernel"]
+fn crashes_in_the_first_start_find_a_half_created_store() {
+    let (search, property) = (
+        "explore techniques=first-start rounds=2",
+        "the first start survives a crash",
+    );
+    let finding = race(&creator(false, search), property);
+    assert!(finding.contains(r#"crash "n1" after-sync=1"#), "{finding}");
+    let result = creator(true, search).run(&[]);
+    assert!(
+        result.exits(PASSED).report()["exploration"]["arms"]["first-start"]["branches"].as_u64()
+            > Some(2)
+    );
+    for (sync, code, verdict) in [(2, PASSED, "pass"), (3, INCONCLUSIVE, "inconclusive")] {
+        let result = creator(false, &format!("start {{ crash n1 after-sync={sync} }}")).run(&[]);
+        result.exits(code).has_verdict(property, verdict);
+    }
+}

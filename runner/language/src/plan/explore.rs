@@ -44,17 +44,23 @@ pub enum SearchTechnique {
     CrashStates,
     /// Injects faults just after the changes of state that logs, events and histories reveal.
     Transitions,
+    /// Holds or kills a thread at a coverage edge, mostly one that only faults reach.
+    Edges,
+    /// Crashes a server after each sync of its first start.
+    FirstStart,
 }
 
 impl SearchTechnique {
     /// All techniques.
-    pub const ALL: [Self; 6] = [
+    pub const ALL: [Self; 8] = [
         Self::Corpus,
         Self::Environment,
         Self::Sequences,
         Self::CallSites,
         Self::CrashStates,
         Self::Transitions,
+        Self::Edges,
+        Self::FirstStart,
     ];
 
     /// The name in scenarios and reports.
@@ -67,6 +73,8 @@ impl SearchTechnique {
             Self::CallSites => "call-sites",
             Self::CrashStates => "crash-states",
             Self::Transitions => "transitions",
+            Self::Edges => "edges",
+            Self::FirstStart => "first-start",
         }
     }
 }

@@ -17,6 +17,7 @@ mod package_name;
 pub mod placeholder;
 pub mod property;
 pub mod summary;
+mod timeline;
 pub mod user;
 mod validate;
 pub mod workload;

@@ -23,6 +23,7 @@ pub use super::explore::{
     SearchTechnique, SiteFilter,
 };
 pub use super::guest::{GuestSource, GuestSpec, ReadinessProbe, RestartPolicy, RootStorage};
+pub use super::timeline::{ForkSpec, StartCrash, StartSpec};
 
 #[doc(hidden)]
 pub use crate::compat::plan_model::*;
@@ -582,6 +583,9 @@ pub struct ReadySpec {
     /// Whether the cluster is ready at the first `setup_complete` of any program, and not before.
     #[serde(default, skip_serializing_if = "super::compat::is_default")]
     pub first_setup: bool,
+    /// Changes to the first start.
+    #[serde(default, skip_serializing_if = "super::compat::is_default")]
+    pub start: StartSpec,
 }
 
 /// The duration, seeds and limits of a run, and any overrides of its random choices.
@@ -635,47 +639,6 @@ pub struct DecisionSpec {
     pub number: u64,
     /// The value. One that is out of range is clamped.
     pub value: u64,
-}
-
-/// A point in time from which random choices come from other seeds. Absent fields keep their
-/// previous setting.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "Fork")]
-pub struct ForkSpec {
-    /// The time of the fork, counted from when all nodes are ready.
-    pub at_ns: u64,
-    /// The seed for faults and for random network and disk behavior.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub faults: Option<u64>,
-    /// The seed for the guests' random numbers.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub inputs: Option<u64>,
-    /// The seed for vCPU scheduling.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub schedule: Option<u64>,
-    /// Starts a PCT pass that expects this many synchronization steps. Zero starts the pass that
-    /// counts them.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub steps: Option<u32>,
-    /// Whether random faults come in storms: bursts that mostly hit one node.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub storms: Option<bool>,
-    /// Whether randomly timed crashes become ambushes, which wait for unflushed writes or rare
-    /// events on a node.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub ambushes: Option<bool>,
-    /// Whether an environment is drawn.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub vary: Option<bool>,
-    /// Whether faults come in sequences that follow rare activity.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub sequences: Option<bool>,
-    /// A fault at a call site: the numbers of the node, site, phase and attempt.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub probe: Option<[u32; 4]>,
-    /// Begins the quiet period this long after the fork, and ends the run once everything is decided.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub quiet_after_ns: Option<u64>,
 }
 
 /// How a scenario's runs are divided among CI jobs.

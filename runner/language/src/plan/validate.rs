@@ -63,6 +63,9 @@ impl Plan {
             in_range("vcpus", node.vcpus.into(), 1..=8)?;
             in_range("memory_bytes", node.memory_bytes, 1..=1 << 40)?;
         }
+        if let Some(crash) = self.ready.start.crash {
+            in_range("node", crash.node as u64, 0..=self.nodes.len() as u64 - 1)?;
+        }
         for scheduled in &self.faults.schedule {
             match scheduled.trigger {
                 FaultTrigger::Every { period_ns, .. } => {

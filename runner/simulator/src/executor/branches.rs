@@ -26,6 +26,7 @@ type SharedCache<'a> = Mutex<SnapshotCache<Arc<BranchSnapshot<'a>>>>;
 
 /// Executes [`BranchRequest`]s for one cluster on local threads.
 pub struct BranchExecutor<'a> {
+    spec: ClusterSpec<'a>,
     runners: Vec<BranchRunner<'a>>,
     cache: Arc<SharedCache<'a>>,
     root: RootState,
@@ -105,6 +106,7 @@ impl<'a> BranchExecutor<'a> {
             "branch executor ready"
         );
         Ok(Ok(Self {
+            spec,
             runners,
             cache: Arc::new(Mutex::new(SnapshotCache::new(
                 Arc::new(snapshot),
@@ -118,6 +120,7 @@ impl<'a> BranchExecutor<'a> {
     pub(crate) fn split(mut self, parts: usize) -> Vec<Self> {
         let parts = parts.clamp(1, self.runners.len());
         let part = |left| Self {
+            spec: self.spec,
             runners: self.runners.drain(..self.runners.len() / left).collect(),
             cache: Arc::clone(&self.cache),
             root: self.root.clone(),
@@ -141,6 +144,7 @@ impl<'a> BranchExecutor<'a> {
 impl Executor<BranchRequest> for BranchExecutor<'_> {
     fn execute(&mut self, queue: &dyn RequestQueue<BranchRequest, Response<BranchRequest>>) {
         let workers = self.runners.iter_mut().map(|runner| BranchWorker {
+            spec: self.spec,
             runner,
             cache: &self.cache,
             root: &self.root,
@@ -168,6 +172,7 @@ fn apply_hints(
 }
 
 struct BranchWorker<'w, 'a> {
+    spec: ClusterSpec<'a>,
     runner: &'w mut BranchRunner<'a>,
     cache: &'w SharedCache<'a>,
     root: &'w RootState,
@@ -186,7 +191,11 @@ impl Worker<BranchRequest> for BranchWorker<'_, '_> {
     ) -> Response<BranchRequest> {
         check_hash(self.root.ready_ns, self.root.state_hash, request.root_hash)?;
         apply_hints(self.cache, self.queue);
+        if let Some(start) = request.own_start {
+            return super::own_start::run((self.spec, self.root), (request, start), observer);
+        }
         self.runner.observe_sites(false);
+        self.runner.observed_edges = None;
         // A search's path can lead past a failure that it knows.
         self.runner.survives_failures = request.start_ns.is_some();
         let mut id = SnapshotId::ROOT;
@@ -212,6 +221,9 @@ impl Worker<BranchRequest> for BranchWorker<'_, '_> {
             lock(self.cache).insert(ids[index], index + 1, Arc::clone(&start));
         }
         self.runner.observe_sites(request.list_sites);
+        self.runner
+            .observed_edges
+            .clone_from(&request.observed_edges);
         self.runner.survives_failures = request.survives_failures;
         let (result, end) = self.run_segment(&start, &request.segment, observer)?;
         if request.cache_end && !result.summary.over {

@@ -22,6 +22,7 @@ mod branches;
 mod cluster;
 pub(crate) mod interface;
 mod ordered;
+mod own_start;
 mod pool;
 mod request;
 mod result;

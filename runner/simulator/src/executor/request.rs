@@ -6,6 +6,8 @@ use std::collections::BTreeSet;
 use chaosrun_vmm::tape::Tape;
 use serde::{Deserialize, Serialize};
 
+use crate::plan::model::StartSpec;
+
 /// A request to run one branch: follow `path` from the root, which is the ready cluster, then run `segment`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -28,6 +30,12 @@ pub struct BranchRequest {
     /// Whether the branch continues past failures that leave all programs running.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) survives_failures: bool,
+    /// The coverage edges to list among the call sites.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) observed_edges: Option<Vec<u32>>,
+    /// If set, the branch begins with another start of the cluster instead of the root.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) own_start: Option<StartSpec>,
 }
 
 impl BranchRequest {
@@ -42,6 +50,8 @@ impl BranchRequest {
             list_sites: false,
             start_ns: None,
             survives_failures: false,
+            observed_edges: None,
+            own_start: None,
         }
     }
 }

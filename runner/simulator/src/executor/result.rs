@@ -57,6 +57,12 @@ pub struct BranchResult {
     /// What is known about each of the summary's failures.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) causes: BTreeMap<String, ObservedFailure>,
+    /// The edges hit before the timeline's first fault, if the request observed edges.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) faultless_edges: Vec<u32>,
+    /// Whether the cluster was ready before the crash that the request put into its start.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) missed_start_crash: bool,
 }
 
 /// The feedback that a search receives from one branch.
@@ -171,6 +177,8 @@ impl BranchResult {
             decisions: Vec::new(),
             sites: Vec::new(),
             peaks: Vec::new(),
+            faultless_edges: std::mem::take(&mut runner.faultless_edges),
+            missed_start_crash: false,
             causes: violated
                 .map(|one| (one.name.clone(), runner.describe_failure(one)))
                 .collect(),

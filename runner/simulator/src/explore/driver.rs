@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use super::search::{PlannedBranch, Search};
+use super::search::{BranchDetails, PlannedBranch, Search};
 use super::tree::{ROOT, SearchTree, TreeNodeId};
 use crate::executor::{
     BranchRequest, BranchResult, CacheHint, Executor, ExecutorError, OrderedQueue, PathStep,
@@ -75,12 +75,14 @@ fn admit(search: &mut Search, result: &BranchResult, snapshots: &mut SnapshotTra
     // The root has no hash before its first branch, nor has a node that another build added.
     search.tree.set_state_hash(from, result.start_hash);
     snapshots.cached.extend(search.tree.path(from));
-    let node = search.admit_with(
-        &result.summary,
-        &result.sites,
-        &result.peaks,
-        &result.causes,
-    );
+    let details = BranchDetails {
+        sites: &result.sites,
+        peaks: &result.peaks,
+        causes: &result.causes,
+        faultless_edges: &result.faultless_edges,
+        missed_start_crash: result.missed_start_crash,
+    };
+    let node = search.admit_with(&result.summary, details);
     snapshots.add_new_nodes(&search.tree);
     match node {
         Some(node) => {
@@ -105,6 +107,8 @@ fn request(search: &Search, branch: &PlannedBranch) -> BranchRequest {
         list_sites: search.observes_calls(),
         start_ns: Some(tree.get(branch.from).at_ns),
         survives_failures: branch.survives_failures,
+        observed_edges: branch.observed_edges.clone(),
+        own_start: branch.own_start,
     }
 }
 

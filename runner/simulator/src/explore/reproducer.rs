@@ -9,7 +9,7 @@ use kdl::KdlEntry;
 use crate::kdl_writer::{self, NodeBuilder};
 use crate::outcome::event::{InjectedFault, RunEventKind};
 use crate::plan::Plan;
-use crate::plan::model::{DecisionSpec, ForkSpec, RedrawSpec, RunSpec};
+use crate::plan::model::{DecisionSpec, ForkSpec, RedrawSpec, RunSpec, StartSpec};
 use crate::run::RunOutcome;
 use crate::run::injector::{ARM_AHEAD_NS, ENVIRONMENT, FaultCall, SEQUENCE};
 use crate::scenario::scalar::duration_range;
@@ -80,6 +80,10 @@ impl ScheduledFault {
             let RunEventKind::Fault(record) = &event.kind else {
                 continue;
             };
+            // A crash in the first start stays in the `start` block.
+            if event.vtime_ns < ready_ns {
+                continue;
+            }
             let (fault, at_ns) = (&record.fault, event.vtime_ns.saturating_sub(ready_ns));
             let may_end_early = |fault: &InjectedFault| match fault.name.as_str() {
                 "partition" => has_source(fault, SEQUENCE),
@@ -221,6 +225,7 @@ pub fn scenario_text(
         .child(include)
         .child(NodeBuilder::new("model").arg(plan.model))
         .children(left_out)
+        .children(start_node(plan, reproducer))
         .children(faults)
         .child(run_node(&plan.run, plan.faults.overtime_ns, reproducer).after_blank_line())
         .into_file(comment)
@@ -247,6 +252,31 @@ pub fn relocate(text: &str, name: &str, original: &Path, dir: &Path) -> Option<S
     let include = scenario.children_mut().as_mut()?.get_mut("include")?;
     set_argument(include, &relative_path(original, dir).to_string_lossy())?;
     Some(document.to_string())
+}
+
+fn start_node(plan: &Plan, reproducer: &Reproducer) -> Option<NodeBuilder> {
+    let starts = reproducer
+        .forks
+        .iter()
+        .map(|fork| fork.start)
+        .chain([plan.ready.start]);
+    let StartSpec { vcpus, crash } = starts
+        .into_iter()
+        .find(|start| *start != StartSpec::default())?;
+    let crash = crash.and_then(|crash| {
+        let name = plan.nodes.get(crash.node)?.name.as_str();
+        Some(
+            NodeBuilder::new("crash")
+                .arg(name)
+                .prop("after-sync", crash.after_sync),
+        )
+    });
+    Some(
+        NodeBuilder::new("start")
+            .prop("vcpus", vcpus)
+            .children(crash)
+            .inline(),
+    )
 }
 
 fn run_node(run: &RunSpec, overtime_ns: u64, reproducer: &Reproducer) -> NodeBuilder {

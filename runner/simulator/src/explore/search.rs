@@ -9,6 +9,7 @@
 
 mod branch;
 mod corpus;
+mod edges;
 pub(crate) mod exchange;
 pub(crate) mod failures;
 mod inconclusive;
@@ -34,9 +35,9 @@ use crate::executor::{AssertionCounts, BranchSummary};
 use crate::outcome::summary::NetworkSummary;
 use crate::plan::model::SearchTechnique;
 use crate::property::ReachabilityTally;
-use crate::run::failure::ObservedFailure;
 use crate::run::observed::ObservedState;
-use crate::run::{PeakState, SiteVisit, TapePolicy};
+use crate::run::{PeakState, TapePolicy};
+pub(super) use branch::BranchDetails;
 pub use branch::{PlannedBranch, Witness};
 pub use corpus::Corpus;
 use corpus::Novelty;
@@ -256,6 +257,11 @@ impl Search {
             .count() as u64
     }
 
+    /// The number of distinct edges hit. The corpus knows only those of its own branches.
+    pub(super) fn edge_count(&self) -> usize {
+        self.corpus.edge_count().max(self.portfolio.edges.count())
+    }
+
     /// The statistics of all rounds, including one that is incomplete.
     pub(super) fn all_rounds(&self) -> impl Iterator<Item = &RoundStats> {
         self.rounds
@@ -266,15 +272,13 @@ impl Search {
     /// Admits the result of the first planned branch, and plans one more. Returns the new tree node
     /// if the branch's end was added to the tree.
     pub fn admit(&mut self, summary: &BranchSummary) -> Option<TreeNodeId> {
-        self.admit_with(summary, &[], &[], &BTreeMap::new())
+        self.admit_with(summary, BranchDetails::NONE)
     }
 
     pub(super) fn admit_with(
         &mut self,
         summary: &BranchSummary,
-        sites: &[SiteVisit],
-        peaks: &[PeakState],
-        causes: &BTreeMap<String, ObservedFailure>,
+        details: BranchDetails<'_>,
     ) -> Option<TreeNodeId> {
         let branch = self
             .planned
@@ -285,10 +289,21 @@ impl Search {
             None => self.corpus.record_coverage(summary),
             Some(_) => Novelty::default(),
         };
-        let news = self.record_failures(&branch, summary, causes);
+        let news = self.record_failures(&branch, summary, details.causes);
         self.portfolio.react_to(news, &branch);
+        if details.missed_start_crash {
+            self.portfolio.end_start_crashes(&branch);
+        }
+        if branch.observed_edges.is_some() {
+            novelty.edges = self
+                .portfolio
+                .edges
+                .record(&summary.coverage, details.faultless_edges);
+        }
         let is_usable = news == FailureNews::Nothing;
-        let sites = self.portfolio.wanted(if is_usable { sites } else { &[] });
+        let sites = self
+            .portfolio
+            .wanted(if is_usable { details.sites } else { &[] });
         let new_sites = self.portfolio.sites.record(self.branches, &branch, &sites);
         if let Some(technique) = &branch.technique {
             let stats = self.portfolio.stats.entry(technique.clone()).or_default();
@@ -312,7 +327,7 @@ impl Search {
             .at_ns
             .saturating_sub(self.tree.get(branch.from).at_ns);
         if branch.technique.is_none() && is_usable && self.portfolio.uses(SearchTechnique::Corpus) {
-            self.offer_peaks(&branch, summary, peaks, &mut novelty);
+            self.offer_peaks(&branch, summary, details.peaks, &mut novelty);
             let affordable_ns = u128::from(length_ns) * SHORT_BRANCH_INSTRUCTIONS
                 / u128::from(summary.instructions.max(1));
             self.portfolio.busy_stretch_ns = u64::try_from(affordable_ns)

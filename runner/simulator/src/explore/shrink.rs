@@ -38,7 +38,7 @@ pub(super) fn plainer_triggers(base: &Reproducer, index: usize) -> Vec<Reproduce
         FaultCall {
             site: None,
             nth,
-            ..FaultCall::of(&scheduled.fault)?
+            ..FaultCall::of(&scheduled.fault).filter(|call| !call.is_edge())?
         }
         .store_in(&mut scheduled.fault);
         scheduled.at_ns = nth.map_or(scheduled.at_ns, |_| 0);

@@ -73,7 +73,7 @@ pub fn summary(search: &Search, explore: &ExploreSpec, ended: &str) -> Explorati
         branches: search.branches,
         checkpoints: search.tree.count() as u64,
         cells: search.corpus.cells() as u64,
-        coverage: search.corpus.edge_count() as u64,
+        coverage: search.edge_count() as u64,
         virtual_time_ns: search
             .all_rounds()
             .map(|round| round.virtual_ns)

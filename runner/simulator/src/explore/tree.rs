@@ -204,6 +204,7 @@ impl SearchTree {
             sequences: Some(hints.sequences).filter(|now| *now != before.sequences),
             probe: new_seed(StreamTopic::Faults).and(hints.probe),
             quiet_after_ns: new_seed(StreamTopic::Faults).and(hints.quiet_after_ns),
+            ..ForkSpec::default()
         };
         (ForkSpec { at_ns: 0, ..fork } != ForkSpec::default()).then_some(fork)
     }

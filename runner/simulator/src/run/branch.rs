@@ -35,6 +35,10 @@ pub struct BranchRunner<'a> {
     account: ExerciseAccount,
     /// Whether branches continue past failures that are not fatal.
     pub(crate) survives_failures: bool,
+    /// The edges that branches observe like call sites, if the search probes edges.
+    pub(crate) observed_edges: Option<Vec<u32>>,
+    /// The edges that the last branch hit before its timeline's first fault, if it observed edges.
+    pub(crate) faultless_edges: Vec<u32>,
 }
 
 /// The counters at the start of a branch, which its outcome is relative to.
@@ -107,6 +111,8 @@ impl<'a> BranchRunner<'a> {
             peaks: PeakTracker::default(),
             account: ExerciseAccount::default(),
             survives_failures: false,
+            observed_edges: None,
+            faultless_edges: Vec::new(),
         }
     }
 
@@ -165,6 +171,26 @@ impl<'a> BranchRunner<'a> {
         simulation.next_hash = start.next_hash;
         simulation.world.branch(&start.world, &simulation.tape)?;
         self.snapshot()
+    }
+
+    /// The outcome of a run that [`Self::start`] could not bring to ready, with a snapshot of its end.
+    pub(crate) fn failed_start(
+        &mut self,
+        end: RunEndReason,
+    ) -> Result<(BranchSnapshot<'a>, BranchOutcome<'a>), RunError> {
+        let here = self.snapshot()?;
+        let baseline = self.baseline(&here);
+        let outcome = self.outcome(&here, baseline, Some(end))?;
+        Ok((here, outcome))
+    }
+
+    pub(crate) fn awaits_start_crash(&self) -> bool {
+        self.simulation.controller.awaits_start_crash()
+    }
+
+    /// The instructions that all nodes have executed since power-on.
+    pub(crate) fn executed(&self) -> u64 {
+        self.simulation.world.executed()
     }
 
     /// Releases the world for use with another plan.
@@ -259,6 +285,15 @@ impl<'a> BranchRunner<'a> {
         let simulation = &mut self.simulation;
         simulation.pause_ns = until_ns;
         simulation.controller.peaks = Some(PeakTracker::default());
+        simulation
+            .world
+            .observe_edges(self.observed_edges.as_deref().unwrap_or_default());
+        let mut faultless = Vec::new();
+        let mut note_faultless = |simulation: &Simulation<'_>| {
+            if self.observed_edges.is_some() && simulation.controller.fault_count() == 0 {
+                faultless = simulation.world.peek_coverage();
+            }
+        };
         let mut end = None;
         // The end of the run is only detected by one more step.
         while end.is_none()
@@ -269,6 +304,13 @@ impl<'a> BranchRunner<'a> {
             let observes = self.sites.is_some() && allows_faults;
             simulation.world.observe_calls(observes);
             simulation.controller.rare_activity = observes.then(Vec::new);
+            if simulation
+                .controller
+                .next_fault_ns()
+                .is_some_and(|due_ns| due_ns <= simulation.now())
+            {
+                note_faultless(simulation);
+            }
             end = simulation.step(observer)?;
             if let Some(sites) = &mut self.sites {
                 let activity = simulation.controller.rare_activity.take();
@@ -283,6 +325,8 @@ impl<'a> BranchRunner<'a> {
                 end = Some(RunEndReason::Failed);
             }
         }
+        note_faultless(simulation);
+        self.faultless_edges = faultless.iter().map(|hit| hit.way).collect();
         simulation.world.observe_calls(false);
         self.peaks = simulation.controller.peaks.take().unwrap_or_default();
         self.outcome(from, baseline, end)

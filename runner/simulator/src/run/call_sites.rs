@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use chaosrun_vmm::trace::{CallEvent, CallPhase};
+use chaosrun_vmm::trace::{CallEvent, CallKind, CallPhase};
 use serde::{Deserialize, Serialize};
 
 use super::activity::{RareActivity, mix};
@@ -40,6 +40,10 @@ pub struct SiteVisit {
 impl SiteVisit {
     pub(crate) fn key(&self) -> u64 {
         visit_key(&self.event, self.transition)
+    }
+
+    pub(crate) fn is_edge(&self) -> bool {
+        self.event.call.kind == CallKind::Edge
     }
 
     /// Checks a deserialized visit from a timeline that ends at `end_ns`.
@@ -126,7 +130,7 @@ impl SiteSampler {
 
     pub fn add(&mut self, event: &CallEvent, controller: &RunController<'_>) {
         self.sample(event, None, controller);
-        if matches!(event.phase, CallPhase::Flush(_)) {
+        if matches!(event.phase, CallPhase::Flush(_)) || event.call.kind == CallKind::Edge {
             return;
         }
         for node in [Some(event.node), None] {

@@ -20,6 +20,7 @@ use chaosrun_vmm::world::{
 
 use super::logs::captures::{self, PartialCaptures};
 use super::snapshot::EventLog;
+use crate::artifact::internal::program_pages;
 use crate::artifact::node_image::{DiskContent, DiskImage, NodeImage};
 use crate::plan::Plan;
 use crate::plan::model::{
@@ -160,9 +161,10 @@ fn config(
     let mut nodes = Vec::new();
     let explore = plan.explore.as_ref();
     let covered = explore.and_then(|explore| plan.node_sets.get(explore.coverage_on.as_ref()?));
-    for (node, image) in plan.nodes.iter().zip(images) {
+    for (index, (node, image)) in plan.nodes.iter().zip(images).enumerate() {
         let mut engine_options = engine_options;
-        if covered.is_some_and(|covered| !covered.contains(&node.name)) {
+        let is_client = plan.model >= 3 && !plan.is_server(index);
+        if covered.map_or(is_client, |covered| !covered.contains(&node.name)) {
             engine_options.coverage = CoverageScope::Nothing;
         }
         nodes.push(NodeConfig {
@@ -173,7 +175,7 @@ fn config(
     Ok(WorldConfig {
         nodes,
         networks,
-        boots,
+        boots: boots.with_programs(program_pages(plan, images)),
         tape: tape.clone().with_model(model),
         jobs: 1,
     })

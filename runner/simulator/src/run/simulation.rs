@@ -120,6 +120,7 @@ pub(super) fn apply_fork(tape: &mut Tape, fork: &ForkSpec) {
         sequences,
         probe,
         quiet_after_ns,
+        start: _,
     } = *fork;
     if let Some(storms) = storms {
         tape.enable_storms(storms);

@@ -8,12 +8,17 @@
 use chaosrun_vmm::tape::{StreamTopic, Tape};
 use chaosrun_vmm::trace::CallPhase;
 
+/// Stands for the phase of a probe at an edge.
+const EDGE_PHASE: u32 = 1_000;
+
 /// A fault at the next call of a node at a site.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct SiteProbe {
     pub node: usize,
     pub site: u32,
     pub phase: CallPhase,
+    /// Whether the site is a coverage edge.
+    pub is_edge: bool,
     /// Selects the fault among those that are possible.
     pub attempt: u32,
 }
@@ -90,15 +95,17 @@ impl TapePolicy for Tape {
 
     fn probe(&self) -> Option<SiteProbe> {
         let [node, site, phase, attempt] = self.hints().probe?;
+        let is_edge = phase == EDGE_PHASE;
         let phase = match phase {
             0 => CallPhase::Before,
-            1 => CallPhase::After,
+            1 | EDGE_PHASE => CallPhase::After,
             _ => CallPhase::Flush(u8::try_from(phase - 1).ok()?),
         };
         Some(SiteProbe {
             node: node as usize,
             site,
             phase,
+            is_edge,
             attempt,
         })
     }
@@ -108,7 +115,11 @@ impl TapePolicy for Tape {
         hints.probe = Some([
             probe.node as u32,
             probe.site,
-            phase_number(probe.phase),
+            if probe.is_edge {
+                EDGE_PHASE
+            } else {
+                phase_number(probe.phase)
+            },
             probe.attempt,
         ]);
         self.set_hints(hints);

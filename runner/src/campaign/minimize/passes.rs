@@ -251,10 +251,10 @@ impl FindingMinimizer<'_> {
     /// Compiles a candidate to a trial that ends `tail_ns` after its last fault. Returns `None` if the
     /// candidate is invalid or needs other images.
     fn trial(&self, candidate: &Reproducer, tail_ns: Option<u64>) -> Option<TrialRequest> {
-        let original = &self.finding.sweep.selected.compiled;
+        let original = self.finding.plan();
         let text = self.finding.text(self.dir, candidate, None);
         let mut plan = compile_derived(self.finding.sweep.selected, self.dir, &text)?.plan;
-        if plan.nodes != original.plan.nodes || plan.guests != original.plan.guests {
+        if plan.nodes != original.nodes || plan.guests != original.guests {
             return None;
         }
         plan.run.stop_on_failure = !self.finding.continued;

@@ -1,4 +1,4 @@
-//! Lowering of the triggers `before syscall=` and `after syscall=`.
+//! Lowering of the triggers `before syscall=`, `after syscall=` and `after edge=`.
 
 use super::Lowerer;
 use super::fault::FaultWindow;
@@ -80,7 +80,7 @@ impl Lowerer<'_> {
         let after = block.section.name == "after";
         let start_ns = block.amount("start")?;
         self.check_in_window("`start`", start_ns, block.span_of("start"), window)?;
-        let trigger = CallTrigger {
+        let mut trigger = CallTrigger {
             syscalls: block
                 .texts("syscall")
                 .into_iter()
@@ -105,6 +105,17 @@ impl Lowerer<'_> {
             times: block.unsigned("times")?,
         };
         self.check_call_keys(block, &trigger);
+        if let Some(edge) = after.then(|| block.unsigned("edge")).flatten() {
+            self.reject_keys(
+                block,
+                &["syscall", "file", "port", "site"],
+                "can't be combined with `edge`",
+            );
+            if self.model < 3 {
+                self.reject_keys(block, &["edge"], "needs machine model 3");
+            }
+            (trigger.syscalls, trigger.site) = (vec!["edge".to_owned()], Some(edge as u32));
+        }
         let label = format!("@{} {}", block.section.name, trigger.syscalls.join(","));
         Some((FaultTrigger::Call(trigger), label))
     }
@@ -115,7 +126,10 @@ impl Lowerer<'_> {
             self.reject_keys(
                 block,
                 &["event", "console", "fault", "delay"],
-                "can't be combined with `syscall`",
+                match block.has("edge") {
+                    true => "can't be combined with `edge`",
+                    false => "can't be combined with `syscall`",
+                },
             );
             self.reject_keys(
                 block,

@@ -353,7 +353,7 @@ impl Lowerer<'_> {
 
     fn interleave(&mut self, block: &ScenarioBlock) -> InterleaveSpec {
         let Some(block) = block.block("interleave").cloned() else {
-            return InterleaveSpec::RoundRobin { quantum: 10_000 };
+            return InterleaveSpec::DEFAULT;
         };
         let mode = choice(&block, "mode").unwrap_or(InterleaveMode::RoundRobin);
         let inapplicable: &[&str] = match mode {
@@ -378,7 +378,7 @@ impl Lowerer<'_> {
                 ),
             );
         }
-        let max = block.unsigned("max").unwrap_or(1_000_000);
+        let max = block.unsigned("max").unwrap_or(InterleaveSpec::DEFAULT_MAX);
         match mode {
             InterleaveMode::RoundRobin => InterleaveSpec::RoundRobin {
                 quantum: block.unsigned("quantum").unwrap_or(10_000),

@@ -234,7 +234,7 @@ impl Lowerer<'_> {
             }
             TriggerKind::Every => self.every(block, window),
             TriggerKind::Between => self.between(block, window),
-            TriggerKind::After if !block.has("syscall") => self.after(block),
+            TriggerKind::After if !block.has("syscall") && !block.has("edge") => self.after(block),
             TriggerKind::After | TriggerKind::Before => self.call_trigger(block, window),
         }
     }

@@ -149,6 +149,7 @@ fn lower_body(mut ctx: Lowerer<'_>, scenario: &Scenario, body: &ScenarioBlock) -
     let finish = |workload| ctx.finish_workload(workload, &mut nodes);
     let implied = workloads.into_iter().flat_map(finish).collect();
     let ready = ctx.ready(body);
+    let start = ctx.start(body);
     let mut run = ctx.run(body, &nodes);
     let faults = ctx.faults(body, run.duration_ns);
     run.duration_ns = run.duration_ns.saturating_add(faults.overtime_ns);
@@ -158,7 +159,7 @@ fn lower_body(mut ctx: Lowerer<'_>, scenario: &Scenario, body: &ScenarioBlock) -
     ctx.add_upgrades(body, &mut nodes);
     ctx.add_volume_node(body, &mut nodes, &mut networks);
     ctx.warn_unused(body);
-    let plan = Plan {
+    let mut plan = Plan {
         format: FORMAT,
         model: ctx.model,
         name: scenario.name.value.clone(),
@@ -179,6 +180,7 @@ fn lower_body(mut ctx: Lowerer<'_>, scenario: &Scenario, body: &ScenarioBlock) -
         shard: run::shard(body),
         optional: Vec::from_iter(ctx.optional),
     };
+    plan.change_start(start);
     CompiledPlan {
         plan,
         origins: ctx.origins,

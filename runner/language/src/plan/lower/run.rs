@@ -10,7 +10,7 @@ use crate::plan::explore::SiteFilter;
 use crate::plan::model::{
     CoverageSource, DecisionSpec, ExploreMode, ExploreSpec, ForkSpec, GoalDirection,
     InterleaveSpec, IslandSpec, NodeSpec, ReadySignal, ReadySpec, RedrawSpec, RunSpec, SearchGoal,
-    ShardBy, ShardSpec,
+    ShardBy, ShardSpec, StartCrash, StartSpec,
 };
 use crate::scenario::block::{FieldValue, ScenarioBlock};
 use crate::scenario::codes;
@@ -77,7 +77,41 @@ impl Lowerer<'_> {
             within_ns,
             signal,
             seed: block.unsigned("seed"),
+            start: StartSpec::default(),
         }
+    }
+
+    /// Lowers the scenario's `start` block.
+    pub(super) fn start(&mut self, body: &ScenarioBlock) -> StartSpec {
+        let Some(block) = body.block("start") else {
+            return StartSpec::default();
+        };
+        if self.model < 3 {
+            self.reject_keys(body, &["start"], "needs machine model 3");
+        }
+        StartSpec {
+            vcpus: block.unsigned("vcpus").map(|vcpus| vcpus as u32),
+            crash: block
+                .block("crash")
+                .and_then(|crash| self.start_crash(crash)),
+        }
+    }
+
+    fn start_crash(&mut self, crash: &ScenarioBlock) -> Option<StartCrash> {
+        let set = self.nodes_of(crash, "node")?;
+        let set = self.without_workload_node(set, crash.span_of("node"))?;
+        let &[node] = self.members(&set) else {
+            let diag = Diag::error(codes::OUT_OF_RANGE, "`crash` needs exactly one node");
+            self.push(
+                diag.label(crash.span_of("node"), "several nodes")
+                    .help("name one of them"),
+            );
+            return None;
+        };
+        Some(StartCrash {
+            node,
+            after_sync: crash.unsigned("after-sync")?,
+        })
     }
 
     /// Reports a guest's readiness probe if the scenario also sets a readiness condition for all
@@ -233,6 +267,7 @@ impl Lowerer<'_> {
             sequences: fork.field("sequences").map(|_| fork.bool("sequences")),
             probe: probe.map(|numbers| numbers.map(|number| number as u32)),
             quiet_after_ns: fork.amount("quiet-after"),
+            start: StartSpec::default(),
         }
     }
 

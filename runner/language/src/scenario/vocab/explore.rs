@@ -55,6 +55,8 @@ pub static EXPLORE: SectionDef = SectionDef {
                 "call-sites",
                 "crash-states",
                 "transitions",
+ "edges",
+ "first-start",
             ]),
             "The [techniques](EXPLORING.md#techniques) to use. The default is all that suit the mode.",
         ),

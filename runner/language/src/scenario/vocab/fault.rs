@@ -240,6 +240,11 @@ pub static AFTER: SectionDef = SectionDef {
             )
             .default("1"),
             SYSCALL,
+            key(
+                "edge",
+                ValueType::Int(1 << 18, u32::MAX as i64),
+                "The ID of a [coverage edge](EXPLORING.md#edges) to wait for, from a finding.",
+            ),
         ],
         CALL,
         OCCURRENCE,

@@ -93,6 +93,7 @@ const BODY: &[KeyDef] = &[
         ValueType::Block(&READY),
         "When a node counts as ready. Scenario time starts when all nodes are ready.",
     ),
+    key("start", ValueType::Block(&START), "Changes to the first start, before all nodes are ready."),
     key("faults", ValueType::Block(&FAULTS), "The faults to inject, and when."),
     key("properties", ValueType::Block(&PROPERTIES), "The conditions that a run must satisfy."),
     key(
@@ -241,6 +242,44 @@ pub static READY: SectionDef = SectionDef {
              servers. Guest kernels reseed their random generator at that point, but a \
              generator that a program seeded earlier keeps its state.",
         ),
+    ]],
+};
+
+static START: SectionDef = SectionDef {
+    name: "start",
+    doc: "Changes to the first start of the cluster. A search writes this block into the findings of its \
+     [first starts](EXPLORING.md#first-start) and [environments](EXPLORING.md#environment).",
+    args: &[],
+    variadic: false,
+    groups: &[&[
+        key(
+            "vcpus",
+            ValueType::Int(2, 8),
+            "Gives this many vCPUs and `interleave \"races\"` to each node that has the defaults for both, \
+             except the workload's node and those with the role `client`.",
+        ),
+        key(
+            "crash",
+            ValueType::Block(&START_CRASH),
+            "A crash of one node.",
+        ),
+    ]],
+};
+
+static START_CRASH: SectionDef = SectionDef {
+    name: "start.crash",
+    doc: "Kills a node before the cluster is ready, and boots it again. The run fails if the cluster then \
+     does not become ready, and is inconclusive if it is ready before the crash.",
+    args: &["node"],
+    variadic: false,
+    groups: &[&[
+        key("node", ValueType::Names(NameKind::Selector), "The node.").required(),
+        key(
+            "after-sync",
+            ValueType::Int(1, 1_000_000),
+            "The number of calls such as `fsync` that its programs complete first.",
+        )
+        .default("1"),
     ]],
 };
 

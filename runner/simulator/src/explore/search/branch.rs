@@ -1,12 +1,16 @@
 //! Descriptions of branches: a planned branch relative to the search tree, and a witness, which
 //! describes the same timeline from power-on.
 
+use std::collections::BTreeMap;
+
 use chaosrun_vmm::tape::Tape;
 use serde::{Deserialize, Serialize};
 
 use crate::explore::strategy::Strategy;
 use crate::explore::tree::{SearchTree, TreeNodeId};
-use crate::plan::model::{ForkSpec, RedrawSpec};
+use crate::plan::model::{ForkSpec, RedrawSpec, StartSpec};
+use crate::run::failure::ObservedFailure;
+use crate::run::{PeakState, SiteVisit};
 
 /// A branch that the search has planned and whose result it has not yet admitted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,6 +38,32 @@ pub struct PlannedBranch {
     /// Whether the branch continues past failures that are not fatal.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(in crate::explore) survives_failures: bool,
+    /// The coverage edges that the branch reports as sites.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(in crate::explore) observed_edges: Option<Vec<u32>>,
+    /// Set if the branch starts the cluster in another way than the root.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(in crate::explore) own_start: Option<StartSpec>,
+}
+
+/// What a branch reports besides its summary.
+#[derive(Clone, Copy)]
+pub(in crate::explore) struct BranchDetails<'a> {
+    pub sites: &'a [SiteVisit],
+    pub peaks: &'a [PeakState],
+    pub causes: &'a BTreeMap<String, ObservedFailure>,
+    pub faultless_edges: &'a [u32],
+    pub missed_start_crash: bool,
+}
+
+impl BranchDetails<'_> {
+    pub const NONE: Self = Self {
+        sites: &[],
+        peaks: &[],
+        causes: &BTreeMap::new(),
+        faultless_edges: &[],
+        missed_start_crash: false,
+    };
 }
 
 /// The description of a timeline that violated a property or was inconclusive, sufficient to run it
@@ -69,9 +99,14 @@ impl Witness {
             count: redraw.numbers.end.saturating_sub(redraw.numbers.start),
             seed: redraw.seed,
         });
+        let mut forks = tree.forks(branch.from, &branch.tape);
+        // Such a branch has new seeds from the root on, so it has a fork.
+        if let (Some(start), Some(first)) = (branch.own_start, forks.first_mut()) {
+            first.start = start;
+        }
         Self {
             from: branch.from,
-            forks: tree.forks(branch.from, &branch.tape),
+            forks,
             redraws: redraws.collect(),
             at_ns,
             round,

@@ -380,6 +380,7 @@ impl Search {
 mod tests {
     use super::*;
     use crate::explore::checkpoint::tests::checkpoint;
+    use crate::explore::search::BranchDetails;
     use crate::run::failure::ProbedSite;
 
     /// Admits a run that fails with the symptom, faults and probed site, or passes.
@@ -411,7 +412,13 @@ mod tests {
                 },
             );
         }
-        search.admit_with(&summary, &[], &[], &causes);
+        search.admit_with(
+            &summary,
+            BranchDetails {
+                causes: &causes,
+                ..BranchDetails::NONE
+            },
+        );
     }
 
     fn signatures(search: &Search, spare: bool) -> Vec<String> {

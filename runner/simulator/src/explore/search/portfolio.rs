@@ -3,18 +3,22 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 
+use chaosrun_vmm::tape::Stream;
 use serde::{Deserialize, Serialize};
 
+use super::edges::EdgeTable;
 use super::failures::FailureNews;
 use super::short_timelines::ShortTimelines;
 use super::sites::SiteTable;
-use super::stages::{ForkStage, StageId};
+use super::stages::{ForkStage, StageId, StartStage};
 use super::{PlannedBranch, Search};
 use crate::explore::strategy::{Strategy, StrategyStats};
 use crate::outcome::summary::CallSiteSummary;
 use crate::plan::Plan;
 use crate::plan::fault::FaultTrigger;
-use crate::plan::model::{ExploreMode, ExploreSpec, SearchTechnique, SiteFilter};
+use crate::plan::model::{
+    CoverageSource, ExploreMode, ExploreSpec, SearchTechnique, SiteFilter, StartCrash,
+};
 use crate::plan::workload::SYSTEM_NODES;
 use crate::run::SiteVisit;
 use crate::validation::require;
@@ -57,6 +61,14 @@ pub struct Portfolio {
     /// The sites that may be probed; all if empty.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     filters: Vec<SiteFilter>,
+    #[serde(default)]
+    pub(super) edges: EdgeTable,
+    /// The next crash to try in the first start of each kind of server.
+    #[serde(default, skip_serializing_if = "VecDeque::is_empty")]
+    pub(super) start_crashes: VecDeque<StartCrash>,
+    /// Whether a part of the environments gives servers a second vCPU.
+    #[serde(default)]
+    adds_vcpus: bool,
 }
 
 impl Portfolio {
@@ -79,6 +91,12 @@ impl Portfolio {
         let mut triggers = faults.schedule.iter().map(|scheduled| &scheduled.trigger);
         let repeats = !faults.random.is_empty()
             || triggers.any(|it| matches!(it, FaultTrigger::Every { .. }));
+        let counts_edges = matches!(
+            explore.coverage,
+            CoverageSource::Cpu | CoverageSource::Kernel
+        );
+        let is_selected = explore.techniques.contains(&SearchTechnique::FirstStart);
+        let start_crashes = StartStage::first_crashes(plan, is_selected);
         let weight = |technique| match technique {
             _ if !explore.techniques.is_empty() && !explore.techniques.contains(&technique) => 0,
             // Few of its branches reach the final reads.
@@ -92,6 +110,9 @@ impl Portfolio {
             SearchTechnique::Sequences => 3 * u64::from(repeats),
             SearchTechnique::CallSites => 3,
             SearchTechnique::Transitions => 2,
+            SearchTechnique::Edges | SearchTechnique::FirstStart if plan.model < 3 => 0,
+            SearchTechnique::Edges => 2 * u64::from(counts_edges),
+            SearchTechnique::FirstStart => 2 * u64::from(!start_crashes.is_empty()),
             // On a single server, storage is most of what can go wrong.
             SearchTechnique::CrashStates if plan.nodes.len() == 1 => 12,
             SearchTechnique::CrashStates if plan.nodes.len() == 2 => 6,
@@ -119,6 +140,8 @@ impl Portfolio {
             needs_final_reads,
             short: ShortTimelines::for_plan(plan),
             filters: explore.sites.clone(),
+            start_crashes,
+            adds_vcpus: plan.model >= 3 && !plan.single_vcpu_servers().is_empty(),
             ..unguided
         }
     }
@@ -139,6 +162,13 @@ impl Portfolio {
             survives_failures: self.survives_failures,
             short: self.short,
             filters: self.filters.clone(),
+            start_crashes: self
+                .start_crashes
+                .iter()
+                .filter(|_| island == 0)
+                .copied()
+                .collect(),
+            adds_vcpus: self.adds_vcpus,
             ..Self::default()
         }
     }
@@ -157,7 +187,11 @@ impl Portfolio {
         let stages = self.shares.iter().flat_map(|share| {
             let weight = share.weight.saturating_mul(WEIGHT_SCALE);
             let single = StageId::of(share.technique).map(|stage| vec![(stage, weight)]);
-            single.unwrap_or_else(|| corpus_stages(strategies, weight))
+            let mut stages = single.unwrap_or_else(|| corpus_stages(strategies, weight));
+            if self.adds_vcpus && share.technique == Some(SearchTechnique::Environment) {
+                stages.push((StageId::Starts(StartStage::TwoVcpus), weight / 2));
+            }
+            stages
         });
         stages.collect()
     }
@@ -171,6 +205,24 @@ impl Portfolio {
             self.filters.is_empty() || self.filters.iter().any(matches)
         };
         visits.iter().filter(is_wanted).collect()
+    }
+
+    /// The edges that the next branch observes, or `None` if the search does not probe edges.
+    pub(super) fn edges_to_observe(&self, draws: &mut Stream) -> Option<Vec<u32>> {
+        self.uses(SearchTechnique::Edges)
+            .then(|| match self.sites.needs_edges() {
+                true => self.edges.draw(draws),
+                false => Vec::new(),
+            })
+    }
+
+    /// Stops crashing a node's first start once `branch` has shown that it has no further syncs.
+    pub(super) fn end_start_crashes(&mut self, branch: &PlannedBranch) {
+        let node = branch
+            .own_start
+            .and_then(|start| start.crash)
+            .map(|crash| crash.node);
+        self.start_crashes.retain(|crash| Some(crash.node) != node);
     }
 
     /// Adapts to the failures of a branch.

@@ -76,6 +76,11 @@ impl StageScheduler {
         self.accounts.is_empty()
     }
 
+    /// The cost of all branches so far.
+    pub fn cost(&self) -> u64 {
+        self.total(|it| it.cost)
+    }
+
     fn total(&self, part: fn(&StageAccount) -> u64) -> u64 {
         self.accounts.iter().map(part).fold(0, u64::saturating_add)
     }
@@ -202,6 +207,9 @@ impl Search {
         };
         self.scheduler.charge_plan(&plan);
         plan.branch.survives_failures = self.portfolio.survives_failures;
+        if plan.branch.own_start.is_none() {
+            plan.branch.observed_edges = self.portfolio.edges_to_observe(&mut draws);
+        }
         self.planned.push_back(plan.branch);
         self.draws = draws.state().clone();
     }

@@ -21,6 +21,10 @@ use crate::validation::require;
 const MAX_SITES: usize = 4_000;
 /// Transitions are admitted only below this size, because logs with random words yield endless ones.
 const MAX_WITH_TRANSITIONS: usize = 1_500;
+/// At this many sites of edges, those that have been tried make room.
+const MAX_EDGE_SITES: usize = 500;
+/// Observing edges slows a branch down, so it stops while this many are waiting for their first probe.
+const MAX_UNTRIED_EDGES: usize = 16;
 /// The limit on probes in one timeline.
 const MAX_DEPTH: u32 = 3;
 const PERIPHERAL_HANDICAP: u64 = 8;
@@ -81,6 +85,7 @@ impl SiteEntry {
     /// The technique that probes it.
     fn technique(&self) -> SearchTechnique {
         match (self.visit.transition, self.visit.event.phase) {
+            _ if self.visit.is_edge() => SearchTechnique::Edges,
             (Some(_), _) => SearchTechnique::Transitions,
             (_, CallPhase::Flush(_)) => SearchTechnique::CrashStates,
             _ => SearchTechnique::CallSites,
@@ -166,7 +171,7 @@ impl SiteTable {
         let changed = self
             .sites
             .iter()
-            .filter(|(key, site)| mark.get(key) != Some(&site.attempts));
+            .filter(|(key, site)| !site.visit.is_edge() && mark.get(key) != Some(&site.attempts));
         let news = changed.map(|(key, site)| {
             let own = *mark.get(key).unwrap_or(&0)..site.attempts;
             SiteNews(
@@ -199,12 +204,16 @@ impl SiteTable {
         self.sites.len() >= visit.transition.map_or(MAX_SITES, |_| MAX_WITH_TRANSITIONS)
     }
 
-    /// Records the sites of branch number `number`, and returns how many were new.
+    /// Records the sites of branch number `number`, and returns how many calls and transitions were new.
     pub fn record(&mut self, number: u64, branch: &PlannedBranch, visits: &[&SiteVisit]) -> u64 {
         if branch.probes >= MAX_DEPTH || visits.is_empty() {
             return 0;
         }
-        let before = self.sites.len();
+        if self.edge_sites().count() >= MAX_EDGE_SITES {
+            self.sites
+                .retain(|_, site| !site.visit.is_edge() || site.attempts == 0);
+        }
+        let mut new = 0;
         for &visit in visits {
             let entry = SiteEntry::new(visit.clone(), number);
             let is_full = self.is_full_for(visit);
@@ -225,7 +234,10 @@ impl SiteTable {
                     }
                 }
                 None if is_full => {}
-                None => _ = self.sites.insert(visit.key(), entry),
+                None => {
+                    new += u64::from(!visit.is_edge());
+                    self.sites.insert(visit.key(), entry);
+                }
             }
         }
         let timeline = ObservedTimeline {
@@ -236,7 +248,15 @@ impl SiteTable {
         self.timelines.insert(number, timeline);
         let used: BTreeSet<u64> = self.sites.values().map(|site| site.timeline).collect();
         self.timelines.retain(|number, _| used.contains(number));
-        (self.sites.len() - before) as u64
+        new
+    }
+
+    fn edge_sites(&self) -> impl Iterator<Item = &SiteEntry> {
+        self.sites.values().filter(|site| site.visit.is_edge())
+    }
+
+    pub fn needs_edges(&self) -> bool {
+        self.edge_sites().filter(|site| site.attempts == 0).count() < MAX_UNTRIED_EDGES
     }
 
     pub fn count_repeat(&mut self, key: u64) {
@@ -284,6 +304,7 @@ impl SiteTable {
             node: event.node,
             site: event.call.site,
             phase: event.phase,
+            is_edge: site.visit.is_edge(),
             attempt: attempt as u32,
         });
         let passes = attempt / site.visit.probes;
@@ -328,7 +349,7 @@ impl SiteTable {
         } in self
             .sites
             .values()
-            .filter(|site| site.visit.transition.is_none())
+            .filter(|site| site.visit.transition.is_none() && !site.visit.is_edge())
         {
             let call = &visit.event.call;
             let row = rows.entry(call.site).or_insert_with(|| CallSiteSummary {

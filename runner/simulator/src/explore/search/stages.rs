@@ -3,6 +3,7 @@
 mod forks;
 mod probes;
 mod seeds;
+mod starts;
 
 use chaosrun_vmm::tape::Stream;
 use serde::{Deserialize, Serialize};
@@ -12,6 +13,7 @@ use crate::plan::model::SearchTechnique;
 pub(super) use forks::{ForkStage, LongRun};
 use probes::ProbeStage;
 pub(super) use seeds::SeedStage;
+pub(super) use starts::StartStage;
 
 /// One way to plan branches.
 pub(super) trait SearchStage {
@@ -51,6 +53,7 @@ pub(super) enum StageId {
     Seeds(SeedStage),
     Probes(ProbeStage),
     Forks(ForkStage),
+    Starts(StartStage),
 }
 
 impl StageId {
@@ -63,6 +66,8 @@ impl StageId {
             Some(SearchTechnique::CallSites) => Self::Probes(ProbeStage::CallSites),
             Some(SearchTechnique::CrashStates) => Self::Probes(ProbeStage::CrashStates),
             Some(SearchTechnique::Transitions) => Self::Probes(ProbeStage::Transitions),
+            Some(SearchTechnique::Edges) => Self::Probes(ProbeStage::Edges),
+            Some(SearchTechnique::FirstStart) => Self::Starts(StartStage::Crash),
             Some(SearchTechnique::Corpus) => return None,
         })
     }
@@ -72,6 +77,7 @@ impl StageId {
             Self::Seeds(stage) => stage,
             Self::Probes(stage) => stage,
             Self::Forks(stage) => stage,
+            Self::Starts(stage) => stage,
         }
     }
 }

@@ -7,6 +7,7 @@
 
 mod early_end;
 mod observe;
+mod start_crash;
 
 use chaosrun_vmm::machine::StateHash;
 use chaosrun_vmm::tape::Tape;
@@ -14,6 +15,7 @@ use chaosrun_vmm::trace::CallEvent;
 use chaosrun_vmm::world::{OperationCommand, WorldCommand, WorldCounters, WorldEvent};
 
 use self::early_end::EarlyEnd;
+use self::start_crash::StartCrashStage;
 use super::activity::{ActivityClock, RareActivity};
 use super::failure::ObservedFailure;
 use super::injector::{
@@ -79,6 +81,7 @@ pub(super) struct RunController<'a> {
     /// Whether only a fatal failure ends the run, whatever the plan says.
     pub survives_failures: bool,
     early_end: EarlyEnd,
+    start_crash: StartCrashStage,
     /// A message for each fault that could not be undone.
     unhealed: Vec<String>,
     /// The state that the guests have published, which guides a search.
@@ -141,6 +144,7 @@ impl<'a> RunController<'a> {
             failed: false,
             survives_failures: false,
             early_end: EarlyEnd::default(),
+            start_crash: StartCrashStage::default(),
             unhealed: Vec::new(),
             observed_state: ObservedState::default(),
             log_patterns: LogPatterns::from_plan(plan),
@@ -268,6 +272,7 @@ impl<'a> RunController<'a> {
             self.next_fault_ns(),
             readiness,
             self.early_end.next_check_ns,
+            self.start_crash.due_ns(),
         ];
         let reboots = self
             .lifecycles
@@ -326,7 +331,9 @@ impl<'a> RunController<'a> {
         for node in self.readiness.on_time(self.now_ns) {
             self.emit_node_change(self.now_ns, node, NodeChange::Ready);
         }
-        let all = self.ready_ns.is_none() && self.readiness.is_ready();
+        let all = self.ready_ns.is_none()
+            && self.start_crash.due_ns().is_none()
+            && self.readiness.is_ready();
         if all {
             tracing::debug!(at_ns = self.now_ns, "all nodes are ready");
             self.ready_ns = Some(self.now_ns);
@@ -341,13 +348,15 @@ impl<'a> RunController<'a> {
     pub fn becomes_ready(&self) -> bool {
         let mut readiness = self.readiness.clone();
         readiness.on_time(self.now_ns);
-        self.ready_ns.is_none() && readiness.is_ready()
+        self.ready_ns.is_none() && self.start_crash.due_ns().is_none() && readiness.is_ready()
     }
 
     /// Advances the fault injector, and returns the commands that the world must execute now, in
     /// order.
     pub fn due_commands(&mut self) -> Vec<WorldCommand> {
-        let mut commands = self.due_reboots();
+        let crash = self.due_start_crash();
+        let mut commands = self.apply_actions(crash);
+        commands.extend(self.due_reboots());
         for node in self.start_order.take_due(self.plan, self.now_ns) {
             self.injector.start_programs(node);
         }
@@ -361,12 +370,17 @@ impl<'a> RunController<'a> {
 
     /// Takes the commands that the world must execute before those of [`Self::due_commands`].
     pub fn take_operations(&mut self) -> Vec<OperationCommand> {
-        self.injector.take_operations()
+        let mut operations = self.injector.take_operations();
+        operations.extend(self.start_crash_operation());
+        operations
     }
 
     /// Passes on the calls at which traps have stopped nodes.
     pub fn on_traps(&mut self, traps: Vec<CallEvent>) {
         for event in traps {
+            if self.start_crash.on_trap(&event) {
+                continue;
+            }
             let at = event
                 .time
                 .as_nanos()
@@ -560,6 +574,7 @@ impl<'a> RunController<'a> {
             results.extend(self.startup.check_starts(&wrecked));
             results.extend(self.injector.check_tests());
         }
+        results.extend(self.check_start_crash(end, &results));
         self.lost
             .apply(self.plan, is_complete.then_some(self.now_ns), &mut results);
         results

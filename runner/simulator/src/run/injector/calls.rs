@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use chaosrun_vmm::trace::{CallEvent, CallFate, CallPhase, CallTrap, TRAP_STOP_NS};
+use chaosrun_vmm::trace::{CallEvent, CallFate, CallKind, CallPhase, CallTrap, TRAP_STOP_NS};
 use chaosrun_vmm::world::OperationCommand;
 use serde::{Deserialize, Serialize};
 
@@ -84,11 +84,17 @@ impl FaultCall {
         Self::deserialize(fault.details.named.get("call")?).ok()
     }
 
+    /// Whether this is a coverage edge, which only its `site` identifies.
+    pub fn is_edge(&self) -> bool {
+        self.syscall == CallKind::Edge.name()
+    }
+
     /// What the call operates on, in the words of a signature.
     pub fn place(&self) -> String {
         match (&self.file, self.port) {
             (Some(file), _) => chaosrun_vmm::trace::file_role(file),
             (None, Some(port)) => format!("port {port}"),
+            (None, None) if self.is_edge() => format!("an edge in {}", self.program),
             (None, None) => self.syscall.clone(),
         }
     }
@@ -101,13 +107,17 @@ impl FaultCall {
             CallPhase::After => ("after", None),
         };
         NodeBuilder::new(name)
-            .prop("syscall", self.syscall.as_str())
+            .prop(
+                "syscall",
+                (!self.is_edge()).then_some(self.syscall.as_str()),
+            )
+            .prop("edge", self.site.filter(|_| self.is_edge()))
             .prop("on", self.node.as_str())
             .prop("program", glob::Pattern::escape(&self.program))
             .prop("file", self.file.as_deref().map(glob::Pattern::escape))
             .prop("port", self.port)
             .prop("flush", flush)
-            .prop("site", self.site)
+            .prop("site", self.site.filter(|_| !self.is_edge()))
             .prop("nth", self.nth)
     }
 

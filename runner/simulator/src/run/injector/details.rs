@@ -34,11 +34,14 @@ pub(super) fn ratio(chance: Chance) -> String {
 pub fn fault_to_kdl(fault: &InjectedFault) -> String {
     let node = crate::kdl_writer::fault(fault);
     match FaultCall::of(fault) {
-        Some(call) => FaultCall { site: None, ..call }
-            .to_kdl()
-            .child(node)
-            .inline()
-            .to_string(),
+        Some(call) => FaultCall {
+            site: call.site.filter(|_| call.is_edge()),
+            ..call
+        }
+        .to_kdl()
+        .child(node)
+        .inline()
+        .to_string(),
         None => node.to_string(),
     }
 }

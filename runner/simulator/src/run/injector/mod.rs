@@ -75,6 +75,7 @@ pub use commands::CommandResult;
 pub use details::fault_to_kdl;
 pub(crate) use environment::ENVIRONMENT;
 pub(crate) use ledger::FaultLedger;
+pub(crate) use permits::allows_early_crash;
 pub(crate) use probe::PROBE;
 pub(super) use repair::class_for_checkers;
 pub(crate) use sequence::SEQUENCE;

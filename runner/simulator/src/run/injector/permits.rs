@@ -8,12 +8,13 @@ use super::budget::FaultCost;
 use super::calls::one_of;
 use super::queue::ScheduledEvent;
 use super::storm::log_uniform_over;
+use crate::plan::Plan;
 use crate::plan::fault::{
     FaultEffect, FaultGenerator, FaultSpec, FaultTrigger, NetworkAction, NodeAction,
     PartitionLayout, ProcessAction,
 };
 use crate::plan::model::DurationRange;
-use crate::scenario::vocab::FaultKind;
+use crate::scenario::vocab::{FaultKind, NodeKind};
 
 /// A kind of fault that the plan allows now.
 #[derive(Debug, Clone, Copy)]
@@ -58,6 +59,29 @@ pub(super) fn standalone(faults: &[FaultSpec]) -> Option<(&FaultSpec, DurationRa
     let [fault] = faults else { return None };
     let duration = fault.duration.or(fault.action.restart_after().copied())?;
     Some((fault, duration, target_set(&fault.action)?))
+}
+
+/// Whether the plan lets `node` crash at any time from the start of a run.
+pub(crate) fn allows_early_crash(plan: &Plan, node: &String) -> bool {
+    let has_node = |set: &str| {
+        plan.node_sets
+            .get(set)
+            .is_some_and(|set| set.contains(node))
+    };
+    let is_crash =
+        |kind: &FaultKind| matches!(kind, FaultKind::Node(NodeKind::Kill | NodeKind::PowerLoss));
+    let mut random = plan
+        .faults
+        .random
+        .iter()
+        .filter(|generator| generator.start_ns == 0);
+    let periodic = plan.faults.schedule.iter().filter(|scheduled| {
+        matches!(scheduled.trigger, FaultTrigger::Every { period_ns, start_ns, .. } if start_ns <= period_ns)
+    });
+    random.any(|generator| has_node(&generator.target.from) && generator.kinds.iter().any(is_crash))
+        || periodic
+            .filter_map(|scheduled| standalone(&scheduled.faults))
+            .any(|(fault, _, set)| has_node(set) && is_crash(&fault.action.kind()))
 }
 
 impl<'p> FaultInjector<'p> {

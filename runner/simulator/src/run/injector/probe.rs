@@ -86,6 +86,11 @@ impl<'p> FaultInjector<'p> {
         if let Some(probe) = self.tape.probe() {
             let mut trap = CallTrap::default();
             (trap.site, trap.phase) = (Some(probe.site), probe.phase);
+            let trap = if probe.is_edge {
+                CallTrap::at_edge(probe.site)
+            } else {
+                trap
+            };
             self.arm_trap(
                 &[probe.node],
                 trap,

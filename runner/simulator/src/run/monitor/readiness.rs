@@ -70,6 +70,12 @@ impl ReadinessMonitor {
         self.update(node, enough)
     }
 
+    /// Makes a node that has crashed in its first start report again.
+    pub fn on_crash(&mut self, node: usize) {
+        self.nodes[node].ready = false;
+        self.nodes[node].set_up_pids.clear();
+    }
+
     /// Handles an SDK event. Returns whether it makes the node ready.
     pub fn on_event(&mut self, node: usize, name: &str) -> bool {
         let wanted = matches!(&self.signal, ReadySignal::Event { name: wanted } if wanted == name);

@@ -177,6 +177,8 @@ impl Search {
             probes: 0,
             site: None,
             survives_failures: false,
+            observed_edges: None,
+            own_start: None,
         }
     }
 }

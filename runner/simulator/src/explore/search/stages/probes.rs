@@ -1,4 +1,4 @@
-//! The stages that inject a fault at a call of an earlier branch.
+//! The stages that inject a fault at a call or an edge of an earlier branch.
 
 use chaosrun_vmm::tape::Stream;
 use serde::{Deserialize, Serialize};
@@ -20,6 +20,7 @@ pub(in crate::explore::search) enum ProbeStage {
     CallSites,
     CrashStates,
     Transitions,
+    Edges,
 }
 
 impl ProbeStage {
@@ -28,6 +29,7 @@ impl ProbeStage {
             Self::CallSites => SearchTechnique::CallSites,
             Self::CrashStates => SearchTechnique::CrashStates,
             Self::Transitions => SearchTechnique::Transitions,
+            Self::Edges => SearchTechnique::Edges,
         }
     }
 }

@@ -84,6 +84,8 @@ impl Search {
             probes: 0,
             site: None,
             survives_failures: false,
+            observed_edges: None,
+            own_start: None,
         }
     }
 

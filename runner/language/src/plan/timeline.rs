@@ -1,0 +1,119 @@
+//! What sets a timeline of a search apart from the scenario's own run: how it starts, and where it forks.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::Plan;
+use super::model::InterleaveSpec;
+use super::workload::WORKLOAD_NODE;
+
+/// A point in time from which random choices come from other seeds. Absent fields keep their
+/// previous setting.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Fork")]
+pub struct ForkSpec {
+    /// The time of the fork, counted from when all nodes are ready.
+    pub at_ns: u64,
+    /// The seed for faults and for random network and disk behavior.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub faults: Option<u64>,
+    /// The seed for the guests' random numbers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub inputs: Option<u64>,
+    /// The seed for vCPU scheduling.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub schedule: Option<u64>,
+    /// Starts a PCT pass that expects this many synchronization steps. Zero starts the pass that
+    /// counts them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub steps: Option<u32>,
+    /// Whether random faults come in storms: bursts that mostly hit one node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub storms: Option<bool>,
+    /// Whether randomly timed crashes become ambushes, which wait for unflushed writes or rare
+    /// events on a node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ambushes: Option<bool>,
+    /// Whether an environment is drawn.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub vary: Option<bool>,
+    /// Whether faults come in sequences that follow rare activity.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sequences: Option<bool>,
+    /// A fault at a call site: the numbers of the node, site, phase and attempt.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub probe: Option<[u32; 4]>,
+    /// Begins the quiet period this long after the fork, and ends the run once everything is decided.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub quiet_after_ns: Option<u64>,
+    /// How the cluster started, in the first fork of a search's timeline. A plan has this in `ready`.
+    #[serde(default, skip_serializing_if = "super::compat::is_default")]
+    #[schemars(skip)]
+    #[doc(hidden)]
+    pub start: StartSpec,
+}
+
+/// Changes to the first start of a cluster.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Start")]
+pub struct StartSpec {
+    /// The vCPUs that were given to the servers that had the default of one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub vcpus: Option<u32>,
+    /// A crash before the cluster is ready.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub crash: Option<StartCrash>,
+}
+
+/// A `kill` of a node during its first start. The node boots again at once.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct StartCrash {
+    /// The index of the node.
+    pub node: usize,
+    /// The number of syncs that its programs complete first.
+    pub after_sync: u64,
+}
+
+impl Plan {
+    /// Whether the node with this index belongs to the system under test.
+    #[doc(hidden)]
+    pub fn is_server(&self, index: usize) -> bool {
+        let node = self.selectable_nodes().get(index);
+        node.is_some_and(|node| {
+            node.name != WORKLOAD_NODE && node.roles.iter().all(|role| role != "client")
+        })
+    }
+
+    /// The indices of the servers whose vCPUs the scenario leaves at the default.
+    #[doc(hidden)]
+    pub fn single_vcpu_servers(&self) -> Vec<usize> {
+        let has_default = |index: &usize| {
+            let node = &self.nodes[*index];
+            node.vcpus == 1 && node.interleave == InterleaveSpec::DEFAULT && self.is_server(*index)
+        };
+        (0..self.nodes.len()).filter(has_default).collect()
+    }
+
+    /// Applies changes to the first start, in addition to any that the plan has.
+    #[doc(hidden)]
+    pub fn change_start(&mut self, start: StartSpec) {
+        if let Some(vcpus) = start.vcpus {
+            for index in self.single_vcpu_servers() {
+                let node = &mut self.nodes[index];
+                (node.vcpus, node.interleave) = (
+                    vcpus,
+                    InterleaveSpec::Races {
+                        max: InterleaveSpec::DEFAULT_MAX,
+                    },
+                );
+            }
+        }
+        let own = &mut self.ready.start;
+        (own.vcpus, own.crash) = (start.vcpus.or(own.vcpus), start.crash.or(own.crash));
+    }
+}
+
+impl InterleaveSpec {
+    pub(super) const DEFAULT: Self = Self::RoundRobin { quantum: 10_000 };
+    pub(super) const DEFAULT_MAX: u64 = 1_000_000;
+}
