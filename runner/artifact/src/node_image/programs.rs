@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use chaosrun_language::plan::model::{GuestSource, Plan};
 use chaosrun_vmm::disk::DiskBacking;
 use chaosrun_vmm::engine::ProgramPages;
-use object::{Object, ObjectSegment, SegmentFlags};
+use object::{Object, ObjectSection, ObjectSegment, SegmentFlags};
 
 use super::{DiskContent, NodeImage};
 use crate::disk_image::DiskFile;
@@ -64,10 +64,14 @@ pub fn is_executable(segment: &object::Segment<'_, '_>) -> bool {
     matches!(segment.flags(), SegmentFlags::Elf { p_flags } if p_flags & object::elf::PF_X != 0)
 }
 
-/// The address at which Go's runtime ends. Its linker puts that package first, with the entry point last.
+/// The address at which Go's runtime ends. The linker puts that package first, and its system calls last.
 fn end_of_go_runtime(program: &[u8]) -> Option<u64> {
+    // `runtime.settls`, which calls `arch_prctl(ARCH_SET_FS)`. Stripped programs have it too.
+    const SET_TLS: &[u8] = b"\x48\xc7\xc7\x02\x10\0\0\x48\xc7\xc0\x9e\0\0\0\x0f\x05";
     let file = object::File::parse(program).ok()?;
-    file.section_by_name(".go.buildinfo").map(|_| file.entry())
+    let text = file.section_by_name(".go.buildinfo").and(file.section_by_name(".text"))?;
+    let offset = text.data().ok()?.windows(SET_TLS.len()).position(|bytes| bytes == SET_TLS)?;
+    text.address().checked_add(offset as u64)
 }
 
 #[derive(Default)]
