@@ -69,8 +69,14 @@ fn end_of_go_runtime(program: &[u8]) -> Option<u64> {
     // `runtime.settls`, which calls `arch_prctl(ARCH_SET_FS)`. Stripped programs have it too.
     const SET_TLS: &[u8] = b"\x48\xc7\xc7\x02\x10\0\0\x48\xc7\xc0\x9e\0\0\0\x0f\x05";
     let file = object::File::parse(program).ok()?;
-    let text = file.section_by_name(".go.buildinfo").and(file.section_by_name(".text"))?;
-    let offset = text.data().ok()?.windows(SET_TLS.len()).position(|bytes| bytes == SET_TLS)?;
+    let text = file
+        .section_by_name(".go.buildinfo")
+        .and(file.section_by_name(".text"))?;
+    let offset = text
+        .data()
+        .ok()?
+        .windows(SET_TLS.len())
+        .position(|bytes| bytes == SET_TLS)?;
     text.address().checked_add(offset as u64)
 }
 

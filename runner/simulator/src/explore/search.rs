@@ -56,7 +56,7 @@ pub use crate::compat::explore_search::*;
 /// The maximum number of witnesses stored for one violated property.
 const MAX_WITNESSES: usize = 3;
 /// The number of branches that a search with probes plans before it has any result.
-const FIRST_WINDOW: u64 = 2;
+const FIRST_WINDOW: u64 = 1;
 /// Short branches are shortened to about this many instructions.
 const SHORT_BRANCH_INSTRUCTIONS: u128 = 100_000_000;
 

@@ -107,15 +107,17 @@ impl Portfolio {
             SearchTechnique::Environment if needs_final_reads => 4,
             SearchTechnique::Environment => 2 * u64::from(has_faults),
             SearchTechnique::Sequences if plan.nodes.len() > 2 => 10 * u64::from(repeats),
+            SearchTechnique::Sequences if plan.nodes.len() == 1 => 8 * u64::from(repeats),
             SearchTechnique::Sequences => 3 * u64::from(repeats),
+            SearchTechnique::CallSites if plan.nodes.len() <= 2 => 6,
             SearchTechnique::CallSites => 3,
             SearchTechnique::Transitions => 2,
             SearchTechnique::Edges | SearchTechnique::FirstStart if plan.model < 3 => 0,
             SearchTechnique::Edges => 2 * u64::from(counts_edges),
             SearchTechnique::FirstStart => 2 * u64::from(!start_crashes.is_empty()),
             // On a single server, storage is most of what can go wrong.
-            SearchTechnique::CrashStates if plan.nodes.len() == 1 => 12,
-            SearchTechnique::CrashStates if plan.nodes.len() == 2 => 6,
+            SearchTechnique::CrashStates if plan.nodes.len() == 1 => 36,
+            SearchTechnique::CrashStates if plan.nodes.len() == 2 => 12,
             SearchTechnique::CrashStates => 3,
         };
         let plain = match weight(SearchTechnique::Corpus) {

@@ -15,6 +15,8 @@ use crate::validation::{require, require_plausible};
 
 /// Restoring, hashing and judging a branch take about as long as this many instructions.
 const BRANCH_OVERHEAD: u64 = 5_000_000;
+/// A first guess at how many probes cost as much as a whole run.
+const PROBES_PER_RUN: u64 = 8;
 /// The limit on the extra branches that a stage is charged for trying an option again.
 const MAX_PASS_PENALTY: u64 = 3;
 
@@ -85,11 +87,16 @@ impl StageScheduler {
         self.accounts.iter().map(part).fold(0, u64::saturating_add)
     }
 
-    /// The mean cost of a stage's branches, or of all if it has none yet.
+    /// The mean cost of a stage's branches, or a guess from all branches if it has none yet.
     fn expected_cost(&self, account: &StageAccount) -> u64 {
         let overall = || {
+            let divisor = if matches!(account.stage, StageId::Probes(_)) {
+                PROBES_PER_RUN
+            } else {
+                1
+            };
             self.total(|it| it.cost)
-                .checked_div(self.total(|it| it.branches))
+                .checked_div(self.total(|it| it.branches) * divisor)
         };
         account
             .cost
