@@ -14,6 +14,8 @@ from .common import RELEASES, ROOT, WORK, current, output, release, require, run
 SDK = ["chaosrun-sdk"]
 
 SIMULATOR_MODULES = "allocator crash_report executor explore guest_exec host_memory replay run".split()
+FOREIGN_ALIASES = {"run": ["report"], "defect": ["Running"]}
+MIRRORS = r" in \S*runner/(language/src/(plan|scenario)|judge/src/outcome)/"
 
 # Differences from a544e72 that docs/COMPATIBILITY.md explains, as patterns.
 KNOWN = {
@@ -88,31 +90,44 @@ def semver_checks() -> Path:
     return program
 
 
-def rustdoc(folder: Path, package: str) -> Any:
-    """The rustdoc JSON of a library, as cargo-semver-checks would generate it."""
+def rustdoc(folder: Path, packages: list[str]) -> dict[str, Any]:
+    """The rustdoc JSON of libraries. One command documents all, so that dependencies are checked once."""
     target = WORK / "rustdoc"
     flags = "-Zunstable-options --output-format=json --document-private-items --document-hidden-items"
     environment = {"RUSTC_BOOTSTRAP": "1", "RUSTDOCFLAGS": f"{flags} --cap-lints=allow"}
     cargo = ["cargo", "doc", "--locked", "--lib", "--no-deps", f"--target-dir={target}"]
-    run(*cargo, f"--package={package}", cwd=folder, env=environment)
-    return json.loads((target / "doc" / f"{package.replace('-', '_')}.json").read_text())
+    # Otherwise cargo would take the JSON of another checkout for that of this one.
+    shutil.rmtree(target / "doc", ignore_errors=True)
+    run(*cargo, *(f"--package={package}" for package in packages), cwd=folder, env=environment)
+    files = {package: target / "doc" / f"{package.replace('-', '_')}.json" for package in packages}
+    return {package: json.loads(file.read_text()) for package, file in files.items()}
 
 
-def compare(package: str, baseline: Any) -> None:
+def is_growth_of_mirrors(failure: str) -> bool:
+    """Whether a failed lint only lists new fields or variants of types that mirror the language or reports."""
+    places = failure.partition("Failed in:")[2].strip().splitlines()
+    is_growth = failure.startswith(("constructible_struct_adds_field:", "enum_variant_added:"))
+    return is_growth and bool(places) and all(re.search(MIRRORS, place) for place in places)
+
+
+def is_compatible(baseline: Any, today: Any) -> bool:
     then, now = WORK / "baseline.json", WORK / "current.json"
     then.write_text(json.dumps(baseline))
-    now.write_text(json.dumps(rustdoc(ROOT, package)))
+    now.write_text(json.dumps(today))
     files = [f"--baseline-rustdoc={then}", f"--current-rustdoc={now}"]
-    run(semver_checks(), "semver-checks", "--release-type=minor", *files)
+    command = [str(semver_checks()), "semver-checks", "--release-type=minor", "--color=never", *files]
+    ended = subprocess.run(command, stdout=subprocess.PIPE, text=True)
+    failures = ended.stdout.split("--- failure ")[1:]
+    breaks = [failure for failure in failures if not is_growth_of_mirrors(failure)]
+    print(*breaks, sep="\n", flush=True)
+    return ended.returncode == 0 or (bool(failures) and not breaks)
 
 
-def check_split_crate(commit: str) -> None:
-    """Checks `chaosrun` against a release in which some of today's re-exported crates were its modules.
+def split(baseline: Any) -> Iterator[tuple[str, Any]]:
+    """Divides a release's `chaosrun` among the crates that have its modules today.
 
-    cargo-semver-checks does not follow re-exports of other crates. So each group of the release's modules is
-    compared with the crate that has it today.
+    cargo-semver-checks does not follow re-exports of other crates. Each result is valid until the next.
     """
-    baseline = rustdoc(sources(commit, WORK / "sources" / commit), "chaosrun")
     index = baseline["index"]
 
     def children(module: Any) -> Any:
@@ -123,22 +138,39 @@ def check_split_crate(commit: str) -> None:
         children(module)[:] = [child for child in children(module) if child not in taken]
         return taken
 
+    # runner/tests/cli/released_api.rs checks these aliases, which `chaosrun` adds to other crates' items.
+    for item in index.values():
+        if "module" in item["inner"] and item["name"] in FOREIGN_ALIASES:
+            items = ((child, index[str(child)]) for child in children(item))
+            names = ((child, it["name"] or it["inner"].get("use", {}).get("name")) for child, it in items)
+            children(item)[:] = [child for child, name in names if name not in FOREIGN_ALIASES[item["name"]]]
+
     root = index[str(baseline["root"])]
     artifact, simulator = take(root, ["artifact"]), take(root, SIMULATOR_MODULES)
-    compare("chaosrun", baseline)
+    yield "chaosrun", baseline
 
-    # `run::report` is an alias that `chaosrun` adds. runner/tests/cli/released_api.rs checks it.
-    for module in simulator:
-        if index[str(module)]["name"] == "run":
-            take(index[str(module)], ["report"])
-    root["name"], children(root)[:] = "chaosrun_simulator", simulator
-    compare("chaosrun-simulator", baseline)
+    if simulator:
+        root["name"], children(root)[:] = "chaosrun_simulator", simulator
+        yield "chaosrun-simulator", baseline
 
     for module in artifact:
         baseline["root"] = module
         index[str(module)]["name"] = "chaosrun_artifact"
         index[str(module)]["inner"]["module"]["is_crate"] = True
-        compare("chaosrun-artifact", baseline)
+        yield "chaosrun-artifact", baseline
+
+
+def check_crates(commits: list[str]) -> None:
+    now, broken = rustdoc(ROOT, libraries()), []
+    for commit in commits:
+        manifests = output("git", "grep", "-h", "^name = ", commit, "--", "*Cargo.toml")
+        crates = SDK if commit == RELEASES[0] else [name for name in now if f'"{name}"' in manifests]
+        for package, whole in rustdoc(sources(commit, WORK / "sources" / commit), crates).items():
+            for name, part in split(whole) if package == "chaosrun" else [(package, whole)]:
+                print(f"=== {name} against {commit}", flush=True)
+                if not is_compatible(part, now[name]):
+                    broken.append(f"{name} against {commit}")
+    require(not broken, ", ".join(broken))
 
 
 def check() -> None:
@@ -151,12 +183,4 @@ def check() -> None:
         gone = sorted(item for item in then - now if not re.match(KNOWN.get(commit, "$^"), item))
         gone += [f"option: {' '.join(words)}" for words in lines if not accepts(program, words)]
         require(not gone, f"nothing is gone since {commit}, but:\n" + "\n".join(gone))
-    for commit in RELEASES:
-        manifests = output("git", "grep", "-h", "^name = ", commit, "--", "*Cargo.toml")
-        crates = [name for name in libraries() if f'"{name}"' in manifests and name != "chaosrun"]
-        if commit == RELEASES[0]:
-            crates = SDK
-        else:
-            check_split_crate(commit)
-        chosen = [f"--package={name}" for name in crates]
-        run(semver_checks(), "semver-checks", "--release-type=minor", f"--baseline-rev={commit}", *chosen)
+    check_crates(RELEASES)

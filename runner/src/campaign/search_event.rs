@@ -11,11 +11,6 @@ use crate::plan::Plan;
 #[derive(Debug, Clone, Copy)]
 #[non_exhaustive]
 pub enum SearchEvent<'a> {
-    /// A step without progress of its own begins, or the last such step has ended.
-    Waiting {
-        /// What is awaited, such as `starting 3 nodes`. `None` ends the wait.
-        what: Option<&'a str>,
-    },
     /// The cluster is ready, and the search starts or resumes.
     Started {
         /// The plan that is searched.
@@ -60,6 +55,11 @@ pub enum SearchEvent<'a> {
     },
     /// The minimizer has finished with the finding, or has given up.
     MinimizeFinished,
+    /// A step without progress of its own begins, or the last such step has ended.
+    Waiting {
+        /// What is awaited, such as `starting 3 nodes`. `None` ends the wait.
+        what: Option<&'a str>,
+    },
 }
 
 impl Campaign {

@@ -29,9 +29,10 @@ fn storms_and_ambushes_are_set_independently() {
 
 /// The semver check cannot see these, because they join a module of another crate.
 #[test]
-fn the_report_functions_are_still_in_run() {
+fn aliases_of_other_crates_items_still_exist() {
     use chaosrun::run::report::{Context, failed_to_run, report, trim};
     let _ = (failed_to_run, report, trim);
+    let _: Option<chaosrun::defect::Running> = None;
     assert_eq!(
         std::any::TypeId::of::<Context>(),
         std::any::TypeId::of::<chaosrun::campaign::report::ReportContext>()
