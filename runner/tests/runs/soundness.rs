@@ -27,8 +27,11 @@ fn path(name: &str) -> PathBuf {
 
 /// Searches a scenario, and returns the report after checking that all of it passes.
 fn search(body: &str, options: &[&str]) -> Value {
-    let scenario = format!("scenario test schema=1 {{\n{body}\nexplore rounds=2\n}}");
-    let result = Project::new(&scenario).run(options);
+    let scenario =
+        format!("scenario test schema=1 {{\n{body}\nexplore rounds=2 minimize=#false\n}}");
+    let project = Project::new(&scenario);
+    let result = project.run(options);
+    assert_eq!(result.report()["findings"], json!([]));
     assert_eq!(result.errors(), []);
     for property in result.report()["properties"].as_array().unwrap() {
         assert_eq!(property["verdict"], "pass", "{property:#}");

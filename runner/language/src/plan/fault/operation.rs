@@ -43,6 +43,15 @@ impl InjectableError {
         }
     }
 
+    /// The errors that `random` and a search may choose. Linux returns `EINTR` only from a blocking call of a
+    /// program that handles signals, so others need not expect it.
+    #[doc(hidden)]
+    pub fn drawable(model: u32) -> impl Iterator<Item = Self> {
+        Self::ALL
+            .into_iter()
+            .filter(move |error| model < 3 || error.name != "EINTR")
+    }
+
     /// Looks up an error by name.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
@@ -172,5 +181,17 @@ impl OperationAction {
 
     pub(super) const fn scope(&self) -> FaultScope<'_> {
         FaultScope::Nodes(self.target())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_older_models_draw_eintr() {
+        let draws_eintr =
+            |model| InjectableError::drawable(model).any(|error| error.name == "EINTR");
+        assert_eq!([1, 2, 3].map(draws_eintr), [true, true, false]);
     }
 }

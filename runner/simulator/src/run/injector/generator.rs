@@ -117,6 +117,7 @@ impl FaultInjector<'_> {
             _ => all.from.clone(),
         };
         let mut from = DrawContext {
+            model: self.plan.model,
             varies: self.varies(),
             stream: self.stream(&generator.name),
             all,

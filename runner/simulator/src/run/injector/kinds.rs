@@ -35,6 +35,7 @@ const MS: u64 = 1_000_000;
 /// kind, not in the plan. They are wide enough to expose bugs and narrow enough that a correct
 /// system survives.
 pub(super) struct DrawContext<'a> {
+    pub model: u32,
     pub stream: &'a mut Stream,
     /// All nodes that the generator may target.
     pub all: FaultTarget,

@@ -192,7 +192,7 @@ impl<'p> FaultInjector<'p> {
             .flat_map(|disk| &disk.mount);
         let on_disk = (event.call.file.as_deref())
             .is_some_and(|file| mounts.any(|path| file.starts_with(path)));
-        for error in InjectableError::ALL {
+        for error in InjectableError::drawable(self.plan.model) {
             let implied = match error.name {
                 "EIO" if on_disk => FaultKind::Disk(DiskKind::DiskWriteError),
                 "ENOSPC" if on_disk => FaultKind::Disk(DiskKind::DiskFull),

@@ -41,7 +41,7 @@ pub(super) fn draw(
     Some(match kind {
         OperationFaultKind::CallHold => OperationAction::CallHold { target },
         OperationFaultKind::CallError => {
-            let errors = InjectableError::ALL;
+            let errors = Vec::from_iter(InjectableError::drawable(draw.model));
             let error = errors[draw.stream.below(errors.len() as u64) as usize]
                 .name
                 .to_owned();
