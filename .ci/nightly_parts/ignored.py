@@ -20,7 +20,7 @@ PROGRAMS = {
 }
 
 # Tests whose servers come from conda-forge.
-CONDA = ["/conda::", "services_are_the_same"]
+CONDA = ["/conda::", "services_are_the_same", "published_bugs_notice"]
 
 
 def check(part: str, test: IgnoredTest) -> None:

@@ -104,7 +104,7 @@ def rustdoc(folder: Path, packages: list[str]) -> dict[str, Any]:
 
 
 def is_growth_of_mirrors(failure: str) -> bool:
-    """Whether a failed lint only lists new fields or variants of types that mirror the language or reports."""
+    """Whether a lint lists only new fields or variants of types that mirror the language or reports."""
     places = failure.partition("Failed in:")[2].strip().splitlines()
     is_growth = failure.startswith(("constructible_struct_adds_field:", "enum_variant_added:"))
     return is_growth and bool(places) and all(re.search(MIRRORS, place) for place in places)

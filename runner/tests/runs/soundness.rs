@@ -108,6 +108,41 @@ fn assert_service_sound(name: &str, generator: &str) {
     );
 }
 
+#[test]
+#[ignore = "takes 25 CPU minutes, and needs micromamba"]
+fn published_bugs_notice_every_canary_once_they_are_fixed() {
+    let quiet = r#"faults { quiet "10s" }"#;
+    for (name, variant, more) in [
+        ("published/etcd-14370", "variant=fixed", quiet),
+        ("published/mariadb-lost-update", "variant=fixed", ""),
+        ("published/postgresql-g2-item", "variant=fixed", ""),
+        ("found/nats-full-disk", "variant=explicit-limit", quiet),
+        ("found/valkey-aof-tail", "", quiet),
+        ("benchmark/published/etcd-14370", "variant=fixed", quiet),
+        ("benchmark/published/etcd-watches", "variant=fixed", quiet),
+        (
+            "benchmark/published/postgresql-g2-item",
+            "variant=fixed",
+            quiet,
+        ),
+        (
+            "benchmark/published/sqlite-wal-reset",
+            "variant=fixed",
+            quiet,
+        ),
+        ("benchmark/published/zookeeper-4785", "variant=fixed", quiet),
+    ] {
+        let base = path(&format!("../scenarios/{name}"));
+        let project = Project::new(&format!(
+            "scenario test schema=1 {{ include {base:?} {variant} without=faults; {more} }}"
+        ));
+        let result = project.run(&["--canaries", "--seed", "1"]);
+        result
+            .exits(PASSED)
+            .prints(r#"canary "all servers lose data": caught by history"#);
+    }
+}
+
 macro_rules! searches {
     ($check:ident: $($name:ident $($generator:literal)?),*) => {$(
         #[test]

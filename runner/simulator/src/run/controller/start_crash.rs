@@ -97,7 +97,7 @@ impl RunController<'_> {
         self.plan.ready.start.crash.is_some() && self.start_crash != StartCrashStage::Done
     }
 
-    /// The verdict about the crash, for a run that ends with `end`. It does not repeat a failure in `results`.
+    /// The verdict about the crash at the `end` of a run, unless it would repeat a failure in `results`.
     pub(super) fn check_start_crash(
         &self,
         end: &RunEndReason,
