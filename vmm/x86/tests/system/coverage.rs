@@ -6,7 +6,7 @@ use chaosrun_x86::{CodeStore, CoverageScope, CpuExit, ProgramPages};
 use iced_x86::code_asm::*;
 
 use crate::harness::TestMachine;
-use crate::harness::layout::{CODE, flag};
+use crate::harness::layout::{CODE, USER_CODE, flag};
 
 /// A loop whose branch is taken the given number of times and then falls through.
 fn rounds(a: &mut CodeAssembler, taken: u32) -> Result<(), IcedError> {
@@ -60,7 +60,8 @@ fn nested_loops(
         a.test(ecx, ecx)?;
         a.jz(outer)
     });
-    let page = Vec::from_iter((0..512).flat_map(|word| m.peek64(CODE + 8 * word).to_le_bytes()));
+    let page =
+        Vec::from_iter((0..512).flat_map(|word| m.peek64(USER_CODE + 8 * word).to_le_bytes()));
     let hashes = is_known.then(|| ProgramPages::hash(&page));
     let pages = ProgramPages::new(String::new(), move || hashes.into_iter().collect());
     let store = CodeStore::for_programs(covered, false, Some(Arc::new(pages)));

@@ -50,7 +50,8 @@ fn only_an_idle_machine_may_lag_behind() {
 
 #[test]
 fn inconsistent_nodes_are_refused() {
-    let stop = json!({"until": 0, "phase": "before", "caller": [1, [0, 0], 0]});
+    let stop =
+        json!({"until": 0, "phase": "before", "caller": [1, [0, 0], 0], "is_at_edge": false});
     let process =
         json!({"1": {"program": "", "directory": "", "files": {}, "mappings": {}, "threads": 0}});
     let frame = json!([{"time": 0, "kind": {"Frame": {"nic": 0, "bytes": []}}}]);
