@@ -144,8 +144,8 @@ fn only_the_coverage_of_chosen_programs_counts_however_they_are_executed() {
     let [one, both, all] =
         [[true, false], [true; 2], [false; 2]].map(|covered| edges(covered, &[]));
     assert!(
-        Some(0) < one && one < both && both < all,
-        "unrestricted coverage should include init: {one:?} {both:?} {all:?}"
+        Some(0) < one && one < both && both == all,
+        "coverage should leave out init: {one:?} {both:?} {all:?}"
     );
     assert_eq!(edges([true, false], &["--interpret"]), one);
 }

@@ -291,7 +291,7 @@ fn crashes_in_the_first_start_find_a_half_created_store() {
         "explore techniques=first-start rounds=2",
         "the first start survives a crash",
     );
-    let finding = race(&creator(false, search), property);
+    let finding = race(&creator(false, search), "no-hang");
     assert!(finding.contains(r#"crash "n1" after-sync=1"#), "{finding}");
     let result = creator(true, search).run(&[]);
     assert!(
