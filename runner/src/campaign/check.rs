@@ -1,5 +1,7 @@
 //! Compilation of scenario files into plans, with all of their errors and warnings.
 
+mod memoized;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
@@ -11,6 +13,7 @@ use crate::scenario::access::host_access;
 use crate::scenario::diag::{Diag, DiagSeverity};
 use crate::scenario::source::{SourceMap, Span};
 use crate::scenario::{LoadedFile, codes};
+use memoized::MemoizedFiles;
 
 /// A scenario file after parsing and compiling.
 #[derive(Debug)]
@@ -106,14 +109,14 @@ fn check(file: &ScenarioFile, options: CheckOptions) -> CheckedFile {
         no_build,
     } = options;
     let mut loaded = load_file(file, no_build);
-    let files = HostFiles {
+    let files = MemoizedFiles::new(HostFiles {
         kernels: if presence_only {
             BTreeMap::new()
         } else {
             cached_kernels()
         },
         presence_only,
-    };
+    });
     let compile =
         |scenario| compile_with_model(scenario, &loaded.sources, &files, &mut loaded.diags, model);
     let mut plans: Vec<CompiledPlan> = loaded.scenarios.iter().map(compile).collect();
