@@ -138,6 +138,12 @@ pub trait Checker: CloneChecker + Send + Sync {
 
     /// Returns the results at the end of the run.
     fn finish(&mut self, end: &RunEnd) -> Vec<CheckResult>;
+
+    /// The failures that a violated result of [`Self::finish`] does not mention.
+    #[doc(hidden)]
+    fn other_failures(&self, _end: &RunEnd) -> Vec<CheckResult> {
+        Vec::new()
+    }
 }
 
 /// Object-safe cloning for checkers, implemented for every `Checker + Clone`.

@@ -12,7 +12,7 @@ use super::custom;
 use super::doubtful::distrust;
 use super::eventually::EventuallyChecker;
 use super::exit::{ExitChecker, loses_memory};
-use super::later::LaterFailures;
+use super::later::{LaterFailures, with_symptoms};
 use super::linearizable::LinearizableChecker;
 use super::lines::LineSplitter;
 use super::models;
@@ -229,7 +229,17 @@ impl Checkers {
         for (index, checker) in checkers.iter_mut().enumerate() {
             let words = self.failed.get(&index).unwrap_or(words);
             for result in checker.finish(end) {
-                let result = words.attach_to(result);
+                let mut result = words.attach_to(result);
+                if result.is_violated() {
+                    let others = checker
+                        .other_failures(end)
+                        .into_iter()
+                        .map(|it| words.attach_to(it));
+                    result = with_symptoms(
+                        result,
+                        &others.map(|it| (it.symptom(), it.reason)).collect(),
+                    );
+                }
                 results.push(
                     later
                         .get(&index)

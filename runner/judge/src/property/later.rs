@@ -69,13 +69,18 @@ impl LaterFailures {
 
     /// Adds the other symptoms to the evidence of the first checker's result.
     pub fn attach_to(&self, result: CheckResult) -> CheckResult {
-        let first = result.symptom();
-        let others = self
-            .reasons
-            .iter()
-            .filter(|(symptom, _)| **symptom != first);
-        others.fold(result, |result, (symptom, reason)| {
-            result.evidence(&format!("{ALSO}{symptom}"), reason)
-        })
+        with_symptoms(result, &self.reasons)
     }
+}
+
+/// Adds the `reasons` of other failures, by symptom, to the evidence of `result`.
+pub(super) fn with_symptoms(
+    result: CheckResult,
+    reasons: &BTreeMap<String, String>,
+) -> CheckResult {
+    let first = result.symptom();
+    let others = reasons.iter().filter(|(symptom, _)| **symptom != first);
+    others.fold(result, |result, (symptom, reason)| {
+        result.evidence(&format!("{ALSO}{symptom}"), reason)
+    })
 }

@@ -103,19 +103,34 @@ impl ServicesChecker {
         }
     }
 
-    fn crash_loop(&self, now_ns: u64) -> Option<(&String, String)> {
-        let ((node, service), record) = self
+    fn crash_loops(&self, now_ns: u64) -> impl Iterator<Item = (&String, String)> {
+        let looping = self
             .uptimes
             .iter()
-            .find(|(_, record)| record.is_looping(now_ns))?;
-        let longest = human_duration(record.longest_ns);
-        let exits = record.exits;
-        Some((
-            node,
-            format!(
+            .filter(move |(_, record)| record.is_looping(now_ns));
+        looping.map(|((node, service), record)| {
+            let (exits, longest) = (record.exits, human_duration(record.longest_ns));
+            let problem = format!(
                 "{service} on {node} keeps exiting: it failed {exits} times, each after at most {longest}"
-            ),
-        ))
+            );
+            (node, problem)
+        })
+    }
+
+    /// A result for each service that has not recovered.
+    fn problems(&self, now_ns: u64) -> impl Iterator<Item = CheckResult> {
+        let healed_ns = match self.active_faults.is_empty() {
+            true => now_ns.saturating_sub(self.healed_ns),
+            false => 0,
+        };
+        let problems = self
+            .crash_loops(now_ns)
+            .chain(self.unready_services(now_ns));
+        problems.map(move |(node, problem)| CheckResult {
+            moment: Some(TimelinePoint::on(node, now_ns)),
+            origin: PropertyOrigin::BuiltIn,
+            ..unrecovered(&self.name, KIND, &problem, healed_ns)
+        })
     }
 
     /// Restarts the time in which services must recover. It never starts after the quiet period does.
@@ -128,31 +143,38 @@ impl ServicesChecker {
         }
     }
 
-    /// The first node with a service that is not ready, and a description.
-    fn first_problem(&self) -> Option<(&String, String)> {
-        self.services.iter().find_map(|(node, services)| {
-            let problem = services.iter().find_map(|(service, health)| match health {
-                ServiceHealth::Ready | ServiceHealth::Completed | ServiceHealth::StoppedByFault => {
-                    None
-                }
-                ServiceHealth::NotStarted => {
-                    let cause = self
-                        .init_errors
-                        .get(node)
-                        .map_or(String::new(), |error| format!(": {error}"));
-                    Some(format!("{service} on {node} has not started again{cause}"))
-                }
-                ServiceHealth::Starting { .. } => {
-                    Some(format!("{service} on {node} is running but not ready"))
-                }
-                ServiceHealth::Unhealthy => Some(format!(
-                    "{service} on {node} was ready, but now fails its health check"
-                )),
-                ServiceHealth::Exited(status) => {
-                    Some(format!("{service} on {node} is down with {status}"))
-                }
-            });
-            Some((node, problem?))
+    /// The node and a description of each service that is not ready, and not in a crash loop.
+    fn unready_services(&self, now_ns: u64) -> impl Iterator<Item = (&String, String)> {
+        self.services.iter().flat_map(move |(node, services)| {
+            let is_looping = move |service: &String| {
+                let record = self.uptimes.get(&(node.clone(), service.clone()));
+                record.is_some_and(|record| record.is_looping(now_ns))
+            };
+            let problems = services
+                .iter()
+                .filter_map(move |(service, health)| match health {
+                    _ if is_looping(service) => None,
+                    ServiceHealth::Ready
+                    | ServiceHealth::Completed
+                    | ServiceHealth::StoppedByFault => None,
+                    ServiceHealth::NotStarted => {
+                        let cause = self
+                            .init_errors
+                            .get(node)
+                            .map_or(String::new(), |error| format!(": {error}"));
+                        Some(format!("{service} on {node} has not started again{cause}"))
+                    }
+                    ServiceHealth::Starting { .. } => {
+                        Some(format!("{service} on {node} is running but not ready"))
+                    }
+                    ServiceHealth::Unhealthy => Some(format!(
+                        "{service} on {node} was ready, but now fails its health check"
+                    )),
+                    ServiceHealth::Exited(status) => {
+                        Some(format!("{service} on {node} is down with {status}"))
+                    }
+                });
+            problems.map(move |problem| (node, problem))
         })
     }
 }
@@ -272,10 +294,12 @@ impl Checker for ServicesChecker {
         false
     }
 
+    fn other_failures(&self, end: &RunEnd) -> Vec<CheckResult> {
+        self.problems(end.time_ns).skip(1).collect()
+    }
+
     fn finish(&mut self, end: &RunEnd) -> Vec<CheckResult> {
-        let problem = self
-            .crash_loop(end.time_ns)
-            .or_else(|| self.first_problem());
+        let problem = self.problems(end.time_ns).next();
         let mut result = match (end.cut_short(), problem) {
             (Some(why), _) => CheckResult::inconclusive(&self.name, KIND, why),
             (None, None) => CheckResult::pass(
@@ -283,16 +307,7 @@ impl Checker for ServicesChecker {
                 KIND,
                 "every service is ready, unless a fault keeps it down",
             ),
-            (None, Some((node, problem))) => {
-                let healed_ns = match self.active_faults.is_empty() {
-                    true => end.time_ns.saturating_sub(self.healed_ns),
-                    false => 0,
-                };
-                CheckResult {
-                    moment: Some(TimelinePoint::on(node, end.time_ns)),
-                    ..unrecovered(&self.name, KIND, &problem, healed_ns)
-                }
-            }
+            (None, Some(problem)) => problem,
         };
         result.origin = PropertyOrigin::BuiltIn;
         vec![result.checked(counted(self.starts, "start", "starts"))]

@@ -245,6 +245,33 @@ mod tests {
     }
 
     #[test]
+    fn a_service_that_stays_down_does_not_hide_another() {
+        let text = r#"scenario s schema=1 { guest db binary=db { ready port=1 }
+            node n replicas=3 { guest db }; properties { service-checks }; run duration="20s" }"#;
+        let mut loaded = load_text(text, ScenarioSyntax::Kdl, "s.kdl", Path::new("."));
+        let mut checkers =
+            Checkers::new(&compile_all(&mut loaded, &NameOnlyResolver).remove(0).plan);
+        for (seq, node, line) in [
+            (1, "n1", "error: no log"),
+            (2, "n2", "error: no log"),
+            (3, "n3", "bad error"),
+        ] {
+            let kind = ObservationKind::Console(format!("{line}\n").into_bytes());
+            checkers.observe(&Observation::of_node(seq, seq, node, kind));
+        }
+        let results = checkers.finish(&RunEnd::completed(20_000_000_000));
+        let result = results
+            .iter()
+            .find(|it| it.name == "services-recover")
+            .unwrap();
+        assert_eq!(result.symptom(), "db has not started again: error no log");
+        assert_eq!(
+            Vec::from_iter(result.other_symptoms()),
+            ["db has not started again: bad error"]
+        );
+    }
+
+    #[test]
     fn an_exit_is_known_by_the_first_error_of_its_last_output() {
         let expected = "db ended with exit code 3: FATAL page has a bad checksum";
         for (node, page) in [("n1", 7), ("n2", 4096)] {
