@@ -28,6 +28,9 @@ pub enum OperationCommand {
     /// Makes a node's unflushed pages durable, apart from a range of them. The pages that differ from the
     /// medium are numbered from zero, by disk and offset.
     WriteBack { node: usize, except: Range<u64> },
+    /// Like [`Self::WriteBack`], for the pages whose number modulo `length` is that of a set bit.
+    #[doc(hidden)]
+    WriteBackPattern { node: usize, bits: u32, length: u8 },
 }
 
 impl World {
@@ -60,7 +63,9 @@ impl World {
                     tracer.traps.remove(&id);
                 }
             }
-            OperationCommand::Release { node, .. } | OperationCommand::WriteBack { node, .. }
+            OperationCommand::Release { node, .. }
+            | OperationCommand::WriteBack { node, .. }
+            | OperationCommand::WriteBackPattern { node, .. }
                 if node >= self.nodes.len() => {}
             OperationCommand::Release { node, fate } => {
                 self.catch_up(node)?;
@@ -74,17 +79,26 @@ impl World {
                 }
             }
             OperationCommand::WriteBack { node, except } => {
-                self.catch_up(node)?;
-                let (mut index, mut numbers) = (0, 0..);
-                while let Some(disk) = self.nodes[node].disk_mut(index) {
-                    for (page, number) in disk.changed_pages().into_iter().zip(&mut numbers) {
-                        if !except.contains(&number) {
-                            disk.write_back(page);
-                        }
-                    }
-                    index += 1;
+                self.write_back(node, |number| !except.contains(&number))?;
+            }
+            OperationCommand::WriteBackPattern { node, bits, length } => {
+                let length = u64::from(length.clamp(1, 32));
+                self.write_back(node, |number| bits >> (number % length) & 1 == 1)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn write_back(&mut self, node: usize, is_kept: impl Fn(u64) -> bool) -> Result<(), WorldError> {
+        self.catch_up(node)?;
+        let (mut index, mut numbers) = (0, 0..);
+        while let Some(disk) = self.nodes[node].disk_mut(index) {
+            for (page, number) in disk.changed_pages().into_iter().zip(&mut numbers) {
+                if is_kept(number) {
+                    disk.write_back(page);
                 }
             }
+            index += 1;
         }
         Ok(())
     }

@@ -22,22 +22,44 @@ pub enum CrashState {
     First(u64),
     /// All pages except the one with this number.
     AllBut(u64),
+    /// The pages at the ones of a pattern that repeats.
+    Pattern {
+        /// The pattern. Its lowest bit stands for the first page.
+        bits: u32,
+        /// The number of bits after which it repeats, from 1 to 32.
+        length: u8,
+    },
 }
 
 impl CrashState {
+    fn parse_pattern(digits: &str) -> Option<Self> {
+        let lowest_last = String::from_iter(digits.chars().rev());
+        let is_binary = digits.len() <= 32 && digits.bytes().all(|digit| b"01".contains(&digit));
+        Some(Self::Pattern {
+            bits: u32::from_str_radix(&lowest_last, 2)
+                .ok()
+                .filter(|_| is_binary)?,
+            length: digits.len() as u8,
+        })
+    }
+
     fn lower(lower: &mut Lowerer<'_>, block: &ScenarioBlock) -> Option<Self> {
         let state = match Vec::from_iter(block.text("keep")?.split_whitespace())[..] {
             ["none"] => Some(Self::First(0)),
             ["all"] => Some(Self::All),
             ["first", count] => count.parse().ok().map(Self::First),
             ["all", "but", page] => page.parse().ok().filter(|page| *page > 0).map(Self::AllBut),
+            ["pattern", digits] => Self::parse_pattern(digits),
             _ => None,
         };
         if state.is_none() {
             lower.push(
                 Diag::error(codes::NOT_ONE_OF, "`keep` is not a crash state")
                     .label(block.span_of("keep"), "not an allowed value")
-                    .help("write `none`, `all`, `first N` or `all but N`, with N counted from 1"),
+                    .help(
+                        "write `none`, `all`, `first N` or `all but N`, with N counted from 1, or \
+                         `pattern` and up to 32 zeros and ones",
+                    ),
             );
         }
         lower
@@ -53,6 +75,11 @@ impl std::fmt::Display for CrashState {
             Self::First(0) => f.write_str("none"),
             Self::First(count) => write!(f, "first {count}"),
             Self::AllBut(page) => write!(f, "all but {page}"),
+            Self::Pattern { bits, length } => {
+                let digit = |place| if bits >> place & 1 == 1 { '1' } else { '0' };
+                let digits = String::from_iter((0..(*length).clamp(1, 32)).map(digit));
+                write!(f, "pattern {digits}")
+            }
         }
     }
 }
@@ -194,6 +221,22 @@ impl NodeAction {
             | Self::Pause { .. }
             | Self::Resume { .. }
             | Self::Throttle { .. } => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pattern_prints_as_it_was_written_and_has_up_to_32_binary_digits() {
+        for digits in ["0", "1", "0010", &"01".repeat(16)] {
+            let state = CrashState::parse_pattern(digits).unwrap();
+            assert_eq!(state.to_string(), format!("pattern {digits}"));
+        }
+        for digits in ["", "2", "1+", "0x1", "é", &"0".repeat(33)] {
+            assert_eq!(CrashState::parse_pattern(digits), None, "{digits}");
         }
     }
 }

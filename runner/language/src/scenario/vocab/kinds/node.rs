@@ -93,8 +93,8 @@ fault!(
             key(
                 "keep",
                 ValueType::Text,
-                "The unflushed pages that survive: `none`, `all`, `first N` or `all but N`. See \
-                 [crash states](CALLS.md#crash-states). It changes the default of `torn` to 0%."
+                "The unflushed pages that survive: `none`, `all`, `first N`, `all but N` or `pattern BITS`. \
+                 See [crash states](CALLS.md#crash-states). It changes the default of `torn` to 0%."
             ),
         ],
         COMMON

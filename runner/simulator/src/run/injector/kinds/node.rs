@@ -175,13 +175,15 @@ impl FaultInjector<'_> {
                 keep,
                 restart_after,
             } => {
-                let lost = keep.map(|keep| match keep {
-                    CrashState::All => 0..0,
-                    CrashState::First(count) => count..u64::MAX,
-                    CrashState::AllBut(page) => page.saturating_sub(1)..page,
-                });
-                self.operations
-                    .extend(lost.map(|except| OperationCommand::WriteBack { node, except }));
+                let all_but = |except| OperationCommand::WriteBack { node, except };
+                self.operations.extend(keep.map(|keep| match keep {
+                    CrashState::All => all_but(0..0),
+                    CrashState::First(count) => all_but(count..u64::MAX),
+                    CrashState::AllBut(page) => all_but(page.saturating_sub(1)..page),
+                    CrashState::Pattern { bits, length } => {
+                        OperationCommand::WriteBackPattern { node, bits, length }
+                    }
+                }));
                 self.take_down(at, node, torn, restart_after);
                 None
             }
