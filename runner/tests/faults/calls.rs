@@ -103,10 +103,34 @@ fn a_power_loss_during_a_flush_keeps_exactly_the_chosen_pages() {
         ("all", [3, 3, 3, 3]),
         ("first 3", [3, 3, 3, 2]),
         ("all but 2", [3, 2, 3, 3]),
+        ("pattern 0010", [2, 2, 3, 2]),
+        ("pattern 01", [2, 3, 2, 3]),
     ] {
         let fault = format!(r#"power-loss keep="{keep}" restart-after="10ms""#);
         let faults = format!("before syscall=fdatasync nth=3 flush=1 {{ {fault} }}");
         assert_eq!(found_after(PAGES, &faults), json!(pages), "{keep}");
+    }
+}
+
+#[test]
+#[ignore = "merge: needs the tiny kernel"]
+fn some_probes_of_a_flush_interrupt_it_again_after_each_restart() {
+    let first = outcome(
+        PAGES,
+        "before syscall=fdatasync flush=1 { power-loss restart-after=\"10ms\" }",
+    );
+    let site = |event| json!(event)["fault"]["details"]["call"]["site"].as_u64();
+    let site = first.events.iter().find_map(site).unwrap();
+    let random = r#"random rate="1/1000h" from=power-loss for="10ms" optional=#true; quiet "0s""#;
+    for (attempt, restarts) in [(1, 1), (2, 4)] {
+        let run = format!(
+            r#"duration="9s" seed=1 {{ fork "0s" faults=2 {{ probe 0 {site} 2 {attempt} }} }}"#
+        );
+        let scenario = PAGES.replace(r#"duration="3s" seed=1"#, &run);
+        assert_eq!(
+            guest_events(&outcome(&scenario, random), "n1", "found").len(),
+            restarts
+        );
     }
 }
 

@@ -57,13 +57,17 @@ impl SiteVisit {
     }
 }
 
-/// Identifies a transition, or a site and phase. Flushes of very different sizes count as different sites.
+/// Identifies a transition, or a site and phase. Flushes of different sizes count as different sites.
 fn visit_key(event: &CallEvent, transition: Option<u32>) -> u64 {
     if let Some(transition) = transition {
         return 1 << 48 | u64::from(transition);
     }
     let phase = super::tape_policy::phase_number(event.phase);
-    let size = event.unflushed_pages.checked_ilog2().unwrap_or(0);
+    let size = match event.unflushed_pages {
+        // One more page than usual is often one that an earlier step failed to sync.
+        few @ 0..8 => few.saturating_sub(1) as u32,
+        many => many.ilog2() + 4,
+    };
     u64::from(event.call.site) << 16 | u64::from(phase << 8 | size)
 }
 

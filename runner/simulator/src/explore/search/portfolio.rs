@@ -21,6 +21,7 @@ use crate::plan::model::{
 };
 use crate::plan::workload::SYSTEM_NODES;
 use crate::run::SiteVisit;
+use crate::run::injector::least_downtime_ns;
 use crate::validation::require;
 
 /// The limit on the scenario's own seeds, so that a long range leaves rounds for the search.
@@ -69,6 +70,11 @@ pub struct Portfolio {
     /// Whether a part of the environments gives servers a second vCPU.
     #[serde(default)]
     adds_vcpus: bool,
+    /// The least time that a probe's crash may keep a node down.
+    #[serde(default)]
+    pub(super) downtime_ns: u64,
+    #[serde(default)]
+    pub(super) is_single_node: bool,
 }
 
 impl Portfolio {
@@ -144,6 +150,8 @@ impl Portfolio {
             filters: explore.sites.clone(),
             start_crashes,
             adds_vcpus: plan.model >= 3 && !plan.single_vcpu_servers().is_empty(),
+            downtime_ns: least_downtime_ns(plan),
+            is_single_node: plan.model >= 3 && plan.nodes.len() == 1,
             ..unguided
         }
     }
@@ -171,6 +179,8 @@ impl Portfolio {
                 .copied()
                 .collect(),
             adds_vcpus: self.adds_vcpus,
+            downtime_ns: self.downtime_ns,
+            is_single_node: self.is_single_node,
             ..Self::default()
         }
     }

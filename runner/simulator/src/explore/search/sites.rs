@@ -57,6 +57,9 @@ struct SiteEntry {
     /// The number of attempts that only repeated a known failure.
     #[serde(default)]
     repeats: u32,
+    /// The visit and timeline that take over after the current pair of crash states.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    successor: Option<(SiteVisit, u64)>,
 }
 
 impl SiteEntry {
@@ -69,7 +72,25 @@ impl SiteEntry {
             attempts: 0,
             tried: BTreeSet::new(),
             repeats: 0,
+            successor: None,
         }
+    }
+
+    /// Moves on to the latest call, because many bugs depend on its data. A crash state and its complement
+    /// need the same one.
+    fn advance(&mut self) {
+        let is_due =
+            self.technique() != SearchTechnique::CrashStates || self.attempts.is_multiple_of(2);
+        if let Some((visit, timeline)) = self.successor.take_if(|_| is_due) {
+            (self.visit, self.timeline, self.snapshot) = (visit, timeline, None);
+        }
+    }
+
+    fn timelines(&self) -> impl Iterator<Item = u64> {
+        self.successor
+            .iter()
+            .map(|(_, timeline)| *timeline)
+            .chain([self.timeline])
     }
 
     /// How much less often it is probed than a site that guards durable state or a peer.
@@ -79,7 +100,14 @@ impl SiteEntry {
         } else {
             1
         };
-        place * (1 + REPEAT_HANDICAP * u64::from(self.repeats))
+        // Writes cannot be reordered within one page. A later flush is usually a file system's own commit.
+        let event = &self.visit.event;
+        let size = match (event.phase, event.unflushed_pages) {
+            (CallPhase::Flush(1), 1) => 2,
+            (CallPhase::Flush(_), 1) => 4,
+            _ => 1,
+        };
+        place * size * (1 + REPEAT_HANDICAP * u64::from(self.repeats))
     }
 
     /// The technique that probes it.
@@ -215,28 +243,20 @@ impl SiteTable {
         }
         let mut new = 0;
         for &visit in visits {
-            let entry = SiteEntry::new(visit.clone(), number);
             let is_full = self.is_full_for(visit);
             match self.sites.get_mut(&visit.key()) {
                 Some(known) => {
                     known.calls = known.calls.saturating_add(visit.count);
-                    // A flush keeps its occurrence until all of its crash states are tried.
-                    let islands = self.share.islands;
-                    let is_done = known.technique() != SearchTechnique::CrashStates
-                        || u64::from(known.attempts) * islands % known.visit.probes < islands;
-                    if known.snapshot.is_some() && is_done {
-                        *known = SiteEntry {
-                            attempts: known.attempts,
-                            calls: known.calls,
-                            repeats: known.repeats,
-                            ..entry
-                        };
+                    if known.snapshot.is_some() {
+                        known.successor = Some((visit.clone(), number));
+                        known.advance();
                     }
                 }
                 None if is_full => {}
                 None => {
                     new += u64::from(!visit.is_edge());
-                    self.sites.insert(visit.key(), entry);
+                    self.sites
+                        .insert(visit.key(), SiteEntry::new(visit.clone(), number));
                 }
             }
         }
@@ -246,7 +266,7 @@ impl SiteTable {
             depth: branch.probes,
         };
         self.timelines.insert(number, timeline);
-        let used: BTreeSet<u64> = self.sites.values().map(|site| site.timeline).collect();
+        let used: BTreeSet<u64> = self.sites.values().flat_map(SiteEntry::timelines).collect();
         self.timelines.retain(|number, _| used.contains(number));
         new
     }
@@ -291,6 +311,7 @@ impl SiteTable {
                 luck * u64::from(site.calls.max(1).ilog2() + 4),
             )
         })?;
+        site.advance();
         let (event, timeline) = (&site.visit.event, self.timelines.get_mut(&site.timeline)?);
         let mut replay_ns = 0;
         let from = *site.snapshot.get_or_insert_with(|| {
@@ -376,9 +397,11 @@ impl SiteTable {
             island < islands && islands <= MAX_ISLANDS,
             "the number of the island is out of range",
         )?;
-        self.sites
-            .values()
-            .try_for_each(|site| site.visit.validate(end_ns))
+        let successors = self.sites.values().flat_map(|site| &site.successor);
+        let visits = self.sites.values().map(|site| &site.visit);
+        visits
+            .chain(successors.map(|(visit, _)| visit))
+            .try_for_each(|visit| visit.validate(end_ns))
     }
 
     /// Checks that every site has a timeline to probe it in.
@@ -389,7 +412,8 @@ impl SiteTable {
         let mut timelines = self
             .sites
             .values()
-            .map(|site| self.timelines.get(&site.timeline));
+            .flat_map(SiteEntry::timelines)
+            .map(|number| self.timelines.get(&number));
         require(
             timelines.all(|timeline| timeline.is_some_and(is_usable)),
             "a call site has no usable timeline",
@@ -470,6 +494,35 @@ mod tests {
                 .unwrap();
         }
         assert_eq!(Vec::from_iter(table.mark().into_values()), [80, 10, 20]);
+    }
+
+    #[test]
+    fn a_flush_moves_to_a_later_call_after_each_pair_of_crash_states() {
+        let visit = |time: u64| -> SiteVisit {
+            let call = json!({"kind": "fsync", "program": "db", "site": 1});
+            let event = json!({
+                "node": 0, "time": time, "phase": {"flush": 1}, "unflushed_pages": 9, "traps": [],
+                "call": call,
+            });
+            serde_json::from_value(json!({"probes": 36, "count": 1, "event": event})).unwrap()
+        };
+        let (mut search, mut table) = (checkpoint().search.unwrap(), SiteTable::default());
+        let mut draws = Tape::new(1).stream("draws");
+        let times = (1..=5).map(|number| {
+            table.record(
+                number,
+                &search.planned()[0],
+                &[&visit(1_000 * number + ARM_AHEAD_NS)],
+            );
+            let probe = table.next_probe(
+                SearchTechnique::CrashStates,
+                &mut search.tree,
+                5,
+                &mut draws,
+            );
+            search.tree.get(probe.unwrap().from).at_ns
+        });
+        assert_eq!(Vec::from_iter(times), [1_000, 1_000, 3_000, 3_000, 5_000]);
     }
 
     #[test]

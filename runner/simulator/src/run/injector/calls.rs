@@ -19,7 +19,6 @@ use crate::plan::fault::{
 pub(crate) const ARM_AHEAD_NS: u64 = 50;
 /// How long a thread is held so that init can apply a fault before the thread continues.
 pub(super) const INIT_HOLD_NS: u64 = 50_000_000;
-const MAX_PROBE_REPEATS: u32 = 15;
 /// The source of the fault that is logged for a trap that injected nothing else.
 pub(super) const BARE_STOP: &str = "stop at a call";
 
@@ -296,7 +295,7 @@ impl FaultInjector<'_> {
             }
             TrapPurpose::Fault(fault) => self.start_or_skip(at, &fault),
             TrapPurpose::Probe { attempt, repeats } => {
-                if self.inject_probe(at, event, attempt) && repeats < MAX_PROBE_REPEATS {
+                if self.inject_probe(at, event, attempt, repeats) {
                     self.arm_trap(
                         &[event.node],
                         trap,

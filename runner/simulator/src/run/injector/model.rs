@@ -17,6 +17,16 @@ impl FaultInjector<'_> {
         crate::run::model(self.plan).is_ok_and(|model| model != MachineModel::V1)
     }
 
+    /// Whether probes try scattered and repeated crash states, and start with the likeliest fault.
+    pub(super) fn scatters_crash_states(&self) -> bool {
+        self.plan.model >= 3
+    }
+
+    /// Whether a search's crashes last no longer than they must. Only other nodes could notice.
+    pub(super) fn restarts_at_once(&self) -> bool {
+        self.plan.model >= 3 && self.plan.nodes.len() == 1
+    }
+
     /// Whether a fork redraws the next fault of every `random` block, given the time since its last one.
     /// Older models redraw only those that are scheduled, and lose a block whose wait outlasted its window.
     pub(super) fn redraws_all_generators(&self) -> bool {

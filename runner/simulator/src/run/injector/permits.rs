@@ -3,11 +3,11 @@
 //! A failure is only a bug under faults that the scenario says the system tolerates. So each such fault is
 //! one that a `random`, `every` or `between` block could have injected, or a milder form of it.
 
-use super::FaultInjector;
 use super::budget::FaultCost;
 use super::calls::one_of;
 use super::queue::ScheduledEvent;
 use super::storm::log_uniform_over;
+use super::{FaultInjector, is_crash};
 use crate::plan::Plan;
 use crate::plan::fault::{
     FaultEffect, FaultGenerator, FaultSpec, FaultTrigger, NetworkAction, NodeAction,
@@ -68,7 +68,7 @@ pub(crate) fn allows_early_crash(plan: &Plan, node: &String) -> bool {
             .get(set)
             .is_some_and(|set| set.contains(node))
     };
-    let is_crash =
+    let stops_node =
         |kind: &FaultKind| matches!(kind, FaultKind::Node(NodeKind::Kill | NodeKind::PowerLoss));
     let mut random = plan
         .faults
@@ -78,10 +78,27 @@ pub(crate) fn allows_early_crash(plan: &Plan, node: &String) -> bool {
     let periodic = plan.faults.schedule.iter().filter(|scheduled| {
         matches!(scheduled.trigger, FaultTrigger::Every { period_ns, start_ns, .. } if start_ns <= period_ns)
     });
-    random.any(|generator| has_node(&generator.target.from) && generator.kinds.iter().any(is_crash))
+    random
+        .any(|generator| has_node(&generator.target.from) && generator.kinds.iter().any(stops_node))
         || periodic
             .filter_map(|scheduled| standalone(&scheduled.faults))
-            .any(|(fault, _, set)| has_node(set) && is_crash(&fault.action.kind()))
+            .any(|(fault, _, set)| has_node(set) && stops_node(&fault.action.kind()))
+}
+
+/// The longest of the least times for which the plan's crashes keep a node down.
+pub(crate) fn least_downtime_ns(plan: &Plan) -> u64 {
+    let random = plan.faults.random.iter();
+    let random = random.filter(|generator| generator.kinds.iter().copied().any(is_crash));
+    let scheduled = plan
+        .faults
+        .schedule
+        .iter()
+        .filter_map(|block| standalone(&block.faults));
+    let scheduled = scheduled.filter(|(fault, ..)| is_crash(fault.action.kind()));
+    let durations = random
+        .map(|generator| generator.duration)
+        .chain(scheduled.map(|it| it.1));
+    durations.map(|duration| duration.min_ns).max().unwrap_or(0)
 }
 
 impl<'p> FaultInjector<'p> {
@@ -188,7 +205,11 @@ impl<'p> FaultInjector<'p> {
         {
             // Mostly restart while the peers still rely on the node's earlier state.
             let DurationRange { min_ns, max_ns } = permit.duration;
-            let ns = log_uniform_over(self.stream(name), min_ns.max(1_000_000).min(max_ns), max_ns);
+            let least_ns = min_ns.max(1_000_000).min(max_ns);
+            let ns = match self.restarts_at_once() {
+                true => least_ns,
+                false => log_uniform_over(self.stream(name), least_ns, max_ns),
+            };
             *restart_after = Some((ns, ns).into());
         }
         name.clone_into(&mut fault.name);

@@ -2,15 +2,15 @@
 //!
 //! The search only counts its attempts at each site. This module decides which fault an attempt is.
 
-use chaosrun_chance::Chance;
 use chaosrun_vmm::trace::{CallEvent, CallKind, CallPhase, CallTrap};
 
 use super::calls::{TrapPurpose, hold, one_of};
+use super::crash_states::crashes_of_attempt;
 use super::permits::{FaultPermit, PermitSource};
 use super::storm::log_uniform_over;
 use super::{FaultInjector, is_crash};
 use crate::plan::fault::{
-    ConnectionFilter, CrashState, FaultEffect, FaultSpec, InjectableError, NodeAction, NodePick,
+    ConnectionFilter, FaultEffect, FaultSpec, InjectableError, NodeAction, NodePick,
     OperationAction,
 };
 use crate::plan::model::DurationRange;
@@ -23,6 +23,7 @@ pub(crate) const PROBE: &str = "call site";
 const MS: u64 = 1_000_000;
 /// A busy scheduler delays a thread this long, so it needs no permit.
 const FREE_HOLD_NS: u64 = 32 * MS;
+const MAX_HOLD_REPEATS: u32 = 15;
 /// The timeouts that systems commonly use, in milliseconds.
 const TIMEOUTS_MS: [u64; 8] = [100, 200, 500, 1_000, 2_000, 3_000, 5_000, 10_000];
 
@@ -42,40 +43,23 @@ pub(super) enum SiteFault<'p> {
     Reset(DurationRange),
 }
 
-/// Crash state number `index` for `pages` unflushed pages. There are `2 * pages` distinct ones, and those
-/// that reorder writes the most come first.
-fn crash_state(index: u64, pages: u64) -> CrashState {
-    let index = (index + 2) % (2 * pages);
-    let step = index / 2;
-    // Alternate between both ends of `1..pages`.
-    let page = if step % 2 == 1 {
-        step.div_ceil(2)
-    } else {
-        pages - step / 2
+/// The index of the fault that a site tries first. A short search tries most sites only once.
+fn first_fault(faults: &[SiteFault<'_>], event: &CallEvent) -> Option<usize> {
+    let crash = |wanted: fn(FaultKind) -> bool| {
+        faults.iter().position(|fault| match fault {
+            SiteFault::Crash { permit, .. } => wanted(permit.kind),
+            _ => false,
+        })
     };
-    match index {
-        0 => CrashState::First(0),
-        1 => CrashState::All,
-        _ if index.is_multiple_of(2) => CrashState::AllBut(page),
-        _ => CrashState::First(page),
-    }
-}
-
-/// The attempts for each power loss at a flush: the crash states, and each page torn while the rest survive.
-const fn attempts_per_flush(pages: u64) -> u64 {
-    3 * pages
-}
-
-/// Gives a power loss at a flush the crash state of an attempt.
-pub(super) fn set_crash_state(fault: &mut FaultSpec, event: &CallEvent, attempt: u64) {
-    if let pages @ 1.. = event.unflushed_pages
-        && let FaultEffect::Node(NodeAction::PowerLoss { torn, keep, .. }) = &mut fault.action
-    {
-        let index = attempt % attempts_per_flush(pages);
-        (*torn, *keep) = match index % 3 {
-            2 => (Chance::ALWAYS, Some(CrashState::AllBut(pages - index / 3))),
-            _ => (Chance::NEVER, Some(crash_state(index - index / 3, pages))),
-        };
+    // A crash after a call on a file leaves the same state as one before the next call.
+    match event.call.file.as_ref().map(|_| event.phase)? {
+        // Unlike a power loss, this keeps what has been written since the last sync.
+        CallPhase::Before => crash(|kind| kind == FaultKind::Process(ProcessKind::ProcessKill))
+            .or_else(|| crash(is_crash)),
+        CallPhase::After => faults
+            .iter()
+            .rposition(|it| matches!(it, SiteFault::Hold(_))),
+        CallPhase::Flush(_) => None,
     }
 }
 
@@ -105,8 +89,7 @@ impl<'p> FaultInjector<'p> {
     /// The number of different probes that are possible at a call at time `at`.
     pub(crate) fn possible_probes(&self, at: u64, event: &CallEvent) -> u64 {
         let each = match event.phase {
-            CallPhase::Flush(_) if event.unflushed_pages == 0 => 0,
-            CallPhase::Flush(_) => attempts_per_flush(event.unflushed_pages),
+            CallPhase::Flush(_) => self.crash_state_count(event),
             _ => 1,
         };
         each * self.site_faults(at, event).len() as u64
@@ -207,22 +190,36 @@ impl<'p> FaultInjector<'p> {
         faults
     }
 
-    /// Injects a probe's fault, and returns whether to repeat it at the next call. Short holds are repeated,
-    /// because they cost little and a race also needs the right thread to overtake.
-    pub(super) fn inject_probe(&mut self, at: u64, event: &CallEvent, attempt: u32) -> bool {
+    /// Injects a probe's fault after that many `repeats`, and returns whether to repeat it at the next call.
+    /// Short holds are repeated, because they cost little and a race also needs the right thread to overtake.
+    pub(super) fn inject_probe(
+        &mut self,
+        at: u64,
+        event: &CallEvent,
+        attempt: u32,
+        repeats: u32,
+    ) -> bool {
         let faults = self.site_faults(at, event);
-        // Each site starts with another fault, because a short search tries most sites only once.
-        let index = (attempt as usize + event.call.site as usize).checked_rem(faults.len());
-        let Some(mut fault) = index.and_then(|index| self.draw_site_fault(PROBE, faults[index]))
-        else {
+        let first = first_fault(&faults, event).filter(|_| self.scatters_crash_states());
+        let index = attempt as usize + first.unwrap_or(event.call.site as usize);
+        let Some(chosen) = index.checked_rem(faults.len()).map(|index| faults[index]) else {
             return false;
         };
-        set_crash_state(&mut fault, event, u64::from(attempt) / faults.len() as u64);
-        self.try_start(at, &fault)
-            && matches!(
-                index.map(|index| faults[index]),
-                Some(SiteFault::Hold(FREE_HOLD_NS))
-            )
+        let Some(mut fault) = self.draw_site_fault(PROBE, chosen) else {
+            return false;
+        };
+        let is_flush = matches!(event.phase, CallPhase::Flush(_));
+        let state = match is_flush && repeats > 0 {
+            true => self.stream(PROBE).any(),
+            false => u64::from(attempt) / faults.len() as u64,
+        };
+        self.set_crash_state(&mut fault, event, state);
+        let max_repeats = match chosen {
+            SiteFault::Hold(FREE_HOLD_NS) => MAX_HOLD_REPEATS,
+            _ if is_flush && self.scatters_crash_states() => crashes_of_attempt(attempt) - 1,
+            _ => 0,
+        };
+        self.try_start(at, &fault) && repeats < max_repeats
     }
 
     /// Draws the parameters of a fault called `name`.
@@ -280,30 +277,5 @@ impl<'p> FaultInjector<'p> {
             action: FaultEffect::Operation(action),
             duration,
         })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeSet;
-
-    use super::*;
-
-    #[test]
-    fn every_prefix_and_every_single_loss_is_enumerated_once() {
-        for pages in 1..20 {
-            let all = (1_u32 << pages) - 1;
-            let kept = (0..2 * pages).map(|index| match crash_state(index, pages) {
-                CrashState::All => all,
-                CrashState::First(count) => (1 << count) - 1,
-                CrashState::AllBut(page) => all ^ 1 << (page - 1),
-            });
-            let prefixes = (0..=pages).map(|count| (1 << count) - 1);
-            let expected: BTreeSet<u32> = prefixes
-                .chain((0..pages).map(|page| all ^ 1 << page))
-                .collect();
-            assert_eq!(expected.len() as u64, 2 * pages);
-            assert_eq!(kept.collect::<BTreeSet<_>>(), expected);
-        }
     }
 }

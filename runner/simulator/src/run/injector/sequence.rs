@@ -12,7 +12,7 @@ use chaosrun_vmm::trace::{CallEvent, CallPhase, CallTrap};
 
 use super::calls::TrapPurpose;
 use super::permits::FaultPermit;
-use super::probe::{SiteFault, set_crash_state};
+use super::probe::SiteFault;
 use super::queue::ScheduledEvent;
 use super::storm::log_uniform_over;
 use super::{FaultInjector, is_crash};
@@ -239,7 +239,8 @@ impl FaultInjector<'_> {
         faults.extend(permits.map(SiteFault::Permitted));
         let chosen = faults.get(self.stream(SEQUENCE).below(faults.len() as u64) as usize);
         if let Some(mut fault) = chosen.and_then(|fault| self.draw_site_fault(SEQUENCE, *fault)) {
-            set_crash_state(&mut fault, event, self.stream(SEQUENCE).any());
+            let state = self.stream(SEQUENCE).any();
+            self.set_crash_state(&mut fault, event, state);
             self.try_start(at, &fault);
         }
     }

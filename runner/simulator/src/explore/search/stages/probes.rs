@@ -8,9 +8,13 @@ use crate::explore::search::settings::round_up;
 use crate::explore::search::{PlannedBranch, Search};
 use crate::explore::tree::ROOT;
 use crate::plan::model::SearchTechnique;
+use crate::run::TapePolicy;
+use crate::run::injector::crashes_of_attempt;
 
 /// How long a probe runs if its failure can show before the end of the run, besides the time of a boot.
 pub(super) const PROBE_NS: u64 = 1_000_000_000;
+/// The same for a crash state of a single node, which shows in its recovery.
+const RECOVERY_NS: u64 = 150_000_000;
 /// One in this many such probes runs to the end anyway, for the properties that are checked there.
 const FULL_PROBE_ODDS: u64 = 16;
 
@@ -24,6 +28,30 @@ pub(in crate::explore::search) enum ProbeStage {
 }
 
 impl ProbeStage {
+    /// How long a probe runs if the plan has no workload.
+    fn length_ns(self, search: &Search, branch: &PlannedBranch) -> u64 {
+        let outage_ns = search
+            .tree
+            .get(ROOT)
+            .at_ns
+            .saturating_add(search.portfolio.downtime_ns);
+        if self != Self::CrashStates {
+            return outage_ns.saturating_add(PROBE_NS);
+        }
+        let crashes = branch
+            .tape
+            .probe()
+            .map_or(1, |probe| crashes_of_attempt(probe.attempt));
+        match search.portfolio.is_single_node {
+            true => outage_ns
+                .saturating_add(RECOVERY_NS)
+                .saturating_mul(crashes.into()),
+            false => outage_ns
+                .saturating_mul(crashes.into())
+                .saturating_add(PROBE_NS),
+        }
+    }
+
     const fn technique(self) -> SearchTechnique {
         match self {
             Self::CallSites => SearchTechnique::CallSites,
@@ -54,7 +82,7 @@ impl SearchStage for ProbeStage {
             ..search.whole_run(technique.name())
         };
         if !search.portfolio.needs_final_reads && draws.below(FULL_PROBE_ODDS) != 0 {
-            let length_ns = PROBE_NS.saturating_add(search.tree.get(ROOT).at_ns);
+            let length_ns = self.length_ns(search, &branch);
             let until_ns = search.tree.get(branch.from).at_ns.saturating_add(length_ns);
             branch.until_ns = branch.until_ns.min(round_up(until_ns, grid_ns));
         }
