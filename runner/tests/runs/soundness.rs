@@ -109,7 +109,7 @@ fn assert_service_sound(name: &str, generator: &str) {
 }
 
 #[test]
-#[ignore = "takes 25 CPU minutes, and needs micromamba"]
+#[ignore = "takes 30 CPU minutes, and needs micromamba and the Go packages of .ci/run"]
 fn published_bugs_notice_every_canary_once_they_are_fixed() {
     let quiet = r#"faults { quiet "10s" }"#;
     for (name, variant, more) in [
@@ -120,6 +120,11 @@ fn published_bugs_notice_every_canary_once_they_are_fixed() {
         ("found/valkey-aof-tail", "", quiet),
         ("benchmark/published/etcd-14370", "variant=fixed", quiet),
         ("benchmark/published/etcd-watches", "variant=fixed", quiet),
+        (
+            "benchmark/published/hashicorp-raft-695",
+            "variant=fixed",
+            quiet,
+        ),
         (
             "benchmark/published/postgresql-g2-item",
             "variant=fixed",
