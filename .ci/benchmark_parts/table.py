@@ -2,9 +2,26 @@
 
 import math
 import statistics
+from collections import Counter
 
 from .subject import Subject
 from .trial import METHODS, Result
+
+# A bug is rare if plain seeds need more runs than this for each failure.
+RARE_RUNS = 20
+# The failures after which a bug can be called common.
+MIN_FAILURES = 3
+
+
+def seed_counts(name: str, results: list[Result]) -> tuple[int, int]:
+    """The failures and runs of plain seeds."""
+    own = [result for result in results if (result.subject, result.method) == (name, "seeds")]
+    return sum(result.failed is not None for result in own), sum(result.runs for result in own)
+
+
+def is_common(name: str, results: list[Result]) -> bool:
+    failures, runs = seed_counts(name, results)
+    return failures >= MIN_FAILURES and runs <= RARE_RUNS * failures
 
 
 def median(results: list[Result]) -> str:
@@ -35,17 +52,36 @@ def geometric_mean(results: list[Result]) -> str:
     return f"{'' if all(result.failed for result in results) else '>'}{mean:.1f}"
 
 
+def finders(results: list[Result]) -> str:
+    counts = Counter(result.technique for result in results if result.technique)
+    return ", ".join(f"{technique} {count}" for technique, count in counts.most_common())
+
+
 def table(subjects: list[Subject], results: list[Result]) -> str:
+    """A row for each control and each rare bug that some trial found. The other bugs are only listed."""
+
     def select(method: str, *chosen: Subject) -> list[Result]:
         names = {subject.name for subject in chosen}
         return [result for result in results if result.method == method and result.subject in names]
 
+    def seed_rate(subject: Subject) -> str:
+        failures, runs = seed_counts(subject.name, results)
+        return f"{failures} of {runs}" if runs else ""
+
     methods = [method for method in METHODS if select(method, *subjects)]
-    rows = [["bug", *methods], ["---"] * (1 + len(methods))]
-    for subject in sorted(subjects, key=lambda subject: (subject.is_control, subject.name)):
-        rows.append([subject.name, *(cell(subject, select(method, subject)) for method in methods)])
-    bugs = [select(method, *(s for s in subjects if not s.is_control)) for method in methods]
-    found = [f"{sum(result.failed is not None for result in each)}/{len(each)}" for each in bugs]
-    rows.append(["**trials with a failure**", *found])
-    rows.append(["**geometric mean**", *map(geometric_mean, bugs)])
-    return "\n".join(f"| {' | '.join(row)} |" for row in rows)
+    measured = [s for s in subjects if any(select(method, s) for method in methods)]
+    bugs = sorted((s for s in measured if not s.is_control), key=lambda subject: subject.name)
+    common = [s for s in bugs if is_common(s.name, results)]
+    unreached = [s for s in bugs if not any(it.failed for m in methods for it in select(m, s))]
+    rare = [s for s in bugs if s not in common + unreached]
+    rows = [["bug", "failed runs", *methods, "found by"], ["---"] * (3 + len(methods))]
+    for subject in rare + [s for s in measured if s.is_control]:
+        cells = [cell(subject, select(method, subject)) for method in methods]
+        rows.append([subject.name, seed_rate(subject), *cells, finders(select("explore", subject))])
+    trials = [select(method, *rare) for method in methods]
+    found = [f"{sum(result.failed is not None for result in each)}/{len(each)}" for each in trials]
+    rows.append(["**trials with a failure**", "", *found, ""])
+    rows.append(["**geometric mean**", "", *map(geometric_mean, trials), ""])
+    notes = [f"\nCommon: {', '.join(f'{s.name} ({seed_rate(s)})' for s in common)}."] * bool(common)
+    notes += [f"\nNever found: {', '.join(s.name for s in unreached)}."] * bool(unreached)
+    return "\n".join([*(f"| {' | '.join(row)} |" for row in rows), *notes])

@@ -1,5 +1,6 @@
 """Runs chaosrun until its first failure, and measures the CPU time."""
 
+import json
 import os
 import re
 import shlex
@@ -26,6 +27,10 @@ class Result:
     seconds: float
     # The property that failed, or None if the trial was stopped after `seconds`.
     failed: str | None
+    # The technique of a search that found it.
+    technique: str | None = None
+    # The number of runs that plain seeds finished.
+    runs: int = 0
 
 
 def arguments(subject: Subject, method: str, number: int) -> list[str]:
@@ -34,7 +39,8 @@ def arguments(subject: Subject, method: str, number: int) -> list[str]:
     if method == "seeds":
         return ["run", *common, "--seeds", f"{seed}..{seed + SEEDS_PER_TRIAL - 1}", "--fail-fast"]
     only = ["--techniques", method] if method in TECHNIQUES else []
-    return ["explore", *common, "--seed", str(seed), "--search-seed", str(seed), "--for", "1000h", *only]
+    limits = ["--for", "1000h", "--stop-after", "1"]
+    return ["explore", *common, "--seed", str(seed), "--search-seed", str(seed), *limits, *only]
 
 
 def cpu_seconds(pid: int) -> float:
@@ -55,6 +61,14 @@ def failed_property(out: Path, log: Path) -> str | None:
     return found[1] if found else None
 
 
+def failed_technique(out: Path) -> str | None:
+    """A search saves its state before it writes the finding that stops it."""
+    for path in out.glob("checkpoint.json"):
+        techniques = json.loads(path.read_text())["state"]["search"]["portfolio"]["stats"]
+        return next((name for name, stats in techniques.items() if stats["failed"]), "corpus")
+    return None
+
+
 def measure(binary: Path, subject: Subject, method: str, number: int, cap: float) -> Result:
     with tempfile.TemporaryDirectory() as directory:
         out, log = Path(directory) / "out", Path(directory) / "log"
@@ -73,7 +87,10 @@ def measure(binary: Path, subject: Subject, method: str, number: int, cap: float
         finally:
             process.kill()
             process.wait()
-    return Result(subject.name, method, number, min(seconds, cap), failed if seconds <= cap else None)
+        runs = len(re.findall(r" seed \d+ finished", log.read_text())) if method == "seeds" else 0
+        if not failed or seconds > cap:
+            return Result(subject.name, method, number, cap, None, runs=runs)
+        return Result(subject.name, method, number, seconds, failed, failed_technique(out), runs)
 
 
 def warm_up(binary: Path, subject: Subject) -> None:
