@@ -49,7 +49,7 @@ impl FaultInjector<'_> {
         let kinds = generator.kinds.iter().copied();
         let possible: Vec<FaultKind> = kinds.filter(|kind| self.is_possible(*kind)).collect();
         let possible = self.enabled_kinds(possible);
-        let is_replaced = self.is_replaced_by_sequences(&generator.kinds);
+        let is_replaced = self.gives_way_to_search(&generator.kinds);
         if !is_replaced {
             self.ledger.count_firing(&generator.name);
         }

@@ -522,7 +522,7 @@ impl<'p> FaultInjector<'p> {
         }
         let is_replaced = times.is_none()
             && permits::standalone(&scheduled.faults)
-                .is_some_and(|(fault, ..)| self.is_replaced_by_sequences(&[fault.action.kind()]));
+                .is_some_and(|(fault, ..)| self.gives_way_to_search(&[fault.action.kind()]));
         if !is_replaced {
             self.ledger.count_firing(&scheduled.name);
             scheduled

@@ -86,6 +86,15 @@ impl<'p> FaultInjector<'p> {
         }
     }
 
+    /// Whether a repeating source of these kinds of faults is skipped now.
+    pub(super) fn gives_way_to_search(&self, kinds: &[FaultKind]) -> bool {
+        // A probe's branch would end during the second boot, and so judge nothing.
+        let is_probe_booting = self.restarts_at_once()
+            && self.tape.probe().is_some()
+            && !self.nodes.accepts_requests(0);
+        is_probe_booting || self.is_replaced_by_sequences(kinds)
+    }
+
     /// The number of different probes that are possible at a call at time `at`.
     pub(crate) fn possible_probes(&self, at: u64, event: &CallEvent) -> u64 {
         let each = match event.phase {
