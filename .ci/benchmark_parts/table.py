@@ -78,8 +78,9 @@ def table(subjects: list[Subject], results: list[Result]) -> str:
     for subject in rare + [s for s in measured if s.is_control]:
         cells = [cell(subject, select(method, subject)) for method in methods]
         rows.append([subject.name, seed_rate(subject), *cells, finders(select("explore", subject))])
-    trials = [select(method, *rare) for method in methods]
-    found = [f"{sum(result.failed is not None for result in each)}/{len(each)}" for each in trials]
+    # Totals over different bugs could not be compared.
+    trials = [select(m, *rare) if all(select(m, subject) for subject in rare) else [] for m in methods]
+    found = [f"{sum(bool(it.failed) for it in each)}/{len(each)}" if each else "" for each in trials]
     rows.append(["**trials with a failure**", "", *found, ""])
     rows.append(["**geometric mean**", "", *map(geometric_mean, trials), ""])
     notes = [f"\nCommon: {', '.join(f'{s.name} ({seed_rate(s)})' for s in common)}."] * bool(common)
