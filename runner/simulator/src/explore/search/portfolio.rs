@@ -21,7 +21,7 @@ use crate::plan::model::{
 };
 use crate::plan::workload::SYSTEM_NODES;
 use crate::run::SiteVisit;
-use crate::run::injector::least_downtime_ns;
+use crate::run::injector::{least_downtime_ns, restarts_at_once};
 use crate::validation::require;
 
 /// The limit on the scenario's own seeds, so that a long range leaves rounds for the search.
@@ -151,7 +151,7 @@ impl Portfolio {
             start_crashes,
             adds_vcpus: plan.model >= 3 && !plan.single_vcpu_servers().is_empty(),
             downtime_ns: least_downtime_ns(plan),
-            is_single_node: plan.model >= 3 && plan.nodes.len() == 1,
+            is_single_node: restarts_at_once(plan),
             ..unguided
         }
     }

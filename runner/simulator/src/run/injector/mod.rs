@@ -77,6 +77,7 @@ pub(crate) use crash_states::crashes_of_attempt;
 pub use details::fault_to_kdl;
 pub(crate) use environment::ENVIRONMENT;
 pub(crate) use ledger::FaultLedger;
+pub(crate) use model::restarts_at_once;
 pub(crate) use permits::{allows_early_crash, least_downtime_ns};
 pub(crate) use probe::PROBE;
 pub(super) use repair::class_for_checkers;

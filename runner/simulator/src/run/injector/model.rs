@@ -4,6 +4,12 @@
 use chaosrun_vmm::model::MachineModel;
 
 use super::FaultInjector;
+use crate::plan::Plan;
+
+/// Whether a search's crashes last no longer than they must. Only other nodes could notice.
+pub(crate) fn restarts_at_once(plan: &Plan) -> bool {
+    plan.model >= 3 && plan.nodes.len() == 1
+}
 
 impl FaultInjector<'_> {
     /// Whether init runs containers, and takes requests before the cluster is ready.
@@ -17,14 +23,14 @@ impl FaultInjector<'_> {
         crate::run::model(self.plan).is_ok_and(|model| model != MachineModel::V1)
     }
 
-    /// Whether probes try scattered and repeated crash states, and start with the likeliest fault.
+    /// Whether probes try scattered and repeated crash states.
     pub(super) fn scatters_crash_states(&self) -> bool {
         self.plan.model >= 3
     }
 
-    /// Whether a search's crashes last no longer than they must. Only other nodes could notice.
-    pub(super) fn restarts_at_once(&self) -> bool {
-        self.plan.model >= 3 && self.plan.nodes.len() == 1
+    /// Whether the probes of a call on a file begin with the likeliest fault, instead of an arbitrary one.
+    pub(super) fn probes_likeliest_first(&self) -> bool {
+        self.plan.model >= 3
     }
 
     /// Whether a fork redraws the next fault of every `random` block, given the time since its last one.

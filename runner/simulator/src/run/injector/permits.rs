@@ -7,7 +7,7 @@ use super::budget::FaultCost;
 use super::calls::one_of;
 use super::queue::ScheduledEvent;
 use super::storm::log_uniform_over;
-use super::{FaultInjector, is_crash};
+use super::{FaultInjector, is_crash, restarts_at_once};
 use crate::plan::Plan;
 use crate::plan::fault::{
     FaultEffect, FaultGenerator, FaultSpec, FaultTrigger, NetworkAction, NodeAction,
@@ -206,7 +206,7 @@ impl<'p> FaultInjector<'p> {
             // Mostly restart while the peers still rely on the node's earlier state.
             let DurationRange { min_ns, max_ns } = permit.duration;
             let least_ns = min_ns.max(1_000_000).min(max_ns);
-            let ns = match self.restarts_at_once() {
+            let ns = match restarts_at_once(self.plan) {
                 true => least_ns,
                 false => log_uniform_over(self.stream(name), least_ns, max_ns),
             };

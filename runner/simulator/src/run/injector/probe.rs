@@ -8,7 +8,7 @@ use super::calls::{TrapPurpose, hold, one_of};
 use super::crash_states::crashes_of_attempt;
 use super::permits::{FaultPermit, PermitSource};
 use super::storm::log_uniform_over;
-use super::{FaultInjector, is_crash};
+use super::{FaultInjector, is_crash, restarts_at_once};
 use crate::plan::fault::{
     ConnectionFilter, FaultEffect, FaultSpec, InjectableError, NodeAction, NodePick,
     OperationAction,
@@ -89,7 +89,7 @@ impl<'p> FaultInjector<'p> {
     /// Whether a repeating source of these kinds of faults is skipped now.
     pub(super) fn gives_way_to_search(&self, kinds: &[FaultKind]) -> bool {
         // A probe's branch would end during the second boot, and so judge nothing.
-        let is_probe_booting = self.restarts_at_once()
+        let is_probe_booting = restarts_at_once(self.plan)
             && self.tape.probe().is_some()
             && !self.nodes.accepts_requests(0);
         is_probe_booting || self.is_replaced_by_sequences(kinds)
@@ -209,7 +209,7 @@ impl<'p> FaultInjector<'p> {
         repeats: u32,
     ) -> bool {
         let faults = self.site_faults(at, event);
-        let first = first_fault(&faults, event).filter(|_| self.scatters_crash_states());
+        let first = first_fault(&faults, event).filter(|_| self.probes_likeliest_first());
         let index = attempt as usize + first.unwrap_or(event.call.site as usize);
         let Some(chosen) = index.checked_rem(faults.len()).map(|index| faults[index]) else {
             return false;

@@ -5,6 +5,7 @@ mod composer;
 mod disk_full;
 mod forks;
 mod init_faults;
+mod probes;
 mod round_trip;
 mod storms;
 mod variation;
