@@ -73,8 +73,19 @@ pub struct Portfolio {
     /// The least time that a probe's crash may keep a node down.
     #[serde(default)]
     pub(super) downtime_ns: u64,
+    /// Whether probes restart their node at once, because no other node could notice an outage.
     #[serde(default)]
     pub(super) is_single_node: bool,
+}
+
+/// Whether the corpus runs by default beside a workload. Few of its branches reach the final reads, so it
+/// needs something that no other technique has: states that the user has named, or threads to schedule.
+fn guides_workload(plan: &Plan, explore: &ExploreSpec) -> bool {
+    plan.model < 3
+        || explore.mode != ExploreMode::Hybrid
+        || !explore.goals.is_empty()
+        || !explore.logs.is_empty()
+        || plan.nodes.iter().any(|node| node.vcpus > 1)
 }
 
 impl Portfolio {
@@ -101,12 +112,15 @@ impl Portfolio {
             explore.coverage,
             CoverageSource::Cpu | CoverageSource::Kernel
         );
-        let is_selected = explore.techniques.contains(&SearchTechnique::FirstStart);
-        let start_crashes = StartStage::first_crashes(plan, is_selected);
+        let is_selected = |technique| explore.techniques.contains(&technique);
+        let is_allowed = |technique| explore.techniques.is_empty() || is_selected(technique);
+        let start_crashes =
+            StartStage::first_crashes(plan, is_selected(SearchTechnique::FirstStart));
         let weight = |technique| match technique {
-            _ if !explore.techniques.is_empty() && !explore.techniques.contains(&technique) => 0,
-            // Few of its branches reach the final reads.
-            SearchTechnique::Corpus if needs_final_reads => 1,
+            _ if !is_allowed(technique) => 0,
+            SearchTechnique::Corpus if needs_final_reads => {
+                u64::from(is_selected(technique) || guides_workload(plan, explore))
+            }
             SearchTechnique::Corpus if has_faults => 4,
             SearchTechnique::Corpus => 8,
             _ if !adds_faults => 0,
@@ -126,8 +140,8 @@ impl Portfolio {
             SearchTechnique::CrashStates if plan.nodes.len() == 2 => 12,
             SearchTechnique::CrashStates => 3,
         };
-        let plain = match weight(SearchTechnique::Corpus) {
-            0 => 1,
+        let plain = match is_allowed(SearchTechnique::Corpus) {
+            false => 1,
             // Each seed draws another mix of operations, and some bugs need nothing else.
             _ if needs_final_reads => 5,
             // Only they leave the rates and times of faults as the user wrote them.
@@ -323,5 +337,43 @@ impl Search {
                 .iter()
                 .map(|(name, stats)| (name.as_str(), stats)),
         )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::plan::{NameOnlyResolver, compile_all};
+    use crate::scenario::{load_text, source::ScenarioSyntax};
+
+    #[test]
+    fn a_workload_gets_the_corpus_only_if_something_guides_it() {
+        let uses_corpus = |node: &str, rest: &str| {
+            let text = format!(
+                r#"scenario s schema=1 {{
+                    guest db binary=db; node n {{ guest db; {node} }}
+                    faults {{ random rate="1/s" from=kill; quiet "5s" }}
+                    {rest}
+                }}"#
+            );
+            let mut loaded = load_text(&text, ScenarioSyntax::Kdl, "s.kdl", "".as_ref());
+            let plan = compile_all(&mut loaded, &NameOnlyResolver).remove(0).plan;
+            assert!(!loaded.diags.has_errors(), "{:?}", loaded.diags);
+            let portfolio = Portfolio::new(&plan, plan.explore.as_ref().unwrap(), &[1], false);
+            assert!(!portfolio.shares.is_empty());
+            portfolio.uses(SearchTechnique::Corpus)
+        };
+        let searching = |explore: &str| format!("workload set client=redis; explore {explore}");
+        assert!(uses_corpus("", "explore"));
+        assert!(!uses_corpus("", &searching("")));
+        assert!(uses_corpus("vcpus 2", &searching("")));
+        for explore in [
+            "techniques=corpus",
+            "mode=inputs",
+            "highest=lag",
+            "{ log role console=leader }",
+        ] {
+            assert!(uses_corpus("", &searching(explore)), "{explore}");
+        }
     }
 }
