@@ -22,6 +22,11 @@ const US: u64 = 1_000;
 const DEFAULT_NETWORK_LATENCY_NS: u64 = 1_000 * US;
 /// One node in this many is slow.
 const SLOW_CPU_ODDS: u64 = 6;
+/// The range of the latency that a network gains, in microseconds.
+const ADDED_LATENCY_US: (u64, u64) = (200, 25_000);
+/// The least of it on slow links. Nodes that react to the same fault conflict only if each acts before it hears
+/// from the other, which is rare while frames take a hundredth of the spread of their timeouts.
+const SLOW_LINK_US: u64 = 10_000;
 
 impl FaultInjector<'_> {
     pub(super) fn varies(&self) -> bool {
@@ -89,8 +94,7 @@ impl FaultInjector<'_> {
             .filter(|it| it.shape.latency_ns == DEFAULT_NETWORK_LATENCY_NS)
         {
             let is_whole = network.members.len() == plan.selectable_nodes().len();
-            if is_whole && self.stream(ENVIRONMENT).below(2) == 0 {
-                let by_ns = log_uniform_over(self.stream(ENVIRONMENT), 200, 25_000) * US;
+            if is_whole && let Some(by_ns) = self.draw_added_latency_ns() {
                 let to = FaultTarget {
                     from: "all".to_owned(),
                     ..all.clone()
@@ -109,6 +113,17 @@ impl FaultInjector<'_> {
                 self.add_to_environment(at, FaultEffect::Network(latency));
             }
         }
+    }
+
+    fn draw_added_latency_ns(&mut self) -> Option<u64> {
+        let has_slow_links = self.tape.hints().sequences
+            && self.slows_links_of_sequences()
+            && self.node_set(self.system_nodes()).len() > 2;
+        let (stream, (least_us, most_us)) = (self.stream(ENVIRONMENT), ADDED_LATENCY_US);
+        if has_slow_links {
+            return Some(stream.range(SLOW_LINK_US, most_us) * US);
+        }
+        (stream.below(2) == 0).then(|| log_uniform_over(stream, least_us, most_us) * US)
     }
 
     /// Restores the speed of a node that goes down, because a slow boot cannot be replayed from the cache.

@@ -44,6 +44,11 @@ impl FaultInjector<'_> {
         self.plan.model >= 3
     }
 
+    /// Whether sequences in a varied environment always get a slow network.
+    pub(super) fn slows_links_of_sequences(&self) -> bool {
+        self.plan.model >= 3
+    }
+
     /// Whether init checks disks and services in the quiet period.
     pub(super) fn inspects_healed_nodes(&self) -> bool {
         self.plan.model >= 3

@@ -12,6 +12,9 @@ use crate::explore::tree::ROOT;
 use crate::plan::model::SearchTechnique;
 use crate::run::TapePolicy;
 
+/// One in this many sequences keeps the scenario's own environment.
+const FIXED_ENVIRONMENT_ODDS: u64 = 4;
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(in crate::explore::search) enum SeedStage {
@@ -55,7 +58,7 @@ impl SearchStage for SeedStage {
         hints.vary = *self == Self::Environment
             || hints.sequences
                 && portfolio.uses(SearchTechnique::Environment)
-                && draws.below(2) == 0;
+                && draws.below(FIXED_ENVIRONMENT_ODDS) != 0;
         branch.tape.set_hints(hints);
         // A healthy cluster executes the most instructions and shows the least.
         if *self != Self::Plain && !portfolio.needs_final_reads && draws.below(QUIET_ODDS) != 0 {

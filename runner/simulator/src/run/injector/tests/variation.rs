@@ -79,3 +79,27 @@ fn sequences_replace_only_repeating_outages_and_not_in_every_seed() {
         assert_eq!(seeds_with_faults(kept), 40, "{kept}");
     }
 }
+
+#[test]
+fn sequences_in_a_varied_environment_always_get_slow_links() {
+    let slow_seeds = |model, sequences| {
+        let plan = Plan {
+            model,
+            ..plan("vary")
+        };
+        let is_slow = |seed: &u64| {
+            let mut tape = Tape::new(*seed);
+            let mut hints = tape.hints();
+            hints.sequences = sequences;
+            tape.set_hints(hints);
+            commands(&play_with_tape(&plan, &tape)).iter().any(|(_, command)| {
+                matches!(command, WorldCommand::ArmLink { fault, .. }
+                    if matches!(fault.kind, LinkFaultKind::Latency { by_ns, .. } if by_ns >= 10 * MS))
+            })
+        };
+        (0..40).filter(is_slow).count()
+    };
+    assert_eq!(slow_seeds(3, true), 40);
+    assert!((1..12).contains(&slow_seeds(3, false)));
+    assert_eq!(slow_seeds(2, true), slow_seeds(2, false));
+}
