@@ -210,12 +210,13 @@ pub(crate) fn fault(fault: &InjectedFault) -> NodeBuilder {
     let sides = details.get("sides").and_then(Value::as_array);
     let mut node = NodeBuilder::new(&fault.name).inline();
     if sides.is_none() {
+        let list = (!targets.is_empty()).then(|| targets.join(","));
         node = if fault.class == Family::Network.name() {
-            node.prop("from", targets.join(","))
+            node.prop("from", list)
         } else if section.is_none_or(|section| section.args.first() == Some(&"target")) {
             node.args(targets.clone())
         } else {
-            node.prop("target", (!targets.is_empty()).then(|| targets.join(",")))
+            node.prop("target", list)
         };
     }
     for (key, value) in details {

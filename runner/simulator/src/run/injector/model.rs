@@ -49,6 +49,11 @@ impl FaultInjector<'_> {
         self.plan.model >= 3
     }
 
+    /// Whether the event of a `heal` names its network.
+    pub(super) fn names_healed_network(&self) -> bool {
+        self.plan.model >= 3
+    }
+
     /// Whether init checks disks and services in the quiet period.
     pub(super) fn inspects_healed_nodes(&self) -> bool {
         self.plan.model >= 3

@@ -177,10 +177,14 @@ impl FaultInjector<'_> {
                 one_way,
             } => self.prepare_partition(name, networks, split, *one_way),
             NetworkAction::Heal { networks } => {
+                let detail = self
+                    .network_detail(networks)
+                    .filter(|_| self.names_healed_network());
                 let networks = self.networks(networks);
                 let effects = vec![ResolvedEffect::Network(NetworkEffect::Heal { networks })];
                 Some(PreparedFault {
                     effects,
+                    details: Vec::from_iter(detail),
                     ..PreparedFault::default()
                 })
             }

@@ -19,6 +19,53 @@ fn normalized_commands(actions: &[(u64, FaultAction)]) -> Vec<String> {
     lines
 }
 
+/// An `at` block for each fault that began.
+fn rendered_faults(actions: &[(u64, FaultAction)]) -> Vec<String> {
+    let lines = actions.iter().filter_map(|(at, action)| match action {
+        FaultAction::Record {
+            stage: FaultTransition::Begin | FaultTransition::Moment,
+            fault,
+            ..
+        } => Some(format!(
+            "at \"{}\" {{ {} }}",
+            duration(*at),
+            fault_to_kdl(fault)
+        )),
+        _ => None,
+    });
+    lines.collect()
+}
+
+#[test]
+fn every_kind_renders_as_a_valid_fault_of_that_kind() {
+    for kind in FaultKind::ALL
+        .iter()
+        .filter(|kind| !waits_for_a_call(**kind))
+    {
+        let before = match kind {
+            FaultKind::Node(NodeKind::Resume) => r#"at "2s" { pause }; "#,
+            _ => "",
+        };
+        let text = format!(r#"{before}at "3s" {{ {} }}"#, minimal_fault_text(*kind));
+        let lines = rendered_faults(&play(&plan(&text), 1));
+        let again = rendered_faults(&play(&plan(&lines.join("\n")), 1));
+        let has_kind = |line: &String| line.contains(&format!("{{ {} ", kind.name()));
+        assert!(again.iter().any(has_kind), "{lines:?} became {again:?}");
+    }
+}
+
+#[test]
+fn a_heal_keeps_its_network() {
+    let mut plan = plan(r#"at "1s" { heal "lan" }"#);
+    let mut other = plan.networks[0].clone();
+    "wan".clone_into(&mut other.name);
+    plan.networks.push(other);
+    assert_eq!(
+        rendered_faults(&play(&plan, 1)),
+        [r#"at "1s" { heal network="lan" }"#]
+    );
+}
+
 #[test]
 fn random_faults_rendered_as_kdl_have_the_same_effect() {
     let mut different = Vec::new();
@@ -35,19 +82,7 @@ fn random_faults_rendered_as_kdl_have_the_same_effect() {
             let text =
                 format!("random rate=\"{rate}\" from=\"{family}\" for=\"100ms..2s\"; quiet \"5s\"");
             let drawn = play(&plan(&text), seed);
-            let lines = drawn.iter().filter_map(|(at, action)| match action {
-                FaultAction::Record {
-                    stage: FaultTransition::Begin | FaultTransition::Moment,
-                    fault,
-                    ..
-                } => Some(format!(
-                    "at \"{}\" {{ {} }}",
-                    duration(*at),
-                    fault_to_kdl(fault)
-                )),
-                _ => None,
-            });
-            let lines: Vec<String> = lines.collect();
+            let lines = rendered_faults(&drawn);
             assert!(lines.len() > 3, "{family}: {lines:?}");
             let written = play(&plan(&format!("{}\nquiet \"5s\"", lines.join("\n"))), seed);
             let (drawn, written) = (normalized_commands(&drawn), normalized_commands(&written));
