@@ -43,8 +43,8 @@ def output(*command: str | Path, cwd: Path = ROOT) -> str:
 
 
 def install(program: str, package: str) -> None:
-    """Installs the Debian package of a program that is missing."""
-    if not shutil.which(program):
+    """Installs the Debian package of a missing program, or of a library given by its absolute path."""
+    if not (Path(program).exists() if program.startswith("/") else shutil.which(program)):
         run(ROOT / ".ci" / "install", package)
 
 

@@ -11,11 +11,18 @@ from .tiers import CARGO_TEST, IgnoredTest, ignored_tests
 # Tests that read a test suite of another project, by the variable that names its folder.
 SUITES = {"kdl_agrees": "CHAOSRUN_KDL_SUITE", "toml_agrees": "CHAOSRUN_TOML_SUITE"}
 
+HASHICORP_RAFT = {"go": "golang-go"} | {
+    f"/usr/share/gocode/src/github.com/hashicorp/{name}": f"golang-github-hashicorp-{name}-dev"
+    for name in ["raft", "raft-boltdb"]
+}
+
 # Tests that need programs, by a part of their name; each program with its Debian package.
 PROGRAMS = {
     "test/nix/": {"nix": "nix-bin", "cpio": "cpio"},
     "test/outside/compose": {name: name for name in ["docker-registry", "skopeo", "umoci"]},
     "bugs_and_puzzles": {"go": "golang-go"},
+    "hashicorp_raft": HASHICORP_RAFT,
+    "published_bugs_notice": HASHICORP_RAFT,
     "chaosrun_registry": {name: name for name in ["docker-registry", "buildah", "skopeo", "umoci"]},
 }
 

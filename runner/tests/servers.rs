@@ -193,6 +193,12 @@ fn mariadb_loses_updates_at_repeatable_read() {
 
 #[test]
 #[ignore = "takes minutes"]
+fn hashicorp_raft_diverges_after_a_heartbeat_of_a_new_term() {
+    assert_published("hashicorp-raft-695", "✗ replicas-agree");
+}
+
+#[test]
+#[ignore = "takes minutes"]
 fn nats_does_not_load_its_streams_from_a_full_disk() {
     assert_told_apart(
         "found/nats-full-disk",
