@@ -24,8 +24,8 @@ const DEFAULT_NETWORK_LATENCY_NS: u64 = 1_000 * US;
 const SLOW_CPU_ODDS: u64 = 6;
 /// The range of the latency that a network gains, in microseconds.
 const ADDED_LATENCY_US: (u64, u64) = (200, 25_000);
-/// The least of it on slow links. Nodes that react to the same fault conflict only if each acts before it hears
-/// from the other, which is rare while frames take a hundredth of the spread of their timeouts.
+/// The least of it on slow links. Nodes that react to the same fault conflict only if each acts before it
+/// hears from the other, which is rare while frames take a hundredth of the spread of their timeouts.
 const SLOW_LINK_US: u64 = 10_000;
 
 impl FaultInjector<'_> {
