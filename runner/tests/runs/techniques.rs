@@ -174,12 +174,11 @@ fn a_failure_of_the_scenarios_own_seed_is_reported_after_one_branch() {
         project.run(&[]).exits(PROPERTY_FAILED).report()["exploration"]["branches"],
         1
     );
-    let args = ["minimize", "out/findings/001", "--for", "1ms"];
+    let args = ["minimize", "out/findings/001", "--for", "1ns"];
     project
         .execute(&mut chaosrun(&project, &args))
         .exits(PROPERTY_FAILED)
-        .prints("ran out of budget")
-        .prints("(1 run tried)");
+        .prints("were not minimized: the time was up");
 }
 
 #[test]
