@@ -291,6 +291,7 @@ impl Search {
         };
         let news = self.record_failures(&branch, summary, details.causes);
         self.portfolio.react_to(news, &branch);
+        self.follow_published_goals(&summary.sights);
         if details.missed_start_crash {
             self.portfolio.end_start_crashes(&branch);
         }

@@ -58,7 +58,7 @@ pub static EXPLORE: SectionDef = SectionDef {
  "edges",
  "first-start",
             ]),
-            "The [techniques](EXPLORING.md#techniques) to use. The default is all that suit the mode.",
+            "The [techniques](EXPLORING.md#techniques) to use. The default depends on the scenario.",
         ),
         key(
             "sites",

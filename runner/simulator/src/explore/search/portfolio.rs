@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 
+use chaosrun_protocol::{HIGHEST, LOWEST};
 use chaosrun_vmm::tape::Stream;
 use serde::{Deserialize, Serialize};
 
@@ -22,6 +23,7 @@ use crate::plan::model::{
 use crate::plan::workload::SYSTEM_NODES;
 use crate::run::SiteVisit;
 use crate::run::injector::{least_downtime_ns, restarts_at_once};
+use crate::run::observed::ObservedState;
 use crate::validation::require;
 
 /// The limit on the scenario's own seeds, so that a long range leaves rounds for the search.
@@ -76,6 +78,9 @@ pub struct Portfolio {
     /// Whether probes restart their node at once, because no other node could notice an outage.
     #[serde(default)]
     pub(super) is_single_node: bool,
+    /// Whether the corpus joins the search once a program publishes a goal.
+    #[serde(default)]
+    awaits_goal: bool,
 }
 
 /// Whether the corpus runs by default beside a workload. Few of its branches reach the final reads, so it
@@ -86,6 +91,65 @@ fn guides_workload(plan: &Plan, explore: &ExploreSpec) -> bool {
         || !explore.goals.is_empty()
         || !explore.logs.is_empty()
         || plan.nodes.iter().any(|node| node.vcpus > 1)
+}
+
+fn needs_final_reads(plan: &Plan) -> bool {
+    plan.node_sets.contains_key(SYSTEM_NODES)
+}
+
+fn has_faults(plan: &Plan) -> bool {
+    !plan.faults.random.is_empty() || !plan.faults.schedule.is_empty()
+}
+
+/// Whether the search may inject faults of its own.
+fn adds_faults(plan: &Plan, explore: &ExploreSpec) -> bool {
+    plan.model > 1 && matches!(explore.mode, ExploreMode::Hybrid | ExploreMode::Faults)
+}
+
+/// A technique's weight, which is zero if it is not used.
+fn weight_of(
+    technique: SearchTechnique,
+    plan: &Plan,
+    explore: &ExploreSpec,
+    has_start_crashes: bool,
+) -> u64 {
+    let mut triggers = plan
+        .faults
+        .schedule
+        .iter()
+        .map(|scheduled| &scheduled.trigger);
+    let repeats = !plan.faults.random.is_empty()
+        || triggers.any(|it| matches!(it, FaultTrigger::Every { .. }));
+    let counts_edges = matches!(
+        explore.coverage,
+        CoverageSource::Cpu | CoverageSource::Kernel
+    );
+    let is_selected = explore.techniques.contains(&technique);
+    match technique {
+        _ if !is_selected && !explore.techniques.is_empty() => 0,
+        SearchTechnique::Corpus if needs_final_reads(plan) => {
+            u64::from(is_selected || guides_workload(plan, explore))
+        }
+        SearchTechnique::Corpus if has_faults(plan) => 4,
+        SearchTechnique::Corpus => 8,
+        _ if !adds_faults(plan, explore) => 0,
+        SearchTechnique::Environment if needs_final_reads(plan) => 4,
+        SearchTechnique::Environment => 2 * u64::from(has_faults(plan)),
+        SearchTechnique::Sequences if plan.nodes.len() > 2 => 10 * u64::from(repeats),
+        SearchTechnique::Sequences if plan.nodes.len() == 1 => 8 * u64::from(repeats),
+        SearchTechnique::Sequences => 3 * u64::from(repeats),
+        SearchTechnique::CallSites if plan.nodes.len() <= 2 => 6,
+        SearchTechnique::CallSites => 3,
+        // The benchmark shows no gain over plain seeds.
+        SearchTechnique::Transitions => 2 * u64::from(plan.model < 3 || is_selected),
+        SearchTechnique::Edges | SearchTechnique::FirstStart if plan.model < 3 => 0,
+        SearchTechnique::Edges => 2 * u64::from(counts_edges),
+        SearchTechnique::FirstStart => 2 * u64::from(has_start_crashes),
+        // On a single server, storage is most of what can go wrong.
+        SearchTechnique::CrashStates if plan.nodes.len() == 1 => 36,
+        SearchTechnique::CrashStates if plan.nodes.len() == 2 => 12,
+        SearchTechnique::CrashStates => 3,
+    }
 }
 
 impl Portfolio {
@@ -101,54 +165,27 @@ impl Portfolio {
         if explore.mode == ExploreMode::Random {
             return unguided;
         }
-        let (faults, needs_final_reads) = (&plan.faults, plan.node_sets.contains_key(SYSTEM_NODES));
-        let adds_faults =
-            plan.model > 1 && matches!(explore.mode, ExploreMode::Hybrid | ExploreMode::Faults);
-        let has_faults = !faults.random.is_empty() || !faults.schedule.is_empty();
-        let mut triggers = faults.schedule.iter().map(|scheduled| &scheduled.trigger);
-        let repeats = !faults.random.is_empty()
-            || triggers.any(|it| matches!(it, FaultTrigger::Every { .. }));
-        let counts_edges = matches!(
-            explore.coverage,
-            CoverageSource::Cpu | CoverageSource::Kernel
-        );
+        let needs_final_reads = needs_final_reads(plan);
         let is_selected = |technique| explore.techniques.contains(&technique);
-        let is_allowed = |technique| explore.techniques.is_empty() || is_selected(technique);
+        let allows_corpus = explore.techniques.is_empty() || is_selected(SearchTechnique::Corpus);
         let start_crashes =
             StartStage::first_crashes(plan, is_selected(SearchTechnique::FirstStart));
-        let weight = |technique| match technique {
-            _ if !is_allowed(technique) => 0,
-            SearchTechnique::Corpus if needs_final_reads => {
-                u64::from(is_selected(technique) || guides_workload(plan, explore))
-            }
-            SearchTechnique::Corpus if has_faults => 4,
-            SearchTechnique::Corpus => 8,
-            _ if !adds_faults => 0,
-            SearchTechnique::Environment if needs_final_reads => 4,
-            SearchTechnique::Environment => 2 * u64::from(has_faults),
-            SearchTechnique::Sequences if plan.nodes.len() > 2 => 10 * u64::from(repeats),
-            SearchTechnique::Sequences if plan.nodes.len() == 1 => 8 * u64::from(repeats),
-            SearchTechnique::Sequences => 3 * u64::from(repeats),
-            SearchTechnique::CallSites if plan.nodes.len() <= 2 => 6,
-            SearchTechnique::CallSites => 3,
-            SearchTechnique::Transitions => 2,
-            SearchTechnique::Edges | SearchTechnique::FirstStart if plan.model < 3 => 0,
-            SearchTechnique::Edges => 2 * u64::from(counts_edges),
-            SearchTechnique::FirstStart => 2 * u64::from(!start_crashes.is_empty()),
-            // On a single server, storage is most of what can go wrong.
-            SearchTechnique::CrashStates if plan.nodes.len() == 1 => 36,
-            SearchTechnique::CrashStates if plan.nodes.len() == 2 => 12,
-            SearchTechnique::CrashStates => 3,
-        };
-        let plain = match is_allowed(SearchTechnique::Corpus) {
+        let weight = |technique| weight_of(technique, plan, explore, !start_crashes.is_empty());
+        let plain = match allows_corpus {
             false => 1,
             // Each seed draws another mix of operations, and some bugs need nothing else.
             _ if needs_final_reads => 5,
             // Only they leave the rates and times of faults as the user wrote them.
-            _ if adds_faults && has_faults && explore.techniques.is_empty() => 4,
+            _ if adds_faults(plan, explore)
+                && has_faults(plan)
+                && explore.techniques.is_empty() =>
+            {
+                4
+            }
             // The corpus has fresh runs of its own.
             _ => 0,
         };
+        let awaits_goal = allows_corpus && weight(SearchTechnique::Corpus) == 0;
         let weights = SearchTechnique::ALL.map(|technique| (Some(technique), weight(technique)));
         let shares = weights
             .into_iter()
@@ -166,6 +203,7 @@ impl Portfolio {
             adds_vcpus: plan.model >= 3 && !plan.single_vcpu_servers().is_empty(),
             downtime_ns: least_downtime_ns(plan),
             is_single_node: restarts_at_once(plan),
+            awaits_goal,
             ..unguided
         }
     }
@@ -195,6 +233,7 @@ impl Portfolio {
             adds_vcpus: self.adds_vcpus,
             downtime_ns: self.downtime_ns,
             is_single_node: self.is_single_node,
+            awaits_goal: self.awaits_goal,
             ..Self::default()
         }
     }
@@ -222,13 +261,15 @@ impl Portfolio {
         stages.collect()
     }
 
-    /// The visits whose sites the user lets the search probe.
+    /// The visits whose sites the search may probe.
     pub(super) fn wanted<'v>(&self, visits: &'v [SiteVisit]) -> Vec<&'v SiteVisit> {
+        let probes_transitions = self.uses(SearchTechnique::Transitions);
         let is_wanted = |visit: &&SiteVisit| {
             let call = &visit.event.call;
             let matches =
                 |it: &SiteFilter| it.matches(&call.program, call.file.as_deref(), call.port);
-            self.filters.is_empty() || self.filters.iter().any(matches)
+            (probes_transitions || visit.transition.is_none())
+                && (self.filters.is_empty() || self.filters.iter().any(matches))
         };
         visits.iter().filter(is_wanted).collect()
     }
@@ -293,6 +334,20 @@ fn corpus_stages(strategies: &[Strategy], weight: u64) -> Vec<(StageId, u64)> {
 }
 
 impl Search {
+    /// Adds the corpus to a search that had nothing to guide it, if `observed` has a goal.
+    pub(super) fn follow_published_goals(&mut self, observed: &ObservedState) {
+        let is_goal = |name: &String| name.starts_with(HIGHEST) || name.starts_with(LOWEST);
+        if self.portfolio.awaits_goal && observed.values.keys().any(is_goal) {
+            self.portfolio.awaits_goal = false;
+            self.portfolio.shares.push(TechniqueShare {
+                technique: Some(SearchTechnique::Corpus),
+                weight: 1,
+            });
+            self.scheduler
+                .open(corpus_stages(&self.settings.arms, WEIGHT_SCALE));
+        }
+    }
+
     /// Whether branches must report their call sites.
     pub(crate) fn observes_calls(&self) -> bool {
         let mut stages = self
@@ -343,26 +398,75 @@ impl Search {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::executor::BranchSummary;
+    use crate::explore::checkpoint::tests::checkpoint;
     use crate::plan::{NameOnlyResolver, compile_all};
+    use crate::run::observed::ObservedValue;
     use crate::scenario::{load_text, source::ScenarioSyntax};
+
+    fn portfolio(node: &str, rest: &str) -> Portfolio {
+        let text = format!(
+            r#"scenario s schema=1 {{
+                guest db binary=db; node n {{ guest db; {node} }}
+                faults {{ random rate="1/s" from=kill; quiet "5s" }}
+                {rest}
+            }}"#
+        );
+        let mut loaded = load_text(&text, ScenarioSyntax::Kdl, "s.kdl", "".as_ref());
+        let plan = compile_all(&mut loaded, &NameOnlyResolver).remove(0).plan;
+        assert!(!loaded.diags.has_errors(), "{:?}", loaded.diags);
+        let portfolio = Portfolio::new(&plan, plan.explore.as_ref().unwrap(), &[1], false);
+        assert!(!portfolio.shares.is_empty());
+        portfolio
+    }
+
+    #[test]
+    fn transitions_are_probed_only_on_request() {
+        let probes = |rest| portfolio("", rest).uses(SearchTechnique::Transitions);
+        assert!(!probes("explore"));
+        assert!(probes("explore techniques=transitions"));
+        assert!(probes("model 2; explore"));
+    }
+
+    #[test]
+    fn the_corpus_joins_a_workload_once_a_program_publishes_a_goal() {
+        let runs_corpus = |name: &str, explore: &str| {
+            let portfolio = portfolio("", &format!("workload set client=redis; explore {explore}"));
+            let (settings, state) = (
+                checkpoint().search.unwrap().settings,
+                ObservedState::default(),
+            );
+            let mut search = Search::with_portfolio(
+                settings,
+                portfolio,
+                None,
+                chaosrun_vmm::tape::Tape::new(1),
+                10,
+                &state,
+            );
+            let mut summary = BranchSummary {
+                at_ns: 100,
+                over: true,
+                ..BranchSummary::default()
+            };
+            summary
+                .sights
+                .values
+                .insert(name.to_owned(), [(0, ObservedValue::Number(1))].into());
+            for _ in 0..100 {
+                search.admit(&summary);
+            }
+            search.has_run(SearchTechnique::Corpus)
+        };
+        assert!(runs_corpus("highest:lag", ""));
+        assert!(!runs_corpus("lag", ""));
+        assert!(!runs_corpus("highest:lag", "techniques=sequences"));
+    }
 
     #[test]
     fn a_workload_gets_the_corpus_only_if_something_guides_it() {
-        let uses_corpus = |node: &str, rest: &str| {
-            let text = format!(
-                r#"scenario s schema=1 {{
-                    guest db binary=db; node n {{ guest db; {node} }}
-                    faults {{ random rate="1/s" from=kill; quiet "5s" }}
-                    {rest}
-                }}"#
-            );
-            let mut loaded = load_text(&text, ScenarioSyntax::Kdl, "s.kdl", "".as_ref());
-            let plan = compile_all(&mut loaded, &NameOnlyResolver).remove(0).plan;
-            assert!(!loaded.diags.has_errors(), "{:?}", loaded.diags);
-            let portfolio = Portfolio::new(&plan, plan.explore.as_ref().unwrap(), &[1], false);
-            assert!(!portfolio.shares.is_empty());
-            portfolio.uses(SearchTechnique::Corpus)
-        };
+        let uses_corpus =
+            |node: &str, rest: &str| portfolio(node, rest).uses(SearchTechnique::Corpus);
         let searching = |explore: &str| format!("workload set client=redis; explore {explore}");
         assert!(uses_corpus("", "explore"));
         assert!(!uses_corpus("", &searching("")));

@@ -59,19 +59,17 @@ pub(super) struct StageScheduler {
 }
 
 impl StageScheduler {
-    pub fn new(stages: impl IntoIterator<Item = (StageId, u64)>) -> Self {
-        let open = |(stage, weight)| StageAccount {
-            stage,
-            weight,
-            branches: 0,
-            cost: 0,
-            charged: 0,
-            novelty_rate: 0,
-        };
-        Self {
-            accounts: stages.into_iter().map(open).collect(),
-            virtual_ns: 0,
-        }
+    /// Opens an account for each stage with its weight.
+    pub fn open(&mut self, stages: impl IntoIterator<Item = (StageId, u64)>) {
+        self.accounts
+            .extend(stages.into_iter().map(|(stage, weight)| StageAccount {
+                stage,
+                weight,
+                branches: 0,
+                cost: 0,
+                charged: 0,
+                novelty_rate: 0,
+            }));
     }
 
     pub const fn is_empty(&self) -> bool {
@@ -198,7 +196,8 @@ impl Search {
     pub(super) fn plan(&mut self) {
         // A release's checkpoint has only the weights of techniques.
         if self.scheduler.is_empty() {
-            self.scheduler = StageScheduler::new(self.portfolio.stages(&self.settings.arms));
+            self.scheduler
+                .open(self.portfolio.stages(&self.settings.arms));
         }
         let mut draws = Tape::new(self.settings.seed).resume(&self.draws);
         let mut plan = match self.portfolio.own_seeds.pop_front() {
@@ -235,7 +234,8 @@ mod tests {
     /// The share of 1,000 branches that the first of two stages gets, in percent.
     fn share(weights: [u64; 2], costs: [u64; 2], gains: [BranchYield; 2]) -> u64 {
         let (mut search, mut draws) = (checkpoint().search.unwrap(), Tape::new(1).stream("draws"));
-        let mut scheduler = StageScheduler::new(STAGES.into_iter().zip(weights));
+        let mut scheduler = StageScheduler::default();
+        scheduler.open(STAGES.into_iter().zip(weights));
         let mut planned = VecDeque::new();
         while scheduler.total(|it| it.branches) < 1_000 {
             let due = scheduler.next(&planned, |_| true).unwrap();
