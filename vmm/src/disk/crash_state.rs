@@ -1,6 +1,6 @@
 //! Explicit choices of the unflushed pages that survive a power loss.
 
-use super::{VirtualDisk, base_page};
+use super::{SECTOR, VirtualDisk, base_page};
 
 impl VirtualDisk {
     /// The indices of the unflushed pages that differ from the medium, in ascending order. Each subset of
@@ -15,6 +15,35 @@ impl VirtualDisk {
             changed.extend((!is_durable).then_some(index));
         });
         changed
+    }
+
+    /// Like [`Self::write_back`], but leaves out a changed sector that has others on both sides, if there is
+    /// one. A record then looks complete at both ends.
+    pub(crate) fn write_back_with_hole(&mut self, index: u64) {
+        let Some(&bytes) = self.cache.get(index) else {
+            return;
+        };
+        let old = self
+            .durable
+            .get(index)
+            .copied()
+            .unwrap_or_else(|| base_page(&self.config.base, index));
+        let sectors = (0_u8..).zip(
+            bytes
+                .chunks(SECTOR as usize)
+                .zip(old.chunks(SECTOR as usize)),
+        );
+        let changed = Vec::from_iter(
+            sectors
+                .filter(|(_, (new, old))| new != old)
+                .map(|(sector, _)| sector),
+        );
+        let hole: u8 = if changed.len() >= 3 {
+            1 << changed[changed.len() / 2]
+        } else {
+            0
+        };
+        self.persist_sectors(index, !hole, &bytes);
     }
 
     /// Makes one unflushed page durable, as a disk may at any time.

@@ -67,6 +67,26 @@ impl DiskFault {
     }
 }
 
+/// The ID of the fault that fails a sync. Callers count theirs from zero.
+const FAILING_SYNC: u64 = u64::MAX;
+
+impl super::VirtualDisk {
+    /// Fails the next write, unless [`Self::end_failing_sync`] comes first.
+    pub(crate) fn begin_failing_sync(&mut self) {
+        self.arm(
+            FAILING_SYNC,
+            DiskFault {
+                times: Some(1),
+                ..DiskFault::always(DiskFaultKind::WriteError)
+            },
+        );
+    }
+
+    pub(crate) fn end_failing_sync(&mut self) {
+        self.disarm(FAILING_SYNC);
+    }
+}
+
 /// Operation and fault counters of a disk.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskCounters {

@@ -89,7 +89,13 @@ impl Bus for MachinePlatform {
 
     fn user_return(&mut self, at: &mut BusAccess, user: &mut UserContext<'_>) {
         if let Some(mut tracer) = self.tracer.take() {
+            let failed_writes = tracer.fails_writes();
             at.stop = tracer.on_return(at.vcpu, user, || self.access_time(at));
+            if failed_writes && !tracer.fails_writes() {
+                self.disks
+                    .iter_mut()
+                    .for_each(crate::disk::VirtualDisk::end_failing_sync);
+            }
             self.tracer = Some(tracer);
         }
         if self.probe.is_some()

@@ -34,6 +34,12 @@ pub trait MachineProbe: Send {
         false
     }
 
+    /// Whether to fill [`ThreadIdentity::call`].
+    #[doc(hidden)]
+    fn describes_calls(&self) -> bool {
+        false
+    }
+
     /// The maximum length of the next slice.
     fn max_instructions(&self) -> u64 {
         u64::MAX
@@ -126,7 +132,10 @@ impl MachinePlatform {
             is_call,
             at_ns: (attached.world_ns)(self.access_time(at)),
             vcpu: at.vcpu,
-            identity: self.tracer.as_mut()?.identify(user)?,
+            identity: self
+                .tracer
+                .as_mut()?
+                .identify(user, is_call && probe.describes_calls())?,
             regs: *user.regs,
             rip: user.rip,
             cr3: user.cr3,

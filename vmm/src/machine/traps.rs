@@ -3,6 +3,7 @@
 use chaosrun_x86::CpuExit;
 
 use super::{Machine, MachineStop};
+use crate::disk::VirtualDisk;
 use crate::engine::EngineError;
 use crate::time::VirtTime;
 use crate::trace::{CallFate, SyscallTracer};
@@ -85,6 +86,12 @@ impl Machine {
                 false => self
                     .engine
                     .edit_registers(vcpu, &mut |regs, rip| tracer.divert(fate, regs, rip)),
+            }
+            if fate.drops_pages && tracer.fails_writes() {
+                self.platform
+                    .disks
+                    .iter_mut()
+                    .for_each(VirtualDisk::begin_failing_sync);
             }
         }
     }

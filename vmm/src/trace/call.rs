@@ -31,6 +31,9 @@ pub enum CallKind {
     Accept,
     /// Not a call, but a coverage edge that the thread has taken. The site is the edge's ID.
     Edge,
+    Read,
+    /// A call that may create a file or directory, or empty a file as it opens it.
+    Create,
 }
 
 impl CallKind {
@@ -50,12 +53,19 @@ impl CallKind {
             Self::Connect => "connect",
             Self::Accept => "accept",
             Self::Edge => "edge",
+            Self::Read => "read",
+            Self::Create => "create",
         }
     }
 
     /// Whether the call makes earlier writes durable.
     pub const fn is_sync(self) -> bool {
         matches!(self, Self::Fsync | Self::Fdatasync | Self::Sync)
+    }
+
+    /// Whether such calls are observed and trapped only on request. They are frequent, and few faults apply.
+    pub(super) const fn is_optional(self) -> bool {
+        matches!(self, Self::Read | Self::Create)
     }
 
     /// The phase in which the call is observed. Calls that wait for a peer matter only once they succeed.
@@ -108,6 +118,9 @@ pub struct ThreadIdentity {
     pub program: Arc<str>,
     /// The path of the open file whose descriptor is in the register of a call's first argument.
     pub file: Option<Arc<str>>,
+    /// The traced call that the thread is making, if the probe asks for it.
+    #[doc(hidden)]
+    pub call: Option<TracedCall>,
 }
 
 /// A call that was observed or trapped.
@@ -174,10 +187,11 @@ impl CallTrap {
             (pattern, _) => pattern.is_none(),
         };
         self.phase == phase
- // Otherwise the edges that happen to be observed would change the run.
- && (call.kind == CallKind::Edge) == self.edge().is_some()
+            // Otherwise the edges that happen to be observed would change the run.
+            && (call.kind == CallKind::Edge) == self.edge().is_some()
             && self.site.is_none_or(|site| site == call.site)
-            && (self.kinds.is_empty() || self.kinds.iter().any(is_named))
+            && (self.kinds.is_empty() && (self.site.is_some() || !call.kind.is_optional())
+                || self.kinds.iter().any(is_named))
             && (self.port.is_none() || self.port == call.port)
             && glob_matches(&self.program, Some(&call.program))
             && glob_matches(&self.file, call.file.as_deref())
@@ -192,4 +206,11 @@ pub struct CallFate {
     pub hold_ns: u64,
     /// The call returns this error. If it was trapped before it ran, it has no effect.
     pub errno: Option<u16>,
+    /// A sync with an `errno` starts to write its pages, and the disk fails the first request. Linux then
+    /// marks those pages clean.
+    #[doc(hidden)]
+    pub drops_pages: bool,
+    /// A write transfers only half of its data.
+    #[doc(hidden)]
+    pub is_short: bool,
 }

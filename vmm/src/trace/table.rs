@@ -12,6 +12,8 @@ const MAP_SHARED: u64 = 0x01;
 const MAP_ANONYMOUS: u64 = 0x20;
 /// RWF_DSYNC and RWF_SYNC.
 const RWF_SYNCS: u64 = 0x2 | 0x4;
+/// O_CREAT and O_TRUNC.
+const O_CHANGES: u64 = 0x40 | 0x200;
 
 /// The arguments that name the object of a call, by their indices.
 #[derive(Clone, Copy)]
@@ -42,7 +44,13 @@ pub(super) fn kinds(
         copy_file_range | splice | pwritev2 if model.traces_all_calls() => {
             [Some(CallKind::Write), Some(CallKind::Send)]
         }
-        preadv2 if model.traces_all_calls() => [None, Some(CallKind::Receive)],
+        read | readv | preadv2 if model.traces_all_calls() => {
+            [Some(CallKind::Read), Some(CallKind::Receive)]
+        }
+        pread64 | preadv if model.traces_all_calls() => [Some(CallKind::Read), None],
+        _ if model.traces_all_calls() && may_create(number, thread) => {
+            [Some(CallKind::Create), None]
+        }
         link | linkat if model.traces_all_calls() => [Some(CallKind::Rename), None],
         rmdir if model.traces_all_calls() => [Some(CallKind::Unlink), None],
         fsync => [Some(CallKind::Fsync), None],
@@ -63,6 +71,19 @@ pub(super) fn kinds(
     }
 }
 
+fn may_create(number: Sysno, thread: ThreadView<'_>) -> bool {
+    use Sysno::*;
+    match number {
+        creat | mkdir | mkdirat | symlink | symlinkat => true,
+        open => thread.argument(1) & O_CHANGES != 0,
+        openat => thread.argument(2) & O_CHANGES != 0,
+        openat2 => thread
+            .word(thread.argument(2))
+            .is_some_and(|flags| flags & O_CHANGES != 0),
+        _ => false,
+    }
+}
+
 /// The object of a call that has a [kind](kinds).
 pub(super) fn object(number: Sysno, model: MachineModel) -> CallObject {
     use Sysno::*;
@@ -70,9 +91,10 @@ pub(super) fn object(number: Sysno, model: MachineModel) -> CallObject {
     match number {
         msync if model.traces_all_calls() => CallObject::Mapping,
         sync | msync => CallObject::Everything,
-        unlink | rmdir | truncate => path(None, 0),
-        rename | link => path(None, 1),
-        unlinkat => path(Some(0), 1),
+        unlink | rmdir | truncate | open | creat | mkdir => path(None, 0),
+        rename | link | symlink => path(None, 1),
+        unlinkat | openat | openat2 | mkdirat => path(Some(0), 1),
+        symlinkat => path(Some(1), 2),
         renameat | renameat2 | linkat => path(Some(2), 3),
         copy_file_range => CallObject::Descriptor(2),
         splice => CallObject::Spliced,

@@ -141,6 +141,7 @@ impl TaskTable {
             process,
             program,
             file,
+            call: None,
         })
     }
 

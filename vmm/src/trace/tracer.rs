@@ -28,6 +28,8 @@ const STOP_MAX_NS: u64 = 10 * TRAP_STOP_NS;
 /// The length of the SYSCALL instruction.
 const SYSCALL_BYTES: u64 = 2;
 const EINPROGRESS: i64 = 115;
+/// The flags with which `sync_file_range` writes pages and waits for them, without a journal commit.
+const WRITE_AND_WAIT: u64 = 7;
 
 /// The page table and stack pointer of a thread, which are equal when it enters and leaves a call.
 pub(super) type CallKey = (u64, u64);
@@ -40,9 +42,10 @@ struct PendingCall {
     number: u32,
 }
 
-/// A call that was replaced by `poll(NULL, 0, timeout)`, which sleeps without using memory.
+/// A trapped call whose registers have been rewritten.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 enum DivertedCall {
+    /// It was replaced by `poll(NULL, 0, timeout)`, which sleeps without using memory.
     Sleeping {
         rip: u64,
         until: VirtTime,
@@ -53,6 +56,12 @@ enum DivertedCall {
     },
     /// The thread is about to make the original call, which has been observed already.
     Restarting,
+    /// It runs with other arguments. With an `errno`, it stands for a sync that fails.
+    Altered {
+        rip: u64,
+        arguments: [u64; 4],
+        errno: Option<u16>,
+    },
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -70,6 +79,9 @@ pub(crate) struct SyscallTracer {
     pub traps: BTreeMap<u64, CallTrap>,
     /// Whether calls are reported even if no trap fires.
     pub observes: bool,
+    /// Whether that includes the calls that are [optional](CallKind::is_optional).
+    #[serde(skip)]
+    pub observes_optional: bool,
     pub events: Vec<CallEvent>,
     /// The programs that have submitted I/O which cannot be traced, each with its interface.
     pub untraced_io: BTreeSet<String>,
@@ -92,10 +104,25 @@ fn prepare_sleep(regs: &mut [u64; 16], ns: u64) {
     set_arguments(regs, [0, 0, milliseconds]);
 }
 
-fn set_arguments(regs: &mut [u64; 16], arguments: [u64; 3]) {
+fn set_arguments<const N: usize>(regs: &mut [u64; 16], arguments: [u64; N]) {
     for (register, value) in ARGUMENTS.into_iter().zip(arguments) {
         regs[register] = value;
     }
+}
+
+/// Halves a write: its length, in whole sectors if direct I/O may need that, or its number of buffers.
+fn shorten_write(regs: &mut [u64; 16]) {
+    let number = Sysno::new(regs[RAX] as u32 as usize);
+    let count = &mut regs[ARGUMENTS[2]];
+    *count = match number {
+        Some(Sysno::write | Sysno::pwrite64) if *count > 512 && count.is_multiple_of(512) => {
+            *count / 1024 * 512
+        }
+        Some(Sysno::write | Sysno::pwrite64 | Sysno::writev | Sysno::pwritev | Sysno::pwritev2) => {
+            count.div_ceil(2)
+        }
+        _ => *count,
+    };
 }
 
 impl SyscallTracer {
@@ -114,8 +141,20 @@ impl SyscallTracer {
         };
     }
 
-    pub fn identify(&mut self, user: &UserContext<'_>) -> Option<ThreadIdentity> {
-        self.tasks.identify(ThreadView(user))
+    /// Identifies a thread, and describes the call that it is about to make if `with_call`.
+    pub fn identify(&mut self, user: &UserContext<'_>, with_call: bool) -> Option<ThreadIdentity> {
+        let mut identity = self.tasks.identify(ThreadView(user))?;
+        if with_call && let Some(number) = Sysno::new(user.regs[RAX] as u32 as usize) {
+            identity.call = self.tasks.describe(number, ThreadView(user));
+        }
+        Some(identity)
+    }
+
+    /// Whether a thread is in a sync whose first write must fail.
+    pub fn fails_writes(&self) -> bool {
+        let fails =
+            |call: &DivertedCall| matches!(call, DivertedCall::Altered { errno: Some(_), .. });
+        self.diverted.values().any(fails)
     }
 
     /// Handles a SYSCALL instruction. Returns whether the machine must stop.
@@ -181,6 +220,17 @@ impl SyscallTracer {
         if self.diverted.contains_key(&key) && self.wake(user, now()) {
             return false;
         }
+        if let Some(&DivertedCall::Altered {
+            rip,
+            arguments,
+            errno,
+        }) = self.diverted.get(&key)
+            && rip == user.rip
+        {
+            self.diverted.remove(&key);
+            set_arguments(user.regs, arguments);
+            user.regs[RAX] = errno.map_or(user.regs[RAX], |errno| u64::from(errno).wrapping_neg());
+        }
         let thread = ThreadView(user);
         if self.tasks.adopt(thread).is_some() {
             return false;
@@ -242,16 +292,27 @@ impl SyscallTracer {
         now: impl Fn() -> VirtTime,
     ) -> bool {
         let thread = ThreadView(user);
-        let is_observed = |kind: CallKind| kind.observed_phase() == phase;
-        let observed = self.observes
-            && kinds(number, thread, self.tasks.model)
+        let observes = |is_optional: bool| {
+            let kinds = kinds(number, thread, self.tasks.model)
                 .into_iter()
-                .flatten()
-                .any(is_observed);
-        if !observed && self.traps.values().all(|trap| trap.phase != phase) {
+                .flatten();
+            kinds
+                .filter(|kind| kind.is_optional() == is_optional)
+                .any(|kind| kind.observed_phase() == phase)
+        };
+        let (usual, optional) = (
+            self.observes && observes(false),
+            self.observes && self.observes_optional && observes(true),
+        );
+        if !usual && !optional && self.traps.values().all(|trap| trap.phase != phase) {
             return false;
         }
         if let Some(call) = self.tasks.describe(number, thread) {
+            let observed = if call.kind.is_optional() {
+                optional
+            } else {
+                usual
+            };
             self.report(
                 call,
                 phase,
@@ -380,6 +441,24 @@ impl SyscallTracer {
         else {
             return;
         };
+        if phase == CallPhase::Before && fate.hold_ns == 0 && (fate.is_short || fate.drops_pages) {
+            let arguments = std::array::from_fn(|index| regs[ARGUMENTS[index]]);
+            let errno = fate.errno.filter(|_| fate.drops_pages);
+            self.diverted.insert(
+                key,
+                DivertedCall::Altered {
+                    rip,
+                    arguments,
+                    errno,
+                },
+            );
+            if errno.is_none() {
+                return shorten_write(regs);
+            }
+            // A real sync would commit the journal, and an error there would abort the file system.
+            regs[RAX] = Sysno::sync_file_range as u64;
+            return set_arguments(regs, [arguments[0], 0, 0, WRITE_AND_WAIT]);
+        }
         let sleeping = DivertedCall::Sleeping {
             rip,
             until: now.after(fate.hold_ns),

@@ -156,6 +156,8 @@ pub struct World {
     trapped: Vec<CallEvent>,
     /// The same for all other calls, if they are observed.
     observed: Option<Vec<CallEvent>>,
+    /// Whether those include reads and creations of files.
+    observes_optional: bool,
     chain: u128,
     /// Whether a node's power state may have changed since `lookahead` was computed.
     lifecycle_changed: bool,
@@ -261,6 +263,7 @@ impl World {
             connections: ArmedConnectionFaults::default(),
             trapped: Vec::new(),
             observed: None,
+            observes_optional: false,
             chain: 0,
             lifecycle_changed: true,
             lookahead: Vec::new(),

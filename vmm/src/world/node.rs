@@ -274,6 +274,9 @@ impl WorldNode {
             self.state.boot_instructions += backend.boot_instructions();
             self.state.caveats.extend(backend.caveats());
             self.disks = backend.into_disks();
+            self.disks
+                .iter_mut()
+                .for_each(VirtualDisk::end_failing_sync);
         }
     }
 

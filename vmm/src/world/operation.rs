@@ -31,6 +31,9 @@ pub enum OperationCommand {
     /// Like [`Self::WriteBack`], for the pages whose number modulo `length` is that of a set bit.
     #[doc(hidden)]
     WriteBackPattern { node: usize, bits: u32, length: u8 },
+    /// Like [`Self::WriteBack`] for all pages, except for the middle one of the changed sectors of each.
+    #[doc(hidden)]
+    WriteBackWithHoles { node: usize },
 }
 
 impl World {
@@ -65,6 +68,7 @@ impl World {
             }
             OperationCommand::Release { node, .. }
             | OperationCommand::WriteBack { node, .. }
+            | OperationCommand::WriteBackWithHoles { node }
             | OperationCommand::WriteBackPattern { node, .. }
                 if node >= self.nodes.len() => {}
             OperationCommand::Release { node, fate } => {
@@ -80,6 +84,18 @@ impl World {
             }
             OperationCommand::WriteBack { node, except } => {
                 self.write_back(node, |number| !except.contains(&number))?;
+            }
+            OperationCommand::WriteBackWithHoles { node } => {
+                self.catch_up(node)?;
+                let mut indices = 0..;
+                while let Some(disk) = indices
+                    .next()
+                    .and_then(|index| self.nodes[node].disk_mut(index))
+                {
+                    disk.changed_pages()
+                        .into_iter()
+                        .for_each(|page| disk.write_back_with_hole(page));
+                }
             }
             OperationCommand::WriteBackPattern { node, bits, length } => {
                 let length = u64::from(length.clamp(1, 32));
@@ -129,6 +145,12 @@ impl World {
     /// Sets whether all traced calls are collected. That does not affect the run.
     pub fn observe_calls(&mut self, enabled: bool) {
         self.observed = enabled.then(Vec::new);
+    }
+
+    /// Sets whether the observed calls include reads and creations of files.
+    #[doc(hidden)]
+    pub fn observe_optional_calls(&mut self, enabled: bool) {
+        self.observes_optional = enabled;
     }
 
     /// Sets the coverage edges whose next few hits on each node are observed like calls.

@@ -74,6 +74,7 @@ impl World {
             tape: _,
             dispatcher: _,
             observed: _,
+            observes_optional: _,
             code,
             pending,
             emitted,

@@ -188,6 +188,7 @@ impl World {
         let backend = node.take_backend()?;
         let mut tracer = node.state.tracer.take().unwrap_or_default();
         tracer.observes = self.observed.is_some();
+        tracer.observes_optional = self.observes_optional;
         tracer.set_model(self.tape.model());
         let inputs = arrivals.iter().map(|FrameArrival { time, nic, frame }| {
             let bytes = frame.bytes.0.to_vec();
