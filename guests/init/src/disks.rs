@@ -69,18 +69,24 @@ pub fn mount_all(config: &NodeConfig, setup: &NodeSetup) -> bool {
     all.sort_by_key(|(path, _)| Path::new(path).components().count());
     let owner = owner(&config.workloads);
     let mut good = true;
+    let options = |disk: &Mount| {
+        setup
+            .disk_options
+            .get(&disk.disk)
+            .map_or("", String::as_str)
+    };
     for (path, source) in all {
         let (what, result) = match source {
             MountSource::Disk(disk) if setup.container.is_some() => (
                 format!("the disk {}", disk.disk),
-                mount_as_volume(disk, owner),
+                mount_as_volume(disk, owner, options(disk)),
             ),
             MountSource::Disk(disk) => {
                 let what = format!("the disk {}", disk.disk);
                 if mounts::has_entries(path) {
                     eprintln!("init: warning: {what} hides the files that the guest has in {path}");
                 }
-                (what, mount(disk, owner))
+                (what, mount(disk, owner, options(disk)))
             }
             MountSource::Tmpfs(options) => {
                 ("a tmpfs".to_owned(), mounts::mount_tmpfs(path, options))
@@ -96,9 +102,9 @@ pub fn mount_all(config: &NodeConfig, setup: &NodeSetup) -> bool {
 }
 
 /// Mounts a disk as Docker mounts a volume: an empty one gets the files that it hides, and nothing else.
-fn mount_as_volume(disk: &Mount, owner: Option<(u32, u32)>) -> io::Result<()> {
+fn mount_as_volume(disk: &Mount, owner: Option<(u32, u32)>, options: &str) -> io::Result<()> {
     let (path, hidden) = (Path::new(&disk.path), fs::File::open(&disk.path));
-    mount(disk, owner)?;
+    mount(disk, owner, options)?;
     if disk.read_only || !is_empty(path)? {
         return Ok(());
     }
@@ -115,13 +121,21 @@ fn mount_as_volume(disk: &Mount, owner: Option<(u32, u32)>) -> io::Result<()> {
 }
 
 /// Mounts a disk, formatting it first if requested and blank, and repairing torn ext4 metadata.
-pub fn mount(mount: &Mount, owner: Option<(u32, u32)>) -> io::Result<()> {
+pub fn mount(mount: &Mount, owner: Option<(u32, u32)>, options: &str) -> io::Result<()> {
     let device = device(&mount.disk).ok_or(io::ErrorKind::InvalidInput)?;
     fs::create_dir_all(&mount.path)?;
     if mount.make && is_blank(&device)? {
         mkfs(&device, &mount.filesystem)?;
     }
-    let attach = || sys::mount_disk(&device, &mount.path, &mount.filesystem, mount.read_only);
+    let attach = || {
+        sys::mount_disk(
+            &device,
+            &mount.path,
+            &mount.filesystem,
+            mount.read_only,
+            options,
+        )
+    };
     let (disk, mut attached) = (&mount.disk, attach());
     if attached.is_err() && !mount.read_only && superblock::repair(&device).unwrap_or(false) {
         eprintln!("init: warning: corrected the ext4 superblock checksum of the disk {disk}");

@@ -41,6 +41,7 @@ mod supervisor;
 mod sys;
 mod tmpfiles;
 mod volumes;
+mod write_back;
 
 use std::path::Path;
 

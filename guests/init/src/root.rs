@@ -88,7 +88,7 @@ impl RootLayers<'_> {
         } else {
             "erofs"
         };
-        sys::mount_disk(&device, DISK, kind, true)?;
+        sys::mount_disk(&device, DISK, kind, true, "")?;
         match self.persistent.or(self.scratch) {
             Some(mount) => disks::mount(
                 &Mount {
@@ -96,6 +96,7 @@ impl RootLayers<'_> {
                     ..mount.clone()
                 },
                 None,
+                "",
             )?,
             None => sys::mount("tmpfs", WRITTEN, "mode=755")?,
         }

@@ -10,7 +10,9 @@ use std::rc::Rc;
 use chaosrun_protocol::InitReport;
 use chaosrun_protocol::control::{Action, Command};
 use chaosrun_protocol::node;
-use chaosrun_protocol::setup::{CHECK_DISKS, NodeSetup, START_PROGRAMS, SYNC_DISKS, WATCH_HEALTH};
+use chaosrun_protocol::setup::{
+    CHECK_DISKS, NodeSetup, START_PROGRAMS, SYNC_DISKS, WATCH_HEALTH, WRITE_BACK,
+};
 
 use crate::clock::RealtimeClock;
 use crate::container::ContainerRole;
@@ -21,7 +23,7 @@ use crate::json_lines::OutputFiles;
 use crate::memory::MemoryHolder;
 use crate::output::ConsoleOutput;
 use crate::service::{KillRequest, Service};
-use crate::{disks, file_damage, report, sys};
+use crate::{disks, file_damage, report, sys, write_back};
 
 /// The node's services, and the state of the faults that init injects.
 #[derive(Debug)]
@@ -425,6 +427,10 @@ impl Supervisor {
                 Ok(true)
             }
             Action::Run { program, .. } if program == CHECK_DISKS => self.check_disks(),
+            Action::Run { program, args, .. } if program == WRITE_BACK => {
+                write_back::apply(self.writable.as_deref().unwrap_or_default(), &args.concat())
+                    .map(|()| true)
+            }
             Action::Run { program, .. } if program == SYNC_DISKS => {
                 sys::sync();
                 Ok(true)

@@ -62,13 +62,19 @@ pub fn mount(kind: &str, at: &str, data: &str) -> io::Result<()> {
 }
 
 /// Mounts the file system of a disk.
-pub fn mount_disk(device: &str, at: &str, kind: &str, read_only: bool) -> io::Result<()> {
+pub fn mount_disk(
+    device: &str,
+    at: &str,
+    kind: &str,
+    read_only: bool,
+    options: &str,
+) -> io::Result<()> {
     mount_with(
         device,
         at,
         kind,
         if read_only { libc::MS_RDONLY } else { 0 },
-        "",
+        options,
     )
 }
 

@@ -29,6 +29,10 @@ pub const CHECK_DISKS: &str = "chaosrun:check-disks";
 /// A built-in `program` that makes init keep running the probes of services that are ready.
 #[doc(hidden)]
 pub const WATCH_HEALTH: &str = "chaosrun:watch-health";
+/// A built-in `program` that writes some dirty pages to the disks, and commits the journals. Its argument
+/// selects the pages, like `keep` of a power loss.
+#[doc(hidden)]
+pub const WRITE_BACK: &str = "chaosrun:write-back";
 /// The event with which init reports that the service `process` has become `healthy` or not.
 #[doc(hidden)]
 pub const HEALTH_EVENT: &str = "chaosrun.health";
@@ -62,6 +66,10 @@ pub struct NodeSetup {
     pub awaits_start: bool,
     /// The mount options of each tmpfs, by mount point.
     pub tmpfs: BTreeMap<String, String>,
+    /// The mount options of each disk that has any, by name. Released inits never get them.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    #[doc(hidden)]
+    pub disk_options: BTreeMap<String, String>,
     /// For each mount point, a path below [`VOLUMES`] and whether it is read-only.
     pub volumes: BTreeMap<String, (String, bool)>,
     /// The addresses to which this node serves [`VOLUMES`].
