@@ -1,5 +1,5 @@
 //! `chaosrun-guest`: the SDK's calls, such as assertions and events, as a shell command. It also runs
-//! systemd, Maelstrom nodes and the adapters of workloads.
+//! systemd, Maelstrom nodes, the adapters of workloads and the driver of a store.
 //!
 //! It is separate from init so that a change here affects only the nodes that have a root file system.
 
@@ -18,6 +18,7 @@ mod adapter;
 mod catalog;
 mod compose;
 mod maelstrom;
+mod store;
 mod sys;
 mod systemd;
 
@@ -49,6 +50,12 @@ A VALUE that is not valid JSON is a string. The exit code is the PROGRAM's, or 2
 
 fn main() {
     let mut words = std::env::args_os();
+    if std::env::args_os()
+        .next()
+        .is_some_and(|program| Path::new(&program).ends_with(store::IDLE_PROGRAM))
+    {
+        return store::mark_idle();
+    }
     // ANTITHESIS_STOP_FAULTS names a link to this program.
     let link = words
         .next()
@@ -96,6 +103,7 @@ fn dispatch(words: &[&str]) -> Option<i32> {
         ["catalog"] => catalog::report(catalog::DIRECTORY),
         ["catalog", directory] => catalog::report(directory),
         ["adapter", port, program, args @ ..] => adapter::serve(port.parse().ok()?, program, args),
+        ["store", settings] => store::drive(&serde_json::from_str(settings).ok()?),
         ["maelstrom", nodes, command @ ..] => return Some(maelstrom::run(nodes, command)),
         ["maelstrom-client", workload, nodes] => {
             return Some(maelstrom::run_clients(workload, nodes));

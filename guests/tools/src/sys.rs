@@ -1,4 +1,4 @@
-//! Safe wrappers for the system calls that start systemd in its own namespaces.
+//! Safe wrappers for the system calls that the standard library lacks.
 
 use std::ffi::{CStr, CString};
 use std::io;
@@ -6,7 +6,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
 use std::ptr::null;
 
-fn check(result: libc::c_int) -> io::Result<libc::c_int> {
+pub fn check(result: libc::c_int) -> io::Result<libc::c_int> {
     match result {
         0.. => Ok(result),
         _ => Err(io::Error::last_os_error()),
@@ -18,6 +18,22 @@ pub fn mount(kind: &CStr, at: &str) -> io::Result<()> {
     let at = CString::new(at)?;
     // SAFETY: the strings are NUL-terminated and outlive the call, and the data may be null.
     check(unsafe { libc::mount(kind.as_ptr(), at.as_ptr(), kind.as_ptr(), 0, null()) }).map(drop)
+}
+
+/// Makes a directory and the mounts below it appear at another path too.
+pub fn bind(from: &str, to: &str) -> io::Result<()> {
+    let (from, to) = (CString::new(from)?, CString::new(to)?);
+    // SAFETY: the paths are NUL-terminated and outlive the call, and a bind mount ignores the null pointers.
+    check(unsafe {
+        libc::mount(
+            from.as_ptr(),
+            to.as_ptr(),
+            null(),
+            libc::MS_BIND | libc::MS_REC,
+            null(),
+        )
+    })
+    .map(drop)
 }
 
 /// Unshares the PID, mount and cgroup namespaces. The next child becomes PID 1 of the new

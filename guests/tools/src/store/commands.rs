@@ -1,0 +1,64 @@
+//! The workload `commands`: shell commands that prepare a store, change it and check it.
+
+use std::fs::{self, File};
+use std::io;
+use std::process::Stdio;
+
+use super::node::{self, DriverDisk};
+use super::program::ChildProgram;
+use super::{StoreDriver, StoreProblem, abort};
+
+/// The file that `$PRINTED` names.
+const PRINTED: &str = "/tmp/chaosrun-printed";
+
+/// Runs the command with this key, if the workload has one.
+fn execute(driver: &StoreDriver<'_>, key: &str, streams: [Stdio; 2]) -> Result<(), StoreProblem> {
+    let Some(text) = driver.settings[key].as_str() else {
+        return Ok(());
+    };
+    let (mut command, [input, output]) = (driver.start(&format!("`{key}`"), "/bin/sh"), streams);
+    command
+        .args(["-c", text])
+        .env("PRINTED", PRINTED)
+        .stdin(input)
+        .stdout(output);
+    let mut program = ChildProgram::spawn(&mut command, false)
+        .map_err(|error| format!("cannot run /bin/sh: {error}"))?;
+    program
+        .finish(driver.timeout)
+        .map_err(|ending| program.problem(format!("`{key}` {ending}")))
+}
+
+pub fn set_up(driver: &StoreDriver<'_>) -> Result<(), StoreProblem> {
+    execute(driver, "setup", [Stdio::null(), Stdio::piped()])
+}
+
+pub fn drive(driver: &mut StoreDriver<'_>, disk: &DriverDisk, is_first: bool) {
+    let expect = |file: io::Result<File>| {
+        file.unwrap_or_else(|error| abort(&format!("cannot keep the output: {error}")))
+    };
+    if is_first {
+        let streams = [Stdio::null(), expect(disk.output()).into()];
+        if let Err(problem) = execute(driver, "run", streams) {
+            driver.fail(problem);
+        }
+        driver.offer_crash();
+        node::evict(driver.directory);
+    }
+    loop {
+        let printed = disk
+            .printed()
+            .and_then(|text| fs::write(PRINTED, text))
+            .and_then(|()| File::open(PRINTED));
+        match execute(driver, "check", [expect(printed).into(), Stdio::piped()]) {
+            Ok(()) => break,
+            Err(problem) => driver.fail(problem),
+        }
+        driver.back_off();
+    }
+    driver.report_verified();
+    if !is_first {
+        // The check may have repaired the store.
+        driver.offer_crash();
+    }
+}

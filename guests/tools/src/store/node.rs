@@ -1,0 +1,150 @@
+//! What the driver of a store does to its node: mounts, its own disk, the page cache and reboots.
+
+use std::ffi::CString;
+use std::fs::{self, File};
+use std::io::{self, Seek, SeekFrom};
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::{FileExt, OpenOptionsExt, symlink};
+use std::path::{Path, PathBuf};
+
+use crate::sys;
+
+pub const IDLE_LINK: &str = "/tmp/chaosrun-idle";
+const PAGE: usize = 4096;
+const MAX_FILES: usize = 20_000;
+
+/// Creates the store's directory, and makes `root` the root of this process.
+pub fn enter(root: Option<&str>, directory: &Path) -> io::Result<()> {
+    if !directory.is_dir() {
+        fs::create_dir_all(directory)?;
+        sync();
+    }
+    if let Some(root) = root {
+        // The mounts outlive a kill.
+        if !Path::new(&format!("{root}/proc/self")).exists() {
+            for path in [&*directory.to_string_lossy(), "/dev", "/sys", "/proc"] {
+                fs::create_dir_all(format!("{root}{path}"))?;
+                sys::bind(path, &format!("{root}{path}"))?;
+            }
+        }
+        std::os::unix::fs::chroot(root)?;
+        std::env::set_current_dir("/")?;
+    }
+    fs::create_dir_all("/tmp")?;
+    _ = fs::remove_file(IDLE_LINK);
+    symlink("/proc/self/exe", IDLE_LINK)
+}
+
+pub fn sync() {
+    // SAFETY: sync has no arguments and cannot fail.
+    unsafe { libc::sync() }
+}
+
+pub fn reboot() {
+    // SAFETY: reboot takes only an integer.
+    unsafe { libc::reboot(libc::RB_AUTOBOOT) };
+}
+
+pub fn is_unwritable(directory: &Path) -> bool {
+    let created = File::options()
+        .write(true)
+        .custom_flags(libc::O_TMPFILE)
+        .open(directory);
+    created.is_err_and(|error| matches!(error.raw_os_error(), Some(libc::EROFS | libc::EIO)))
+}
+
+/// The regular files below a directory, in order.
+pub fn files(directory: &Path) -> Vec<PathBuf> {
+    let (mut files, mut directories) = (Vec::new(), vec![directory.to_owned()]);
+    while let Some(directory) = directories.pop().filter(|_| files.len() < MAX_FILES) {
+        for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
+            match entry.file_type() {
+                Ok(kind) if kind.is_dir() => directories.push(entry.path()),
+                Ok(kind) if kind.is_file() => files.push(entry.path()),
+                _ => {}
+            }
+        }
+    }
+    files.sort();
+    files
+}
+
+/// Drops the store's clean pages, as memory pressure would. After a failed sync, they hide what the disk has.
+pub fn evict(directory: &Path) {
+    for file in files(directory).iter().flat_map(File::open) {
+        // SAFETY: posix_fadvise takes only integers.
+        unsafe { libc::posix_fadvise(file.as_raw_fd(), 0, 0, libc::POSIX_FADV_DONTNEED) };
+    }
+}
+
+/// A disk without a write cache. Its first page says whether the workload has started, and the rest has what
+/// the command `run` has printed.
+pub struct DriverDisk(File);
+
+impl DriverDisk {
+    pub fn open(serial: &str) -> io::Result<Self> {
+        // A container has no links to disks, and the host traces no file of this name.
+        let path = format!("/dev/{serial}");
+        let has_serial = |disk: &fs::DirEntry| {
+            fs::read_to_string(disk.path().join("serial")).is_ok_and(|it| it == serial)
+        };
+        if !Path::new(&path).exists() {
+            let disk = fs::read_dir("/sys/block")?
+                .flatten()
+                .find(has_serial)
+                .ok_or(io::ErrorKind::NotFound)?;
+            let numbers = fs::read_to_string(disk.path().join("dev"))?;
+            let [major, minor] = Vec::from_iter(numbers.trim().split(':').flat_map(str::parse))[..]
+            else {
+                return Err(io::ErrorKind::InvalidData.into());
+            };
+            let name = CString::new(&*path)?;
+            // SAFETY: the path is NUL-terminated and outlives the call.
+            sys::check(unsafe {
+                libc::mknod(
+                    name.as_ptr(),
+                    libc::S_IFBLK | 0o600,
+                    libc::makedev(major, minor),
+                )
+            })?;
+        }
+        let file = File::options()
+            .read(true)
+            .write(true)
+            .custom_flags(libc::O_DSYNC)
+            .open(path)?;
+        // SAFETY: posix_fadvise takes only integers.
+        unsafe { libc::posix_fadvise(file.as_raw_fd(), 0, 0, libc::POSIX_FADV_RANDOM) };
+        Ok(Self(file))
+    }
+
+    pub fn has_started(&self) -> bool {
+        let mut first = [0];
+        self.0.read_exact_at(&mut first, 0).is_ok() && first != [0]
+    }
+
+    pub fn mark_started(&self) -> io::Result<()> {
+        self.0.write_all_at(&[1], 0)
+    }
+
+    /// A standard output whose every write is durable when it returns.
+    pub fn output(&self) -> io::Result<File> {
+        let mut file = self.0.try_clone()?;
+        file.seek(SeekFrom::Start(PAGE as u64))?;
+        Ok(file)
+    }
+
+    /// What has been written to [`Self::output`], up to the first page of zeros.
+    pub fn printed(&self) -> io::Result<Vec<u8>> {
+        let (mut text, mut page) = (Vec::new(), [0; PAGE]);
+        while self.0.read_at(&mut page, (PAGE + text.len()) as u64)? == PAGE && page != [0; PAGE] {
+            text.extend(page);
+        }
+        text.truncate(
+            text.iter()
+                .rposition(|byte| *byte != 0)
+                .map_or(0, |last| last + 1),
+        );
+        Ok(text)
+    }
+}

@@ -1,0 +1,227 @@
+//! A child process whose pipes one thread serves, so that neither side ever waits for the other.
+
+use std::fs::File;
+use std::io::{self, Read, Write};
+use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
+use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::process::{Child, Command, ExitStatus, Stdio};
+use std::time::Duration;
+
+use super::StoreProblem;
+
+/// So many bytes from the start of a log, and from its end, go into a report.
+const LOG_BYTES: usize = 1_500;
+/// The limit on a reply. All values together have less than half of it.
+const MAX_LINE: usize = 128 << 20;
+
+pub struct ChildProgram {
+    child: Child,
+    /// Becomes readable when the child exits. Old kernels have none.
+    exit: Option<File>,
+    input: Option<File>,
+    /// Standard output and standard error, until they end.
+    outputs: [Option<File>; 2],
+    unsent: Vec<u8>,
+    sent: usize,
+    /// Standard output, unless that goes to the log. The first `scanned` bytes have no newline.
+    lines: Option<Vec<u8>>,
+    scanned: usize,
+    log: Vec<u8>,
+    buffer: Vec<u8>,
+}
+
+fn now() -> Duration {
+    let mut time = libc::timespec {
+        tv_sec: 0,
+        tv_nsec: 0,
+    };
+    // SAFETY: the result outlives the call.
+    unsafe { libc::clock_gettime(libc::CLOCK_MONOTONIC, &raw mut time) };
+    Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
+}
+
+fn nonblocking(pipe: Option<impl Into<OwnedFd>>) -> Option<File> {
+    let file = File::from(pipe?.into());
+    // SAFETY: this request takes only integers.
+    unsafe { libc::fcntl(file.as_raw_fd(), libc::F_SETFL, libc::O_NONBLOCK) };
+    Some(file)
+}
+
+pub fn describe_exit(status: ExitStatus) -> String {
+    match status.signal() {
+        Some(signal) => format!("was killed by signal {signal}"),
+        None => format!("exited with code {}", status.code().unwrap_or_default()),
+    }
+}
+
+impl ChildProgram {
+    /// Starts `command`, whose standard input and output are already set. That output is logged, unless it
+    /// `replies`.
+    pub fn spawn(command: &mut Command, replies: bool) -> io::Result<Self> {
+        let mut child = command.stderr(Stdio::piped()).process_group(0).spawn()?;
+        // SAFETY: pidfd_open takes only integers.
+        let exit = unsafe { libc::syscall(libc::SYS_pidfd_open, child.id(), 0) };
+        Ok(Self {
+            // SAFETY: the descriptor is new, so nothing else owns it.
+            exit: (exit >= 0).then(|| unsafe { File::from_raw_fd(exit as i32) }),
+            input: nonblocking(child.stdin.take()),
+            outputs: [
+                nonblocking(child.stdout.take()),
+                nonblocking(child.stderr.take()),
+            ],
+            child,
+            unsent: Vec::new(),
+            sent: 0,
+            lines: replies.then(Vec::new),
+            scanned: 0,
+            log: Vec::new(),
+            buffer: vec![0; 64 << 10],
+        })
+    }
+
+    /// The bytes that wait to be sent.
+    pub fn input(&mut self) -> &mut Vec<u8> {
+        &mut self.unsent
+    }
+
+    pub fn problem(&self, error: String) -> StoreProblem {
+        StoreProblem {
+            error,
+            output: String::from_utf8_lossy(&self.log).into_owned(),
+        }
+    }
+
+    /// Moves what can be moved without blocking. Returns whether anything was received.
+    fn transfer(&mut self) -> bool {
+        if let Some(input) = self
+            .input
+            .as_mut()
+            .filter(|_| self.sent < self.unsent.len())
+        {
+            match input.write(&self.unsent[self.sent..]) {
+                Ok(count) => self.sent += count,
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                Err(_) => self.input = None,
+            }
+            if self.sent == self.unsent.len() {
+                self.sent = 0;
+                self.unsent.clear();
+            }
+        }
+        let mut has_received = false;
+        for (index, output) in self.outputs.iter_mut().enumerate() {
+            match output.as_mut().map(|pipe| pipe.read(&mut self.buffer)) {
+                Some(Ok(0)) => *output = None,
+                Some(Ok(count)) => {
+                    has_received = true;
+                    let bytes = &self.buffer[..count];
+                    if let Some(lines) = self.lines.as_mut().filter(|_| index == 0) {
+                        lines.extend_from_slice(&bytes[..count.min(MAX_LINE - lines.len())]);
+                        continue;
+                    }
+                    _ = io::stderr().write_all(bytes);
+                    self.log.extend_from_slice(bytes);
+                    if self.log.len() > 2 * LOG_BYTES {
+                        self.log.drain(LOG_BYTES..self.log.len() - LOG_BYTES);
+                    }
+                }
+                _ => {}
+            }
+        }
+        has_received
+    }
+
+    /// Waits until a pipe is ready or the child has exited. Returns `false` at the deadline.
+    fn wait(&self, deadline: Duration) -> bool {
+        let entry = |file: &File, events| libc::pollfd {
+            fd: file.as_raw_fd(),
+            events,
+            revents: 0,
+        };
+        let readable = self
+            .outputs
+            .iter()
+            .chain([&self.exit])
+            .flatten()
+            .map(|file| entry(file, libc::POLLIN));
+        let writable = self
+            .input
+            .iter()
+            .filter(|_| !self.unsent.is_empty())
+            .map(|file| entry(file, libc::POLLOUT));
+        let (mut entries, left) = (
+            Vec::from_iter(readable.chain(writable)),
+            deadline.saturating_sub(now()),
+        );
+        let milliseconds = left
+            .as_millis()
+            .min(if self.exit.is_some() { 60_000 } else { 10 })
+            + 1;
+        // SAFETY: the pointer and the length describe the vector, which outlives the call.
+        unsafe {
+            libc::poll(
+                entries.as_mut_ptr(),
+                entries.len() as libc::nfds_t,
+                milliseconds as i32,
+            )
+        };
+        !left.is_zero()
+    }
+
+    fn take_line(&mut self) -> Option<Vec<u8>> {
+        let lines = self.lines.as_mut()?;
+        let new = io::BufRead::skip_until(&mut &lines[self.scanned..], b'\n').unwrap_or(0);
+        self.scanned += new;
+        if new == 0 || lines[self.scanned - 1] != b'\n' {
+            return None;
+        }
+        let rest = lines.split_off(std::mem::take(&mut self.scanned));
+        Some(std::mem::replace(lines, rest))
+    }
+
+    /// The next line of standard output. An error says what the program did instead.
+    pub fn read_line(&mut self, timeout: Duration) -> Result<Vec<u8>, String> {
+        let deadline = now() + timeout;
+        loop {
+            if let Some(line) = self.take_line() {
+                return Ok(line);
+            }
+            let status = self.child.try_wait().ok().flatten();
+            match status {
+                _ if self.transfer() && now() < deadline => {}
+                Some(status) => return Err(describe_exit(status)),
+                None if self.wait(deadline) => {}
+                None => return Err(format!("printed no line within {timeout:?}")),
+            }
+        }
+    }
+
+    /// Closes the program's input, and waits until it has exited with code 0.
+    pub fn finish(&mut self, timeout: Duration) -> Result<(), String> {
+        let deadline = now() + timeout;
+        self.input = None;
+        loop {
+            let status = self.child.try_wait().ok().flatten();
+            match status {
+                _ if self.transfer() && now() < deadline => {}
+                Some(status) => {
+                    return status
+                        .success()
+                        .then_some(())
+                        .ok_or_else(|| describe_exit(status));
+                }
+                None if self.wait(deadline) => {}
+                None => return Err(format!("did not exit within {timeout:?}")),
+            }
+        }
+    }
+}
+
+impl Drop for ChildProgram {
+    /// Ends what it has started too, as a crash would.
+    fn drop(&mut self) {
+        // SAFETY: kill takes only integers.
+        unsafe { libc::kill(-self.child.id().cast_signed(), libc::SIGKILL) };
+        _ = self.child.wait();
+    }
+}
