@@ -130,6 +130,10 @@ pub(super) fn node_config(
     setup.awaits_start = plan.awaits_start(original);
     setup.hostname.clone_from(&node.hostname);
     setup.tmpfs.clone_from(&node.tmpfs);
+    let options = node.disks.iter().filter(|disk| !disk.options.is_empty());
+    setup.disk_options = options
+        .map(|disk| (disk.name.clone(), disk.options.clone()))
+        .collect();
     setup.scratch = config::mount(&scratch_disk()).filter(|_| contents.needs_scratch_disk(node));
     add_volumes(&mut setup, plan, node);
     for (version, other) in (1..).zip(upgraded(node)) {

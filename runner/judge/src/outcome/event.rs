@@ -5,11 +5,13 @@
 
 use std::collections::BTreeMap;
 
+use chaosrun_language::plan::workload::STORE_EVENT;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::exercise::ExerciseAccount;
+use super::store::StoreStep;
 use super::{text, time};
 
 #[doc(hidden)]
@@ -133,7 +135,10 @@ impl RunEvent {
                 antithesis_assert: record,
             } => record.summary(),
             RunEventKind::Setup { .. } => "setup complete".to_owned(),
-            RunEventKind::Guest { name, details } => format!("{name} {details}"),
+            RunEventKind::Guest { name, details } => match StoreStep::deserialize(details) {
+                Ok(step) if name == STORE_EVENT => step.to_string(),
+                _ => format!("{name} {details}"),
+            },
             RunEventKind::Published { key, value } => format!("{key} = {value}"),
             RunEventKind::Fault(record) => record.fault.summary(),
             RunEventKind::Phase { phase } => format!("phase {phase}"),

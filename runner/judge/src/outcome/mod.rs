@@ -12,6 +12,7 @@ pub mod heap_size;
 pub mod history;
 pub mod model;
 pub mod signature;
+pub(crate) mod store;
 pub mod summary;
 pub mod text;
 pub mod time;

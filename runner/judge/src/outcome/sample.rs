@@ -164,6 +164,7 @@ pub fn failing() -> RunReport {
 
 fn exploration() -> ExplorationSummary {
     ExplorationSummary {
+        exhaustive: None,
         goals: vec![crate::outcome::summary::GoalSummary {
             goal: "highest lag".to_owned(),
             value: Some(7),

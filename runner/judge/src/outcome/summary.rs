@@ -104,6 +104,9 @@ pub struct ExplorationSummary {
     /// The call sites at which the search could inject faults.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub call_sites: Vec<CallSiteSummary>,
+    /// What the search has covered, if the scenario has `exhaustive` faults.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub exhaustive: Option<ExhaustiveSummary>,
     /// Network traffic, summed over all branches.
     #[serde(default)]
     pub networks: Vec<NetworkSummary>,
@@ -139,6 +142,42 @@ pub struct CallSiteSummary {
     pub faults: u64,
     /// How many of them the search has tried or queued.
     pub tried: u64,
+}
+
+/// The progress of a search that tries faults at every call site.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ExhaustiveSummary {
+    /// The call sites that runs have reached.
+    pub sites: u64,
+    /// Those at which every fault has been judged in every context.
+    pub sites_done: u64,
+    /// The kills and power losses that have been judged.
+    pub crash_states: u64,
+    /// The errors of calls that have been judged.
+    pub errors: u64,
+    /// The known faults that have not been judged.
+    pub left: u64,
+}
+
+impl std::fmt::Display for ExhaustiveSummary {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        use super::time::{counted, thousands};
+        write!(
+            out,
+            "{} of {}, ",
+            thousands(self.sites_done),
+            counted(self.sites, "site", "sites")
+        )?;
+        out.write_str(&counted(self.crash_states, "crash state", "crash states"))?;
+        if self.errors > 0 {
+            write!(out, ", {}", counted(self.errors, "error", "errors"))?;
+        }
+        match self.left {
+            0 => Ok(()),
+            left => write!(out, ", {} left", counted(left, "fault", "faults")),
+        }
+    }
 }
 
 /// A published value that a search tried to maximize or minimize.

@@ -335,6 +335,7 @@ fn implicit_assertions(plan: &Plan) -> Option<Box<dyn Checker>> {
         | PropertyCheck::Linearizable { .. }
         | PropertyCheck::AppendList { .. }
         | PropertyCheck::Recovery { .. }
+        | PropertyCheck::Store { .. }
         | PropertyCheck::ServicesRecover
         | PropertyCheck::NoCrash
         | PropertyCheck::Custom { .. }
@@ -405,6 +406,13 @@ fn build_checker(plan: &Plan, property: &PropertySpec) -> Box<dyn Checker> {
         PropertyCheck::Recovery { workload, goal } => {
             Box::new(RecoveryChecker::new(name, workload, *goal))
         }
+        PropertyCheck::Store {
+            workload,
+            node,
+            is_finite,
+        } => Box::new(super::store::StoreChecker::new(
+            name, workload, node, *is_finite,
+        )),
         PropertyCheck::ServicesRecover => Box::new(ServicesChecker::new(name, plan)),
         PropertyCheck::Custom { checker } => custom::create(checker, name).unwrap_or_else(|| {
             let reason = format!("this program has not registered the checker `{checker}`");
@@ -486,6 +494,7 @@ pub const fn kind_of(check: &PropertyCheck) -> PropertyKind {
         PropertyCheck::NoPanic { .. } | PropertyCheck::NoCrash => PropertyKind::NoPanic,
         PropertyCheck::NoHang { .. } => PropertyKind::NoHang,
         PropertyCheck::Progress { .. } | PropertyCheck::ServicesRecover => PropertyKind::Liveness,
+        PropertyCheck::Store { .. } => super::store::KIND,
         PropertyCheck::Recovery { goal, .. } => recovery::kind(*goal),
         PropertyCheck::Converge { .. } => PropertyKind::Convergence,
         PropertyCheck::Unique { .. } => PropertyKind::Uniqueness,

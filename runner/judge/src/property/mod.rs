@@ -43,6 +43,7 @@ mod replication;
 pub mod sample;
 mod services;
 pub mod sometimes;
+mod store;
 pub mod subject;
 mod symptom;
 pub mod tally;
@@ -58,6 +59,8 @@ pub use checker::{RunEnd, RunEndKind, StartupFailure};
 pub use checkers::Checkers;
 pub use custom::register_checker;
 pub use observation::{Observation, ObservationKind};
+#[doc(hidden)]
+pub use symptom::is_error_line;
 pub use tally::ReachabilityTally;
 
 #[doc(hidden)]

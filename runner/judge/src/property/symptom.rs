@@ -29,13 +29,19 @@ static LOWER_LEVEL: LazyLock<Regex> = LazyLock::new(|| {
 });
 
 /// Whether a line reports an error. A warning that mentions one would give different bugs the same symptom.
-fn is_error(line: &str) -> bool {
+pub(super) fn is_error(line: &str) -> bool {
     let word = ERROR_WORD.find(line);
     word.is_some_and(|word| {
         LOWER_LEVEL
             .find(line)
             .is_none_or(|level| word.start() < level.start())
     })
+}
+
+/// Whether a line of a console is an error of a program's.
+#[doc(hidden)]
+pub fn is_error_line(line: &str) -> bool {
+    is_error(line) && !is_boot_noise(line)
 }
 
 /// The end of one node's console.

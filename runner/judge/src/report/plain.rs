@@ -43,6 +43,8 @@ fn search(out: &mut String, name: &str, exploration: &ExplorationSummary) {
         news_per_mille,
         goals,
         call_sites,
+        // The statistics above have it.
+        exhaustive: _,
         networks,
         arms,
         rounds,

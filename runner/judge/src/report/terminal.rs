@@ -349,6 +349,13 @@ fn skipped(out: &mut String, report: &RunReport, style: TerminalStyle) {
 /// 41.2 s`.
 fn run_statistics(report: &RunReport) -> String {
     let run = &report.run;
+    if let Some(covered) = report
+        .exploration
+        .as_ref()
+        .and_then(|search| search.exhaustive)
+    {
+        return covered.to_string();
+    }
     // An interrupted search has no run of its own.
     if let Some(exploration) = report
         .exploration

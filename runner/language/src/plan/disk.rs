@@ -84,6 +84,12 @@ pub struct DiskSpec {
     pub latency_ns: u64,
     /// The path at which init mounts the disk.
     pub mount: Option<String>,
+    /// The options with which init mounts it.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub options: String,
+    /// Whether its physical sectors have 4 KiB, so that a power loss tears no page.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_large_sectors: bool,
 }
 
 /// The mount point of a disk that persists the node's writes to its root file system.
@@ -103,6 +109,8 @@ impl DiskSpec {
             writeback: true,
             latency_ns: default_latency_ns(),
             mount: Some(mount.to_owned()),
+            options: String::new(),
+            has_large_sectors: false,
         }
     }
 

@@ -54,6 +54,10 @@ pub struct FaultPlan {
     /// The time that was added to the run's `duration` to complete the default quiet period.
     #[serde(default, skip_serializing_if = "super::compat::is_default")]
     pub overtime_ns: u64,
+    /// The faults that a search tries at every call on a mounted disk, in place of its usual techniques.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(with = "Vec<String>")]
+    pub exhaustive: Vec<FaultKind>,
     /// The canary of a run of `--canaries`. Such a run is never stored.
     #[doc(hidden)]
     #[serde(skip)]

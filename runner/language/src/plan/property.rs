@@ -184,6 +184,13 @@ pub enum PropertyCheck {
         workload: String,
         goal: RecoveryGoal,
     },
+    /// The store that a workload drives on `node` recovers from each fault with all that it has promised.
+    /// The run ends with a workload that `is_finite`.
+    Store {
+        workload: String,
+        node: String,
+        is_finite: bool,
+    },
     /// Every guest with a readiness probe is ready at the end of the run.
     ServicesRecover,
     /// No process dumps core, is killed for lack of memory, or prints a sanitizer report.
@@ -202,5 +209,23 @@ impl PropertyCheck {
             | Self::History { history, .. } => Some(history),
             _ => None,
         }
+    }
+}
+
+impl super::Plan {
+    /// Whether the run ends as soon as the workload that drives a store has finished.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn ends_with_workload(&self) -> bool {
+        let mut checks = self.properties.iter().map(|property| &property.check);
+        checks.any(|check| {
+            matches!(
+                check,
+                PropertyCheck::Store {
+                    is_finite: true,
+                    ..
+                }
+            )
+        })
     }
 }

@@ -23,6 +23,18 @@ pub const WORKLOAD_NODE: &str = "workload";
 /// The node set that faults use instead of `all`. A restarted workload would reuse its values.
 pub const SYSTEM_NODES: &str = "all but workload";
 
+/// The event with which the driver of a store reports each step.
+#[doc(hidden)]
+pub const STORE_EVENT: &str = "chaosrun.store";
+
+/// The disk on which the driver of a store keeps its own state. No fault hits it.
+#[doc(hidden)]
+pub const DRIVER_DISK: &str = "chaosrun-driver";
+
+/// The program with which that driver makes a traced call once the store is idle.
+#[doc(hidden)]
+pub const IDLE_PROGRAM: &str = "chaosrun-idle";
+
 /// The initial balance of each account of a bank.
 pub(super) const OPENING_BALANCE: u64 = 100;
 

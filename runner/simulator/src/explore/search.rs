@@ -302,9 +302,11 @@ impl Search {
                 .record(&summary.coverage, details.faultless_edges);
         }
         let is_usable = news == FailureNews::Nothing;
-        let sites = self
-            .portfolio
-            .wanted(if is_usable { details.sites } else { &[] });
+        let sites = self.portfolio.wanted(if is_usable && !branch.is_extra {
+            details.sites
+        } else {
+            &[]
+        });
         let new_sites = self.portfolio.sites.record(self.branches, &branch, &sites);
         if let Some(technique) = &branch.technique {
             let stats = self.portfolio.stats.entry(technique.clone()).or_default();

@@ -67,6 +67,7 @@ pub fn summary(search: &Search, explore: &ExploreSpec, ended: &str) -> Explorati
         });
     ExplorationSummary {
         call_sites: search.call_sites(),
+        exhaustive: search.exhaustive_summary(),
         goals: goals.collect(),
         mode: format!("{:?}", explore.mode).to_lowercase(),
         seed: explore.seed.to_string(),

@@ -303,6 +303,9 @@ impl<'a> BranchRunner<'a> {
                 < simulation.controller.injector().quiet_from_ns();
             let observes = self.sites.is_some() && allows_faults;
             simulation.world.observe_calls(observes);
+            simulation
+                .world
+                .observe_optional_calls(simulation.controller.injector().is_exhaustive());
             simulation.controller.rare_activity = observes.then(Vec::new);
             if simulation
                 .controller

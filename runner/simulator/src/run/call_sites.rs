@@ -10,12 +10,13 @@ use chaosrun_vmm::trace::{CallEvent, CallKind, CallPhase};
 use serde::{Deserialize, Serialize};
 
 use super::activity::{RareActivity, mix};
+use super::call_contexts::{CallContext, ContextTracker};
 use super::controller::RunController;
 use crate::plan::Plan;
 use crate::validation::{require, require_plausible};
 
 /// The limit on the sites of one branch. Guests can have any number.
-const MAX_SITES: usize = 2_000;
+pub(crate) const MAX_SITES: usize = 2_000;
 /// A transition's call is one of this many after it.
 const MAX_CALLS_LATER: u64 = 16;
 
@@ -35,11 +36,14 @@ pub struct SiteVisit {
     /// Whether the call's file is outside the node's mounted disks, where durable state is expected.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_peripheral: bool,
+    /// Set in an exhaustive search.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) context: Option<CallContext>,
 }
 
 impl SiteVisit {
     pub(crate) fn key(&self) -> u64 {
-        visit_key(&self.event, self.transition)
+        visit_key(&self.event, self.transition, self.context)
     }
 
     pub(crate) fn is_edge(&self) -> bool {
@@ -53,12 +57,20 @@ impl SiteVisit {
             self.event.time.as_nanos() <= end_ns,
             "a call comes after the end of its run",
         )?;
+        require(
+            self.context.is_none_or(|it| it.errors <= self.probes),
+            "a call site has too many errors",
+        )?;
         require_plausible("calls and probes", [self.count, self.probes])
     }
 }
 
 /// Identifies a transition, or a site and phase. Flushes of different sizes count as different sites.
-fn visit_key(event: &CallEvent, transition: Option<u32>) -> u64 {
+pub(super) fn visit_key(
+    event: &CallEvent,
+    transition: Option<u32>,
+    context: Option<CallContext>,
+) -> u64 {
     if let Some(transition) = transition {
         return 1 << 48 | u64::from(transition);
     }
@@ -68,7 +80,8 @@ fn visit_key(event: &CallEvent, transition: Option<u32>) -> u64 {
         few @ 0..8 => few.saturating_sub(1) as u32,
         many => many.ilog2() + 4,
     };
-    u64::from(event.call.site) << 16 | u64::from(phase << 8 | size)
+    let context = context.map_or(0, |context| u64::from(context.hash) << 49);
+    context | u64::from(event.call.site) << 16 | u64::from(phase << 8 | size)
 }
 
 /// Searches under older models keep their order of sites.
@@ -125,6 +138,7 @@ pub(super) struct SiteSampler {
     /// The visits and their ranks by key, for sites and for transitions.
     visits: [BTreeMap<u64, (u64, SiteVisit)>; 2],
     states: BTreeMap<Option<usize>, InferredState>,
+    contexts: ContextTracker,
 }
 
 impl SiteSampler {
@@ -134,7 +148,10 @@ impl SiteSampler {
 
     pub fn add(&mut self, event: &CallEvent, controller: &RunController<'_>) {
         self.sample(event, None, controller);
-        if matches!(event.phase, CallPhase::Flush(_)) || event.call.kind == CallKind::Edge {
+        if controller.injector().is_exhaustive()
+            || matches!(event.phase, CallPhase::Flush(_))
+            || event.call.kind == CallKind::Edge
+        {
             return;
         }
         for node in [Some(event.node), None] {
@@ -152,7 +169,11 @@ impl SiteSampler {
         controller: &RunController<'_>,
     ) {
         let visits = &mut self.visits[usize::from(transition.is_some())];
-        let (key, is_full) = (visit_key(event, transition), visits.len() >= MAX_SITES);
+        let context = self.contexts.next(event, controller);
+        let (key, is_full) = (
+            visit_key(event, transition, context),
+            visits.len() >= MAX_SITES,
+        );
         let rank = mix(0, event.time.as_nanos());
         let count = match visits.get_mut(&key) {
             Some((best, visit)) => {
@@ -171,10 +192,11 @@ impl SiteSampler {
         {
             let visit = SiteVisit {
                 event: event.clone(),
-                probes,
+                probes: context.map_or(probes, |context| probes.min(context.max_probes(event))),
                 count,
                 transition,
                 is_peripheral: transition.is_none() && is_peripheral(controller.plan, event),
+                context,
             };
             visits.insert(key, (rank, visit));
         }
@@ -188,7 +210,10 @@ impl SiteSampler {
             .flat_map(BTreeMap::into_values)
         {
             // A trap that is armed before a call also catches its return.
-            if visit.event.phase == CallPhase::Before && visit.transition.is_none() {
+            if visit.event.phase == CallPhase::Before
+                && visit.transition.is_none()
+                && visit.context.is_none()
+            {
                 visits.push_mut(visit.clone()).event.phase = CallPhase::After;
             }
             visits.push(visit);

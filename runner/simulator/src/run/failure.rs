@@ -26,15 +26,20 @@ pub(crate) struct ObservedFailure {
     /// The symptoms of the property's further failures.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub others: Vec<String>,
+    /// How unusual the probes are, in an exhaustive search. The least such timeline becomes the finding.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub strength: Option<u64>,
 }
 
 impl ObservedFailure {
     /// The likely cause. Probes start from timelines that passed, so the last one is taken to be needed.
     pub fn signature(&self) -> FailureSignature {
+        // An exhaustive search shows one bug at many sites, and with many faults.
+        let probe = self.probe.as_ref().filter(|_| self.strength.is_none());
         FailureSignature {
             symptom: self.symptom.clone(),
-            faults: self.probe.iter().map(|probe| probe.fault.clone()).collect(),
-            site: self.probe.as_ref().map(|probe| probe.site.clone()),
+            faults: probe.iter().map(|probe| probe.fault.clone()).collect(),
+            site: probe.map(|probe| probe.site.clone()),
         }
     }
 }

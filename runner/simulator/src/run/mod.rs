@@ -12,6 +12,7 @@
 
 mod activity;
 mod branch;
+mod call_contexts;
 mod call_sites;
 mod canary;
 pub mod cluster;
@@ -33,6 +34,8 @@ pub mod snapshot;
 mod tape_policy;
 
 pub use branch::{BranchOutcome, BranchRunner, DrawRanges};
+pub(crate) use call_contexts::ContextClass;
+pub(crate) use call_sites::MAX_SITES as MAX_BRANCH_SITES;
 pub use call_sites::SiteVisit;
 pub use collect::CollectedFile;
 pub use decisions::{DecisionKind, RandomDecision};

@@ -29,6 +29,8 @@ pub enum CrashState {
         /// The number of bits after which it repeats, from 1 to 32.
         length: u8,
     },
+    /// All pages, but each lacks the middle one of its changed sectors if it has three or more.
+    Holes,
 }
 
 impl CrashState {
@@ -43,10 +45,11 @@ impl CrashState {
         })
     }
 
-    fn lower(lower: &mut Lowerer<'_>, block: &ScenarioBlock) -> Option<Self> {
-        let state = match Vec::from_iter(block.text("keep")?.split_whitespace())[..] {
+    fn lower(lower: &mut Lowerer<'_>, block: &ScenarioBlock, key: &str) -> Option<Self> {
+        let state = match Vec::from_iter(block.text(key)?.split_whitespace())[..] {
             ["none"] => Some(Self::First(0)),
             ["all"] => Some(Self::All),
+            ["holes"] if key == "keep" && lower.has_third_model() => Some(Self::Holes),
             ["first", count] => count.parse().ok().map(Self::First),
             ["all", "but", page] => page.parse().ok().filter(|page| *page > 0).map(Self::AllBut),
             ["pattern", digits] => Self::parse_pattern(digits),
@@ -54,8 +57,8 @@ impl CrashState {
         };
         if state.is_none() {
             lower.push(
-                Diag::error(codes::NOT_ONE_OF, "`keep` is not a crash state")
-                    .label(block.span_of("keep"), "not an allowed value")
+                Diag::error(codes::NOT_ONE_OF, format!("`{key}` is not a crash state"))
+                    .label(block.span_of(key), "not an allowed value")
                     .help(
                         "write `none`, `all`, `first N` or `all but N`, with N counted from 1, or \
                          `pattern` and up to 32 zeros and ones",
@@ -63,7 +66,7 @@ impl CrashState {
             );
         }
         lower
-            .require_second_model("keep", block.span_of("keep"))
+            .require_second_model(key, block.span_of(key))
             .and(state)
     }
 }
@@ -72,6 +75,7 @@ impl std::fmt::Display for CrashState {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::All => f.write_str("all"),
+            Self::Holes => f.write_str("holes"),
             Self::First(0) => f.write_str("none"),
             Self::First(count) => write!(f, "first {count}"),
             Self::AllBut(page) => write!(f, "all but {page}"),
@@ -116,6 +120,8 @@ pub enum NodeAction {
         torn: Chance,
         #[serde(default, skip_serializing_if = "Option::is_none")]
         keep: Option<CrashState>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        write_back: Option<CrashState>,
     },
     /// Slows nodes to the fraction `to` of their speed.
     Throttle { target: FaultTarget, to: Chance },
@@ -150,7 +156,11 @@ impl NodeAction {
                     true => Chance::NEVER,
                     false => block.ratio("torn")?,
                 },
-                keep: CrashState::lower(lower, block),
+                keep: CrashState::lower(lower, block, "keep"),
+                write_back: {
+                    lower.require_third_model(block, &["write-back"]);
+                    CrashState::lower(lower, block, "write-back")
+                },
             },
             NodeKind::Throttle => {
                 let to = block.ratio("to")?;

@@ -35,6 +35,10 @@ impl InjectableError {
         Self::new("EMFILE", 24, &["accept"]),
     ];
 
+    /// Not an error number, but a write that transfers half of its data.
+    #[doc(hidden)]
+    pub const SHORT: Self = Self::new("short", 0, &["write"]);
+
     const fn new(name: &'static str, number: u16, calls: &'static [&'static str]) -> Self {
         Self {
             name,
@@ -55,7 +59,15 @@ impl InjectableError {
     /// Looks up an error by name.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|error| error.name == name)
+        Self::ALL
+            .into_iter()
+            .chain([Self::SHORT])
+            .find(|error| error.name == name)
+    }
+
+    /// Whether a trigger may inject it into this kind of call. Reads are traced only if they are named.
+    pub(in crate::plan) fn applies_to(self, call: &str) -> bool {
+        self.calls.contains(&call) || (self.name, call) == ("EIO", "read")
     }
 }
 
@@ -123,10 +135,13 @@ impl OperationAction {
         };
         Some(match kind {
             OperationFaultKind::CallHold => Self::CallHold { target },
-            OperationFaultKind::CallError => Self::CallError {
-                target,
-                error: block.text("error")?.to_owned(),
-            },
+            OperationFaultKind::CallError => {
+                let error = block.text("error")?.to_owned();
+                if error == InjectableError::SHORT.name {
+                    lower.require_third_model(block, &["error"]);
+                }
+                Self::CallError { target, error }
+            }
             OperationFaultKind::ConnectionDelay => Self::ConnectionDelay {
                 connection: connection()?,
                 by_ns: block.amount("by")?,

@@ -33,6 +33,17 @@ impl Lowerer<'_> {
         None
     }
 
+    pub(in crate::plan) const fn has_third_model(&self) -> bool {
+        self.model >= 3
+    }
+
+    /// Reports each of `keys` that the block has, if the scenario pins a model that lacks them.
+    pub(in crate::plan) fn require_third_model(&mut self, block: &ScenarioBlock, keys: &[&str]) {
+        if !self.has_third_model() {
+            self.reject_keys(block, keys, "needs machine model 3");
+        }
+    }
+
     /// Reads a glob pattern, which must start with one of `prefixes`.
     pub(in crate::plan) fn glob(
         &mut self,
@@ -111,9 +122,7 @@ impl Lowerer<'_> {
                 &["syscall", "file", "port", "site"],
                 "can't be combined with `edge`",
             );
-            if self.model < 3 {
-                self.reject_keys(block, &["edge"], "needs machine model 3");
-            }
+            self.require_third_model(block, &["edge"]);
             (trigger.syscalls, trigger.site) = (vec!["edge".to_owned()], Some(edge as u32));
         }
         let label = format!("@{} {}", block.section.name, trigger.syscalls.join(","));
@@ -152,12 +161,19 @@ impl Lowerer<'_> {
                 "port"
             };
             self.reject_keys(block, &[key], &reason);
+            if ["read", "create"].contains(&call) && self.model < 3 {
+                self.reject_keys(
+                    block,
+                    &["syscall"],
+                    &format!("needs machine model 3 for `{call}`"),
+                );
+            }
             if trigger.flush.is_some() && !call.ends_with("sync") && call != "write" {
                 self.reject_keys(block, &["flush"], &reason);
             }
             for fault in block.blocks("call-error") {
                 if let Some(error) = fault.text("error").and_then(InjectableError::from_name)
-                    && !error.calls.contains(&call)
+                    && !error.applies_to(call)
                 {
                     let diag = Diag::error(
                         codes::CONFLICTING_KEYS,

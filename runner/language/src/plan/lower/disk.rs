@@ -46,6 +46,14 @@ impl Lowerer<'_> {
             }
             out.extend(self.disk(disk, name, kernel));
         }
+        if out.iter().any(|disk| disk.has_large_sectors)
+            && !out.iter().all(|disk| disk.has_large_sectors)
+        {
+            let reason = "must be the same for all disks of a node";
+            disks
+                .iter()
+                .for_each(|disk| self.reject_keys(disk, &["sector-size"], reason));
+        }
         out
     }
 
@@ -72,6 +80,10 @@ impl Lowerer<'_> {
         self.check_filesystem(disk, &source, kernel);
         let size = self.size(disk, name, &source)?;
         let mount = self.mount(disk, &source);
+        self.require_third_model(disk, &["options", "sector-size"]);
+        if mount.as_deref().is_none_or(|path| path == ROOT) {
+            self.reject_keys(disk, &["options"], "needs a `mount` other than `/`");
+        }
         Some(DiskSpec {
             name: name.value.clone(),
             size_bytes: size,
@@ -83,7 +95,19 @@ impl Lowerer<'_> {
             },
             latency_ns: disk.amount("latency").unwrap_or_default(),
             mount,
+            options: disk.text("options").unwrap_or_default().to_owned(),
+            has_large_sectors: self.has_large_sectors(disk),
         })
+    }
+
+    fn has_large_sectors(&mut self, disk: &ScenarioBlock) -> bool {
+        let bytes = disk.amount("sector-size");
+        if !matches!(bytes, None | Some(512 | 4096)) {
+            let diag = Diag::error(codes::OUT_OF_RANGE, "`sector-size` must be 512B or 4KiB")
+                .label(disk.span_of("sector-size"), "invalid size");
+            self.push(diag.help("remove it to use 512 bytes"));
+        }
+        bytes == Some(4096)
     }
 
     /// Determines the disk's initial content.

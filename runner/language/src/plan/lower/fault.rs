@@ -145,8 +145,18 @@ impl Lowerer<'_> {
                     .is_some(),
             quiet_from_ns: window.quiet_from_ns,
             overtime_ns: self.overtime(body, block, duration_ns - window.quiet_from_ns),
+            exhaustive: self.exhaustive_kinds(block),
             canary: None,
         }
+    }
+
+    fn exhaustive_kinds(&mut self, faults: &ScenarioBlock) -> Vec<FaultKind> {
+        self.require_third_model(faults, &["exhaustive"]);
+        let names = super::sorted(faults.texts("exhaustive"));
+        names
+            .iter()
+            .filter_map(|name| FaultKind::from_name(name))
+            .collect()
     }
 
     /// The time that the default quiet period of `quiet_ns` lacks for a verdict on recovery.

@@ -143,11 +143,16 @@ fn lower_body(mut ctx: Lowerer<'_>, scenario: &Scenario, body: &ScenarioBlock) -
     ctx.network_names(body);
     let mut nodes = ctx.nodes(body);
     ctx.dependencies(&mut nodes);
+    let stores = ctx.place_stores(body, &mut nodes);
     let workloads = ctx.place_workloads(body, &mut nodes);
     ctx.merge_packages(&nodes);
     let mut networks = ctx.networks(body, &mut nodes);
     let finish = |workload| ctx.finish_workload(workload, &mut nodes);
-    let implied = workloads.into_iter().flat_map(finish).collect();
+    let implied = workloads
+        .into_iter()
+        .flat_map(finish)
+        .chain(stores)
+        .collect();
     let ready = ctx.ready(body);
     let start = ctx.start(body);
     let mut run = ctx.run(body, &nodes);

@@ -29,7 +29,9 @@ pub(super) fn wants_service_checks(body: &ScenarioBlock) -> bool {
     let checks = body
         .block("properties")
         .and_then(|block| block.block("service-checks"));
-    checks.map_or(body.has("workload"), |checks| checks.bool("enabled"))
+    checks.map_or(super::workload::has_client_workload(body), |checks| {
+        checks.bool("enabled")
+    })
 }
 
 /// The keys of the `properties` block.

@@ -385,6 +385,14 @@ pub static DISK: SectionDef = SectionDef {
              mounted at `/` persists the node's writes to its root file system, which a \
              restart would otherwise discard.",
         ),
+        key("options", ValueType::Text, "The file system's mount options, such as `data=writeback`."),
+        key(
+            "sector-size",
+            ValueType::Size,
+            "The physical sector, `512B` or `4KiB`, which a power loss never tears. The guest always \
+             addresses 512 bytes.",
+        )
+        .default("512B"),
     ]],
 };
 

@@ -112,6 +112,8 @@ const SYSCALL: KeyDef = key(
         "rename",
         "unlink",
         "truncate",
+        "create",
+        "read",
         "lock",
         "send",
         "receive",
@@ -385,6 +387,12 @@ pub static FAULTS: SectionDef = SectionDef {
             "Faults with random kinds, targets and times.",
         )
         .many(),
+        key(
+            "exhaustive",
+            ValueType::Choices(&["process-kill", "power-loss", "call-error"]),
+            "Makes a search try these faults at every call on a mounted disk, and then stop. Plain runs get \
+             none of them. See [crash tests](CRASH-TEST.md#faults).",
+        ),
         key(
             "budget",
             ValueType::Block(&BUDGET),

@@ -27,7 +27,7 @@ pub use kinds::{
 pub use network::{LINK, NETWORK};
 pub use property::{HISTORY_MODELS, ISOLATION_LEVELS, PROPERTIES, TOLERATED_ANOMALIES};
 pub use root::{AXIS, DECIDE, FORK, INCLUDE, MATRIX, READY, REDRAW, ROOT, RUN, SHARD, VARIANT};
-pub(crate) use workload::GENERATORS;
+pub(crate) use workload::{CLIENT_GENERATORS, GENERATORS};
 
 #[doc(hidden)]
 pub use crate::compat::scenario_vocab::*;

@@ -16,7 +16,12 @@ pub(crate) const GENERATORS: &[&str] = &[
     "log",
     "unique-ids",
     "lock",
+    "key-value",
+    "commands",
 ];
+
+/// Those of [`GENERATORS`] that send their operations to a client. The others drive a store on its node.
+pub(crate) const CLIENT_GENERATORS: &[&str] = GENERATORS.split_at(GENERATORS.len() - 2).0;
 
 static REQUEST: SectionDef = SectionDef {
     name: "request",
@@ -91,7 +96,8 @@ pub(super) static WORKLOAD: SectionDef = SectionDef {
         ),
         key("allow", ValueType::Choices(TOLERATED_ANOMALIES), "Behaviors that do not count as violations."),
         key("concurrency", ValueType::Int(1, 100), "The number of connections.").default("6"),
-        key("timeout", ValueType::Duration, "The time after which an operation's outcome is unknown.")
+        key("timeout", ValueType::Duration, "The time after which an operation's outcome is unknown. `key-value` and `commands` wait for 30 \
+             seconds, and then fail.")
             .default("2s"),
         key(
             "keys",
@@ -128,6 +134,27 @@ pub(super) static WORKLOAD: SectionDef = SectionDef {
         ),
         key("file", ValueType::Block(&FILE), "A file that the adapter needs.").many(),
         key("env", ValueType::Map, "The adapter's environment variables.").many(),
+        key("command", ValueType::Texts, "For `key-value`: the adapter with its arguments, instead of `client`."),
+        key(
+            "operations",
+            ValueType::Int(1, 100_000),
+            "For `key-value`: the length of the load, after which the run ends. By default, it goes on.",
+        ),
+        key("setup", ValueType::Text, "For `commands`: a shell command that runs before any fault."),
+        key("run", ValueType::Text, "For `commands`: the shell command that faults interrupt."),
+        key("check", ValueType::Text, "For `commands`: a shell command that must succeed afterwards."),
+        key(
+            "directory",
+            ValueType::Text,
+            "For `key-value` and `commands`: the store's directory. The default is the node's first mount.",
+        ),
+        key("image", ValueType::Path, "For those two: a container image to run in, instead of `packages`."),
+        key("chroot", ValueType::Text, "For those two: a directory in the guest that becomes their root."),
+        key(
+            "root",
+            ValueType::Choice(&["auto", "memory", "disk"]),
+            "For those two: where the node stores their files, as for a [guest](#guest).",
+        ),
         OPTIONAL,
     ]],
 };

@@ -44,6 +44,9 @@ pub struct PlannedBranch {
     /// Set if the branch starts the cluster in another way than the root.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(in crate::explore) own_start: Option<StartSpec>,
+    /// Whether it only fills the window of an exhaustive search.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_extra: bool,
 }
 
 /// What a branch reports besides its summary.

@@ -27,6 +27,9 @@ struct FailedTimeline {
     faults: BTreeSet<String>,
     /// Whether the timeline went on after its first failure.
     continued: bool,
+    /// See [`ObservedFailure::strength`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    strength: Option<u64>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,6 +59,22 @@ impl FailureGroup {
     }
 
     fn keep(&mut self, timeline: FailedTimeline, relocate: impl FnOnce(Witness) -> Witness) {
+        if self
+            .timelines
+            .first()
+            .is_some_and(|first| timeline.strength < first.strength)
+        {
+            self.timelines
+                .retain(|known| !timeline.faults.is_subset(&known.faults));
+            let witness = relocate(timeline.witness);
+            return self.timelines.insert(
+                0,
+                FailedTimeline {
+                    witness,
+                    ..timeline
+                },
+            );
+        }
         if self
             .timelines
             .iter()
@@ -183,6 +202,7 @@ impl FailureLog {
                     witness: violations.first.clone(),
                     faults: BTreeSet::new(),
                     continued: false,
+                    strength: None,
                 };
                 vec![FailureGroup {
                     signature: None,
@@ -278,6 +298,7 @@ impl Search {
                 witness,
                 faults: cause.map(|cause| cause.faults.clone()).unwrap_or_default(),
                 continued: branch.survives_failures && !(was_cut && summary.failures.len() == 1),
+                strength: cause.and_then(|cause| cause.strength),
             };
             let signature = cause.map(ObservedFailure::signature);
             let group = FailureGroup {
@@ -328,7 +349,7 @@ impl Search {
                         branches: group.branches,
                         is_spare: is_repeat || index > 0,
                         is_surplus: index >= MAX_SPARE_TIMELINES
-                            || index > 0 && group.site().is_some(),
+                            || index > 0 && (group.site().is_some() || timeline.strength.is_some()),
                         behind: behind.map(|(symptom, own)| FailureSignature { symptom, ..own }),
                     }
                 }));
@@ -409,6 +430,7 @@ mod tests {
                     faults,
                     probe,
                     others: Vec::new(),
+                    strength: None,
                 },
             );
         }

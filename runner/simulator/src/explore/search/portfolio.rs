@@ -81,6 +81,9 @@ pub struct Portfolio {
     /// Whether the corpus joins the search once a program publishes a goal.
     #[serde(default)]
     awaits_goal: bool,
+    /// Whether the search tries each fault at each site, and nothing else.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_exhaustive: bool,
 }
 
 /// Whether the corpus runs by default beside a workload. Few of its branches reach the final reads, so it
@@ -162,6 +165,9 @@ impl Portfolio {
             survives_failures: expects_failures,
             ..Self::default()
         };
+        if !plan.faults.exhaustive.is_empty() {
+            return Self::exhaustive(plan, explore, seeds);
+        }
         if explore.mode == ExploreMode::Random {
             return unguided;
         }
@@ -208,6 +214,28 @@ impl Portfolio {
         }
     }
 
+    fn exhaustive(plan: &Plan, explore: &ExploreSpec, seeds: &[u64]) -> Self {
+        let techniques = [
+            Some(SearchTechnique::CallSites),
+            Some(SearchTechnique::CrashStates),
+            None,
+        ];
+        Self {
+            own_seeds: seeds.iter().copied().take(MAX_OWN_SEEDS).collect(),
+            shares: techniques
+                .map(|technique| TechniqueShare {
+                    technique,
+                    weight: 1,
+                })
+                .into(),
+            needs_final_reads: true,
+            short: ShortTimelines::for_plan(plan),
+            filters: explore.sites.clone(),
+            is_exhaustive: true,
+            ..Self::default()
+        }
+    }
+
     /// The portfolio of one of `count` islands, given that of the combined search.
     pub(super) fn for_island(&self, island: u64, count: u64) -> Self {
         let own_seeds = self
@@ -234,6 +262,7 @@ impl Portfolio {
             downtime_ns: self.downtime_ns,
             is_single_node: self.is_single_node,
             awaits_goal: self.awaits_goal,
+            is_exhaustive: self.is_exhaustive,
             ..Self::default()
         }
     }

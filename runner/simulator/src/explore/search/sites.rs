@@ -1,5 +1,7 @@
 //! The call sites and transitions that a search has seen, and the choice of the next one to probe.
 
+mod exhaustive;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
@@ -15,7 +17,7 @@ use crate::explore::tree::{SearchTree, TreeNodeId};
 use crate::outcome::summary::CallSiteSummary;
 use crate::plan::model::SearchTechnique;
 use crate::run::injector::ARM_AHEAD_NS;
-use crate::run::{SiteProbe, SiteVisit, TapePolicy};
+use crate::run::{ContextClass, SiteProbe, SiteVisit, TapePolicy};
 use crate::validation::require;
 
 const MAX_SITES: usize = 4_000;
@@ -95,6 +97,16 @@ impl SiteEntry {
 
     /// How much less often it is probed than a site that guards durable state or a peer.
     fn handicap(&self) -> u64 {
+        if let Some(context) = self.visit.context {
+            let is_commit_record = matches!(self.visit.event.phase, CallPhase::Flush(2..));
+            let is_error = u64::from(self.attempts) + context.errors >= self.visit.probes;
+            // Errors cost the most, because the load goes on after them.
+            return if context.class == ContextClass::Recovery || is_commit_record || is_error {
+                3
+            } else {
+                1
+            };
+        }
         let place = if self.visit.is_peripheral {
             PERIPHERAL_HANDICAP
         } else {
@@ -108,6 +120,16 @@ impl SiteEntry {
             _ => 1,
         };
         place * size * (1 + REPEAT_HANDICAP * u64::from(self.repeats))
+    }
+
+    /// Sites with a lower rank are probed first.
+    fn rank(&self, share: ProbeShare, key: u64) -> u64 {
+        (share.attempt(key, self.attempts) + 1).saturating_mul(self.handicap())
+    }
+
+    /// Whether an exhaustive search has yet to plan one of its faults.
+    fn is_due(&self, share: ProbeShare, key: u64) -> bool {
+        self.visit.context.is_some() && share.attempt(key, self.attempts) < self.visit.probes
     }
 
     /// The technique that probes it.
@@ -244,10 +266,19 @@ impl SiteTable {
         let mut new = 0;
         for &visit in visits {
             let is_full = self.is_full_for(visit);
+            let is_known = |site: &SiteEntry| site.visit.event.call.site == visit.event.call.site;
+            if visit
+                .context
+                .is_some_and(|it| it.class == ContextClass::AfterError)
+                && self.sites.values().any(is_known)
+            {
+                continue;
+            }
             match self.sites.get_mut(&visit.key()) {
                 Some(known) => {
                     known.calls = known.calls.saturating_add(visit.count);
-                    if known.snapshot.is_some() {
+                    // An exhaustive search counts the faults of one call.
+                    if known.snapshot.is_some() && visit.context.is_none() {
                         known.successor = Some((visit.clone(), number));
                         known.advance();
                     }
@@ -285,10 +316,23 @@ impl SiteTable {
         }
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.sites.is_empty()
+    }
+
+    /// Whether a technique has a site to probe. An exhaustive search has one order for all techniques.
     pub fn has_sites(&self, technique: SearchTechnique) -> bool {
-        self.sites
-            .values()
-            .any(|site| site.technique() == technique)
+        let due = self
+            .sites
+            .iter()
+            .filter(|(key, site)| site.is_due(self.share, **key));
+        match due.min_by_key(|(key, site)| site.rank(self.share, **key)) {
+            Some((_, next)) => next.technique() == technique,
+            None => self
+                .sites
+                .values()
+                .any(|site| site.technique() == technique),
+        }
     }
 
     /// Chooses the least-tried site. Ties favor rare sites, which include all that only recovery reaches.
@@ -307,7 +351,8 @@ impl SiteTable {
         let (key, site) = candidates.min_by_key(|(key, site)| {
             let luck = key.wrapping_mul(salt) >> 48;
             (
-                (self.share.attempt(**key, site.attempts) + 1).saturating_mul(site.handicap()),
+                !site.is_due(self.share, **key),
+                site.rank(self.share, **key),
                 luck * u64::from(site.calls.max(1).ilog2() + 4),
             )
         })?;

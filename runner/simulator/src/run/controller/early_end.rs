@@ -1,4 +1,4 @@
-//! The end of a short timeline, which stops as soon as all of its properties are decided.
+//! Runs that end early: a short timeline once its properties are decided, and any with its finite workload.
 
 use serde_json::Value;
 
@@ -17,6 +17,8 @@ const RECHECK_NS: u64 = 250_000_000;
 pub(super) struct EarlyEnd {
     pub next_check_ns: Option<u64>,
     pub decided_ns: Option<u64>,
+    /// Whether a finite workload has ended since its node last had a fault.
+    pub is_done: bool,
 }
 
 /// Whether more time could change the result.
@@ -34,8 +36,16 @@ impl RunController<'_> {
         }
     }
 
+    /// Handles a step of the driver of a store.
+    pub(super) fn on_store_step(&mut self, details: &Value) {
+        self.early_end.is_done = details["step"] == "done" && self.plan.ends_with_workload();
+    }
+
     pub(super) fn check_early_end(&mut self) {
         let now_ns = self.now_ns;
+        if self.early_end.is_done && self.injector.is_settled() {
+            self.early_end.decided_ns.get_or_insert(now_ns);
+        }
         if self
             .early_end
             .next_check_ns

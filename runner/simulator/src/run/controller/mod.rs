@@ -185,7 +185,14 @@ impl<'a> RunController<'a> {
     }
 
     pub fn describe_failure(&self, violation: &CheckResult) -> ObservedFailure {
-        self.faults.failure(violation)
+        let strength = self
+            .injector
+            .is_exhaustive()
+            .then_some(self.faults.strength);
+        ObservedFailure {
+            strength,
+            ..self.faults.failure(violation)
+        }
     }
 
     /// The state that the guests have published.

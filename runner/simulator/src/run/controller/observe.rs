@@ -10,6 +10,7 @@ use serde::Deserialize;
 
 use super::{INIT_PID, RunController};
 use crate::outcome::event::RunEventKind;
+use crate::plan::workload::STORE_EVENT;
 use crate::property::checker::ConsoleLine;
 use crate::property::decode::decode;
 use crate::property::exit::loses_memory;
@@ -208,6 +209,9 @@ impl RunController<'_> {
                         self.operations.on_workload_status(self.plan, details);
                         self.await_early_end(time, details);
                     }
+                    if name == STORE_EVENT {
+                        self.on_store_step(details);
+                    }
                     if name == "chaosrun.stop-faults" {
                         self.injector
                             .stop_faults(self.since_ready(), details["ns"].as_u64().unwrap_or(0));
@@ -314,6 +318,7 @@ impl RunController<'_> {
     pub(super) fn emit_node_change(&mut self, time: u64, node: usize, change: NodeChange) {
         if loses_memory(&change) {
             self.lost.node_stopped(node);
+            self.early_end.is_done = false;
             self.with_console_lines(time, node, |console, sink| console.end(sink));
         }
         self.emit(time, Some(node), None, ObservationKind::Node(change));

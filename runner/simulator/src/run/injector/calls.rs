@@ -10,10 +10,12 @@ use super::FaultInjector;
 use super::queue::ScheduledEvent;
 use crate::kdl_writer::NodeBuilder;
 use crate::outcome::event::InjectedFault;
+use crate::plan::Plan;
 use crate::plan::fault::{
     CallTrigger, FaultEffect, FaultSpec, FaultTarget, FaultTrigger, InjectableError, NodeAction,
     NodePick, OperationAction,
 };
+use crate::plan::model::DiskSpec;
 
 /// A trap that is armed this long before a call catches that call and no earlier one.
 pub(crate) const ARM_AHEAD_NS: u64 = 50;
@@ -126,6 +128,19 @@ impl FaultCall {
             .named
             .insert("call".to_owned(), serde_json::json!(self));
     }
+}
+
+/// The disk that the call's file is on. A call without a file, such as `sync`, is on all of them.
+pub(crate) fn mounted_disk<'p>(plan: &'p Plan, event: &CallEvent) -> Option<&'p DiskSpec> {
+    let has_file = |mount: &String| match event.call.file.as_deref() {
+        Some(file) => std::path::Path::new(file).starts_with(mount),
+        None => event.call.kind.is_sync(),
+    };
+    let mounted = plan.nodes[event.node]
+        .disks
+        .iter()
+        .filter(|disk| disk.mount.as_ref().is_some_and(has_file));
+    mounted.max_by_key(|disk| disk.mount.as_ref().map(String::len))
 }
 
 /// One node of a set, which is the injector's `victim` if that is a member.

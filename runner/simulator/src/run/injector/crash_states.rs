@@ -141,6 +141,7 @@ mod tests {
             CrashState::First(count) => (1 << count) - 1,
             CrashState::AllBut(page) => all ^ 1 << (page - 1),
             CrashState::Pattern { bits, .. } => bits,
+            CrashState::Holes => unreachable!(),
         };
         (torn == Chance::ALWAYS, kept)
     }

@@ -180,6 +180,7 @@ impl FaultInjector<'_> {
     /// was one.
     pub fn on_init_reply(&mut self, now: u64, node: usize, command: u64, failure: Option<&str>) {
         self.on_disk_check(node, command, failure.is_some());
+        self.on_write_back_reply(now, node, command);
         if let Some(why) = failure {
             self.on_request_failed(now, node, command, why);
         }

@@ -26,6 +26,7 @@ mod details;
 mod disk_full;
 mod effect;
 mod environment;
+mod exhaustive;
 mod generator;
 mod init_requests;
 mod kinds;
@@ -46,6 +47,7 @@ mod targets;
 mod tests;
 mod workloads;
 mod wrecks;
+mod write_back;
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -71,11 +73,12 @@ use sequence::SequenceState;
 use storm::StormState;
 
 pub use ambush::is_crash;
-pub(crate) use calls::{ARM_AHEAD_NS, FaultCall};
+pub(crate) use calls::{ARM_AHEAD_NS, FaultCall, mounted_disk};
 pub use commands::CommandResult;
 pub(crate) use crash_states::crashes_of_attempt;
 pub use details::fault_to_kdl;
 pub(crate) use environment::ENVIRONMENT;
+pub(crate) use exhaustive::TimelineStage;
 pub(crate) use ledger::FaultLedger;
 pub(crate) use model::restarts_at_once;
 pub(crate) use permits::{allows_early_crash, least_downtime_ns};
@@ -202,6 +205,7 @@ pub struct FaultInjector<'p> {
     generator_waits: Vec<u64>,
     pub(crate) ledger: FaultLedger,
     calls: CallTraps,
+    pub(crate) stage: TimelineStage,
     /// The node that a fault with one random target must hit.
     victim: Option<usize>,
     operations: Vec<OperationCommand>,
@@ -264,6 +268,7 @@ impl<'p> FaultInjector<'p> {
             generator_waits: vec![0; plan.faults.random.len()],
             ledger: FaultLedger::default(),
             calls: CallTraps::default(),
+            stage: TimelineStage::default(),
             victim: None,
             operations: Vec::new(),
             next_id: 1,
@@ -423,6 +428,7 @@ impl<'p> FaultInjector<'p> {
                     self.retry_waiting(at);
                 }
             }
+            ScheduledEvent::CutPower { node, request } => self.cut_power(at, node, request),
             ScheduledEvent::RestartProcess { id, node } => self.on_process_restarted(at, id, node),
             ScheduledEvent::SpuriousTimer {
                 id,

@@ -48,6 +48,8 @@ pub(super) struct NodeFaultState {
     pub has_suspect_disk: bool,
     /// The ID of the unanswered request to check those file systems.
     pub disk_check: Option<u64>,
+    /// The power loss that waits for its `write-back`.
+    pub power_loss: Option<super::write_back::PendingPowerLoss>,
     /// Whether a fault may have changed the contents of one of its disks.
     pub has_damaged_disk: bool,
     /// Whether it has found a file system damaged since then, during this boot.
@@ -94,6 +96,7 @@ impl NodeFaultState {
         self.date_is_stale = false;
         self.needs_reseed = false;
         self.disk_check = None;
+        self.power_loss = None;
         self.casualties.clear();
         self.is_wrecked = false;
     }

@@ -97,6 +97,9 @@ impl<'p> FaultInjector<'p> {
 
     /// The number of different probes that are possible at a call at time `at`.
     pub(crate) fn possible_probes(&self, at: u64, event: &CallEvent) -> u64 {
+        if self.is_exhaustive() {
+            return self.exhaustive_faults(at, event).len() as u64;
+        }
         let each = match event.phase {
             CallPhase::Flush(_) => self.crash_state_count(event),
             _ => 1,
@@ -208,6 +211,10 @@ impl<'p> FaultInjector<'p> {
         attempt: u32,
         repeats: u32,
     ) -> bool {
+        if self.is_exhaustive() {
+            self.inject_exhaustive_fault(at, event, attempt);
+            return false;
+        }
         let faults = self.site_faults(at, event);
         let first = first_fault(&faults, event).filter(|_| self.probes_likeliest_first());
         let index = attempt as usize + first.unwrap_or(event.call.site as usize);

@@ -37,6 +37,8 @@ pub(super) enum ScheduledEvent {
     EndFault(u64),
     /// Restarts a node, unless it has been restarted since boot number `boot`.
     RestartNode { node: usize, boot: u64 },
+    /// The `write-back` with this request's ID has ended.
+    CutPower { node: usize, request: u64 },
     /// A killed process restarts, which ends the fault on this node.
     RestartProcess { id: u64, node: usize },
     /// Injects a spurious timer interrupt and schedules the next one.

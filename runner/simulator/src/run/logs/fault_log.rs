@@ -17,6 +17,29 @@ pub(crate) struct FaultLog {
     kinds: BTreeMap<String, u64>,
     /// The faults that a search has aimed at call sites, with their times.
     probes: Vec<(u64, ProbedSite)>,
+    /// The sum of their strengths.
+    pub(crate) strength: u64,
+}
+
+/// Ranks faults by how rare they are: a kill, a plain power loss, lost pages, a torn page and an error. Any two
+/// faults are stronger than one.
+fn strength(fault: &InjectedFault) -> u64 {
+    let detail = |key: &str| {
+        fault
+            .details
+            .named
+            .get(key)
+            .and_then(|value| value.as_str())
+    };
+    let is_partial = |key| detail(key).is_some_and(|pages| pages != "none");
+    10 + match &*fault.name {
+        "power-loss" if detail("torn").is_some() || detail("keep") == Some("holes") => 6,
+        "power-loss" if is_partial("write-back") => 5,
+        "power-loss" if is_partial("keep") => 4,
+        "power-loss" => 2 + u64::from(detail("write-back").is_some()),
+        "call-error" => 7,
+        _ => 0,
+    }
 }
 
 impl FaultLog {
@@ -36,6 +59,7 @@ impl FaultLog {
             faults: earlier.map(|(kind, _)| kind.clone()).collect(),
             probe: probe.map(|(_, probe)| probe.clone()),
             others: violation.other_symptoms().map(str::to_owned).collect(),
+            strength: None,
         }
     }
 
@@ -44,6 +68,7 @@ impl FaultLog {
         if source == PROBE
             && let Some(call) = FaultCall::of(fault)
         {
+            self.strength += strength(fault);
             let (fault, site) = (fault.name.clone(), call.place());
             self.probes.push((now, ProbedSite { fault, site }));
         }

@@ -97,7 +97,9 @@ impl OperationMonitor {
 fn checks_recovery(check: &PropertyCheck) -> bool {
     matches!(
         check,
-        PropertyCheck::Recovery { .. } | PropertyCheck::ServicesRecover
+        PropertyCheck::Recovery { .. }
+            | PropertyCheck::ServicesRecover
+            | PropertyCheck::Store { .. }
     )
 }
 

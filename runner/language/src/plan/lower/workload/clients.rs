@@ -9,7 +9,7 @@ use crate::scenario::block::ScenarioBlock;
 use crate::scenario::codes;
 use crate::scenario::diag::Diag;
 use crate::scenario::suggest::one_of;
-use crate::scenario::vocab::GENERATORS;
+use crate::scenario::vocab::CLIENT_GENERATORS;
 
 /// The names of the built-in clients, with their aliases.
 pub(super) const CLIENTS: &[&str] = &[
@@ -79,8 +79,8 @@ const STORAGE: ClientOption = ("storage", "file", &["file", "memory"]);
 
 pub(super) fn support(client: WorkloadClient) -> ClientSupport {
     let (port, generators, options): (_, &[&str], &[ClientOption]) = match client {
-        WorkloadClient::Adapter => (7100, GENERATORS, &[]),
-        WorkloadClient::Http => (80, GENERATORS, &[]),
+        WorkloadClient::Adapter => (7100, CLIENT_GENERATORS, &[]),
+        WorkloadClient::Http => (80, CLIENT_GENERATORS, &[]),
         WorkloadClient::Postgres => (
             5432,
             SQL_GENERATORS,

@@ -2,6 +2,7 @@
 
 mod clients;
 mod placement;
+mod store;
 
 use std::collections::BTreeMap;
 
@@ -23,6 +24,7 @@ use crate::scenario::vocab::{self, GENERATORS};
 use clients::{CLIENTS, support};
 
 pub(super) use placement::add_default_network;
+pub(super) use store::has_client_workload;
 
 /// A list holds dozens of values, and the workload's node must hold several lists.
 const MAX_VALUE_BYTES: u64 = 64 << 10;
@@ -57,6 +59,7 @@ impl Lowerer<'_> {
         }
         let mut pending: Vec<_> = body
             .blocks("workload")
+            .filter(|block| !store::drives_store(block))
             .filter_map(|block| self.workload(body, block))
             .collect();
         if pending.is_empty() {
@@ -252,6 +255,11 @@ impl Lowerer<'_> {
         use WorkloadGenerator::{Bank, Counter, ListAppend, Lock, RwRegister, UniqueIds};
         let is_adapter = spec.client == WorkloadClient::Adapter;
         let is_http = spec.client == WorkloadClient::Http;
+        self.reject_keys(
+            block,
+            &store::OWN_KEYS,
+            "applies only to `key-value` and `commands`",
+        );
         let is = |generators: &[_]| generators.contains(&spec.generator);
         for (key, applies, owner) in [
             ("embedded", is_adapter, "client"),

@@ -18,14 +18,14 @@ const DEFAULT_NETWORK: &str = "lan";
 /// Enough for many adapter processes. Pages that stay unused cost the host nothing.
 const MEMORY_BYTES: u64 = 1 << 30;
 
-fn named(section: &'static SectionDef, name: &str, span: Span) -> ScenarioBlock {
+pub(super) fn named(section: &'static SectionDef, name: &str, span: Span) -> ScenarioBlock {
     ScenarioBlock {
         name: Some(Spanned::new(name.to_owned(), span)),
         ..ScenarioBlock::empty(section, span)
     }
 }
 
-fn set(block: &mut ScenarioBlock, key: &str, value: FieldValue) {
+pub(super) fn set(block: &mut ScenarioBlock, key: &str, value: FieldValue) {
     let key = block
         .section
         .key(key, false)
@@ -37,7 +37,7 @@ fn set(block: &mut ScenarioBlock, key: &str, value: FieldValue) {
     });
 }
 
-fn set_text(block: &mut ScenarioBlock, key: &str, text: &str) {
+pub(super) fn set_text(block: &mut ScenarioBlock, key: &str, text: &str) {
     set(block, key, FieldValue::Text(text.to_owned()));
 }
 
@@ -45,9 +45,54 @@ fn set_block(block: &mut ScenarioBlock, key: &str, inner: ScenarioBlock) {
     set(block, key, FieldValue::Block(Arc::new(inner)));
 }
 
+/// A guest with the files that a workload names, and the command that starts its `client`, if it has one.
+pub(super) fn adapter_guest(workload: &ScenarioBlock, name: &str) -> (ScenarioBlock, Vec<String>) {
+    let client = workload.spanned_text("client");
+    let mut guest = named(
+        &vocab::GUEST,
+        name,
+        client.as_ref().map_or(workload.span, |client| client.span),
+    );
+    let shared = ["packages", "image", "root", "file", "env"].into_iter();
+    guest
+        .fields
+        .extend(shared.flat_map(|key| workload.all(key)).cloned());
+    let is_python = client
+        .as_ref()
+        .is_some_and(|client| client.value.ends_with(".py"));
+    if !workload.has("image") {
+        set_text(
+            &mut guest,
+            "packages",
+            if is_python { "python3" } else { "busybox" },
+        );
+    }
+    let Some(client) = client else {
+        return (guest, Vec::new());
+    };
+    let mut program = client.value.to_owned();
+    if !program.starts_with('/') {
+        program = format!(
+            "/{name}/{}",
+            client.value.rsplit('/').next().unwrap_or_default()
+        );
+        let mut file = ScenarioBlock::empty(&vocab::FILE, client.span);
+        for (key, text) in [
+            ("path", &*program),
+            ("from", client.value),
+            ("mode", "0755"),
+        ] {
+            set_text(&mut file, key, text);
+        }
+        set_block(&mut guest, "file", file);
+    }
+    let interpreter = is_python.then(|| "python3".to_owned());
+    (guest, interpreter.into_iter().chain([program]).collect())
+}
+
 /// Connects all nodes if a scenario has a workload and defines no network.
 pub(in crate::plan::lower) fn add_default_network(body: &mut Cow<'_, ScenarioBlock>) {
-    if !body.has("workload") || body.has("network") {
+    if !super::has_client_workload(body) || body.has("network") {
         return;
     }
     let span = body.span_of("workload");
@@ -143,44 +188,20 @@ impl Lowerer<'_> {
         name: &str,
         port: u16,
     ) -> Option<()> {
-        let client = workload.spanned_text("client")?;
-        let mut guest = named(&vocab::GUEST, name, client.span);
-        let shared = ["packages", "file", "env"].into_iter();
-        guest
-            .fields
-            .extend(shared.flat_map(|key| workload.all(key)).cloned());
-        let is_python = client.value.ends_with(".py");
-        set_text(
-            &mut guest,
-            "packages",
-            if is_python { "python3" } else { "busybox" },
-        );
-        let mut program = client.value.to_owned();
-        if !program.starts_with('/') {
-            program = format!("/{name}/{}", client.value.rsplit('/').next()?);
-            let mut file = ScenarioBlock::empty(&vocab::FILE, client.span);
-            for (key, text) in [
-                ("path", &*program),
-                ("from", client.value),
-                ("mode", "0755"),
-            ] {
-                set_text(&mut file, key, text);
-            }
-            set_block(&mut guest, "file", file);
-        }
-        let port_text = port.to_string();
-        let relay = ["chaosrun-guest", "adapter", &port_text].into_iter();
-        for word in relay
-            .chain(is_python.then_some("python3"))
-            .chain([&*program])
-        {
+        let (mut guest, adapter) = adapter_guest(workload, name);
+        let relay = ["chaosrun-guest", "adapter", &port.to_string()].map(str::to_owned);
+        for word in relay.iter().chain(&adapter) {
             set_text(&mut guest, "command", word);
         }
-        let mut root = ScenarioBlock::empty(&vocab::ROOT, client.span);
-        set_block(&mut root, "guest", guest);
-        self.guests(&root);
+        self.define_guest(guest);
         self.guests.get_mut(name)?.0.ready = Some(ReadinessProbe::Port(port));
         Some(())
+    }
+
+    pub(super) fn define_guest(&mut self, guest: ScenarioBlock) {
+        let mut root = ScenarioBlock::empty(&vocab::ROOT, guest.span);
+        set_block(&mut root, "guest", guest);
+        self.guests(&root);
     }
 
     /// Makes the node with this index run one more guest.

@@ -93,8 +93,14 @@ fault!(
             key(
                 "keep",
                 ValueType::Text,
-                "The unflushed pages that survive: `none`, `all`, `first N`, `all but N` or `pattern BITS`. \
-                 See [crash states](CALLS.md#crash-states). It changes the default of `torn` to 0%."
+                "The unflushed pages that survive: `none`, `all`, `first N`, `all but N`, `pattern BITS` \
+                 or `holes`. See [crash states](CALLS.md#crash-states). It changes the default of `torn` to 0%."
+            ),
+            key(
+                "write-back",
+                ValueType::Text,
+                "The pages of files that the guest [writes back](CALLS.md#write-back) first, in the form of \
+                 `keep`. It also commits its journals."
             ),
         ],
         COMMON

@@ -48,7 +48,7 @@ fault!(
     "call-error",
     &["target"],
     true,
-    "Fails one [system call](CALLS.md) without executing it. It hits the trigger's call, or else the next \
+    "[Fails](CALLS.md#errors) one system call. It hits the trigger's call, or else the next \
      call of one of the targets that can return the error.",
     [
         TARGET,
@@ -61,9 +61,10 @@ fault!(
                 "EINTR",
                 "ENOBUFS",
                 "ECONNREFUSED",
-                "EMFILE"
+                "EMFILE",
+                "short"
             ]),
-            "The error that the call returns."
+            "The error that the call returns, or `short` for a write of half of its data."
         )
         .required()],
         COMMON

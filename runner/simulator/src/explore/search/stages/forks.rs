@@ -179,6 +179,7 @@ impl Search {
             survives_failures: false,
             observed_edges: None,
             own_start: None,
+            is_extra: false,
         }
     }
 }

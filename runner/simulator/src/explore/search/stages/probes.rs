@@ -79,6 +79,7 @@ impl SearchStage for ProbeStage {
             tape: probe.tape,
             probes: probe.depth,
             site: Some(probe.site),
+            is_extra: search.portfolio.is_exhaustive && probe.passes > 0,
             ..search.whole_run(technique.name())
         };
         if !search.portfolio.needs_final_reads && draws.below(FULL_PROBE_ODDS) != 0 {

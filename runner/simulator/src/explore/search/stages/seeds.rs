@@ -45,14 +45,15 @@ impl SeedStage {
 }
 
 impl SearchStage for SeedStage {
-    fn is_ready(&self, _: &Search) -> bool {
-        true
+    fn is_ready(&self, search: &Search) -> bool {
+        !search.portfolio.is_exhaustive || search.portfolio.sites.is_empty()
     }
 
     fn plan(&self, search: &mut Search, draws: &mut Stream) -> StagePlan {
         let (portfolio, settings) = (&search.portfolio, &search.settings);
         let mut branch = search.whole_run(self.name());
         branch.tape = Strategy::Fresh.mutate(&branch.tape, draws);
+        branch.is_extra = portfolio.is_exhaustive;
         let mut hints = branch.tape.hints();
         hints.sequences = *self == Self::Sequences;
         hints.vary = *self == Self::Environment
@@ -89,6 +90,7 @@ impl Search {
             survives_failures: false,
             observed_edges: None,
             own_start: None,
+            is_extra: false,
         }
     }
 

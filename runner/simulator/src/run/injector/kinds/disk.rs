@@ -7,6 +7,7 @@ use chaosrun_vmm::world::WorldCommand;
 use super::{DrawContext, MS};
 use crate::plan::fault::{DiskAction, DiskOpFilter};
 use crate::plan::model::DurationRange;
+use crate::plan::workload::DRIVER_DISK;
 use crate::run::injector::FaultInjector;
 use crate::run::injector::details::{FaultDetail, range, ratio};
 use crate::run::injector::effect::{ResolvedEffect, UndoStep};
@@ -150,7 +151,9 @@ impl FaultInjector<'_> {
 
     fn disks_of(&self, node: usize, ops: &DiskOpFilter) -> Vec<usize> {
         let all = self.plan.nodes[node].disks.iter().enumerate();
-        let wanted = |name: &str| ops.disk.as_deref().is_none_or(|wanted| wanted == name);
+        let wanted = |name: &str| {
+            name != DRIVER_DISK && ops.disk.as_deref().is_none_or(|wanted| wanted == name)
+        };
         all.filter(|(_, disk)| wanted(&disk.name))
             .map(|(i, _)| i)
             .collect()

@@ -23,6 +23,12 @@ pub(in crate::run::injector) enum NodeEffect {
         keep: Option<CrashState>,
         restart_after: Option<u64>,
     },
+    /// Has init write back these pages, and then applies the inner effect.
+    WriteBack {
+        node: usize,
+        pages: CrashState,
+        then: Box<NodeEffect>,
+    },
     /// Starts the node if it is down, and resets it if it is running.
     Reset {
         node: usize,
@@ -67,6 +73,7 @@ pub(super) fn draw(kind: NodeKind, draw: &mut DrawContext<'_>) -> Option<NodeAct
             restart_after,
             torn: draw.percent(0, 100),
             keep: None,
+            write_back: None,
         },
         NodeKind::Throttle => NodeAction::Throttle {
             target,
@@ -97,11 +104,17 @@ fn traits(action: &NodeAction) -> FaultTraits {
 /// The parameters for the fault's event.
 fn details(action: &NodeAction) -> Vec<FaultDetail> {
     match action {
-        NodeAction::PowerLoss { torn, keep, .. } => {
+        NodeAction::PowerLoss {
+            torn,
+            keep,
+            write_back,
+            ..
+        } => {
             let torn =
                 (keep.is_none() || torn.is_possible()).then(|| ("torn", ratio(*torn).into()));
             torn.into_iter()
                 .chain(keep.map(|keep| ("keep", keep.to_string().into())))
+                .chain(write_back.map(|pages| ("write-back", pages.to_string().into())))
                 .collect()
         }
         NodeAction::Throttle { to, .. } => vec![("to", ratio(*to).into())],
@@ -125,10 +138,15 @@ impl FaultInjector<'_> {
                 ResolvedEffect::Node(this.node_effect(name, node, action))
             })?;
         prepared.details = details(action);
-        if let Some(ResolvedEffect::Node(NodeEffect::Down {
+        let first = prepared.effects.first().and_then(|effect| match effect {
+            ResolvedEffect::Node(NodeEffect::WriteBack { then, .. }) => Some(&**then),
+            ResolvedEffect::Node(effect) => Some(effect),
+            _ => None,
+        });
+        if let Some(NodeEffect::Down {
             restart_after: Some(after),
             ..
-        })) = prepared.effects.first()
+        }) = first
         {
             let after = duration(*after);
             prepared.details.push(("restart-after", after.into()));
@@ -146,12 +164,39 @@ impl FaultInjector<'_> {
                 keep: None,
                 restart_after,
             },
-            NodeAction::PowerLoss { torn, keep, .. } => NodeEffect::Down {
-                node,
-                torn: *torn,
-                keep: *keep,
-                restart_after,
-            },
+            NodeAction::PowerLoss {
+                torn,
+                keep,
+                write_back,
+                ..
+            } => {
+                let is_whole = self.plan.nodes[node]
+                    .disks
+                    .iter()
+                    .any(|disk| disk.has_large_sectors);
+                let torn = if is_whole { Chance::NEVER } else { *torn };
+                let keep = &keep.map(|keep| {
+                    if is_whole && keep == CrashState::Holes {
+                        CrashState::All
+                    } else {
+                        keep
+                    }
+                });
+                let down = NodeEffect::Down {
+                    node,
+                    torn,
+                    keep: *keep,
+                    restart_after,
+                };
+                match *write_back {
+                    Some(pages) => NodeEffect::WriteBack {
+                        node,
+                        pages,
+                        then: Box::new(down),
+                    },
+                    None => down,
+                }
+            }
             NodeAction::Restart { guest, .. } => NodeEffect::Reset {
                 node,
                 guest: guest.clone(),
@@ -178,6 +223,7 @@ impl FaultInjector<'_> {
                 let all_but = |except| OperationCommand::WriteBack { node, except };
                 self.operations.extend(keep.map(|keep| match keep {
                     CrashState::All => all_but(0..0),
+                    CrashState::Holes => OperationCommand::WriteBackWithHoles { node },
                     CrashState::First(count) => all_but(count..u64::MAX),
                     CrashState::AllBut(page) => all_but(page.saturating_sub(1)..page),
                     CrashState::Pattern { bits, length } => {
@@ -185,6 +231,10 @@ impl FaultInjector<'_> {
                     }
                 }));
                 self.take_down(at, node, torn, restart_after);
+                None
+            }
+            NodeEffect::WriteBack { node, pages, then } => {
+                self.begin_write_back(at, id, node, pages, *then);
                 None
             }
             NodeEffect::Reset { node, guest } => {

@@ -20,6 +20,8 @@ pub(in crate::run::injector) enum OperationFault {
     Hold,
     /// Fails the trapped call with this error number.
     Fail(u16),
+    /// Lets the trapped write transfer half of its data.
+    Shorten,
     Connection(ConnectionFault),
     DamageFile {
         node: usize,
@@ -69,7 +71,10 @@ impl FaultInjector<'_> {
                 (self.prepare_call(target, OperationFault::Hold)?, Vec::new())
             }
             OperationAction::CallError { target, error } => {
-                let effect = OperationFault::Fail(InjectableError::from_name(error)?.number);
+                let effect = match InjectableError::from_name(error)? {
+                    InjectableError::SHORT => OperationFault::Shorten,
+                    error => OperationFault::Fail(error.number),
+                };
                 (
                     self.prepare_call(target, effect)?,
                     vec![("error", error.as_str().into())],
@@ -202,6 +207,11 @@ impl FaultInjector<'_> {
             }
             OperationFault::Fail(errno) => {
                 self.calls.fate.errno = Some(errno);
+                self.calls.fate.drops_pages = self.drops_pages_of_failed_sync();
+                None
+            }
+            OperationFault::Shorten => {
+                self.calls.fate.is_short = true;
                 None
             }
             OperationFault::Connection(fault) => {
@@ -215,6 +225,24 @@ impl FaultInjector<'_> {
                 None
             }
         }
+    }
+
+    /// Whether the trapped call is a sync whose failure loses its pages. With `data=journal`, it would abort
+    /// the journal instead.
+    fn drops_pages_of_failed_sync(&mut self) -> bool {
+        let Some(event) = self
+            .calls
+            .trapped
+            .as_ref()
+            .filter(|event| event.call.kind.is_sync())
+        else {
+            return false;
+        };
+        let (node, disk) = (event.node, super::super::mounted_disk(self.plan, event));
+        let drops =
+            self.plan.model >= 3 && disk.is_some_and(|disk| !disk.options.contains("data=journal"));
+        self.nodes.get_mut(node).has_suspect_disk |= drops;
+        drops
     }
 
     /// Sends the waiting file faults to a node's init, if it has mounted its disks.

@@ -1,0 +1,199 @@
+//! The checker of the workloads `key-value` and `commands`, whose driver reports each step as an event.
+//!
+//! It fails if a store returns wrong data, or if an attempt to use it fails although no fault hit that
+//! attempt. It passes once the store has been verified after the last fault.
+
+mod contents;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+
+use chaosrun_language::plan::workload::STORE_EVENT;
+use serde::Deserialize;
+
+use super::check_result::{CheckResult, ObservationRef};
+use super::checker::{Checker, RunEnd};
+use super::observation::{Observation, ObservationKind, RunPhase};
+use super::recovery::unrecovered;
+use super::symptom::is_error;
+use crate::outcome::signature::short_template;
+use crate::outcome::store::StoreStep;
+use crate::outcome::time::counted;
+use crate::outcome::{FindingKind, PropertyKind};
+use contents::ExpectedContents;
+
+pub(super) const KIND: PropertyKind = PropertyKind::Always;
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct StoreChecker {
+    name: String,
+    workload: String,
+    node: String,
+    is_finite: bool,
+    contents: ExpectedContents,
+    /// The active faults, except for crashes, which end before the store starts again.
+    lasting_faults: BTreeSet<u64>,
+    /// Whether a fault has hit the current attempt.
+    is_disturbed: bool,
+    /// The number of verifications, and whether the last one came after all faults.
+    verifications: u64,
+    is_verified: bool,
+    is_done: bool,
+    quiet_ns: Option<u64>,
+    /// The last failure that a fault has excused, until the next verification.
+    problem: Option<String>,
+    /// A failure, or why the steps cannot be judged.
+    result: Option<CheckResult>,
+}
+
+impl StoreChecker {
+    pub fn new(name: &str, workload: &str, node: &str, is_finite: bool) -> Self {
+        let [name, workload, node] = [name, workload, node].map(str::to_owned);
+        Self {
+            name,
+            workload,
+            node,
+            is_finite,
+            ..Self::default()
+        }
+    }
+
+    fn failure(&self, reason: String, symptom: &str) -> CheckResult {
+        CheckResult::fail(&self.name, KIND, FindingKind::Invariant, reason)
+            .evidence("anomaly", symptom)
+    }
+
+    /// Returns a result if the step decides the property.
+    fn step(&mut self, step: StoreStep) -> Option<CheckResult> {
+        match step {
+            StoreStep::Start { .. } => self.is_disturbed = !self.lasting_faults.is_empty(),
+            StoreStep::Write { id, changes } => {
+                if !self.contents.begin_write(id, changes) {
+                    let reason = "too many writes have an unknown outcome";
+                    return Some(CheckResult::inconclusive(&self.name, KIND, reason));
+                }
+            }
+            StoreStep::Acknowledged { id, is_applied } => self.contents.end_write(id, is_applied),
+            StoreStep::Read { values } => {
+                let (symptom, reason) = self.contents.check_read(&values).err()?;
+                return Some(self.failure(reason, symptom));
+            }
+            // The driver reboots a node whose file system has failed.
+            StoreStep::Failed {
+                error,
+                output,
+                is_unwritable,
+            } if is_unwritable || self.is_disturbed => {
+                (self.problem, self.is_verified) = (Some(with_cause(error, &output)), false);
+            }
+            StoreStep::Failed { error, output, .. } => {
+                let reason = with_cause(error, &output);
+                let symptom = short_template(&reason);
+                return Some(
+                    self.failure(reason, &symptom)
+                        .evidence("its output", output),
+                );
+            }
+            StoreStep::Verified => {
+                (self.is_verified, self.problem) = (self.lasting_faults.is_empty(), None);
+                self.verifications += 1;
+            }
+            StoreStep::Done => self.is_done = true,
+        }
+        None
+    }
+
+    fn undecided(&self, end: &RunEnd) -> CheckResult {
+        let inconclusive = |why: &str| CheckResult::inconclusive(&self.name, KIND, why);
+        match (end.cut_short(), &self.problem) {
+            (Some(why), _) => inconclusive(&why),
+            (None, Some(problem)) if !self.is_finite => {
+                let healed_ns = self
+                    .quiet_ns
+                    .map_or(0, |from| end.time_ns.saturating_sub(from));
+                unrecovered(&self.name, KIND, problem, healed_ns).at(end.time_ns)
+            }
+            (None, _) => {
+                inconclusive("the run ended before the store was verified; lengthen its `duration`")
+            }
+        }
+    }
+}
+
+/// Adds the first error that a program printed, or else its last line.
+fn with_cause(error: String, output: &str) -> String {
+    let mut lines = output
+        .lines()
+        .map(str::trim)
+        .filter(|line| !line.is_empty());
+    // A traceback ends with its error, and a panic's message follows its location.
+    let line = match lines
+        .clone()
+        .position(|line| line.contains(" panicked at "))
+    {
+        Some(panic) => lines.nth(panic + 1),
+        None if output.contains("Traceback (most recent call last)") => lines.next_back(),
+        None => lines
+            .clone()
+            .find(|line| is_error(line))
+            .or(lines.next_back()),
+    };
+    line.map_or(error.clone(), |line| format!("{error}: {line}"))
+}
+
+impl Checker for StoreChecker {
+    fn observe(&mut self, observation: &Observation<'_>) {
+        match &observation.kind {
+            _ if self.result.is_some() => {}
+            ObservationKind::Phase(RunPhase::Quiet) => self.quiet_ns = Some(observation.time_ns),
+            ObservationKind::FaultBegan { id, class, nodes }
+                if nodes.is_empty() || nodes.contains(&self.node) =>
+            {
+                (self.is_verified, self.is_disturbed) = (false, true);
+                self.lasting_faults
+                    .extend((!["process", "node"].contains(&&**class)).then_some(id));
+            }
+            ObservationKind::FaultEnded { id } => _ = self.lasting_faults.remove(id),
+            ObservationKind::Event { name, details }
+                if name == STORE_EVENT
+                    && details["workload"] == *self.workload
+                    && observation.node == Some(&self.node) =>
+            {
+                let result = match StoreStep::deserialize(details) {
+                    Ok(step) => self.step(step),
+                    Err(error) => Some(CheckResult::inconclusive(
+                        &self.name,
+                        KIND,
+                        format!("a step is unreadable: {error}"),
+                    )),
+                };
+                self.result =
+                    result.map(|result| result.observed_at(&ObservationRef::of(observation)));
+            }
+            _ => {}
+        }
+    }
+
+    fn has_failed(&self) -> bool {
+        self.result.as_ref().is_some_and(CheckResult::is_violated)
+    }
+
+    fn finish(&mut self, end: &RunEnd) -> Vec<CheckResult> {
+        let is_complete = match self.is_finite {
+            true => self.is_done,
+            false => self.is_verified && end.cut_short().is_none(),
+        };
+        let reason = format!(
+            "the store passed {}",
+            counted(self.verifications, "check", "checks")
+        );
+        vec![match &self.result {
+            Some(result) => result.clone(),
+            None if is_complete => {
+                CheckResult::pass(&self.name, KIND, reason).with_counts(self.verifications, 0)
+            }
+            None => self.undecided(end),
+        }]
+    }
+}

@@ -1,0 +1,102 @@
+//! The contexts in which an exhaustive search tries each call site.
+//!
+//! A stack says little about a script or a generic helper. So a site counts again for its first call, for
+//! each call that precedes it, and during recovery. What a crash makes of a flush depends on its data, so
+//! several flushes of a site count.
+
+use std::collections::BTreeMap;
+
+use chaosrun_vmm::trace::{CallEvent, CallKind, CallPhase};
+use serde::{Deserialize, Serialize};
+
+use super::activity::mix;
+use super::call_sites::visit_key;
+use super::controller::RunController;
+use super::injector::mounted_disk;
+use crate::plan::workload::IDLE_PROGRAM;
+
+/// After its first flush of some size, a site gets so many crash states at each of so many further ones.
+const LATER_FLUSH_STATES: u64 = 3;
+const LATER_FLUSHES: u32 = 6;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct CallContext {
+    /// It has 15 bits.
+    pub hash: u16,
+    /// How many of the faults there are errors. They come last.
+    pub errors: u64,
+    pub class: ContextClass,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum ContextClass {
+    First,
+    Later,
+    Recovery,
+    /// It counts only if its site handles the error, and so has no other context.
+    AfterError,
+    /// The end of a workload that a failed sync has not stopped.
+    AfterFailedSync,
+}
+
+impl CallContext {
+    /// How many of the faults at `event` are tried in this context.
+    pub const fn max_probes(self, event: &CallEvent) -> u64 {
+        match (self.class, event.phase) {
+            (ContextClass::Later, CallPhase::Flush(_)) => LATER_FLUSH_STATES,
+            (ContextClass::Recovery, CallPhase::Flush(_)) => 2 * LATER_FLUSH_STATES,
+            _ => u64::MAX,
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct ContextTracker {
+    /// How often each site has occurred, by its key without a context.
+    counts: BTreeMap<u64, u32>,
+    /// The site of the last call that changed a disk.
+    previous: u32,
+}
+
+impl ContextTracker {
+    /// The context of the branch's next call, if the search is exhaustive and the call is on a disk.
+    pub fn next(
+        &mut self,
+        event: &CallEvent,
+        controller: &RunController<'_>,
+    ) -> Option<CallContext> {
+        let (injector, call) = (controller.injector(), &event.call);
+        if !injector.is_exhaustive() || mounted_disk(controller.plan, event).is_none() {
+            return None;
+        }
+        let (stage, is_idle) = (injector.stage, &*call.program == IDLE_PROGRAM);
+        let is_change = event.phase == CallPhase::Before
+            && !matches!(call.kind, CallKind::Read | CallKind::Lock);
+        let previous = if is_change {
+            std::mem::replace(&mut self.previous, call.site)
+        } else {
+            0
+        };
+        let count = self.counts.entry(visit_key(event, None, None)).or_default();
+        *count = count.saturating_add(1);
+        let (class, detail) = match stage.error {
+            Some((kind, site)) if is_idle && kind.is_sync() && !stage.has_crashed => {
+                (ContextClass::AfterFailedSync, site)
+            }
+            Some(_) => (ContextClass::AfterError, 0),
+            None if stage.has_crashed => (ContextClass::Recovery, previous),
+            None if *count == 1 => (ContextClass::First, 0),
+            None if event.phase == CallPhase::Flush(1) => {
+                (ContextClass::Later, *count % LATER_FLUSHES)
+            }
+            None => (ContextClass::Later, previous),
+        };
+        let hash = (mix(class as u64 + 1, detail.into()) >> 49) as u16;
+        Some(CallContext {
+            hash,
+            errors: injector.exhaustive_errors(controller.since_ready(), event),
+            class,
+        })
+    }
+}

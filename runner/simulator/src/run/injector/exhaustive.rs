@@ -1,0 +1,179 @@
+//! The faults that `faults { exhaustive ... }` stands for at each call on a mounted disk.
+//!
+//! Each list leaves out what a neighboring call covers. For example, a power loss before a write leaves the
+//! same disk as one before the next sync, when the program may have promised more.
+
+use chaosrun_chance::Chance;
+use chaosrun_vmm::trace::{CallEvent, CallKind, CallPhase};
+
+use super::calls::one_of;
+use super::{FaultInjector, PROBE, mounted_disk};
+use crate::plan::fault::{
+    CrashState, FaultEffect, FaultSpec, NodeAction, OperationAction, ProcessAction,
+};
+use crate::plan::workload::IDLE_PROGRAM;
+
+/// The limit on the crash states of one flush. The first ones are the most likely to expose a bug.
+const MAX_CRASH_STATES: u64 = 12;
+const RESTART_NS: u64 = 1_000_000;
+
+/// What has happened to a timeline so far.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct TimelineStage {
+    pub has_crashed: bool,
+    /// The kind and site of the call that has failed.
+    pub error: Option<(CallKind, u32)>,
+}
+
+/// One fault at a call. Errors come last in a list.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum ExhaustiveFault {
+    Kill,
+    /// A power loss, after the guest has written back these pages.
+    PowerLoss(Option<CrashState>),
+    /// A power loss at a flush that leaves a hole in each page.
+    Holes,
+    /// A power loss at a flush, with the crash state that has this number.
+    Flush(u64),
+    Error(&'static str),
+}
+
+impl ExhaustiveFault {
+    fn effect(self) -> FaultEffect {
+        let (target, restart_after) = (one_of("all"), Some((RESTART_NS, RESTART_NS).into()));
+        let power_loss = |keep, write_back| {
+            let (target, torn, keep) = (target.clone(), Chance::NEVER, Some(keep));
+            FaultEffect::Node(NodeAction::PowerLoss {
+                target,
+                restart_after,
+                torn,
+                keep,
+                write_back,
+            })
+        };
+        match self {
+            Self::Kill => FaultEffect::Process(ProcessAction::ProcessKill {
+                target,
+                process: None,
+                restart_after,
+            }),
+            Self::PowerLoss(write_back) => power_loss(CrashState::First(0), write_back),
+            Self::Holes => power_loss(CrashState::Holes, None),
+            Self::Flush(_) => power_loss(CrashState::All, None),
+            Self::Error(error) => FaultEffect::Operation(OperationAction::CallError {
+                target,
+                error: error.to_owned(),
+            }),
+        }
+    }
+}
+
+/// The faults before a call.
+fn faults_before(event: &CallEvent) -> Vec<ExhaustiveFault> {
+    use ExhaustiveFault::{Error, Kill, PowerLoss};
+    let pattern = |bits, length| PowerLoss(Some(CrashState::Pattern { bits, length }));
+    // Of any two pages, these usually keep each without the other.
+    let random = event.call.site.wrapping_mul(0x9e37_79b9) | 1;
+    let (even, odd, some, others) = (
+        pattern(1, 2),
+        pattern(2, 2),
+        pattern(random, 32),
+        pattern(!random, 32),
+    );
+    let (cut, journal) = (PowerLoss(None), PowerLoss(Some(CrashState::First(0))));
+    match event.call.kind {
+        _ if &*event.call.program == IDLE_PROGRAM => {
+            vec![Kill, cut, journal, even, odd, some, others]
+        }
+        CallKind::Fsync | CallKind::Fdatasync => vec![Kill, cut, journal, even, odd, Error("EIO")],
+        CallKind::Sync => vec![Kill, cut, journal, even, odd],
+        CallKind::Write => vec![Kill, others, Error("ENOSPC"), Error("short")],
+        CallKind::Rename => vec![Kill, cut, journal, Error("ENOSPC")],
+        CallKind::Unlink | CallKind::Truncate => vec![Kill, cut, journal, Error("EIO")],
+        CallKind::Create => vec![Kill, cut, journal],
+        CallKind::Read => vec![Error("EIO")],
+        _ => Vec::new(),
+    }
+}
+
+impl FaultInjector<'_> {
+    pub(crate) fn is_exhaustive(&self) -> bool {
+        !self.plan.faults.exhaustive.is_empty()
+    }
+
+    pub(super) fn exhaustive_faults(&self, at: u64, event: &CallEvent) -> Vec<ExhaustiveFault> {
+        let mut faults = match event.phase {
+            _ if mounted_disk(self.plan, event).is_none()
+                || !self.may_impair(at, &[event.node]) =>
+            {
+                Vec::new()
+            }
+            // This shows whether the program has promised anything in spite of a failed sync.
+            _ if self.stage.error.is_some()
+                && !self.stage.has_crashed
+                && &*event.call.program == IDLE_PROGRAM =>
+            {
+                vec![ExhaustiveFault::PowerLoss(None)]
+            }
+            CallPhase::Before => faults_before(event),
+            // This is the file system's own commit record. Without it, the disk is as after the first flush.
+            CallPhase::Flush(2..) if event.unflushed_pages == 1 => vec![ExhaustiveFault::Flush(0)],
+            CallPhase::Flush(_) => {
+                let states = (0..self.crash_state_count(event).min(MAX_CRASH_STATES))
+                    .map(ExhaustiveFault::Flush);
+                (event.unflushed_pages > 0)
+                    .then_some(ExhaustiveFault::Holes)
+                    .into_iter()
+                    .chain(states)
+                    .collect()
+            }
+            CallPhase::After => Vec::new(),
+        };
+        faults.retain(|fault| {
+            let is_second_error =
+                matches!(fault, ExhaustiveFault::Error(_)) && self.stage.error.is_some();
+            !is_second_error && self.plan.faults.exhaustive.contains(&fault.effect().kind())
+        });
+        faults
+    }
+
+    /// How many of the faults at a call are errors.
+    pub(crate) fn exhaustive_errors(&self, at: u64, event: &CallEvent) -> u64 {
+        let faults = self.exhaustive_faults(at, event);
+        faults
+            .iter()
+            .filter(|fault| matches!(fault, ExhaustiveFault::Error(_)))
+            .count() as u64
+    }
+
+    pub(super) fn inject_exhaustive_fault(&mut self, at: u64, event: &CallEvent, attempt: u32) {
+        let faults = self.exhaustive_faults(at, event);
+        let Some(chosen) = (attempt as usize)
+            .checked_rem(faults.len())
+            .map(|index| faults[index])
+        else {
+            return;
+        };
+        let mut fault = FaultSpec {
+            name: PROBE.to_owned(),
+            action: chosen.effect(),
+            duration: None,
+        };
+        if let ExhaustiveFault::Flush(state) = chosen {
+            self.set_crash_state(&mut fault, event, state);
+        }
+        match chosen {
+            _ if !self.try_start(at, &fault) => {
+                let kind = fault.action.kind().name();
+                self.unhealed.push(format!(
+                    "{kind} could not be injected at a call of {}",
+                    event.call.program
+                ));
+            }
+            ExhaustiveFault::Error(_) => {
+                self.stage.error = Some((event.call.kind, event.call.site))
+            }
+            _ => self.stage.has_crashed = true,
+        }
+    }
+}

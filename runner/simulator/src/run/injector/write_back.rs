@@ -1,0 +1,89 @@
+//! Power losses with `write-back`, which wait until the node's init has written some dirty pages.
+
+use chaosrun_protocol::setup::WRITE_BACK;
+
+use super::FaultInjector;
+use super::kinds::NodeEffect;
+use super::queue::ScheduledEvent;
+use crate::plan::fault::CrashState;
+
+/// The power fails after this long even if init has not finished.
+const WRITE_BACK_NS: u64 = 1_000_000_000;
+
+/// A power loss that waits for the reply to a request.
+#[derive(Debug, Clone, PartialEq)]
+pub(super) struct PendingPowerLoss {
+    fault: u64,
+    request: u64,
+    effect: NodeEffect,
+}
+
+impl FaultInjector<'_> {
+    pub(super) fn begin_write_back(
+        &mut self,
+        at: u64,
+        fault: u64,
+        node: usize,
+        pages: CrashState,
+        effect: NodeEffect,
+    ) {
+        if !self.nodes.accepts_requests(node) {
+            self.perform_on_node(at, fault, effect);
+            return;
+        }
+        if self
+            .calls
+            .trapped
+            .as_ref()
+            .is_some_and(|call| call.node == node)
+        {
+            self.hold_trapped_call(2 * WRITE_BACK_NS);
+        }
+        let request = self.run_built_in(node, WRITE_BACK, vec![pages.to_string()]);
+        self.nodes.get_mut(node).power_loss = Some(PendingPowerLoss {
+            fault,
+            request,
+            effect,
+        });
+        // A fault must not outlast the start of the quiet period.
+        let latest = at
+            .saturating_add(WRITE_BACK_NS)
+            .min(self.quiet_from_ns.saturating_sub(1))
+            .max(at);
+        self.queue
+            .add(latest, ScheduledEvent::CutPower { node, request });
+    }
+
+    pub(super) fn on_write_back_reply(&mut self, now: u64, node: usize, request: u64) {
+        if self
+            .nodes
+            .get_mut(node)
+            .power_loss
+            .as_ref()
+            .is_some_and(|pending| pending.request == request)
+        {
+            self.queue
+                .add(now, ScheduledEvent::CutPower { node, request });
+        }
+    }
+
+    pub(super) fn cut_power(&mut self, at: u64, node: usize, request: u64) {
+        if let Some(pending) = self
+            .nodes
+            .get_mut(node)
+            .power_loss
+            .take_if(|pending| pending.request == request)
+        {
+            self.perform_on_node(at, pending.fault, pending.effect);
+        }
+    }
+
+    /// Whether no node is down, or about to be.
+    pub(in crate::run) fn is_settled(&self) -> bool {
+        self.calls.stopped.is_empty()
+            && self
+                .nodes
+                .all()
+                .all(|(_, status)| status.power_loss.is_none() && !status.down)
+    }
+}
