@@ -55,6 +55,7 @@ pub mod boot;
 pub mod campaign;
 pub mod cli;
 mod compat;
+mod crash_test;
 pub mod dashboard;
 pub mod debug;
 pub mod doctor;

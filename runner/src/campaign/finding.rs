@@ -178,7 +178,19 @@ impl FindingCandidate<'_> {
         minimized: Option<&Minimized>,
         quiet: bool,
     ) -> Result<RunReport, CampaignError> {
-        let mut report = self.sweep.run_derived(out_dir, scenario, quiet)?;
+        let mut report =
+            self.sweep
+                .run_derived_with(out_dir, scenario, quiet, |sweep, report| {
+                    // With more faults than it needs, the last crash may have nothing to do with the failure.
+                    if !quiet
+                        && (minimized.is_some()
+                            || !self.sweep.selected.plan().faults.exhaustive.is_empty())
+                    {
+                        sweep
+                            .campaign
+                            .waiting_for("explaining the failure", || sweep.explain_crash(report));
+                    }
+                })?;
         self.annotate(&mut report, minimized);
         Ok(report)
     }
@@ -288,8 +300,19 @@ impl Sweep<'_> {
     pub fn run_derived(
         &self,
         out_dir: &OutputDir,
+        scenario: (&str, u64),
+        quiet: bool,
+    ) -> Result<RunReport, CampaignError> {
+        self.run_derived_with(out_dir, scenario, quiet, |_, _| {})
+    }
+
+    /// Like [`Self::run_derived`], but lets `complete` add to the report with the sweep of that scenario.
+    fn run_derived_with(
+        &self,
+        out_dir: &OutputDir,
         (text, seed): (&str, u64),
         quiet: bool,
+        complete: impl FnOnce(&Sweep<'_>, &mut RunReport),
     ) -> Result<RunReport, CampaignError> {
         let file = out_dir
             .write_text(SCENARIO, text)
@@ -332,7 +355,9 @@ impl Sweep<'_> {
             known: None,
             ..*self
         };
-        Ok(sweep.reports()?.pop().expect("a run has a report"))
+        let mut report = sweep.reports()?.pop().expect("a run has a report");
+        complete(&sweep, &mut report);
+        Ok(report)
     }
 }
 

@@ -24,6 +24,7 @@ pub(crate) mod check;
 pub(crate) mod clock;
 mod context;
 mod coverage;
+mod crash_evidence;
 mod current;
 mod debugger;
 mod edits;

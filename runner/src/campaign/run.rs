@@ -225,8 +225,14 @@ impl Campaign {
             match reports.last_mut().filter(|_| left > 0) {
                 Some(last) if self.is_cancelled() => mark_interrupted(last, &skipped),
                 Some(last) if options.fail_fast && failed => {
+                    let is_crash_test = !scenario.plan().faults.exhaustive.is_empty();
+                    let why = if is_crash_test {
+                        "this failure"
+                    } else {
+                        "--fail-fast"
+                    };
                     last.notes
-                        .push(format!("{skipped} were not run because of --fail-fast"));
+                        .push(format!("{skipped} were not run because of {why}"));
                 }
                 _ => continue,
             }

@@ -248,6 +248,8 @@ pub(super) fn run(
         report.exploration = Some(summary(search, explore, &reason));
         unwritten = inconclusive::add_to_report(search, sweep, report).err();
         inconclusive::add_hidden_time(search, report);
+        inconclusive::add_untried_faults(search, &reason, report);
+        sweep.warn_of_unsynced_names(report);
         if was_cancelled {
             let left = explore.rounds.saturating_sub(search.rounds.len() as u64);
             let rounds = match explore.rounds {

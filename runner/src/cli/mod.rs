@@ -21,6 +21,7 @@ mod check;
 mod color;
 mod completions;
 mod coverage;
+mod crash_test;
 mod dashboard;
 mod debug;
 mod diagnostics;
@@ -102,6 +103,7 @@ enum CliCommand {
     Import(import::ImportArgs),
     Run(run::RunArgs),
     Explore(explore::ExploreArgs),
+    CrashTest(crash_test::CrashTestArgs),
     Resume(resume::ResumeArgs),
     Worker(worker::WorkerArgs),
     Merge(merge::MergeArgs),
@@ -146,6 +148,7 @@ impl CliCommand {
             Self::Import(args) => args.run(),
             Self::Run(args) => args.run(),
             Self::Explore(args) => args.run(),
+            Self::CrashTest(args) => args.run(),
             Self::Resume(args) => args.run(),
             Self::Worker(args) => args.run(),
             Self::Merge(args) => args.run(),
@@ -312,7 +315,7 @@ fn is_subcommand(word: &OsStr) -> bool {
 }
 
 #[cfg(test)]
-mod crash_tests;
+mod panic_tests;
 
 #[cfg(test)]
 mod tests {

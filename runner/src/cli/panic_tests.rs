@@ -67,7 +67,7 @@ fn process(kind: &str, dir: &Path) -> Output {
     Command::new(me)
         .args([
             "--exact",
-            "cli::crash_tests::process_that_panics",
+            "cli::panic_tests::process_that_panics",
             "--nocapture",
         ])
         .env(VARIABLE, kind)
@@ -100,7 +100,7 @@ fn panic_in_a_run_is_one_paragraph_and_a_file_with_the_details() {
     assert_eq!(stderr.trim_end().lines().count(), 1, "{stderr}");
     for part in [
         "chaosrun: internal error: no entry found (",
-        "cli/crash_tests.rs:",
+        "cli/panic_tests.rs:",
         "/issues with the crash report ",
         concat!(
             "chaosrun ",

@@ -3,6 +3,7 @@
 
 pub mod causes;
 pub(crate) mod coverage;
+pub(crate) mod crash;
 pub mod divergence;
 pub(crate) mod dlog_diff;
 pub mod faults;

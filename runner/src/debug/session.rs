@@ -5,9 +5,11 @@
 //! recorded run never changes.
 
 mod commands;
+mod crash;
 mod disks;
 mod exit_guard;
 mod failing_call;
+mod file_calls;
 mod files;
 mod gdb;
 mod guest;
@@ -41,6 +43,7 @@ use crate::report::timeline::describe_frame;
 use crate::run::{RunError, RunObserver, RunOutcome, RunSetup};
 
 use commands::{DebugCommand, PromptLine};
+pub(crate) use crash::ExplainedCrash;
 pub use files::ProgramLookup;
 use files::{GuestFileCache, OwnedLookup};
 pub(crate) use files::{SymbolizedElf, demangled, source_path};

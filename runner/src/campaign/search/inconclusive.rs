@@ -7,6 +7,7 @@ use crate::explore::search::{Search, Witness};
 use crate::outcome::model::{ErrorCause, RunReport, ToolError};
 use crate::outcome::text::{path_argument, shell_line};
 use crate::outcome::time::{counted, human_duration};
+use crate::plan::workload::IDLE_PROGRAM;
 
 /// Adds the search's inconclusive branches to `report`, and writes the first one as a scenario. A branch that
 /// would be an error as a plain run is an error here too, unless a property has failed anyway.
@@ -73,7 +74,8 @@ pub(super) fn add_hidden_time(search: &Search, report: &mut RunReport) {
             "failures had too many signatures to compare them all",
         );
     }
-    if branches <= u64::from(is_failure) {
+    // An exhaustive search has other branches for the rest of a run.
+    if branches <= u64::from(is_failure) || search.exhaustive_summary().is_some() {
         return;
     }
     let message = format!(
@@ -85,6 +87,43 @@ pub(super) fn add_hidden_time(search: &Search, report: &mut RunReport) {
         true => report.notes.push(message),
         false => add_suppressed(report, &message),
     }
+}
+
+/// Keeps an exhaustive search from passing unless it has tried every fault, at one call or more.
+pub(super) fn add_untried_faults(search: &Search, reason: &str, report: &mut RunReport) {
+    let Some(covered) = search
+        .exhaustive_summary()
+        .filter(|_| report.totals.failed == 0)
+    else {
+        return;
+    };
+    let has_changes = search
+        .call_sites()
+        .iter()
+        .any(|site| site.program != IDLE_PROGRAM && site.syscall != "read");
+    let (message, help) = if !search.is_exhausted() {
+        (
+            format!("the search ended after {covered}: {reason}"),
+            "allow more time, or continue it with `chaosrun resume` and its directory",
+        )
+    } else if search.has_too_many_sites() {
+        (
+            "the runs have more call sites than a search can count".to_owned(),
+            "shorten the workload",
+        )
+    } else if !has_changes {
+        let help = "check that the program keeps its files in the data directory, and changes them with system calls";
+        ("no call changed a file on a mounted disk".to_owned(), help)
+    } else {
+        return;
+    };
+    report.errors.push(ToolError {
+        cause: ErrorCause::Interrupted,
+        code: "chaosrun::explore::unjudged".to_owned(),
+        message,
+        help: Some(help.to_owned()),
+    });
+    *report = report.clone().finish();
 }
 
 fn add_suppressed(report: &mut RunReport, message: &str) {

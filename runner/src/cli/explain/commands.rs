@@ -62,6 +62,13 @@ codes! {
     "doctor::probe", "unknown probe",
         "The name given to `doctor --probe` is not one of the probes.",
         "Use a name from the message, or run `chaosrun doctor` for all of them.";
+    "crash_test::files", "cannot copy a file for a crash test",
+        "A program or `--file` is missing or unreadable, or the output directory is not writable.",
+        "Check the path in the message, or choose another directory with `--out`.";
+    "crash_test::usage", "a crash test cannot be run as given",
+        "Its options conflict, or a command or the adapter fails even without a fault.",
+        "Commands start in an empty data directory. Add the files that they need with `--file`, and see \
+         docs/CRASH-TEST.md.";
     "dashboard::unavailable", "cannot serve the dashboard",
         "The address is in use or does not belong to this host.",
         "Choose another one. `--listen 127.0.0.1:0` picks a free port.";

@@ -10,7 +10,14 @@ pub(super) const GROUPS: &[(&str, &[&str])] = &[
     ),
     (
         "Run and search",
-        &["run", "explore", "resume", "dashboard", "verify"],
+        &[
+            "crash-test",
+            "run",
+            "explore",
+            "resume",
+            "dashboard",
+            "verify",
+        ],
     ),
     ("Large campaigns", &["worker", "merge", "findings"]),
     (
@@ -83,6 +90,18 @@ pub(super) const REWORDED: &[(&str, &str, &str, &str)] = &[
         "The seed of the run that the search starts from",
     ),
     (
+        "crash-test",
+        "seed",
+        "SEED",
+        "The first seed of the programs' random choices and an adapter's load [default: 1]",
+    ),
+    (
+        "crash-test",
+        "out",
+        "DIR",
+        "The output directory [default: chaosrun-out/crash-test]",
+    ),
+    (
         "boot",
         "seed",
         "N",
@@ -121,6 +140,19 @@ const LAYOUTS: &[(&str, &[Section], &str)] = &[
             ),
         ],
         "",
+    ),
+    (
+        "crash-test",
+        &[
+            (MAIN, "setup run check adapter operations for cpu out print"),
+            ("Programs", "packages image file env timeout"),
+            ("Faults", "faults filesystem sector-size seed"),
+            ("Findings", "dashboard findings discard-findings record"),
+            WORKERS,
+            REPORTS,
+            SEARCH_EXECUTION,
+        ],
+        "seeds fail-fast filterset partition allow-nondeterminism",
     ),
     (
         "explore",

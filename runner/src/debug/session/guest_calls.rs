@@ -107,7 +107,12 @@ impl<'w> GuestCaller<'w> {
         ] {
             world.command(command).map_err(io::Error::other)?;
         }
-        let mut caller = Self::attach(world, node, None);
+        Self::attach(world, node, None).with_buffer()
+    }
+
+    /// Maps the buffer that calls with paths or data need.
+    pub fn with_buffer(self) -> io::Result<Self> {
+        let mut caller = self;
         let protection = (libc::PROT_READ | libc::PROT_WRITE) as u64;
         let flags = (libc::MAP_PRIVATE | libc::MAP_ANONYMOUS | libc::MAP_POPULATE) as u64;
         caller.buffer = caller.call(
@@ -189,6 +194,49 @@ impl<'w> GuestCaller<'w> {
     pub fn fill(&mut self, number: Sysno, first: u64) -> io::Result<Vec<u8>> {
         let length = self.call(number, &[first, self.buffer, BUFFER_BYTES])?;
         self.get(length)
+    }
+
+    /// The kernel's handle for the file that `path` names, relative to `directory`. `path` is an address, or
+    /// `None` for the descriptor's own file.
+    pub fn file_handle(&mut self, directory: u64, path: Option<u64>) -> io::Result<Vec<u8>> {
+        // A `struct file_handle` with room for MAX_HANDLE_SZ bytes, the mount's ID and an empty string.
+        let mut request = [0; 8 + 128 + 8];
+        request[0] = 128;
+        let handle = self.put(&request)?;
+        let arguments = [
+            directory,
+            path.unwrap_or(handle + 140),
+            handle,
+            handle + 136,
+            libc::AT_EMPTY_PATH as u64,
+        ];
+        self.call(Sysno::name_to_handle_at, &arguments)?;
+        self.get(8 + 128)
+    }
+
+    /// Like [`Self::file_handle`], for an absolute path.
+    pub fn handle_at(&mut self, path: &[u8]) -> io::Result<Vec<u8>> {
+        const AFTER_REQUEST: usize = 256;
+        let buffer = self.put(&[&[0; AFTER_REQUEST], path, &[0]].concat())?;
+        self.file_handle(libc::AT_FDCWD as u64, Some(buffer + AFTER_REQUEST as u64))
+    }
+
+    /// Up to `length` bytes of an open file.
+    pub fn read_at(&mut self, file: u64, offset: u64, length: u64) -> io::Result<Vec<u8>> {
+        let mut all = Vec::new();
+        while let left @ 1.. = length.saturating_sub(all.len() as u64) {
+            let arguments = [
+                file,
+                self.buffer,
+                left.min(BUFFER_BYTES),
+                offset.saturating_add(all.len() as u64),
+            ];
+            match self.call(Sysno::pread64, &arguments)? {
+                0 => break,
+                count => all.extend(self.get(count)?),
+            }
+        }
+        Ok(all)
     }
 
     /// Writes an executable file, and ends the process.

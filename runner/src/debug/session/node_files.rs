@@ -23,7 +23,7 @@ const MAX_BYTES: u64 = 2 << 30;
 /// The `st_mode` and size of a file.
 type FileStatus = (u32, u64);
 
-trait NodeFileSystem {
+pub(super) trait NodeFileSystem {
     fn status(&mut self, path: &Path, follow: bool) -> io::Result<FileStatus>;
     fn read(&mut self, path: &Path) -> io::Result<Vec<u8>>;
     fn read_link(&mut self, path: &Path) -> io::Result<Vec<u8>>;

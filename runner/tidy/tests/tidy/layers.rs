@@ -146,6 +146,6 @@ pub const MODULES: &[(&str, &str)] = &[
     ),
     (
         "runner/src",
-        "starter filter recording export debug dashboard doctor campaign boot cli",
+        "starter crash_test filter recording export debug dashboard doctor campaign boot cli",
     ),
 ];

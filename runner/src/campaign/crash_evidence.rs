@@ -1,0 +1,201 @@
+//! Adds to a finding what its crash did to the files, and where a sync would have prevented the failure.
+
+use chaosrun_simulator::internal::SharedProbe;
+use chaosrun_vmm::machine::{MachineProbe, ProbedThread};
+use chaosrun_vmm::tape::Tape;
+use syscalls::Sysno;
+
+use super::debugger::ReplayInterrupter;
+use super::sweep::Sweep;
+use crate::debug::session::{DebugSession, ExplainedCrash};
+use crate::outcome::event::RunEventKind;
+use crate::outcome::model::{Evidence, RunReport};
+use crate::outcome::{Finding, Verdict};
+use crate::plan::Plan;
+use crate::plan::fault::FaultTrigger;
+use crate::plan::model::{EngineSetting, Filesystem};
+use crate::property::{CheckResult, is_error_line};
+use crate::report::terminal::TerminalStyle;
+use crate::run::cluster::{self, HostResources};
+use crate::run::{RunOutcome, RunSetup};
+
+const RAX: usize = 0;
+const SYSCALL_BYTES: u64 = 2;
+
+/// Makes a thread call `sync` as it returns from one of its calls.
+struct SyncInjector {
+    at_ns: u64,
+    thread: u64,
+    /// The address and result of that return, until the sync has ended.
+    interrupted: Option<(u64, u64)>,
+    has_synced: bool,
+}
+
+impl MachineProbe for SyncInjector {
+    fn on_transition(&mut self, thread: &mut ProbedThread<'_>) {
+        if thread.is_call || thread.identity.thread != self.thread || self.has_synced {
+            return;
+        }
+        if let Some((_, result)) = self.interrupted.filter(|(rip, _)| *rip == thread.rip) {
+            (thread.regs[RAX], self.has_synced) = (result, true);
+        } else if thread.at_ns == self.at_ns {
+            self.interrupted = Some((thread.rip, thread.regs[RAX]));
+            (thread.regs[RAX], thread.rip) =
+                (Sysno::sync as u64, thread.rip.wrapping_sub(SYSCALL_BYTES));
+        }
+    }
+}
+
+impl Sweep<'_> {
+    fn setup<'p>(&self, plan: &'p Plan, tape: &'p Tape) -> Option<RunSetup<'p>> {
+        let resources = HostResources {
+            engine_options: self.engine_options,
+            boots: self.boots.clone(),
+            ..HostResources::default()
+        };
+        let is_exact = plan
+            .nodes
+            .iter()
+            .all(|node| node.engine != EngineSetting::Kvm);
+        let world = (is_exact && !self.campaign.is_cancelled())
+            .then(|| cluster::world(plan, self.images, tape, resources));
+        Some(RunSetup {
+            plan,
+            tape,
+            world: world?.ok()?,
+        })
+    }
+
+    fn session<'p>(&self, plan: &'p Plan, tape: &'p Tape) -> Option<DebugSession<'p>> {
+        let mut observer = ReplayInterrupter(self.campaign.start_running());
+        DebugSession::with_lookup(
+            self.setup(plan, tape)?,
+            TerminalStyle::PLAIN,
+            Box::new(|_| None),
+            &mut observer,
+        )
+        .ok()
+    }
+
+    /// Explains the first finding of this sweep's only run. Nothing is added if a replay fails.
+    pub(super) fn explain_crash(&self, report: &mut RunReport) -> Option<()> {
+        let (plan, finding) = (self.selected.plan(), report.findings.first_mut()?);
+        let kinds = finding.observed().faults;
+        let has_disk = plan
+            .nodes
+            .iter()
+            .flat_map(|node| &node.disks)
+            .any(|disk| disk.mount.is_some());
+        let has_crash = ["kill", "power-loss", "process-kill", "call-error"]
+            .iter()
+            .any(|kind| kinds.contains(*kind));
+        let tape = (has_disk && has_crash && plan.model >= 3)
+            .then(|| crate::run::tape(plan, self.seeds[0]))?;
+        let mut session = self.session(plan, &tape)?;
+        let evidence = finding.evidence.iter().map(|evidence| &*evidence.text);
+        let failure = Vec::from_iter(evidence.chain([&*finding.summary])).join("\n");
+        let crash = session
+            .explain_crash(&failure)
+            .inspect_err(|error| tracing::warn!(%error, "no explanation"))
+            .ok()??;
+        let mut cause = crash.story.explanation();
+        let mut syncs = crash.story.missing_syncs().into_iter();
+        if let Some((_, advice)) = syncs.find(|(index, _)| {
+            self.is_cured_by_sync(&crash, *index, finding, session.outcome())
+                .is_some()
+        }) {
+            cause = format!("{cause}\n{advice}");
+        }
+        let error = first_error(session.outcome(), &plan.nodes[crash.node].name, finding);
+        let evidence = [
+            Evidence::new("cause", cause),
+            Evidence::new("file operations", crash.story.picture()),
+        ];
+        finding
+            .evidence
+            .splice(..0, evidence.into_iter().chain(error));
+        Some(())
+    }
+
+    /// Whether the same faults cause the failure without a sync after one operation, and none with it.
+    fn is_cured_by_sync(
+        &self,
+        crash: &ExplainedCrash,
+        index: usize,
+        finding: &Finding,
+        original: &RunOutcome,
+    ) -> Option<()> {
+        let ((at_ns, thread), mut trigger) = crash.trigger_after(index)?;
+        let mut plan = self.selected.plan().clone();
+        let node = plan.nodes[crash.node].name.clone();
+        trigger.on = format!("the node {node}");
+        plan.node_sets.insert(trigger.on.clone(), vec![node]);
+        let block = plan
+            .faults
+            .schedule
+            .iter_mut()
+            .find(|it| it.faults.iter().any(|fault| fault.name == crash.source))?;
+        block.trigger = FaultTrigger::Call(trigger);
+        let tape = crate::run::tape(&plan, self.seeds[0]);
+        let run = |probe: Option<&SharedProbe<SyncInjector>>| {
+            let mut setup = self.setup(&plan, &tape)?;
+            setup
+                .world
+                .set_probe(crash.node, probe.and_then(SharedProbe::handle));
+            let outcome =
+                crate::run::run(setup, &mut ReplayInterrupter(self.campaign.start_running()))
+                    .ok()?;
+            (outcome.faults == original.faults).then_some(outcome.judgements)
+        };
+        let probe = SharedProbe::new(SyncInjector {
+            at_ns,
+            thread,
+            interrupted: None,
+            has_synced: false,
+        });
+        let results = run(Some(&probe))?;
+        let passes = results
+            .iter()
+            .any(|it| it.name == finding.property && it.verdict == Verdict::Pass);
+        (passes && probe.get().has_synced && !results.iter().any(CheckResult::is_violated))
+            .then_some(())?;
+        CheckResult::violated(&run(None)?, &finding.property).map(drop)
+    }
+
+    /// Adds notes about what ext4 forgives, if this is a crash test on its defaults.
+    pub(super) fn warn_of_unsynced_names(&self, report: &mut RunReport) -> Option<()> {
+        let plan = self.selected.plan();
+        let mut disks = plan
+            .nodes
+            .iter()
+            .flat_map(|node| &node.disks)
+            .filter(|disk| disk.mount.is_some());
+        let is_ext4 =
+            disks.any(|disk| disk.filesystem() == Filesystem::Ext4 && disk.options.is_empty());
+        let tape = (is_ext4 && !plan.faults.exhaustive.is_empty())
+            .then(|| crate::run::tape(plan, self.seeds[0]))?;
+        report
+            .notes
+            .extend(self.session(plan, &tape)?.durability_warnings().ok()?);
+        Some(())
+    }
+}
+
+/// The first error on the node's console after its last fault, unless the finding quotes the program already.
+fn first_error(outcome: &RunOutcome, node: &str, finding: &Finding) -> Option<Evidence> {
+    let is_quoted = finding
+        .evidence
+        .iter()
+        .any(|it| ["its output", "last words"].contains(&&*it.label));
+    let since = finding.faults.steps.last().filter(|_| !is_quoted)?.at_ns;
+    let events = outcome
+        .events
+        .iter()
+        .filter(|event| event.vtime_ns >= since && event.node.as_deref() == Some(node));
+    events.into_iter().find_map(|event| match &event.kind {
+        RunEventKind::Console { line } if event.is_notable() && is_error_line(line) => {
+            Some(Evidence::new("first error afterwards", line))
+        }
+        _ => None,
+    })
+}

@@ -1,0 +1,263 @@
+//! `chaosrun crash-test`: writes the scenario for a few commands or an adapter, and searches it.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::builder::PossibleValuesParser;
+
+use super::progress::say;
+use super::run::CommonRunArgs;
+use super::{Exit, Failure, print, units};
+use crate::campaign::{RunResults, SeedChoice};
+use crate::crash_test::{
+    CrashTest, CrashTestError, ProgramSource, TestedFilesystem, TestedProgram,
+};
+use crate::outcome::summary::ExhaustiveSummary;
+use crate::outcome::time::counted;
+
+const FAULTS: [&str; 3] = ["process-kill", "power-loss", "call-error"];
+
+/// Test whether a program's files survive crashes and I/O errors.
+///
+/// The program runs in a data directory on a simulated disk. At each call that it makes there, chaosrun kills
+/// it, cuts the power and injects errors, and then checks the files. Give it either `--run` and `--check`, or
+/// `--adapter`.
+#[derive(Debug, clap::Args)]
+pub(super) struct CrashTestArgs {
+    /// A shell command that prepares the directory, before any fault.
+    #[arg(long, value_name = "COMMAND", requires = "run")]
+    setup: Option<String>,
+    /// The shell command to interrupt. What it prints is what it has promised.
+    #[arg(
+        long,
+        value_name = "COMMAND",
+        requires = "check",
+        required_unless_present = "adapter"
+    )]
+    run: Option<String>,
+    /// A shell command that must succeed afterwards. It gets that output as its input, and in `$PRINTED`.
+    #[arg(long, value_name = "COMMAND", requires = "run")]
+    check: Option<String>,
+    /// A key-value adapter to drive and judge; `chaosrun sdk LANGUAGE --adapter` prints one.
+    #[arg(long, value_name = "COMMAND", conflicts_with_all = ["setup", "run", "check"])]
+    adapter: Option<String>,
+    /// The number of steps in an adapter's load.
+    #[arg(long, value_name = "N", default_value_t = 40, conflicts_with = "run")]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..=100_000))]
+    operations: u64,
+    /// Take programs from these Debian packages instead of the host.
+    #[arg(long, value_name = "LIST", value_delimiter = ',')]
+    packages: Vec<String>,
+    /// Take programs from this container image instead of the host.
+    #[arg(long, value_name = "IMAGE", conflicts_with = "packages")]
+    image: Option<String>,
+    /// Also copy this file or directory, to the same absolute path.
+    #[arg(long, value_name = "PATH")]
+    file: Vec<PathBuf>,
+    /// Set an environment variable.
+    #[arg(long, value_name = "NAME=VALUE", value_parser = variable)]
+    env: Vec<(String, String)>,
+    /// The virtual time that a command or request may take [default: 30s].
+    #[arg(long, value_name = "TIME", value_parser = units::duration)]
+    timeout: Option<u64>,
+    /// The faults to try.
+    #[arg(
+        long,
+        value_name = "LIST",
+        value_delimiter = ',',
+        default_value = "process-kill,power-loss,call-error"
+    )]
+    #[arg(value_parser = PossibleValuesParser::new(FAULTS))]
+    faults: Vec<String>,
+    /// The file systems to try, until one has a finding [default: ext4,ext4-writeback,xfs,btrfs].
+    #[arg(long, value_enum, value_name = "LIST", value_delimiter = ',')]
+    filesystem: Vec<TestedFilesystem>,
+    /// The bytes that the disk writes atomically.
+    #[arg(long, value_name = "BYTES", default_value = "512", value_parser = ["512", "4096"])]
+    sector_size: String,
+    /// Stop after this much host time on each file system, such as `10m`.
+    #[arg(long = "for", id = "for", value_name = "TIME", value_parser = units::duration)]
+    time_budget: Option<u64>,
+    /// Like `--for`, but in CPU time.
+    #[arg(long, value_name = "TIME", value_parser = units::duration, conflicts_with = "on")]
+    cpu: Option<u64>,
+    /// Print the scenario instead of running it.
+    #[arg(long)]
+    print: bool,
+    #[command(flatten)]
+    options: CommonRunArgs,
+}
+
+fn variable(text: &str) -> Result<(String, String), &'static str> {
+    let parts = text.split_once('=').filter(|(name, _)| !name.is_empty());
+    parts
+        .map(|(name, value)| (name.to_owned(), value.to_owned()))
+        .ok_or("expected NAME=VALUE")
+}
+
+impl From<CrashTestError> for Failure {
+    fn from(error: CrashTestError) -> Self {
+        let is_missing = matches!(&error, CrashTestError::File { source, .. } if source.kind() == std::io::ErrorKind::NotFound);
+        let is_usage = is_missing || matches!(error, CrashTestError::Usage { .. });
+        Self::new(
+            if is_usage {
+                Exit::Usage
+            } else {
+                Exit::HostCannot
+            },
+            error,
+        )
+    }
+}
+
+impl CrashTestArgs {
+    fn test(&self, seeds: &SeedChoice) -> Result<CrashTest, CrashTestError> {
+        use TestedFilesystem::{Btrfs, Ext4, Ext4Writeback, Xfs};
+        let usage = |problem: &str, help| {
+            Err(CrashTestError::Usage {
+                problem: problem.to_owned(),
+                help,
+            })
+        };
+        let mut filesystems = Vec::new();
+        for filesystem in &self.filesystem {
+            filesystems.extend((!filesystems.contains(filesystem)).then_some(*filesystem));
+        }
+        if self.image.is_some() && filesystems.iter().any(|it| [Xfs, Btrfs].contains(it)) {
+            return usage(
+                "an image has no tools to create XFS or Btrfs",
+                "use ext4, or `--packages`",
+            );
+        }
+        if filesystems.is_empty() {
+            let count = match self.faults.iter().any(|fault| fault == "power-loss") {
+                true if self.image.is_some() => 2,
+                true => 4,
+                false => 1,
+            };
+            filesystems.extend(&[Ext4, Ext4Writeback, Xfs, Btrfs][..count]);
+        }
+        let absolute = |image: &String| {
+            std::fs::canonicalize(image)
+                .map_or(image.clone(), |path| path.to_string_lossy().into_owned())
+        };
+        Ok(CrashTest {
+            program: match self.adapter.clone() {
+                Some(command) => TestedProgram::Adapter {
+                    command,
+                    operations: self.operations,
+                },
+                None => TestedProgram::Commands {
+                    setup: self.setup.clone(),
+                    run: self.run.clone().unwrap_or_default(),
+                    check: self.check.clone().unwrap_or_default(),
+                },
+            },
+            source: match &self.image {
+                Some(image) => ProgramSource::Image(absolute(image)),
+                None if self.packages.is_empty() => ProgramSource::Host,
+                None => ProgramSource::Packages(self.packages.clone()),
+            },
+            files: self.file.clone(),
+            env: self.env.clone(),
+            faults: self.faults.clone(),
+            filesystems,
+            has_large_sectors: self.sector_size == "4096",
+            timeout_ns: self.timeout,
+            seed: match seeds {
+                SeedChoice::Many(_) => {
+                    return usage("a crash test takes no range of seeds", "use `--seed`");
+                }
+                SeedChoice::One(seed) => *seed % (1 << 62),
+                _ => 1,
+            },
+        })
+    }
+
+    pub(super) fn run(self) -> Result<Exit, Failure> {
+        let mut options = self.options.run_options();
+        let out = options
+            .out
+            .get_or_insert_with(|| "chaosrun-out/crash-test".into())
+            .clone();
+        let (file, text) = self
+            .test(&std::mem::take(&mut options.seeds))?
+            .write(&out.join("input"))?;
+        if self.print {
+            print(&text);
+            return Ok(Exit::Passed);
+        }
+        options.fail_fast = true;
+        options.cpu_budget = self.cpu.map(Duration::from_nanos);
+        options.time_budget = self.time_budget.map(Duration::from_nanos);
+        let campaign = self.options.campaign();
+        let scenarios = campaign.load(&[file])?;
+        let results = campaign.run(&scenarios, &options)?;
+        require_success_without_faults(&results)?;
+        let total = total(&results, scenarios.len());
+        let exit = self.options.publish_results(results);
+        say(&format!("chaosrun: {total}"));
+        exit
+    }
+}
+
+/// A command or an adapter that fails by itself says nothing about crashes. Wrong data is still a finding.
+fn require_success_without_faults(results: &RunResults) -> Result<(), CrashTestError> {
+    let mut findings = results
+        .document
+        .reports
+        .iter()
+        .flat_map(|report| &report.findings);
+    let is_data =
+        |symptom: &str| ["lost write", "wrong value", "partial transaction"].contains(&symptom);
+    let Some(finding) =
+        findings.find(|it| it.faults.steps.is_empty() && !is_data(&it.signature.symptom))
+    else {
+        return Ok(());
+    };
+    let output = finding
+        .evidence
+        .iter()
+        .filter(|evidence| evidence.label == "its output");
+    let lines = output.flat_map(|evidence| evidence.text.lines()).take(20);
+    Err(CrashTestError::Usage {
+        problem: lines.fold(
+            format!("without any fault, {}", finding.summary),
+            |text, line| text + "\n  " + line,
+        ),
+        help: "it starts in the data directory, with only the programs that it names; add other files with `--file`",
+    })
+}
+
+/// The last line, such as `41 of 41 sites, 612 crash states, 2 findings`.
+fn total(results: &RunResults, filesystems: usize) -> String {
+    let (reports, mut total, mut tried) =
+        (&results.document.reports, ExhaustiveSummary::default(), 0);
+    for report in reports {
+        let Some(own) = report
+            .exploration
+            .as_ref()
+            .and_then(|search| search.exhaustive)
+        else {
+            continue;
+        };
+        // Each file system has the same sites again.
+        let unfinished = (total.sites - total.sites_done).max(own.sites - own.sites_done);
+        total.sites = total.sites.max(own.sites);
+        total.sites_done = total.sites - unfinished;
+        total.crash_states += own.crash_states;
+        total.errors += own.errors;
+        total.left += own.left;
+        tried += 1;
+    }
+    let findings = reports
+        .iter()
+        .filter(|report| report.totals.failed > 0)
+        .count();
+    let filesystems = counted(filesystems as u64, "file system", "file systems");
+    format!(
+        "{total}, {}, on {} of {filesystems}",
+        counted(findings as u64, "finding", "findings"),
+        tried
+    )
+}

@@ -1,0 +1,58 @@
+"""Prints where this interpreter is, and which modules the scripts in its arguments import. It runs none of them."""
+
+from __future__ import annotations
+
+import ast
+import importlib.util
+import json
+import os
+import sys
+import sysconfig
+from pathlib import Path
+
+
+def imports(source: Path) -> set[str]:
+    try:
+        nodes = list(ast.walk(ast.parse(source.read_bytes())))
+    except (OSError, SyntaxError, ValueError):
+        return set()
+    names = {alias.name for node in nodes if isinstance(node, ast.Import) for alias in node.names}
+    names |= {node.module for node in nodes if isinstance(node, ast.ImportFrom) and node.module and not node.level}
+    return {name.split(".")[0] for name in names}
+
+
+def locations(name: str) -> list[Path]:
+    try:
+        spec = importlib.util.find_spec(name)
+    except (ImportError, ValueError):
+        return []
+    if spec is None:
+        return []
+    found = list(spec.submodule_search_locations or [spec.origin or ""])
+    return [Path(path) for path in found if os.path.isabs(path)]
+
+
+def main() -> None:
+    sources = [Path(path) for path in sys.argv[1:]]
+    sys.path[:1] = [str(source.parent) for source in sources]
+    library = Path(sysconfig.get_path("stdlib"))
+    extensions = [path for path in sys.path if path.endswith("lib-dynload")]
+    seen: set[str] = set()
+    modules: set[Path] = set()
+    while sources:
+        for name in sorted(imports(sources.pop()) - seen):
+            seen.add(name)
+            for path in locations(name):
+                if path.parent != library and str(path.parent) not in extensions:
+                    modules.add(path)
+                    sources += path.rglob("*.py") if path.is_dir() else [path]
+    found = {
+        "executable": os.path.realpath(sys.executable),
+        "library": [str(library), *extensions],
+        "modules": sorted(map(str, modules)),
+        "path": [path for path in sys.path if any(str(module.parent) == path for module in modules)],
+    }
+    print(json.dumps(found))
+
+
+main()

@@ -1,0 +1,115 @@
+//! Crash tests: compiles a few commands or an adapter to an ordinary scenario, with the programs that it needs.
+
+mod programs;
+mod python;
+mod root;
+mod scenario;
+
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use miette::Diagnostic;
+use thiserror::Error;
+
+use programs::ProgramCollector;
+pub(crate) use scenario::TestedFilesystem;
+
+/// The first line of a generated scenario. Only a directory that has it is replaced.
+const HEADER: &str = "Written by `chaosrun crash-test`, which replaces this directory.";
+const SCENARIO: &str = "scenario.kdl";
+
+/// What a crash test drives.
+#[derive(Debug, Clone)]
+pub(crate) enum TestedProgram {
+    Commands {
+        setup: Option<String>,
+        run: String,
+        check: String,
+    },
+    Adapter {
+        command: String,
+        operations: u64,
+    },
+}
+
+/// Where the programs that commands name come from. Scripts and programs given by path always come from the host.
+#[derive(Debug, Clone)]
+pub(crate) enum ProgramSource {
+    Host,
+    Packages(Vec<String>),
+    Image(String),
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct CrashTest {
+    pub program: TestedProgram,
+    pub source: ProgramSource,
+    /// Further files and directories of the host.
+    pub files: Vec<PathBuf>,
+    pub env: Vec<(String, String)>,
+    pub faults: Vec<String>,
+    pub filesystems: Vec<TestedFilesystem>,
+    pub has_large_sectors: bool,
+    pub timeout_ns: Option<u64>,
+    pub seed: u64,
+}
+
+#[derive(Debug, Error, Diagnostic)]
+pub(crate) enum CrashTestError {
+    #[error("{problem}")]
+    #[diagnostic(code(chaosrun::crash_test::usage), help("{help}"))]
+    Usage { problem: String, help: &'static str },
+    #[error("cannot copy or write `{}`", path.display())]
+    #[diagnostic(code(chaosrun::crash_test::files))]
+    File { path: PathBuf, source: io::Error },
+}
+
+impl CrashTestError {
+    fn at(path: &Path) -> impl FnOnce(io::Error) -> Self {
+        move |source| Self::File {
+            path: path.to_owned(),
+            source,
+        }
+    }
+}
+
+impl CrashTest {
+    /// Replaces `input` with the scenario and its files, and returns the scenario's path. Also returns its text
+    /// for a file in the working directory.
+    pub fn write(mut self, input: &Path) -> Result<(PathBuf, String), CrashTestError> {
+        let (file, root) = (input.join(SCENARIO), input.join("root"));
+        if input.exists() {
+            if !fs::read_to_string(&file).is_ok_and(|text| text.contains(HEADER)) {
+                let problem = format!(
+                    "`{}` was not written by `chaosrun crash-test`",
+                    input.display()
+                );
+                return Err(CrashTestError::Usage {
+                    problem,
+                    help: "choose another directory with `--out`",
+                });
+            }
+            fs::remove_dir_all(input).map_err(CrashTestError::at(input))?;
+        }
+        fs::create_dir_all(&root).map_err(CrashTestError::at(&root))?;
+        fs::write(&file, format!("// {HEADER}\n")).map_err(CrashTestError::at(&file))?;
+        let mut programs =
+            ProgramCollector::new(&root, matches!(self.source, ProgramSource::Host), &self.env)?;
+        for path in &self.files {
+            programs.add_file(path)?;
+        }
+        let mut adapter = Vec::new();
+        match &mut self.program {
+            TestedProgram::Commands { setup, run, check } => {
+                for command in setup.iter_mut().chain([run, check]) {
+                    *command = programs.add_command(command)?;
+                }
+            }
+            TestedProgram::Adapter { command, .. } => adapter = programs.add_adapter(command)?,
+        }
+        let staged = programs.finish()?;
+        let text = |root: &Path, header| self.scenario(&staged, &adapter, root).into_file(header);
+        fs::write(&file, text(Path::new("root"), HEADER)).map_err(CrashTestError::at(&file))?;
+        Ok((file, text(&root, "The scenario of a crash test.")))
+    }
+}

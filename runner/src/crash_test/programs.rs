@@ -1,0 +1,304 @@
+//! Finds the programs that shell commands use, by looking each word up on the host.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::os::unix::fs::{PermissionsExt, symlink};
+use std::path::{Path, PathBuf};
+
+use super::root::{StagedRoot, start_of};
+use super::{CrashTestError, python};
+
+/// The directory of links to the programs that were found in the host's `PATH`.
+const LINKS: &str = "/chaosrun-bin";
+const SCRIPT_EXTENSIONS: [&str; 10] = [
+    "sh", "bash", "py", "pl", "rb", "js", "lua", "php", "sql", "jar",
+];
+const MAX_SCRIPT_BYTES: u64 = 1 << 20;
+/// The characters that end a word of a command.
+const SEPARATORS: &str = " \t\r\n;|&()<>`'\"=";
+
+/// What a scenario needs to know about the copied files.
+pub(super) struct StagedPrograms {
+    pub env: BTreeMap<String, String>,
+    /// The files to add to packages or an image.
+    pub own_files: BTreeSet<String>,
+    pub mount: &'static str,
+    pub bytes: u64,
+}
+
+pub(super) struct ProgramCollector {
+    root: StagedRoot,
+    /// Whether programs are looked up in the host's `PATH`.
+    uses_host: bool,
+    env: BTreeMap<String, String>,
+    own_files: BTreeSet<PathBuf>,
+    /// The words that have been looked up, and the scripts that have been read.
+    seen: BTreeSet<String>,
+    /// The names of the Python interpreters, with their paths on the host.
+    interpreters: BTreeMap<String, PathBuf>,
+}
+
+fn is_executable(path: &Path) -> bool {
+    path.metadata()
+        .is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0)
+}
+
+fn has_extension(path: &Path, extensions: &[&str]) -> bool {
+    path.extension()
+        .is_some_and(|own| extensions.iter().any(|extension| own == *extension))
+}
+
+fn find_in_path(name: &str) -> Option<PathBuf> {
+    let directories = std::env::var_os("PATH")?;
+    let paths = std::env::split_paths(&directories).map(|directory| directory.join(name));
+    paths
+        .filter(|path| path.is_absolute())
+        .find(|path| is_executable(path))
+}
+
+/// The absolute path of a program or script that a word names. Any other file is probably one of the store's,
+/// left from a run on the host.
+fn own_program(word: &str) -> Option<PathBuf> {
+    let path = Path::new(word);
+    let is_script = path.is_file() && has_extension(path, &SCRIPT_EXTENSIONS);
+    (is_script || word.contains('/') && is_executable(path))
+        .then(|| std::path::absolute(path).ok())?
+}
+
+/// `path` as a part of a shell word, whichever quotes are open after `before`.
+fn quoted(path: &str, before: &str) -> String {
+    let is_closed_by = |quote: &&str| shlex::split(&format!("{before}{quote}")).is_some();
+    let open = ["", "'", "\""]
+        .into_iter()
+        .find(is_closed_by)
+        .unwrap_or_default();
+    match shlex::try_quote(path) {
+        Ok(word) if word != path => format!("{open}{word}{open}"),
+        _ => path.to_owned(),
+    }
+}
+
+impl ProgramCollector {
+    pub fn new(
+        root: &Path,
+        uses_host: bool,
+        env: &[(String, String)],
+    ) -> Result<Self, CrashTestError> {
+        let mut collector = Self {
+            root: StagedRoot::new(root)?,
+            uses_host,
+            env: env.iter().cloned().collect(),
+            own_files: BTreeSet::new(),
+            seen: BTreeSet::new(),
+            interpreters: BTreeMap::new(),
+        };
+        if uses_host {
+            collector.add_program(Path::new("/bin/sh"), false)?;
+            collector.add_name("sh")?;
+        }
+        Ok(collector)
+    }
+
+    /// Adds a file or directory that the user has named.
+    pub fn add_file(&mut self, path: &Path) -> Result<(), CrashTestError> {
+        let path = path
+            .metadata()
+            .and_then(|_| std::path::absolute(path))
+            .map_err(CrashTestError::at(path))?;
+        self.own_files.insert(path.clone());
+        self.add_program(&path, true)
+    }
+
+    /// Adds what a command needs. Returns it with absolute paths, because it runs in the data directory.
+    pub fn add_command(&mut self, command: &str) -> Result<String, CrashTestError> {
+        let mut rewritten = String::new();
+        for piece in command.split_inclusive(|letter| SEPARATORS.contains(letter)) {
+            let word = piece.trim_end_matches(|letter| SEPARATORS.contains(letter));
+            match self.add_word(word)? {
+                Some(path) if !word.starts_with('/') => rewritten += &quoted(&path, &rewritten),
+                _ => rewritten += word,
+            }
+            rewritten += &piece[word.len()..];
+        }
+        Ok(rewritten)
+    }
+
+    /// Adds an adapter, and returns its command line.
+    pub fn add_adapter(&mut self, command: &str) -> Result<Vec<String>, CrashTestError> {
+        let usage = |problem, help| CrashTestError::Usage { problem, help };
+        let words = if Path::new(command).is_file() {
+            Some(vec![command.to_owned()])
+        } else {
+            shlex::split(command)
+        };
+        let mut words = words.filter(|words| !words.is_empty()).ok_or_else(|| {
+            usage(
+                format!("`{command}` is not a command line"),
+                "write a path, followed by any arguments",
+            )
+        })?;
+        if Path::new(&words[0]).is_file() && !words[0].contains('/') {
+            words[0].insert_str(0, "./");
+        }
+        if has_extension(Path::new(&words[0]), &["py"])
+            && !start_of(Path::new(&words[0]), 2).starts_with(b"#!")
+        {
+            words.insert(0, "python3".to_owned());
+        }
+        let is_own = words[0].contains('/') && (self.uses_host || !words[0].starts_with('/'));
+        if is_own && !is_executable(Path::new(&words[0]))
+            || !is_own && self.uses_host && find_in_path(&words[0]).is_none()
+        {
+            let problem = format!("the adapter `{}` is not an executable file", words[0]);
+            return Err(usage(
+                problem,
+                "build it first, or make it executable with `chmod +x`",
+            ));
+        }
+        for word in &mut words {
+            *word = self.add_word(word)?.unwrap_or(word.clone());
+        }
+        Ok(words)
+    }
+
+    /// Adds the program that a word of the user's may name. Returns its path, if the word is one.
+    fn add_word(&mut self, word: &str) -> Result<Option<String>, CrashTestError> {
+        match own_program(word).filter(|_| self.uses_host || !word.starts_with('/')) {
+            Some(path) => self
+                .add_file(&path)
+                .map(|()| Some(path.to_string_lossy().into_owned())),
+            None => self.add_name(word).map(|()| None),
+        }
+    }
+
+    fn add_name(&mut self, name: &str) -> Result<(), CrashTestError> {
+        let is_new = self.uses_host && !name.contains('/') && self.seen.insert(name.to_owned());
+        let Some(path) = is_new.then(|| find_in_path(name)).flatten() else {
+            return Ok(());
+        };
+        if python::is_interpreter(name) {
+            self.interpreters.insert(name.to_owned(), path);
+            return Ok(());
+        }
+        self.link(name, &path)?;
+        self.add_program(&path, false)
+    }
+
+    fn link(&mut self, name: &str, target: &Path) -> Result<(), CrashTestError> {
+        let directory = self.root.place(Path::new(LINKS));
+        let linked =
+            fs::create_dir_all(&directory).and_then(|()| symlink(target, directory.join(name)));
+        linked.map_err(CrashTestError::at(&directory))
+    }
+
+    /// Adds a program with its interpreter and its data. Only the user's own scripts are searched for words,
+    /// because those of the system mention half of it.
+    fn add_program(&mut self, path: &Path, is_own: bool) -> Result<(), CrashTestError> {
+        self.root.add(path, &|_| false)?;
+        if !self.seen.insert(path.to_string_lossy().into_owned()) || !path.is_file() {
+            return Ok(());
+        }
+        let real = path.canonicalize().map_err(CrashTestError::at(path))?;
+        if let (Some(name), Some(prefix)) = (
+            real.file_name(),
+            real.parent().filter(|it| it.ends_with("bin")),
+        ) {
+            for (place, suffix) in ["lib", "libexec", "share"]
+                .into_iter()
+                .flat_map(|it| [(it, ""), (it, "-core")])
+            {
+                let data = prefix
+                    .with_file_name(place)
+                    .join(format!("{}{suffix}", name.display()));
+                self.root.add(&data, &|_| false)?;
+            }
+        }
+        let is_shell = has_extension(path, &["sh", "bash"]);
+        if !is_shell && start_of(path, 2) != b"#!" {
+            return Ok(());
+        }
+        let text = String::from_utf8_lossy(&start_of(path, MAX_SCRIPT_BYTES)).into_owned();
+        let first = text
+            .lines()
+            .next()
+            .and_then(|line| line.strip_prefix("#!"))
+            .unwrap_or_default();
+        let searches =
+            is_own && (is_shell || first.trim_end().ends_with("sh") || first.contains("sh -"));
+        let lines = text
+            .lines()
+            .filter(|line| searches && !line.trim_start().starts_with('#'));
+        for word in lines
+            .chain([first])
+            .flat_map(|line| line.split(|letter| SEPARATORS.contains(letter)))
+        {
+            let name = word.rsplit('/').next().unwrap_or_default();
+            // A script finds its neighbors through `$0`.
+            let neighbor = word
+                .contains('/')
+                .then(|| own_program(&path.with_file_name(name).to_string_lossy()));
+            if let Some(neighbor) = neighbor.flatten().filter(|_| searches) {
+                self.add_file(&neighbor)?;
+            } else if !word.starts_with('/') || !self.uses_host || !is_executable(Path::new(word)) {
+                self.add_name(word)?;
+            } else if python::is_interpreter(name) {
+                self.interpreters.insert(word.to_owned(), word.into());
+            } else {
+                self.add_program(Path::new(word), false)?;
+            }
+        }
+        Ok(())
+    }
+
+    pub fn finish(mut self) -> Result<StagedPrograms, CrashTestError> {
+        let is_python = |path: &&PathBuf| {
+            has_extension(path, &["py"])
+                || String::from_utf8_lossy(&start_of(path, 100)).starts_with("#!/")
+        };
+        let scripts = Vec::from_iter(self.own_files.iter().filter(is_python).cloned());
+        let mut defaults = BTreeMap::from([("HOME", "/tmp".to_owned())]);
+        for (name, path) in std::mem::take(&mut self.interpreters) {
+            let found = python::add(&mut self.root, &path, &scripts)?;
+            if !name.starts_with('/') {
+                self.link(&name, &found.executable)?;
+            }
+            defaults.insert("PYTHONPATH", found.path.join(":"));
+        }
+        if self.uses_host {
+            self.root.add_libraries()?;
+            let etc = self.root.place(Path::new("/etc"));
+            let accounts = [
+                ("passwd", "root:x:0:0:root:/tmp:/bin/sh\n"),
+                ("group", "root:x:0:\n"),
+            ];
+            for (name, text) in accounts {
+                fs::create_dir_all(&etc)
+                    .and_then(|()| fs::write(etc.join(name), text))
+                    .map_err(CrashTestError::at(&etc))?;
+            }
+            defaults.insert("PATH", format!("{LINKS}:/usr/local/bin:/usr/bin:/bin"));
+            defaults.extend(std::env::var("LD_LIBRARY_PATH").map(|path| ("LD_LIBRARY_PATH", path)));
+        }
+        let mut env = BTreeMap::from_iter(
+            defaults
+                .into_iter()
+                .map(|(name, value)| (name.to_owned(), value)),
+        );
+        env.extend(self.env);
+        let real = self
+            .own_files
+            .iter()
+            .filter(|_| !self.uses_host)
+            .map(|path| path.to_string_lossy().into_owned());
+        Ok(StagedPrograms {
+            env,
+            own_files: real.collect(),
+            mount: if self.root.place(Path::new("/data")).exists() {
+                "/chaosrun-data"
+            } else {
+                "/data"
+            },
+            bytes: self.root.bytes,
+        })
+    }
+}

@@ -1,0 +1,158 @@
+//! The scenario of a crash test, with one variant for each file system.
+
+use std::path::Path;
+
+use chaosrun_simulator::internal::NodeBuilder;
+
+use super::programs::StagedPrograms;
+use super::{CrashTest, ProgramSource, TestedProgram};
+use crate::scenario::units::duration;
+
+/// The guest's directory with the host's programs. It is their root, so that no library of the node's own
+/// programs is replaced.
+const HOST_ROOT: &str = "/host";
+/// Each seed draws other requests.
+const ADAPTER_SEEDS: u64 = 3;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum TestedFilesystem {
+    /// ext4 with its defaults.
+    Ext4,
+    /// ext4 with `data=writeback,noauto_da_alloc`, which orders the least.
+    Ext4Writeback,
+    /// ext4 with `data=journal`, which orders the most.
+    Ext4Journal,
+    /// XFS.
+    Xfs,
+    /// Btrfs.
+    Btrfs,
+}
+
+impl TestedFilesystem {
+    /// The name of the variant, the type of the file system and its mount options.
+    const fn settings(self) -> (&'static str, &'static str, Option<&'static str>) {
+        match self {
+            Self::Ext4 => ("ext4", "ext4", None),
+            Self::Ext4Writeback => (
+                "ext4-writeback",
+                "ext4",
+                Some("data=writeback,noauto_da_alloc"),
+            ),
+            Self::Ext4Journal => ("ext4-journal", "ext4", Some("data=journal")),
+            Self::Xfs => ("xfs", "xfs", None),
+            Self::Btrfs => ("btrfs", "btrfs", None),
+        }
+    }
+}
+
+impl CrashTest {
+    /// `root` is the path of the staged files, relative to the scenario.
+    pub(super) fn scenario(
+        &self,
+        staged: &StagedPrograms,
+        adapter: &[String],
+        root: &Path,
+    ) -> NodeBuilder {
+        let node = NodeBuilder::new;
+        let seeds = match self.program {
+            TestedProgram::Commands { .. } => 1,
+            TestedProgram::Adapter { .. } => ADAPTER_SEEDS,
+        };
+        // After a reboot, files in memory are there at once.
+        let memory_mib = 1024 + 3 * (staged.bytes >> 20);
+        // A kill and an error leave the same files everywhere.
+        let mut later_faults = self.faults.clone();
+        later_faults.retain(|fault| {
+            fault == "power-loss" || !self.faults.contains(&"power-loss".to_owned())
+        });
+        let variants = self
+            .filesystems
+            .iter()
+            .enumerate()
+            .map(|(index, filesystem)| {
+                let (name, kind, options) = filesystem.settings();
+                let disk = node("disk")
+                    .arg("data")
+                    .prop("size", "1GiB")
+                    .prop("filesystem", kind)
+                    .prop("mount", staged.mount);
+                let disk = disk
+                    .prop("options", options)
+                    .prop("sector-size", self.has_large_sectors.then_some("4KiB"));
+                let faults = if index == 0 {
+                    &self.faults
+                } else {
+                    &later_faults
+                };
+                node("variant").arg(name).children([
+                    node("node").arg("store").child(disk).inline(),
+                    node("faults")
+                        .child(node("exhaustive").args(faults.clone()))
+                        .inline(),
+                ])
+            });
+        node("scenario")
+            .arg("crash-test")
+            .prop("schema", 1)
+            .children([
+                node("node")
+                    .arg("store")
+                    .prop("memory", format!("{memory_mib}MiB")),
+                self.workload(staged, adapter, root),
+                // A program may panic after an injected error. The workload judges its exits.
+                node("properties")
+                    .child(node("no-panic").arg(false))
+                    .inline(),
+                node("ready").prop("within", "10m"),
+                node("run")
+                    .prop("duration", "1h")
+                    .prop("hash-every", "10s")
+                    .prop("seeds", format!("{}..{}", self.seed, self.seed + seeds - 1)),
+                node("explore")
+                    .prop("rounds", 1_000_000_000)
+                    .prop("stop-after", 0)
+                    .prop("coverage", "none"),
+                node("matrix").children(variants).after_blank_line(),
+            ])
+    }
+
+    fn workload(&self, staged: &StagedPrograms, adapter: &[String], root: &Path) -> NodeBuilder {
+        let node = NodeBuilder::new;
+        let file = |guest: &str, host: &Path| {
+            node("file")
+                .arg(guest)
+                .prop("from", &*host.to_string_lossy())
+        };
+        let mut workload = match &self.program {
+            TestedProgram::Commands { setup, run, check } => node("workload")
+                .arg("commands")
+                .children(setup.as_deref().map(|setup| node("setup").arg(setup)))
+                .children([node("run").arg(&**run), node("check").arg(&**check)]),
+            TestedProgram::Adapter { operations, .. } => node("workload")
+                .arg("key-value")
+                .prop("operations", *operations)
+                .child(node("command").args(adapter.to_vec())),
+        };
+        workload = match &self.source {
+            ProgramSource::Host => workload.children([
+                file(HOST_ROOT, root),
+                node("chroot").arg(HOST_ROOT),
+                node("root").arg("memory"),
+            ]),
+            ProgramSource::Packages(names) => workload.child(node("packages").args(names.clone())),
+            ProgramSource::Image(image) => workload.child(node("image").arg(&**image)),
+        };
+        let own = staged
+            .own_files
+            .iter()
+            .map(|path| file(path, &root.join(&path[1..])));
+        let env = staged
+            .env
+            .iter()
+            .map(|(name, value)| node("env").prop(name, &**value));
+        workload
+            .prop("timeout", self.timeout_ns.map(duration))
+            .children(own)
+            .children(env)
+    }
+}

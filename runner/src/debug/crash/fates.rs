@@ -1,0 +1,120 @@
+//! Compares each operation with the files that a power loss has left.
+
+use super::{FileAction, FileOperation, OperationFate, SurvivingFiles};
+
+const SECTOR: u64 = 512;
+const PAGE: u64 = 4096;
+
+/// Sets the fates of `operations`, all of which the kernel has seen.
+pub(crate) fn assign_fates(operations: &mut [FileOperation], files: &SurvivingFiles) {
+    for index in 0..operations.len() {
+        operations[index].fate = fate(operations, index, files);
+    }
+}
+
+fn fate(
+    operations: &[FileOperation],
+    index: usize,
+    files: &SurvivingFiles,
+) -> Option<OperationFate> {
+    use FileAction::{Create, Remove, Rename, Sync, Truncate, Write};
+    use OperationFate::{Kept, Lost};
+    let own = Some(&operations[index]).filter(|own| own.is_change())?;
+    let (handle, later) = (
+        own.handle.as_ref()?,
+        operations[index + 1..].iter().filter(|it| it.is_change()),
+    );
+    let exists = files.names.values().any(|other| other == handle);
+    let has_name = files.names.get(&own.path) == Some(handle);
+    let mut names = vec![&own.path];
+    let is_deleted = later.clone().any(|other| match other.action {
+        Rename { .. } if other.has_file_of(own) => {
+            names.push(&other.path);
+            false
+        }
+        Rename { .. } | Remove => names.last() == Some(&&other.path),
+        _ => false,
+    });
+    let is_renamed = names.len() > 1;
+    match &own.action {
+        Remove if has_name => Some(Lost),
+        Remove => {
+            // It may be absent because its creation was lost too.
+            let mut earlier = operations[..index]
+                .iter()
+                .rev()
+                .take_while(|it| !matches!(it.action, Sync(_)));
+            (!earlier.any(|it| it.action == Create && it.has_file_of(own))).then_some(Kept)
+        }
+        Rename { .. } if has_name => Some(Kept),
+        Rename { .. } => (!is_deleted && !is_renamed).then_some(Lost),
+        _ if !exists => (files.is_complete && !is_deleted).then_some(Lost),
+        Create => Some(Kept),
+        Truncate(length) => match *files.sizes.get(handle)? {
+            _ if own.old_size == Some(*length) => None,
+            size if size == *length => Some(Kept),
+            size => (Some(size) == own.old_size && !later.clone().any(|it| it.has_file_of(own)))
+                .then_some(Lost),
+        },
+        Write { offset, data, .. } => {
+            let hidden =
+                later
+                    .filter(|other| other.has_file_of(own))
+                    .filter_map(|other| match other.action {
+                        Write { offset, length, .. } => {
+                            Some(offset?..offset?.saturating_add(length))
+                        }
+                        Truncate(length) => Some(length..u64::MAX),
+                        _ => None,
+                    });
+            write_fate(
+                (*offset)?,
+                data,
+                files.ranges.get(&index)?,
+                &Vec::from_iter(hidden),
+            )
+        }
+        _ => None,
+    }
+}
+
+/// Compares a write with what is `found` in its place, apart from the ranges that later operations have changed.
+fn write_fate(
+    offset: u64,
+    data: &[u8],
+    found: &[u8],
+    hidden: &[std::ops::Range<u64>],
+) -> Option<OperationFate> {
+    let (mut sectors, end) = (Vec::new(), offset.checked_add(data.len() as u64)?);
+    let mut start = offset;
+    while start < end {
+        let until = (start / SECTOR + 1).saturating_mul(SECTOR).min(end);
+        let part = (start - offset) as usize..(until - offset) as usize;
+        let is_kept = found.get(part.clone()) == Some(&data[part.clone()]);
+        // Zeros are also what a lost write leaves.
+        let is_telling = !is_kept || data[part].iter().any(|byte| *byte != 0);
+        if is_telling
+            && !hidden
+                .iter()
+                .any(|range| range.start < until && start < range.end)
+        {
+            sectors.push((start / PAGE, is_kept));
+        }
+        start = until;
+    }
+    let is_torn = sectors
+        .windows(2)
+        .any(|pair| pair[0].0 == pair[1].0 && pair[0].1 != pair[1].1);
+    Some(
+        match (
+            sectors.iter().any(|it| it.1),
+            sectors.iter().any(|it| !it.1),
+        ) {
+            (false, false) => return None,
+            (true, false) => OperationFate::Kept,
+            (false, true) => OperationFate::Lost,
+            (true, true) if is_torn => OperationFate::Torn,
+            (true, true) => OperationFate::Partial,
+        },
+    )
+}

@@ -1,0 +1,403 @@
+//! Replays the last crash or failed call of a run, to explain it in terms of files.
+
+use std::io;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+
+use chaosrun_vmm::trace::{CallPhase, TRAP_STOP_NS};
+use serde::Deserialize;
+use syscalls::Sysno;
+
+use super::file_calls::FileCall;
+use super::guest_calls::{GuestCaller, call_number};
+use super::node_files::NodeFileSystem;
+use super::{DebugError, DebugSession, StackFrame};
+use crate::debug::crash::{
+    CrashStory, FileAction, FileOperation, StorageFault, SurvivingFiles, assign_fates,
+    unsynced_directories,
+};
+use crate::outcome::event::{FaultStage, InjectedFault, NodeLifecycle, RunEventKind};
+use crate::outcome::text::line;
+use crate::plan::fault::CallTrigger;
+
+/// The operations that are examined before a fault, and after a failed call.
+const MAX_BEFORE: usize = 300;
+const MAX_AFTER: usize = 5;
+/// The limits on the operations of a run without faults, and on the files that are listed after a power loss.
+const MAX_OPERATIONS: usize = 100_000;
+const MAX_FILES: usize = 3_000;
+/// How long the reaction to a failed call is followed.
+const REACTION_NS: u64 = 100_000_000;
+/// Frames with these prefixes belong to a language's library.
+const LIBRARIES: [&str; 12] = [
+    "std::",
+    "<std::",
+    "<&std::",
+    "core::",
+    "<core::",
+    "rustix::",
+    "os.",
+    "syscall.",
+    "internal/",
+    "runtime",
+    "bufio.",
+    "_",
+];
+
+/// The last fault on the storage of a node, with what a replay needs to inject it at the same call.
+pub(crate) struct ExplainedCrash {
+    pub story: CrashStory,
+    pub node: usize,
+    /// The name of the fault in the plan.
+    pub source: String,
+    calls: Vec<FileCall>,
+    phase: CallPhase,
+    ready_ns: u64,
+}
+
+impl ExplainedCrash {
+    /// When and in which thread the operation with this index returned, and the trigger that reaches the fault's
+    /// call from there, however long that takes.
+    pub fn trigger_after(&self, index: usize) -> Option<((u64, u64), CallTrigger)> {
+        let hit = self.story.hit.min(self.calls.len() - 1);
+        let is_after = self.phase == CallPhase::After;
+        let target = self.calls[..=hit].iter().rfind(|it| it.call.is_some())?;
+        let (call, from) = (target.call.as_ref()?, &self.calls[index]);
+        let is_same = |other: &&FileCall| {
+            other
+                .call
+                .as_ref()
+                .is_some_and(|other| other.site == call.site)
+        };
+        let trigger = CallTrigger {
+            syscalls: vec![call.kind.name().to_owned()],
+            after: is_after,
+            flush: if let CallPhase::Flush(flush) = self.phase {
+                Some(flush)
+            } else {
+                None
+            },
+            program: None,
+            file: None,
+            port: None,
+            site: Some(call.site),
+            nth: Some(
+                self.calls
+                    .get(index + 1..=hit)?
+                    .iter()
+                    .filter(is_same)
+                    .count() as u64,
+            )
+            .filter(|n| *n > 0)?,
+            start_ns: (from.returned_ns? + 1).checked_sub(self.ready_ns)?,
+            on: "all".to_owned(),
+            times: 1,
+        };
+        Some(((from.returned_ns?, from.entry.thread), trigger))
+    }
+}
+
+/// The innermost frame of the program's own code.
+fn own_frame(frames: &[StackFrame]) -> Option<String> {
+    frames.iter().find_map(|frame| {
+        let function = frame
+            .function
+            .as_deref()
+            .filter(|name| !LIBRARIES.iter().any(|it| name.starts_with(it)))?;
+        let place = frame
+            .place
+            .as_deref()
+            .filter(|place| !place.contains("/rustc/") && !place.contains("sysdeps/"));
+        let place = place.map(|place| place.rfind("/src/").map_or(place, |at| &place[at + 1..]));
+        let function = function
+            .split_once('<')
+            .map(|it| it.0)
+            .filter(|name| !name.is_empty())
+            .unwrap_or(function);
+        match place {
+            Some(place) => Some(format!("`{}`, {}", line(function, 80), line(place, 80))),
+            // The symbols of C are mostly those of its library.
+            None => (frame.place.is_none() && function.contains("::"))
+                .then(|| format!("`{}`", line(function, 80))),
+        }
+    })
+}
+
+/// Lists the files below `mounts`, and reads what has become of each write.
+fn read_survivors(
+    caller: &mut GuestCaller<'_>,
+    mounts: &[String],
+    operations: &[FileOperation],
+) -> io::Result<SurvivingFiles> {
+    let mut files = SurvivingFiles::default();
+    let mut waiting = Vec::from_iter(mounts.iter().map(PathBuf::from));
+    waiting.extend(
+        operations
+            .iter()
+            .filter(|it| it.handle.is_some())
+            .map(|it| PathBuf::from(&it.path)),
+    );
+    while let Some(path) = waiting.pop_if(|_| files.names.len() < MAX_FILES) {
+        let name = path.to_string_lossy().into_owned();
+        let status = (!files.names.contains_key(&name)).then(|| caller.status(&path, false));
+        let Some(Ok((mode, size))) = status else {
+            continue;
+        };
+        let handle = caller.handle_at(path.as_os_str().as_bytes())?;
+        files.sizes.insert(handle.clone(), size);
+        files.names.insert(name, handle);
+        if mode & libc::S_IFMT == libc::S_IFDIR {
+            waiting.splice(..0, caller.children(&path)?);
+        }
+    }
+    files.is_complete = waiting.is_empty();
+    for (index, operation) in operations.iter().enumerate() {
+        let name = files
+            .names
+            .iter()
+            .find(|(_, handle)| Some(*handle) == operation.handle.as_ref());
+        if let (
+            FileAction::Write {
+                offset: Some(offset),
+                data,
+                ..
+            },
+            Some((name, _)),
+        ) = (&operation.action, name)
+        {
+            let path = caller.put_path(name.as_bytes())?;
+            let file = caller.call(Sysno::open, &[path, libc::O_NONBLOCK as u64])?;
+            files
+                .ranges
+                .insert(index, caller.read_at(file, *offset, data.len() as u64)?);
+            caller.call(Sysno::close, &[file])?;
+        }
+    }
+    Ok(files)
+}
+
+impl DebugSession<'_> {
+    /// The last kill, power loss or failed call before the failure on a node with a disk, and its time.
+    fn last_storage_fault(&self) -> Option<(u64, usize, InjectedFault)> {
+        let failure_ns = self.failure_ns().unwrap_or(u64::MAX);
+        self.outcome
+            .events
+            .iter()
+            .rev()
+            .filter(|event| event.vtime_ns <= failure_ns)
+            .find_map(|event| {
+                let RunEventKind::Fault(record) = &event.kind else {
+                    return None;
+                };
+                let (fault, kinds) = (
+                    &record.fault,
+                    ["kill", "power-loss", "process-kill", "call-error"],
+                );
+                let caller = fault
+                    .details
+                    .named
+                    .get("call")
+                    .and_then(|call| call["node"].as_str());
+                let node = self
+                    .node(caller.or(fault.affected_nodes.first().map(String::as_str))?)
+                    .ok()?;
+                let is_wanted =
+                    kinds.contains(&&*fault.name) && fault.details.stage == Some(FaultStage::Begin);
+                (is_wanted && !self.mounts(node).is_empty())
+                    .then(|| (event.vtime_ns, node, fault.clone()))
+            })
+    }
+
+    /// When the node next had this state.
+    fn next_change(&self, node: usize, from_ns: u64, wanted: NodeLifecycle) -> Option<u64> {
+        let events = self
+            .outcome
+            .events
+            .iter()
+            .filter(|event| event.vtime_ns >= from_ns);
+        let mut own =
+            events.filter(|event| event.node.as_ref() == Some(&self.plan.nodes[node].name));
+        let change = own.find(
+            |event| matches!(event.kind, RunEventKind::Node { state, .. } if state == wanted),
+        );
+        Some(change?.vtime_ns)
+    }
+
+    /// Reads the files through the first program of the next boot, before it runs.
+    fn survivors(
+        &mut self,
+        node: usize,
+        crash_ns: u64,
+        operations: &[FileOperation],
+    ) -> Result<Option<SurvivingFiles>, DebugError> {
+        let Some(boot_ns) = self.next_change(node, crash_ns, NodeLifecycle::Restarted) else {
+            return Ok(None);
+        };
+        self.timeline.go_to(boot_ns + 1)?;
+        let (end_ns, mounts) = (self.timeline.boot_span(node).end, self.mounts(node));
+        let Some(start) = self
+            .timeline
+            .find_transition(node, end_ns, |it| call_number(it) == Some(Sysno::execve))?
+        else {
+            return Ok(None);
+        };
+        self.timeline.go_to(start.at_ns)?;
+        Ok(self.timeline.with_scratch_world(|world| {
+            let caller = GuestCaller::attach(world, node, Some(start.thread)).with_buffer();
+            Ok(caller
+                .and_then(|mut caller| read_survivors(&mut caller, &mounts, operations))
+                .ok())
+        })?)
+    }
+
+    fn caller_of(&mut self, node: usize, call: &FileCall) -> Option<String> {
+        let is_interpreter = |name: &str| {
+            ["python", "perl", "ruby", "node", "java"]
+                .iter()
+                .any(|it| name.starts_with(it))
+        };
+        call.call.as_ref().filter(|it| {
+            call.operation.action != FileAction::Idle && !is_interpreter(&it.program)
+        })?;
+        self.timeline.go_to(call.entry.at_ns).ok()?;
+        self.focus = Some((self.now_ns(), node, call.entry.vcpu));
+        own_frame(&self.stack(&self.plan.nodes[node].name, None).ok()?)
+    }
+
+    /// Explains the last fault on a node's storage. `failure` is the text of the failure.
+    pub(crate) fn explain_crash(
+        &mut self,
+        failure: &str,
+    ) -> Result<Option<ExplainedCrash>, DebugError> {
+        let (Some((at_ns, node, fault)), Some(ready_ns)) =
+            (self.last_storage_fault(), self.outcome.ready_ns)
+        else {
+            return Ok(None);
+        };
+        let (named, null) = (&fault.details.named, serde_json::Value::Null);
+        let call = named.get("call").unwrap_or(&null);
+        let (phase, site) = (
+            CallPhase::deserialize(&call["phase"]).unwrap_or(CallPhase::After),
+            call["site"].as_u64(),
+        );
+        let (kind, end_ns) = match (
+            &*fault.name,
+            named.get("error").and_then(|error| error.as_str()),
+        ) {
+            (_, Some(error)) => (StorageFault::Error(error.to_owned()), at_ns + REACTION_NS),
+            ("process-kill", _) => (StorageFault::Kill, at_ns),
+            _ => {
+                let is_during = matches!(phase, CallPhase::Flush(_));
+                (
+                    StorageFault::PowerLoss { is_during },
+                    self.next_change(node, at_ns, NodeLifecycle::Crashed)
+                        .unwrap_or(at_ns),
+                )
+            }
+        };
+        self.timeline.go_to(at_ns - 1)?;
+        let (boot, site) = (self.timeline.boot_span(node), site.map(|site| site as u32));
+        let mut calls = self.file_calls(
+            node,
+            boot.start.max(ready_ns).min(at_ns)..at_ns,
+            MAX_BEFORE,
+            site,
+        )?;
+        let is_hit = |it: &FileCall| {
+            it.entry.at_ns + TRAP_STOP_NS <= at_ns && it.call.as_ref().map(|it| it.site) == site
+        };
+        let hit = calls
+            .iter()
+            .rposition(is_hit)
+            .filter(|_| site.is_some() && phase != CallPhase::After);
+        let hit_ns = hit.map(|hit| calls[hit].entry.at_ns);
+        if let (StorageFault::Error(_), Some(hit)) = (&kind, hit) {
+            let mut later = self.file_calls(
+                node,
+                calls[hit].entry.at_ns - 1..end_ns.min(boot.end),
+                MAX_OPERATIONS,
+                site,
+            )?;
+            later.retain(|it| {
+                it.operation.action != FileAction::Read || Some(it.entry.at_ns) == hit_ns
+            });
+            calls.splice(
+                hit..,
+                later
+                    .into_iter()
+                    .take_while(|it| it.operation.action != FileAction::Idle)
+                    .take(1 + MAX_AFTER),
+            );
+        }
+        let mut kept = Vec::new();
+        for mut call in calls {
+            let is_hit = Some(call.entry.at_ns) == hit_ns;
+            let is_noise = call.operation.action == FileAction::Read
+                || call
+                    .operation
+                    .error
+                    .is_some_and(|error| !["EIO", "ENOSPC"].contains(&error));
+            if (is_hit || !is_noise) && (self.identify_call(node, &mut call)? || is_hit) {
+                kept.push(call);
+            }
+        }
+        let hit = kept
+            .iter()
+            .position(|it| Some(it.entry.at_ns) == hit_ns)
+            .unwrap_or(kept.len());
+        let mut operations = Vec::from_iter(kept.iter().map(|call| call.operation.clone()));
+        if let StorageFault::PowerLoss { is_during } = kind {
+            let made = (hit + usize::from(is_during)).min(operations.len());
+            let files = self.survivors(node, end_ns, &operations[..made])?;
+            files.inspect(|files| assign_fates(&mut operations[..made], files));
+        }
+        let is_telling = match kind {
+            StorageFault::PowerLoss { .. } if operations.iter().any(|it| it.fate.is_some()) => true,
+            _ => kept
+                .get(hit)
+                .is_some_and(|it| !matches!(it.operation.action, FileAction::Tell(_))),
+        };
+        let mount = self.mounts(node).into_iter().find(|mount| {
+            operations
+                .iter()
+                .any(|it| Path::new(&it.path).starts_with(mount))
+        });
+        let caller = kept
+            .get(hit)
+            .filter(|_| is_telling)
+            .and_then(|call| self.caller_of(node, call));
+        Ok(is_telling.then(|| ExplainedCrash {
+            story: CrashStory {
+                fault: kind,
+                operations,
+                hit,
+                caller,
+                mount: mount.unwrap_or_default(),
+                failure: failure.to_owned(),
+            },
+            node,
+            source: named
+                .get("source")
+                .and_then(|source| source.as_str())
+                .unwrap_or_default()
+                .to_owned(),
+            calls: kept,
+            phase,
+            ready_ns,
+        }))
+    }
+
+    /// Warns of what ext4 forgives in a run without faults.
+    pub(crate) fn durability_warnings(&mut self) -> Result<Vec<String>, DebugError> {
+        let (ready_ns, mut warnings) = (self.outcome.ready_ns.unwrap_or(0), Vec::new());
+        for node in 0..self.plan.nodes.len() {
+            let calls = self.file_calls(node, 0..self.timeline.end_ns(), MAX_OPERATIONS, None)?;
+            let setup = calls.partition_point(|call| call.entry.at_ns < ready_ns);
+            warnings.extend(unsynced_directories(
+                &Vec::from_iter(calls.into_iter().map(|call| call.operation)),
+                setup,
+            ));
+        }
+        Ok(warnings)
+    }
+}

@@ -1,0 +1,311 @@
+//! The operations of a node's programs on its mounted disks, taken by replay.
+
+use std::collections::VecDeque;
+use std::io;
+use std::ops::Range;
+use std::path::Path;
+
+use chaosrun_simulator::internal::ThreadTransition;
+use chaosrun_vmm::machine::{MachineProbe, ProbedThread};
+use chaosrun_vmm::trace::{CallKind, TracedCall};
+use syscalls::{Errno, Sysno};
+
+use super::guest_calls::{ARGUMENTS, GuestCaller, RAX, RSP, call_number, error_number};
+use super::node_files::NodeFileSystem;
+use super::strace::written_data;
+use super::{DebugError, DebugSession};
+use crate::debug::crash::{FileAction, FileOperation};
+use crate::plan::workload::IDLE_PROGRAM;
+
+/// The limits on the data that is kept of one write, and of all.
+const MAX_WRITE: usize = 8 << 20;
+const MAX_DATA: usize = 64 << 20;
+const MAX_PRINTED: usize = 80;
+
+/// An operation with the call that made it.
+pub(super) struct FileCall {
+    pub operation: FileOperation,
+    pub entry: ThreadTransition,
+    /// `None` for a write to the standard output.
+    pub call: Option<TracedCall>,
+    pub returned_ns: Option<u64>,
+    number: Sysno,
+    arguments: [u64; 6],
+    /// The stack pointer and the address that it returns with.
+    caller: (u64, u64),
+}
+
+/// Keeps the last `limit` calls.
+struct FileCallProbe {
+    mounts: Vec<String>,
+    calls: VecDeque<FileCall>,
+    limit: usize,
+    data_bytes: usize,
+    /// The site of the only reads that are wanted.
+    read_site: Option<u32>,
+}
+
+/// The arguments that name the old path of a rename or link.
+fn source_of(number: Sysno, arguments: &[u64; 6]) -> (u64, u64) {
+    match number {
+        Sysno::rename | Sysno::link => (libc::AT_FDCWD as u64, arguments[0]),
+        _ => (arguments[0], arguments[1]),
+    }
+}
+
+fn action_of(
+    call: &TracedCall,
+    number: Sysno,
+    arguments: &[u64; 6],
+    thread: &ProbedThread<'_>,
+) -> Option<FileAction> {
+    Some(match call.kind {
+        _ if &*call.program == IDLE_PROGRAM => FileAction::Idle,
+        CallKind::Write => {
+            let data = written_data(thread, MAX_WRITE).unwrap_or_default();
+            FileAction::Write {
+                offset: None,
+                length: data.len() as u64,
+                data,
+            }
+        }
+        CallKind::Fsync | CallKind::Fdatasync | CallKind::Sync => FileAction::Sync(number.name()),
+        CallKind::Create => FileAction::Create,
+        CallKind::Truncate if number == Sysno::fallocate => {
+            FileAction::Truncate(arguments[2].saturating_add(arguments[3]))
+        }
+        CallKind::Truncate => FileAction::Truncate(arguments[1]),
+        CallKind::Rename => {
+            let start = source_of(number, arguments).1;
+            let bytes = (0..libc::PATH_MAX as u64)
+                .map_while(|at| thread.read(start.wrapping_add(at), 1)?.pop());
+            let path =
+                String::from_utf8_lossy(&Vec::from_iter(bytes.take_while(|byte| *byte != 0)))
+                    .into_owned();
+            let from = path.rsplit('/').next().unwrap_or_default().to_owned();
+            FileAction::Rename {
+                from,
+                is_link: matches!(number, Sysno::link | Sysno::linkat),
+            }
+        }
+        CallKind::Unlink => FileAction::Remove,
+        CallKind::Read => FileAction::Read,
+        CallKind::Send => FileAction::Tell(None),
+        _ => return None,
+    })
+}
+
+impl FileCall {
+    fn data_bytes(&self) -> usize {
+        match &self.operation.action {
+            FileAction::Write { data, .. } => data.len(),
+            _ => 0,
+        }
+    }
+
+    fn finish(&mut self, thread: &ProbedThread<'_>) {
+        let result = thread.regs[RAX];
+        self.returned_ns = Some(thread.at_ns);
+        self.operation.error = error_number(result).and_then(|errno| Errno::new(errno).name());
+        if let (FileAction::Write { length, data, .. }, None) =
+            (&mut self.operation.action, self.operation.error)
+        {
+            *length = result;
+            data.truncate(result as usize);
+        }
+    }
+
+    /// Asks the kernel which file and offset the call is about to use. Returns whether the call can change anything.
+    fn identify(&mut self, caller: &mut GuestCaller<'_>) -> io::Result<bool> {
+        let Self {
+            operation,
+            number,
+            arguments,
+            ..
+        } = self;
+        let (path, file) = (operation.path.clone(), arguments[0]);
+        let size_at = |caller: &mut GuestCaller<'_>| {
+            caller.status(Path::new(&path), true).map(|status| status.1)
+        };
+        match &mut operation.action {
+            FileAction::Write { offset, .. } => {
+                let file = if matches!(number, Sysno::copy_file_range | Sysno::splice) {
+                    arguments[2]
+                } else {
+                    file
+                };
+                let position = caller.call(Sysno::lseek, &[file, 0, libc::SEEK_CUR as u64])?;
+                let size = caller.call(Sysno::lseek, &[file, 0, libc::SEEK_END as u64])?;
+                let appends = caller.call(Sysno::fcntl, &[file, libc::F_GETFL as u64])?
+                    & libc::O_APPEND as u64
+                    != 0;
+                let has_offset =
+                    matches!(number, Sysno::pwrite64 | Sysno::pwritev | Sysno::pwritev2);
+                let given = Some(arguments[3]).filter(|offset| has_offset && *offset != u64::MAX);
+                *offset = Some(if appends {
+                    size
+                } else {
+                    given.unwrap_or(position)
+                });
+                (operation.handle, operation.old_size) =
+                    (Some(caller.file_handle(file, None)?), Some(size));
+            }
+            FileAction::Sync("fsync" | "fdatasync") => {
+                operation.handle = Some(caller.file_handle(file, None)?)
+            }
+            FileAction::Truncate(length) if *number != Sysno::truncate => {
+                let size = caller.call(Sysno::lseek, &[file, 0, libc::SEEK_END as u64])?;
+                *length = if *number == Sysno::fallocate {
+                    size.max(*length)
+                } else {
+                    *length
+                };
+                (operation.handle, operation.old_size) =
+                    (Some(caller.file_handle(file, None)?), Some(size));
+            }
+            FileAction::Rename { .. } => {
+                let (directory, name) = source_of(*number, arguments);
+                operation.handle = Some(caller.file_handle(directory, Some(name))?);
+            }
+            FileAction::Create | FileAction::Truncate(_) | FileAction::Remove => {
+                operation.old_size = size_at(caller).ok();
+                if operation.action == FileAction::Create {
+                    caller.call(*number, arguments)?;
+                    match (operation.old_size, size_at(caller)?) {
+                        (Some(1..), 0) => operation.action = FileAction::Truncate(0),
+                        (Some(_), _) => return Ok(false),
+                        (None, _) => {}
+                    }
+                }
+                operation.handle = Some(caller.handle_at(path.as_bytes())?);
+            }
+            _ => {}
+        }
+        Ok(true)
+    }
+}
+
+impl FileCallProbe {
+    fn operation(
+        &self,
+        thread: &ProbedThread<'_>,
+        number: Sysno,
+        arguments: &[u64; 6],
+    ) -> Option<FileOperation> {
+        let is_mounted = |file: &str| {
+            self.mounts
+                .iter()
+                .any(|mount| Path::new(file).starts_with(mount))
+        };
+        match &thread.identity.call {
+            Some(call) if call.file.as_deref().is_none_or(is_mounted) => {
+                let action = action_of(call, number, arguments, thread)?;
+                let is_wanted = action != FileAction::Read || self.read_site == Some(call.site);
+                is_wanted
+                    .then(|| FileOperation::new(action, call.file.as_deref().unwrap_or_default()))
+            }
+            None if arguments[0] == 1
+                && !["", "chaosrun-guest"].contains(&&*thread.identity.program) =>
+            {
+                let text =
+                    String::from_utf8_lossy(&written_data(thread, MAX_PRINTED)?).into_owned();
+                (!text.trim().is_empty())
+                    .then(|| FileOperation::new(FileAction::Tell(Some(text)), ""))
+            }
+            _ => None,
+        }
+    }
+}
+
+impl MachineProbe for FileCallProbe {
+    fn describes_calls(&self) -> bool {
+        true
+    }
+
+    fn on_transition(&mut self, thread: &mut ProbedThread<'_>) {
+        let caller = (thread.regs[RSP], thread.rip);
+        let last = self
+            .calls
+            .iter_mut()
+            .rev()
+            .take(64)
+            .find(|call| call.entry.thread == thread.identity.thread);
+        let pending = last.filter(|call| call.returned_ns.is_none() && call.caller == caller);
+        let Some(number) = call_number(thread) else {
+            return pending.into_iter().for_each(|call| call.finish(thread));
+        };
+        let arguments = ARGUMENTS.map(|register| thread.regs[register]);
+        // A call that was held is made again.
+        if let (None, Some(operation)) = (
+            pending.map(drop),
+            self.operation(thread, number, &arguments),
+        ) {
+            let (entry, call) = (ThreadTransition::of(thread), thread.identity.call.clone());
+            let call = FileCall {
+                operation,
+                entry,
+                call,
+                returned_ns: None,
+                number,
+                arguments,
+                caller,
+            };
+            self.data_bytes += call.data_bytes();
+            self.calls.push_back(call);
+        }
+        while self.calls.len() > self.limit || self.data_bytes > MAX_DATA {
+            self.data_bytes -= self.calls.pop_front().map_or(0, |call| call.data_bytes());
+        }
+    }
+}
+
+impl DebugSession<'_> {
+    /// The mount points of a node's disks.
+    pub(super) fn mounts(&self, node: usize) -> Vec<String> {
+        self.plan.nodes[node]
+            .disks
+            .iter()
+            .filter_map(|disk| disk.mount.clone())
+            .collect()
+    }
+
+    /// The last `limit` operations in `span`. Reads count only at `read_site`.
+    pub(super) fn file_calls(
+        &mut self,
+        node: usize,
+        span: Range<u64>,
+        limit: usize,
+        read_site: Option<u32>,
+    ) -> Result<Vec<FileCall>, DebugError> {
+        let probe = FileCallProbe {
+            mounts: self.mounts(node),
+            calls: VecDeque::new(),
+            limit,
+            data_bytes: 0,
+            read_site,
+        };
+        let probe = self.timeline.observe(node, span, probe, &mut |_| false)?;
+        Ok(std::mem::take(&mut probe.get().calls).into())
+    }
+
+    /// Completes a call with what only the kernel knows. Returns `false` if it merely opens a file.
+    pub(super) fn identify_call(
+        &mut self,
+        node: usize,
+        call: &mut FileCall,
+    ) -> Result<bool, DebugError> {
+        if matches!(
+            call.operation.action,
+            FileAction::Tell(_) | FileAction::Idle | FileAction::Read
+        ) {
+            return Ok(true);
+        }
+        self.timeline.go_to(call.entry.at_ns)?;
+        Ok(self.timeline.with_scratch_world(|world| {
+            let caller = GuestCaller::attach(world, node, Some(call.entry.thread)).with_buffer();
+            Ok(caller
+                .and_then(|mut caller| call.identify(&mut caller))
+                .unwrap_or(true))
+        })?)
+    }
+}
