@@ -29,11 +29,17 @@ impl Store {
 
 fn decode(word: &str) -> Vec<u8> {
     let digit = |digit: u8| (digit & 15) + (digit >> 6) * 9;
-    word.as_bytes()[1..].chunks_exact(2).map(|pair| digit(pair[0]) << 4 | digit(pair[1])).collect()
+    word.as_bytes()[1..]
+        .chunks_exact(2)
+        .map(|pair| digit(pair[0]) << 4 | digit(pair[1]))
+        .collect()
 }
 
 fn encode(value: Vec<u8>) -> String {
-    let digits = value.iter().flat_map(|byte| [byte >> 4, byte & 15]).map(|it| b"0123456789abcdef"[it as usize]);
+    let digits = value
+        .iter()
+        .flat_map(|byte| [byte >> 4, byte & 15])
+        .map(|it| b"0123456789abcdef"[it as usize]);
     format!("x{}", String::from_utf8_lossy(&Vec::from_iter(digits)))
 }
 
@@ -44,7 +50,9 @@ fn main() {
         let words = Vec::from_iter(line.split(' '));
         let result = match words[1..] {
             ["put", key, value] => store.put(key, &decode(value)).map(|()| String::new()),
-            ["get", key] => store.get(key).map(|value| value.map(encode).unwrap_or_default()),
+            ["get", key] => store
+                .get(key)
+                .map(|value| value.map(encode).unwrap_or_default()),
             _ => Err(ErrorKind::Unsupported.into()),
         };
         match result {

@@ -93,7 +93,7 @@ impl Sweep<'_> {
             .then(|| crate::run::tape(plan, self.seeds[0]))?;
         let mut session = self.session(plan, &tape)?;
         let evidence = finding.evidence.iter().map(|evidence| &*evidence.text);
-        let failure = Vec::from_iter(evidence.chain([&*finding.summary])).join("\n");
+        let failure = Vec::from_iter([&*finding.summary].into_iter().chain(evidence)).join("\n");
         let crash = session
             .explain_crash(&failure)
             .inspect_err(|error| tracing::warn!(%error, "no explanation"))

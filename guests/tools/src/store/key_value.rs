@@ -53,10 +53,10 @@ pub fn drive(driver: &mut StoreDriver<'_>, is_first: bool) {
 }
 
 impl KeyValueDriver<'_, '_> {
-    fn open(&mut self) -> Result<AdapterProcess, StoreProblem> {
+    fn open(&mut self, scans: bool) -> Result<AdapterProcess, StoreProblem> {
         let (mut adapter, supported) = AdapterProcess::open(self.driver)?;
         self.load.supported = supported;
-        self.verify(&mut adapter)?;
+        self.verify(&mut adapter, scans)?;
         Ok(adapter)
     }
 
@@ -66,15 +66,16 @@ impl KeyValueDriver<'_, '_> {
         }
     }
 
-    fn verify(&mut self, adapter: &mut AdapterProcess) -> Result<(), StoreProblem> {
-        let mut values = KeyValues::new();
-        for key in 0..KEYS {
-            values.extend(adapter.exchange(self.driver, &[StoreRequest::Get(key)])??);
+    /// Reads all keys: with one request if it `scans` and the adapter can, and otherwise one by one.
+    fn verify(&mut self, adapter: &mut AdapterProcess, scans: bool) -> Result<(), StoreProblem> {
+        let (mut values, mut requests) = (KeyValues::new(), vec![StoreRequest::Scan]);
+        if !scans || !self.load.supports("scan") {
+            requests = (0..KEYS).map(StoreRequest::Get).collect();
+        }
+        for request in requests {
+            values.extend(adapter.exchange(self.driver, &[request])??);
         }
         self.report_read(&values);
-        if self.load.supports("scan") {
-            self.report_read(&adapter.exchange(self.driver, &[StoreRequest::Scan])??);
-        }
         Ok(())
     }
 
@@ -84,7 +85,7 @@ impl KeyValueDriver<'_, '_> {
         adapter: Option<AdapterProcess>,
         steps: u64,
     ) -> Result<Option<AdapterProcess>, StoreProblem> {
-        let mut adapter = adapter.map_or_else(|| self.open(), Ok)?;
+        let mut adapter = adapter.map_or_else(|| self.open(false), Ok)?;
         let (mut step, mut end, mut has_failed) = (0, steps, false);
         while step < end {
             if !self.is_endless && !has_failed && LoadGenerator::rests_before(step, steps) {
@@ -116,11 +117,11 @@ impl KeyValueDriver<'_, '_> {
         if steps == SHORT_LOAD && self.load.supports("reopen") {
             // This saves the start of a process, which can cost more than all the rest.
             adapter.exchange(self.driver, &[StoreRequest::Reopen])??;
-            self.verify(&mut adapter)?;
+            self.verify(&mut adapter, true)?;
         } else {
             adapter.close(self.driver)?;
             node::evict(self.driver.directory);
-            adapter = self.open()?;
+            adapter = self.open(true)?;
         }
         self.driver.report_verified();
         Ok(Some(adapter))

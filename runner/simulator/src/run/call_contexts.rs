@@ -53,7 +53,7 @@ impl CallContext {
 
 #[derive(Debug, Default)]
 pub(super) struct ContextTracker {
-    /// How often each site has occurred, by its key without a context.
+    /// How often each site has occurred, by its key without a hash.
     counts: BTreeMap<u64, u32>,
     /// The site of the last call that changed a disk.
     previous: u32,
@@ -78,7 +78,15 @@ impl ContextTracker {
         } else {
             0
         };
-        let count = self.counts.entry(visit_key(event, None, None)).or_default();
+        let first = CallContext {
+            hash: 0,
+            errors: 0,
+            class: ContextClass::First,
+        };
+        let count = self
+            .counts
+            .entry(visit_key(event, None, Some(first)))
+            .or_default();
         *count = count.saturating_add(1);
         let (class, detail) = match stage.error {
             Some((kind, site)) if is_idle && kind.is_sync() && !stage.has_crashed => {

@@ -10,7 +10,7 @@ use chaosrun_vmm::trace::{CallEvent, CallKind, CallPhase};
 use serde::{Deserialize, Serialize};
 
 use super::activity::{RareActivity, mix};
-use super::call_contexts::{CallContext, ContextTracker};
+use super::call_contexts::{CallContext, ContextClass, ContextTracker};
 use super::controller::RunController;
 use crate::plan::Plan;
 use crate::validation::{require, require_plausible};
@@ -76,6 +76,11 @@ pub(super) fn visit_key(
     }
     let phase = super::tape_policy::phase_number(event.phase);
     let size = match event.unflushed_pages {
+        // An exhaustive search pays for each size, and tries several flushes of one.
+        pages if context.is_some_and(|it| it.class == ContextClass::Recovery) => {
+            u32::from(pages > 1)
+        }
+        pages if context.is_some() => [2, 3, 8, 64].partition_point(|least| *least <= pages) as u32,
         // One more page than usual is often one that an earlier step failed to sync.
         few @ 0..8 => few.saturating_sub(1) as u32,
         many => many.ilog2() + 4,
@@ -174,7 +179,11 @@ impl SiteSampler {
             visit_key(event, transition, context),
             visits.len() >= MAX_SITES,
         );
-        let rank = mix(0, event.time.as_nanos());
+        let rank = match context {
+            // Most writes belong to the largest values, which cost the most to verify.
+            Some(_) if event.call.kind == CallKind::Write => event.time.as_nanos(),
+            _ => mix(0, event.time.as_nanos()),
+        };
         let count = match visits.get_mut(&key) {
             Some((best, visit)) => {
                 visit.count += 1;

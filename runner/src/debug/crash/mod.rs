@@ -100,7 +100,7 @@ impl FileOperation {
             )
     }
 
-    fn is_lost(&self) -> bool {
+    pub fn is_lost(&self) -> bool {
         self.fate.is_some_and(|fate| fate != OperationFate::Kept)
     }
 

@@ -32,6 +32,8 @@ pub(crate) struct CrashStory {
     pub hit: usize,
     /// The function and source line of that operation.
     pub caller: Option<String>,
+    /// Whether the run has no other fault.
+    pub is_only_fault: bool,
     /// The directory that paths are shown relative to.
     pub mount: String,
     /// What the failure says, which may name the file that matters.
@@ -89,7 +91,10 @@ impl CrashStory {
             FileAction::Sync(call) => format!("{call} of `{name}`"),
             FileAction::Create => format!("the creation of `{name}`"),
             FileAction::Truncate(length) => {
-                format!("the change of the size of `{name}` to {length}")
+                format!(
+                    "the resize of `{name}` to {}",
+                    counted(*length, "byte", "bytes")
+                )
             }
             FileAction::Rename {
                 from,
@@ -113,23 +118,25 @@ impl CrashStory {
         listed(all.collect(), "earlier change", "earlier changes")
     }
 
-    /// The operations that did not reach the disk whole. If the failure names some of their files, only those.
+    /// The operations that did not reach the disk whole. If the failure names one of their files, only those.
     fn lost(&self) -> Vec<usize> {
         let all = Vec::from_iter(
             (0..self.operations.len()).filter(|index| self.operations[*index].is_lost()),
         );
-        let is_named = |index: &usize| {
-            let names = self
-                .operations
-                .iter()
-                .filter(|other| other.has_file_of(&self.operations[*index]));
-            names
-                .filter_map(|it| it.path.rsplit('/').next())
-                .any(|name| name.len() > 3 && self.failure.contains(name))
+        let named_in = |text: &str| {
+            let is_named = |index: &usize| {
+                let names = self
+                    .operations
+                    .iter()
+                    .filter(|other| other.has_file_of(&self.operations[*index]));
+                names
+                    .filter_map(|it| it.path.rsplit('/').next())
+                    .any(|name| name.len() > 3 && text.contains(name))
+            };
+            Some(Vec::from_iter(all.iter().copied().filter(is_named)))
+                .filter(|named| !named.is_empty())
         };
-        Some(Vec::from_iter(all.iter().copied().filter(is_named)))
-            .filter(|named| !named.is_empty())
-            .unwrap_or(all)
+        self.failure.lines().find_map(named_in).unwrap_or(all)
     }
 
     /// The first operation after the lost ones that is `wanted`, or else the last after some of them. Returns
@@ -245,7 +252,7 @@ impl CrashStory {
                 )
             }
             _ => format!(
-                "Its last change was {}, and nothing was lost.",
+                "Its last change was {}. A kill loses no change.",
                 self.describe(last)
             ),
         }
@@ -354,7 +361,7 @@ impl CrashStory {
             StorageFault::Error(_) => "one failed call",
             _ if has(OperationFate::Torn) => "a power loss that tears a page",
             _ if has(OperationFate::Partial) || self.reordering().is_some() => {
-                "a power loss that loses a page, and keeps a later change"
+                "a power loss that reorders writes"
             }
             _ => "a power loss",
         }
@@ -367,10 +374,16 @@ impl CrashStory {
             StorageFault::PowerLoss { .. } => sentences.extend(self.losses()),
             StorageFault::Error(_) => sentences.extend(self.reaction(self.hit)),
         }
-        sentences.push(format!(
-            "The weakest fault that showed this failure is {}.",
-            self.weakest_fault()
-        ));
+        sentences.push(match self.is_only_fault {
+            true => format!(
+                "The weakest fault that showed this failure is {}.",
+                self.weakest_fault()
+            ),
+            false => format!(
+                "This is the last of several faults, and {}.",
+                self.weakest_fault()
+            ),
+        });
         Vec::from_iter(sentences.iter().map(|sentence| wrapped(sentence))).join("\n")
     }
 

@@ -8,7 +8,7 @@ use chaosrun_vmm::trace::{CallPhase, TRAP_STOP_NS};
 use serde::Deserialize;
 use syscalls::Sysno;
 
-use super::file_calls::FileCall;
+use super::file_calls::{FileCall, remove_chatter};
 use super::guest_calls::{GuestCaller, call_number};
 use super::node_files::NodeFileSystem;
 use super::{DebugError, DebugSession, StackFrame};
@@ -59,7 +59,7 @@ impl ExplainedCrash {
     /// When and in which thread the operation with this index returned, and the trigger that reaches the fault's
     /// call from there, however long that takes.
     pub fn trigger_after(&self, index: usize) -> Option<((u64, u64), CallTrigger)> {
-        let hit = self.story.hit.min(self.calls.len() - 1);
+        let hit = self.story.hit.min(self.calls.len().checked_sub(1)?);
         let is_after = self.phase == CallPhase::After;
         let target = self.calls[..=hit].iter().rfind(|it| it.call.is_some())?;
         let (call, from) = (target.call.as_ref()?, &self.calls[index]);
@@ -264,70 +264,35 @@ impl DebugSession<'_> {
         own_frame(&self.stack(&self.plan.nodes[node].name, None).ok()?)
     }
 
-    /// Explains the last fault on a node's storage. `failure` is the text of the failure.
-    pub(crate) fn explain_crash(
+    /// The operations up to a fault at `at_ns`, and after it if it fails a call. Also returns the index of the
+    /// last call at `site`, or else their number.
+    fn calls_around(
         &mut self,
-        failure: &str,
-    ) -> Result<Option<ExplainedCrash>, DebugError> {
-        let (Some((at_ns, node, fault)), Some(ready_ns)) =
-            (self.last_storage_fault(), self.outcome.ready_ns)
-        else {
-            return Ok(None);
-        };
-        let (named, null) = (&fault.details.named, serde_json::Value::Null);
-        let call = named.get("call").unwrap_or(&null);
-        let (phase, site) = (
-            CallPhase::deserialize(&call["phase"]).unwrap_or(CallPhase::After),
-            call["site"].as_u64(),
-        );
-        let (kind, end_ns) = match (
-            &*fault.name,
-            named.get("error").and_then(|error| error.as_str()),
-        ) {
-            (_, Some(error)) => (StorageFault::Error(error.to_owned()), at_ns + REACTION_NS),
-            ("process-kill", _) => (StorageFault::Kill, at_ns),
-            _ => {
-                let is_during = matches!(phase, CallPhase::Flush(_));
-                (
-                    StorageFault::PowerLoss { is_during },
-                    self.next_change(node, at_ns, NodeLifecycle::Crashed)
-                        .unwrap_or(at_ns),
-                )
-            }
-        };
+        node: usize,
+        at_ns: u64,
+        site: Option<u32>,
+        is_error: bool,
+    ) -> Result<(Vec<FileCall>, usize), DebugError> {
         self.timeline.go_to(at_ns - 1)?;
-        let (boot, site) = (self.timeline.boot_span(node), site.map(|site| site as u32));
-        let mut calls = self.file_calls(
-            node,
-            boot.start.max(ready_ns).min(at_ns)..at_ns,
-            MAX_BEFORE,
-            site,
-        )?;
+        let boot = self.timeline.boot_span(node);
+        let since_ns = boot
+            .start
+            .max(self.outcome.ready_ns.unwrap_or(0))
+            .min(at_ns);
+        let mut calls = self.file_calls(node, since_ns..at_ns, MAX_BEFORE, site)?;
         let is_hit = |it: &FileCall| {
             it.entry.at_ns + TRAP_STOP_NS <= at_ns && it.call.as_ref().map(|it| it.site) == site
         };
-        let hit = calls
-            .iter()
-            .rposition(is_hit)
-            .filter(|_| site.is_some() && phase != CallPhase::After);
+        let hit = calls.iter().rposition(is_hit).filter(|_| site.is_some());
         let hit_ns = hit.map(|hit| calls[hit].entry.at_ns);
-        if let (StorageFault::Error(_), Some(hit)) = (&kind, hit) {
-            let mut later = self.file_calls(
-                node,
-                calls[hit].entry.at_ns - 1..end_ns.min(boot.end),
-                MAX_OPERATIONS,
-                site,
-            )?;
-            later.retain(|it| {
-                it.operation.action != FileAction::Read || Some(it.entry.at_ns) == hit_ns
-            });
-            calls.splice(
-                hit..,
-                later
-                    .into_iter()
-                    .take_while(|it| it.operation.action != FileAction::Idle)
-                    .take(1 + MAX_AFTER),
-            );
+        if let Some((hit, hit_ns)) = hit.zip(hit_ns).filter(|_| is_error) {
+            let span = hit_ns - 1..boot.end.min(at_ns + REACTION_NS);
+            let mut later = self.file_calls(node, span, MAX_OPERATIONS, site)?;
+            later.retain(|it| it.operation.action != FileAction::Read || it.entry.at_ns == hit_ns);
+            let reaction = later
+                .into_iter()
+                .take_while(|it| it.operation.action != FileAction::Idle);
+            calls.splice(hit.., reaction.take(1 + MAX_AFTER));
         }
         let mut kept = Vec::new();
         for mut call in calls {
@@ -341,47 +306,83 @@ impl DebugSession<'_> {
                 kept.push(call);
             }
         }
+        remove_chatter(&mut kept, hit_ns);
         let hit = kept
             .iter()
             .position(|it| Some(it.entry.at_ns) == hit_ns)
             .unwrap_or(kept.len());
-        let mut operations = Vec::from_iter(kept.iter().map(|call| call.operation.clone()));
+        Ok((kept, hit))
+    }
+
+    /// Explains the last fault on a node's storage. `failure` is the text of the failure.
+    pub(crate) fn explain_crash(
+        &mut self,
+        failure: &str,
+    ) -> Result<Option<ExplainedCrash>, DebugError> {
+        let (Some((at_ns, node, fault)), Some(ready_ns)) =
+            (self.last_storage_fault(), self.outcome.ready_ns)
+        else {
+            return Ok(None);
+        };
+        let (named, null) = (&fault.details.named, serde_json::Value::Null);
+        let text = |key: &str| {
+            named
+                .get(key)
+                .and_then(|value| value.as_str())
+                .map(str::to_owned)
+        };
+        let call = named.get("call").unwrap_or(&null);
+        let phase = CallPhase::deserialize(&call["phase"]).unwrap_or(CallPhase::After);
+        let site = call["site"]
+            .as_u64()
+            .filter(|_| phase != CallPhase::After)
+            .map(|site| site as u32);
+        let kind = match (&*fault.name, text("error")) {
+            (_, Some(error)) => StorageFault::Error(error),
+            ("process-kill", _) => StorageFault::Kill,
+            _ => StorageFault::PowerLoss {
+                is_during: matches!(phase, CallPhase::Flush(_)),
+            },
+        };
+        let (calls, hit) =
+            self.calls_around(node, at_ns, site, matches!(kind, StorageFault::Error(_)))?;
+        let mut operations = Vec::from_iter(calls.iter().map(|call| call.operation.clone()));
         if let StorageFault::PowerLoss { is_during } = kind {
             let made = (hit + usize::from(is_during)).min(operations.len());
-            let files = self.survivors(node, end_ns, &operations[..made])?;
+            let files = self.survivors(node, at_ns, &operations[..made])?;
             files.inspect(|files| assign_fates(&mut operations[..made], files));
         }
-        let is_telling = match kind {
-            StorageFault::PowerLoss { .. } if operations.iter().any(|it| it.fate.is_some()) => true,
-            _ => kept
-                .get(hit)
-                .is_some_and(|it| !matches!(it.operation.action, FileAction::Tell(_))),
-        };
-        let mount = self.mounts(node).into_iter().find(|mount| {
+        // Otherwise the failure is probably about something else than files.
+        let is_on_file = operations
+            .get(hit)
+            .is_some_and(|it| !matches!(it.action, FileAction::Tell(_)));
+        if !is_on_file && !operations.iter().any(FileOperation::is_lost) {
+            return Ok(None);
+        }
+        let has_files = |mount: &String| {
             operations
                 .iter()
                 .any(|it| Path::new(&it.path).starts_with(mount))
-        });
-        let caller = kept
-            .get(hit)
-            .filter(|_| is_telling)
-            .and_then(|call| self.caller_of(node, call));
-        Ok(is_telling.then(|| ExplainedCrash {
-            story: CrashStory {
-                fault: kind,
-                operations,
-                hit,
-                caller,
-                mount: mount.unwrap_or_default(),
-                failure: failure.to_owned(),
-            },
+        };
+        let story = CrashStory {
+            mount: self
+                .mounts(node)
+                .into_iter()
+                .find(has_files)
+                .unwrap_or_default(),
+            caller: calls.get(hit).and_then(|call| self.caller_of(node, call)),
+            is_only_fault: self.outcome.faults.values().sum::<u64>() == 1,
+            fault: kind,
+            operations,
+            hit,
+            failure: failure.to_owned(),
+        };
+        let source = text("source").unwrap_or_default();
+        Ok(Some(ExplainedCrash {
+            story,
             node,
-            source: named
-                .get("source")
-                .and_then(|source| source.as_str())
-                .unwrap_or_default()
-                .to_owned(),
-            calls: kept,
+            source,
+            calls,
             phase,
             ready_ns,
         }))

@@ -1,6 +1,6 @@
 //! The operations of a node's programs on its mounted disks, taken by replay.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::ops::Range;
 use std::path::Path;
@@ -29,6 +29,7 @@ pub(super) struct FileCall {
     /// `None` for a write to the standard output.
     pub call: Option<TracedCall>,
     pub returned_ns: Option<u64>,
+    process: u64,
     number: Sysno,
     arguments: [u64; 6],
     /// The stack pointer and the address that it returns with.
@@ -150,6 +151,11 @@ impl FileCall {
                 (operation.handle, operation.old_size) =
                     (Some(caller.file_handle(file, None)?), Some(size));
             }
+            FileAction::Tell(Some(_)) => {
+                operation.old_size = caller
+                    .call(Sysno::lseek, &[file, 0, libc::SEEK_CUR as u64])
+                    .ok()
+            }
             FileAction::Sync("fsync" | "fdatasync") => {
                 operation.handle = Some(caller.file_handle(file, None)?)
             }
@@ -183,6 +189,30 @@ impl FileCall {
         }
         Ok(true)
     }
+}
+
+/// Removes the output that promises nothing, because it only goes down a pipeline or repeats a promise. That of
+/// a crash test's command goes to a disk, and that of an adapter comes from a process that uses files.
+pub(super) fn remove_chatter(calls: &mut Vec<FileCall>, hit_ns: Option<u64>) {
+    let is_told = |call: &FileCall| matches!(call.operation.action, FileAction::Tell(_));
+    let is_printed = |call: &FileCall| is_told(call) && call.call.is_none();
+    let has_disk = calls
+        .iter()
+        .any(|call| is_printed(call) && call.operation.old_size.is_some());
+    let users = BTreeSet::from_iter(
+        calls
+            .iter()
+            .filter(|call| !is_told(call))
+            .map(|call| call.process),
+    );
+    calls.retain(|call| {
+        !is_printed(call)
+            || call.operation.old_size.is_some()
+            || !has_disk && users.contains(&call.process)
+    });
+    calls.dedup_by(|next, first| {
+        is_told(first) && is_told(next) && Some(next.entry.at_ns) != hit_ns
+    });
 }
 
 impl FileCallProbe {
@@ -246,6 +276,7 @@ impl MachineProbe for FileCallProbe {
                 entry,
                 call,
                 returned_ns: None,
+                process: thread.identity.process,
                 number,
                 arguments,
                 caller,
@@ -296,7 +327,7 @@ impl DebugSession<'_> {
     ) -> Result<bool, DebugError> {
         if matches!(
             call.operation.action,
-            FileAction::Tell(_) | FileAction::Idle | FileAction::Read
+            FileAction::Tell(None) | FileAction::Idle | FileAction::Read
         ) {
             return Ok(true);
         }

@@ -20,7 +20,7 @@ static void print_entry(const char *key, int key_length, const unsigned char *va
 #include <lmdb.h>
 static MDB_env *env;
 static MDB_txn *txn;
-#define TABLE 1
+static MDB_dbi table;
 
 static int open_store(void) {
     int code = mdb_env_create(&env);
@@ -28,20 +28,24 @@ static int open_store(void) {
     return code ? code : mdb_env_open(env, ".", is_unsafe ? MDB_NOSYNC : 0, 0644);
 }
 static void close_store(void) { mdb_env_close(env); }
-static int begin(int writes) { return txn = NULL, mdb_txn_begin(env, NULL, writes ? 0 : MDB_RDONLY, &txn); }
+static int begin(int writes) {
+    txn = NULL;
+    int code = mdb_txn_begin(env, NULL, writes ? 0 : MDB_RDONLY, &txn);
+    return code ? code : mdb_dbi_open(txn, NULL, 0, &table);
+}
 static int end(int code) { return code ? (mdb_txn_abort(txn), code) : mdb_txn_commit(txn); }
 static int maintain(void) { return mdb_env_sync(env, 0); }
 
 static int change(char *key, char *value, size_t length) {
     MDB_val name = {strlen(key), key}, data = {length, value};
-    int code = value ? mdb_put(txn, TABLE, &name, &data, 0) : mdb_del(txn, TABLE, &name, NULL);
+    int code = value ? mdb_put(txn, table, &name, &data, 0) : mdb_del(txn, table, &name, NULL);
     return code == MDB_NOTFOUND ? 0 : code;
 }
 
 static int visit(char *key, int prints) {
     MDB_cursor *cursor;
     MDB_val name = {key ? strlen(key) : 0, key}, data;
-    int code = mdb_cursor_open(txn, TABLE, &cursor);
+    int code = mdb_cursor_open(txn, table, &cursor);
     if (code) return code;
     while (!(code = mdb_cursor_get(cursor, &name, &data, key ? MDB_SET : MDB_NEXT))) {
         if (prints) print_entry(name.mv_data, key ? 0 : name.mv_size, data.mv_data, data.mv_size);

@@ -11,6 +11,7 @@ use super::{FaultInjector, PROBE, mounted_disk};
 use crate::plan::fault::{
     CrashState, FaultEffect, FaultSpec, NodeAction, OperationAction, ProcessAction,
 };
+use crate::plan::model::Filesystem;
 use crate::plan::workload::IDLE_PROGRAM;
 
 /// The limit on the crash states of one flush. The first ones are the most likely to expose a bug.
@@ -101,6 +102,12 @@ impl FaultInjector<'_> {
         !self.plan.faults.exhaustive.is_empty()
     }
 
+    /// Btrfs never shows a torn page of a file, but a torn superblock needs an operator's repair.
+    fn may_tear(&self, event: &CallEvent) -> bool {
+        mounted_disk(self.plan, event)
+            .is_some_and(|disk| !disk.has_large_sectors && disk.filesystem() != Filesystem::Btrfs)
+    }
+
     pub(super) fn exhaustive_faults(&self, at: u64, event: &CallEvent) -> Vec<ExhaustiveFault> {
         let mut faults = match event.phase {
             _ if mounted_disk(self.plan, event).is_none()
@@ -121,7 +128,7 @@ impl FaultInjector<'_> {
             CallPhase::Flush(_) => {
                 let states = (0..self.crash_state_count(event).min(MAX_CRASH_STATES))
                     .map(ExhaustiveFault::Flush);
-                (event.unflushed_pages > 0)
+                (event.unflushed_pages > 0 && self.may_tear(event))
                     .then_some(ExhaustiveFault::Holes)
                     .into_iter()
                     .chain(states)
@@ -161,6 +168,11 @@ impl FaultInjector<'_> {
         };
         if let ExhaustiveFault::Flush(state) = chosen {
             self.set_crash_state(&mut fault, event, state);
+        }
+        if let FaultEffect::Node(NodeAction::PowerLoss { torn, .. }) = &mut fault.action
+            && !self.may_tear(event)
+        {
+            *torn = Chance::NEVER;
         }
         match chosen {
             _ if !self.try_start(at, &fault) => {
