@@ -21,6 +21,8 @@ PROGRAMS = {
     "test/nix/": {"nix": "nix-bin", "cpio": "cpio"},
     "test/outside/compose": {name: name for name in ["docker-registry", "skopeo", "umoci"]},
     "bugs_and_puzzles": {"go": "golang-go"},
+    "templates_of_adapters": {"go": "golang-go"},
+    "sqlite_and_lmdb": {"/usr/include/sqlite3.h": "libsqlite3-dev", "/usr/include/lmdb.h": "liblmdb-dev"},
     "hashicorp_raft": HASHICORP_RAFT,
     "published_bugs_notice": HASHICORP_RAFT,
     "chaosrun_registry": {name: name for name in ["docker-registry", "buildah", "skopeo", "umoci"]},

@@ -1,5 +1,5 @@
 """Both ways to install chaosrun give a program that finds the bug of `chaosrun new`, outside the checkout.
-The packaged one also needs no compiler for workloads and released machine models."""
+The packaged one also needs no compiler for workloads, crash tests and released machine models."""
 
 import json
 import os
@@ -52,6 +52,10 @@ def needs_no_compiler(program: Path, work: Path) -> None:
         if code:
             report = json.loads((work / "chaosrun-out/workload/report.json").read_text())["reports"][0]
             require(report["findings"][0]["property"] == "history: set", f"{scenario} loses data")
+    commands = ["--setup", "echo 0 > counter", "--run", "echo 1 > counter", "--check", "grep . counter"]
+    run(program, "crash-test", *commands, cwd=work, env=environment, code=1)
+    report = (work / "chaosrun-out/crash-test/crash-test-ext4/report.json").read_text()
+    require("`counter` is overwritten in place" in report, "the crash test explains its finding")
 
 
 def binstall_finds(archive: Path) -> None:

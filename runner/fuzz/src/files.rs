@@ -9,6 +9,7 @@ mod evidence;
 mod gdb;
 mod jobs;
 mod search;
+mod store;
 mod stored;
 #[cfg(test)]
 mod tests;
@@ -25,6 +26,7 @@ pub const TARGETS: &[FuzzTarget] = &[
     COMPOSE,
     HISTORY,
     SDK_LINES,
+    STORE,
     IMAGE_LAYERS,
     IMAGE_ARCHIVE,
     DEBIAN,
@@ -81,6 +83,15 @@ pub const SDK_LINES: FuzzTarget = FuzzTarget {
     seeds: evidence::sdk_seeds,
     max_len: 8192,
     test_runs: 100,
+};
+
+/// An adapter's replies, and the steps of a store's driver through to a verdict.
+pub const STORE: FuzzTarget = FuzzTarget {
+    name: "store",
+    run: |input| drop(store::store(input)),
+    seeds: store::store_seeds,
+    max_len: 4096,
+    test_runs: 200,
 };
 
 /// The layers of a container image, through to a root file system.

@@ -167,6 +167,8 @@ macro_rules! pages {
 
 pages! {
     the_readme_works: "README.md",
+    #[ignore = "merge: boots an image of the host's programs"]
+    the_crash_test_page_works: "docs/CRASH-TEST.md",
     #[ignore = "runs Raft and replays it four times"]
     the_debugging_page_works: "docs/DEBUGGING.md",
     #[ignore = "runs Raft twice"]

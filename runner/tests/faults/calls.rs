@@ -113,6 +113,61 @@ fn a_power_loss_during_a_flush_keeps_exactly_the_chosen_pages() {
 }
 
 #[test]
+#[ignore = "merge: reboots a node several times"]
+fn a_power_loss_keeps_what_the_guest_has_written_back() {
+    let cut = |pages: &str| {
+        format!(r#"{{ power-loss write-back="{pages}" keep=none restart-after="10ms" }}"#)
+    };
+    for (faults, pages) in [
+        (
+            format!("before syscall=fdatasync nth=3 {}", cut("none")),
+            [2, 2, 2, 2],
+        ),
+        (
+            format!("before syscall=fdatasync nth=3 {}", cut("pattern 01")),
+            [2, 3, 2, 3],
+        ),
+        (
+            format!("before syscall=fdatasync nth=3 {}", cut("all")),
+            [3, 3, 3, 3],
+        ),
+        // A failed sync leaves nothing to write back.
+        (
+            format!(
+                "before syscall=fdatasync nth=3 {{ call-error error=EIO }}; before syscall=write nth=4 {}",
+                cut("all")
+            ),
+            [2, 2, 2, 2],
+        ),
+        (
+            format!(
+                "before syscall=write nth=3 {{ call-error error=short }}; after syscall=write nth=3 {}",
+                cut("all")
+            ),
+            [3, 3, 2, 2],
+        ),
+    ] {
+        assert_eq!(found_after(PAGES, &faults), json!(pages), "{faults}");
+    }
+}
+
+#[test]
+#[ignore = "merge: reboots a node several times"]
+fn a_disk_with_large_sectors_tears_no_page() {
+    let cut = |nth| {
+        format!(
+            r#"before syscall=fdatasync nth={nth} flush=1 {{ power-loss torn="100%" restart-after="10ms" }}"#
+        )
+    };
+    let is_old = |scenario: &str, nth| found_after(scenario, &cut(nth)) == json!(vec![nth - 1; 4]);
+    assert!(!(2..9).all(|nth| is_old(PAGES, nth)));
+    assert!(is_old(
+        &PAGES.replace("filesystem=", r#"sector-size="4KiB" filesystem="#),
+        3
+    ));
+}
+
+#[test]
 #[ignore = "merge: needs the tiny kernel"]
 fn some_probes_of_a_flush_interrupt_it_again_after_each_restart() {
     let first = outcome(

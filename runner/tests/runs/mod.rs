@@ -10,6 +10,7 @@ mod comparing;
 mod containers;
 mod coverage;
 mod cpu_models;
+mod crash_test;
 mod debugging;
 mod evidence;
 mod exercise;

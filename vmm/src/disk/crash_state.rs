@@ -53,3 +53,36 @@ impl VirtualDisk {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use chaosrun_chance::Chance;
+
+    use super::*;
+    use crate::tape::Tape;
+
+    #[test]
+    fn a_hole_is_always_between_two_changed_sectors() {
+        for (changed, expected) in [
+            (1..2, "01000000"),
+            (1..3, "01100000"),
+            (1..4, "01010000"),
+            (0..8, "11110111"),
+        ] {
+            let (mut disk, mut page) = (VirtualDisk::blank("data", 4096).unwrap(), [0; 4096]);
+            page[changed.start * 512..changed.end * 512].fill(b'1');
+            disk.write(0, &page, false).unwrap();
+            disk.write_back_with_hole(0);
+            disk.power_loss(Chance::NEVER, &mut Tape::new(0).stream("power"));
+            disk.peek(0, &mut page);
+            assert_eq!(
+                String::from_iter(
+                    page.iter()
+                        .step_by(512)
+                        .map(|byte| char::from(*byte | b'0'))
+                ),
+                expected
+            );
+        }
+    }
+}

@@ -155,7 +155,7 @@ fn encoded(pid: u32, message: Message) -> Vec<u8> {
 
 /// Each part of the input is a byte for the node, and then a JSON line, console output after `>`, or a
 /// binary message.
-fn run_with_output(plan: &Plan, input: &[u8]) -> RunOutcome {
+pub(super) fn run_with_output(plan: &Plan, input: &[u8]) -> RunOutcome {
     let mut events = Vec::new();
     for (node, body) in split_parts(input)
         .iter()

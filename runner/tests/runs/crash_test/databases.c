@@ -1,9 +1,10 @@
-/* A key-value adapter for SQLite, or with -DLMDB for LMDB. The argument `unsafe` turns their syncs off. */
+/* A key-value adapter for SQLite, or with -DLMDB for LMDB. The argument `unsafe` turns their syncs off,
+ * and `created-in-place` lets LMDB create its file under the final name. */
 #define _GNU_SOURCE
 #include <stdio.h>
 #include <string.h>
 
-static int is_unsafe;
+static const char *mode;
 
 static void print_entry(const char *key, int key_length, const unsigned char *value, size_t length) {
     static char digits[8 << 20];
@@ -17,17 +18,30 @@ static void print_entry(const char *key, int key_length, const unsigned char *va
 
 /* Each function returns 0, or the database's error code. A null key stands for all, and a null value deletes. */
 #ifdef LMDB
+#include <fcntl.h>
 #include <lmdb.h>
+#include <unistd.h>
 static MDB_env *env;
 static MDB_txn *txn;
 static MDB_dbi table;
 
-static int open_store(void) {
-    int code = mdb_env_create(&env);
+static int open_file(const char *name) {
+    int code = mdb_env_create(&env), flags = MDB_NOSUBDIR | (strcmp(mode, "unsafe") ? 0 : MDB_NOSYNC);
     if (!code) code = mdb_env_set_mapsize(env, 256 << 20);
-    return code ? code : mdb_env_open(env, ".", is_unsafe ? MDB_NOSYNC : 0, 0644);
+    return code ? code : mdb_env_open(env, name, flags, 0644);
 }
 static void close_store(void) { mdb_env_close(env); }
+
+/* LMDB syncs neither a new file's two meta pages nor its name, and cannot open a file that has only one. */
+static int open_store(void) {
+    if (access("data.mdb", F_OK) && strcmp(mode, "created-in-place")) {
+        unlink("new.mdb");
+        if (open_file("new.mdb") || mdb_env_sync(env, 1) || rename("new.mdb", "data.mdb")) return -1;
+        close_store();
+    }
+    int directory = open(".", O_RDONLY);
+    return fsync(directory) || close(directory) ? -1 : open_file("data.mdb");
+}
 static int begin(int writes) {
     txn = NULL;
     int code = mdb_txn_begin(env, NULL, writes ? 0 : MDB_RDONLY, &txn);
@@ -61,7 +75,7 @@ static sqlite3 *db;
 static int run(const char *sql) { return sqlite3_exec(db, sql, NULL, NULL, NULL); }
 static int open_store(void) {
     int code = sqlite3_open("store.db", &db);
-    if (!code) code = run(is_unsafe ? "pragma synchronous=off" : "pragma synchronous=extra");
+    if (!code) code = run(strcmp(mode, "unsafe") ? "pragma synchronous=extra" : "pragma synchronous=off");
     return code ? code : run("create table if not exists entries (key text primary key, value blob)");
 }
 static void close_store(void) { sqlite3_close(db); }
@@ -110,7 +124,7 @@ static int change_all(char *key) {
 }
 
 int main(int count, char **arguments) {
-    is_unsafe = count > 2 && !strcmp(arguments[1], "unsafe");
+    mode = count > 2 ? arguments[1] : "";
     int code = open_store();
     if (code) return fprintf(stderr, "cannot open: %d\n", code), 1;
     char *line = NULL;

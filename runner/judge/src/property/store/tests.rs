@@ -1,1 +1,181 @@
-//! Tests.
+//! The verdicts of the store's checker, from the steps of a driver and the faults between them.
+
+use serde_json::{Value, json};
+
+use super::*;
+use crate::outcome::Verdict;
+
+fn write(id: u64, changes: Value) -> Value {
+    json!({"step": "write", "id": id, "changes": changes})
+}
+
+fn answer(id: u64, is_applied: bool) -> Value {
+    json!({"step": "acknowledged", "id": id, "is_applied": is_applied})
+}
+
+fn read(values: Value) -> Value {
+    json!({"step": "read", "values": values})
+}
+
+fn step(name: &str) -> Value {
+    json!({"step": name, "what": "it", "error": "it exited", "output": "", "is_unwritable": false})
+}
+
+/// A string starts a fault of that class, and null ends it.
+fn judge(is_finite: bool, steps: &[Value]) -> CheckResult {
+    let mut checker = StoreChecker::new("recovers", "kv", "db", is_finite);
+    let kinds = steps.iter().cloned().map(|mut details| match details {
+        Value::String(class) => ObservationKind::FaultBegan {
+            id: 1,
+            class,
+            nodes: Vec::new(),
+        },
+        Value::Null => ObservationKind::FaultEnded { id: 1 },
+        _ => {
+            details["workload"] = "kv".into();
+            ObservationKind::Event {
+                name: STORE_EVENT.to_owned(),
+                details,
+            }
+        }
+    });
+    for (seq, kind) in (0..).zip(
+        [ObservationKind::Phase(RunPhase::Quiet)]
+            .into_iter()
+            .chain(kinds),
+    ) {
+        checker.observe(&Observation {
+            seq,
+            time_ns: seq,
+            node: Some("db"),
+            pid: None,
+            kind,
+        });
+    }
+    checker.finish(&RunEnd::completed(20_000_000_000)).remove(0)
+}
+
+/// The symptom of reading `values` after the same few writes, or `None` if that passes.
+fn after_writes(values: Value) -> Option<String> {
+    let steps = [
+        write(1, json!({"a": "1:old", "b": "1:old"})),
+        answer(1, true),
+        write(2, json!({"a": "1:unanswered"})),
+        write(3, json!({"a": "1:new", "b": null})),
+        answer(3, true),
+        write(4, json!({"b": "1:refused"})),
+        answer(4, false),
+        write(5, json!({"a": "1:open", "b": "1:open"})),
+        read(values),
+        step("done"),
+    ];
+    Some(judge(true, &steps))
+        .filter(|result| result.verdict != Verdict::Pass)
+        .map(|result| result.symptom())
+}
+
+#[test]
+fn a_store_may_have_an_interrupted_write_only_as_a_whole() {
+    assert_eq!(
+        after_writes(json!({"a": "1:new", "b": null, "c": null})),
+        None
+    );
+    assert_eq!(after_writes(json!({"a": "1:open", "b": "1:open"})), None);
+    for values in [
+        json!({"a": "1:open", "b": null}),
+        json!({"a": "1:new", "b": "1:open"}),
+    ] {
+        assert_eq!(after_writes(values).unwrap(), "partial transaction");
+    }
+}
+
+#[test]
+fn old_missing_and_foreign_values_fail() {
+    for values in [
+        json!({"a": "1:old"}),
+        json!({"a": "1:unanswered"}),
+        json!({"a": null}),
+        json!({"b": "1:old"}),
+    ] {
+        assert_eq!(after_writes(values).unwrap(), "lost write");
+    }
+    for values in [
+        json!({"a": "2:new"}),
+        json!({"b": "1:refused"}),
+        json!({"c": "1:new"}),
+    ] {
+        assert_eq!(after_writes(values).unwrap(), "wrong value");
+    }
+}
+
+#[test]
+fn only_a_fault_during_an_attempt_excuses_its_failure() {
+    let [start, failed, done] = ["start", "failed", "done"].map(step);
+    let verdict = |steps: &[&Value]| {
+        judge(
+            true,
+            &Vec::from_iter(steps.iter().copied().chain([&done]).cloned()),
+        )
+        .verdict
+    };
+    let (error, kill, end) = (&json!("disk"), &json!("process"), &Value::Null);
+    assert_eq!(verdict(&[&start, &failed]), Verdict::Fail);
+    assert_eq!(verdict(&[&start, error, end, &failed]), Verdict::Pass);
+    assert_eq!(verdict(&[error, &start, &failed, end]), Verdict::Pass);
+    assert_eq!(
+        verdict(&[&start, error, end, &start, &failed]),
+        Verdict::Fail
+    );
+    assert_eq!(
+        verdict(&[&start, kill, &start, &failed, end]),
+        Verdict::Fail
+    );
+}
+
+#[test]
+fn a_store_must_be_verified_after_the_last_fault() {
+    let [start, failed, verified] = ["start", "failed", "verified"].map(step);
+    let (error, end) = (json!("disk"), Value::Null);
+    assert_eq!(
+        judge(true, std::slice::from_ref(&verified)).verdict,
+        Verdict::Inconclusive
+    );
+    assert_eq!(judge(false, &[]).verdict, Verdict::Inconclusive);
+    assert_eq!(
+        judge(false, &[verified.clone(), error.clone(), end.clone()]).verdict,
+        Verdict::Inconclusive
+    );
+    assert_eq!(
+        judge(false, &[error.clone(), end.clone(), verified]).verdict,
+        Verdict::Pass
+    );
+    assert_eq!(
+        judge(false, &[start, error, end, failed]).failure,
+        Some(FindingKind::Liveness)
+    );
+    assert_eq!(
+        judge(true, &[json!({"step": "read"}), step("done")]).verdict,
+        Verdict::Inconclusive
+    );
+}
+
+#[test]
+fn the_cause_is_the_line_with_the_error() {
+    for (output, cause) in [
+        ("opening\nerror: bad magic\nbye\n", "error: bad magic"),
+        (
+            "thread 'main' panicked at src/db.rs:7:1:\nbad magic\nnote: run with\n",
+            "bad magic",
+        ),
+        (
+            "Traceback (most recent call last):\n  raise Error(x)\nError: bad magic\n",
+            "Error: bad magic",
+        ),
+        ("one\ntwo\n", "two"),
+    ] {
+        assert_eq!(
+            with_cause("it exited".to_owned(), output),
+            format!("it exited: {cause}")
+        );
+    }
+}

@@ -1,0 +1,450 @@
+//! `chaosrun crash-test` on classic mistakes, on their corrections, and on real stores.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::process::Command;
+
+use serde_json::Value;
+
+use super::harness::{INCONCLUSIVE, PASSED, PROPERTY_FAILED, Project};
+
+const USAGE: Option<i32> = Some(2);
+
+struct CrashResult {
+    code: Option<i32>,
+    /// Standard output and standard error, with single spaces between words.
+    text: String,
+    findings: Vec<Value>,
+}
+
+impl CrashResult {
+    #[track_caller]
+    fn expect(&self, code: Option<i32>, parts: &[&str]) -> &Self {
+        assert_eq!(self.code, code, "{}", self.text);
+        for part in parts {
+            assert!(self.text.contains(part), "no `{part}` in {}", self.text);
+        }
+        self
+    }
+}
+
+fn chaosrun(project: &Project, arguments: &[&str]) -> CrashResult {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
+    let output = command
+        .current_dir(project.path(""))
+        .args(arguments)
+        .output()
+        .unwrap();
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).replace('│', " ");
+    let document: Value =
+        serde_json::from_slice(&fs::read(project.path("all.json")).unwrap_or_default())
+            .unwrap_or_default();
+    let reports = document["reports"].as_array().into_iter().flatten();
+    CrashResult {
+        code: output.status.code(),
+        text: Vec::from_iter(text.split_whitespace()).join(" "),
+        findings: reports
+            .filter_map(|report| report["findings"].as_array())
+            .flatten()
+            .cloned()
+            .collect(),
+    }
+}
+
+fn crash_test(project: &Project, arguments: &[&str]) -> CrashResult {
+    chaosrun(
+        project,
+        &[&["crash-test", "--json", "all.json"], arguments].concat(),
+    )
+}
+
+fn add_script(project: &Project, name: &str, text: &str) {
+    fs::write(project.path(name), text).unwrap();
+    fs::set_permissions(project.path(name), fs::Permissions::from_mode(0o755)).unwrap();
+}
+
+/// Tests one of the ways in which `store.sh` saves its counter.
+fn saving(way: &str, options: &[&str]) -> CrashResult {
+    let project = Project::new("");
+    add_script(&project, "store.sh", include_str!("crash_test/store.sh"));
+    let run = format!("./store.sh {way}");
+    let commands = [
+        "--setup",
+        "./store.sh setup",
+        "--run",
+        &run,
+        "--check",
+        "./store.sh check",
+    ];
+    crash_test(&project, &[&commands, options].concat())
+}
+
+fn build(project: &Project, command: &str) {
+    let status = Command::new("sh")
+        .args(["-c", command])
+        .current_dir(project.path(""))
+        .status();
+    assert!(status.unwrap().success(), "{command}");
+}
+
+/// A project with the adapter that `chaosrun sdk` prints, as the file `name`.
+fn with_template(language: &str, name: &str) -> Project {
+    let project = Project::new("");
+    build(
+        &project,
+        &format!(
+            "'{}' sdk {language} --adapter > {name}",
+            env!("CARGO_BIN_EXE_chaosrun")
+        ),
+    );
+    project
+}
+
+#[test]
+#[ignore = "runs hundreds of crash states"]
+fn each_classic_mistake_is_found_and_explained() {
+    for (way, parts) in [
+        (
+            "in-place",
+            &[
+                "The process was killed before the write to `counter`",
+                "`counter` is overwritten in place",
+            ][..],
+        ),
+        (
+            "unsynced-rename",
+            &[
+                "The rename of `new` to `counter` reached the disk; the write to `new` at offset 0, made before it, did not",
+                "Sync `new` after the write to `new` at offset 0 and before the rename",
+            ],
+        ),
+        (
+            "unsynced-directory",
+            &[
+                "but the rename of `new` to `counter` had not become durable",
+                "Sync the directory `/data` after the rename",
+                "warning: `/data/counter` was renamed, but `/data` was never synced",
+            ],
+        ),
+        (
+            "early-commit",
+            &[
+                "Power failed during fsync of `log`. The write to `log` at offset 0 reached the disk; the write",
+                "and before the write to `log` at offset 0. A replay with a sync there passes",
+            ],
+        ),
+        (
+            "retried-sync",
+            &[
+                "The error EIO was returned by fsync of `new`. Linux marks pages clean",
+                "went on, and printed",
+            ],
+        ),
+    ] {
+        assert_eq!(
+            saving(way, &[])
+                .expect(PROPERTY_FAILED, parts)
+                .findings
+                .len(),
+            1,
+            "{way}"
+        );
+    }
+}
+
+#[test]
+#[ignore = "runs hundreds of crash states on five file systems"]
+fn the_corrected_forms_pass() {
+    for way in ["safe-rename", "safe-commit"] {
+        let result = saving(
+            way,
+            &["--filesystem", "ext4,ext4-writeback,ext4-journal,xfs,btrfs"],
+        );
+        result.expect(PASSED, &["0 findings, on 5 of 5 file systems"]);
+        assert!(!result.text.contains("warning"), "{}", result.text);
+    }
+}
+
+#[test]
+#[ignore = "merge: boots an image of the host's programs"]
+fn only_a_test_that_has_tried_every_fault_at_some_change_passes() {
+    let kills = ["--faults", "process-kill"];
+    saving("safe-commit", &kills).expect(
+        PASSED,
+        &[
+            "stopped because every fault was tried",
+            " 0 findings, on 1 of 1",
+        ],
+    );
+    saving("safe-commit", &["--for", "1ms", "--filesystem", "ext4"])
+        .expect(INCONCLUSIVE, &["its time was up"]);
+    saving("no-such-way", &kills).expect(
+        USAGE,
+        &[
+            "without any fault, `check` exited with code 1",
+            "the counter is old",
+        ],
+    );
+    saving("safe-commit >/dev/null; exit 3", &kills)
+        .expect(USAGE, &["without any fault, `run` exited with code 3"]);
+    saving("no-such-way >/dev/null", &kills)
+        .expect(INCONCLUSIVE, &["no call changed a file on a mounted disk"]);
+}
+
+#[test]
+fn unusable_options_are_refused_before_anything_runs() {
+    let project = Project::new("");
+    let commands = ["--run", "true", "--check", "true"];
+    fs::create_dir_all(project.path("mine/input")).unwrap();
+    for (options, message) in [
+        (&["--run", "true"][..], "--check <COMMAND>"),
+        (
+            &["--adapter", "./missing"],
+            "the adapter `./missing` is not an executable file",
+        ),
+        (&["--adapter", "test.kdl"], "is not an executable file"),
+        (&["--adapter", "'"], "is not a command line"),
+        (
+            &[&commands[..], &["--file", "missing"]].concat(),
+            "cannot copy or write `missing`",
+        ),
+        (
+            &[&commands[..], &["--seeds", "1..2"]].concat(),
+            "no range of seeds",
+        ),
+        (
+            &[&commands[..], &["--out", "mine"]].concat(),
+            "`mine/input` was not written by",
+        ),
+        (
+            &[&commands[..], &["--image", "app:1", "--filesystem", "xfs"]].concat(),
+            "no tools to create XFS",
+        ),
+    ] {
+        crash_test(&project, options).expect(USAGE, &[message]);
+    }
+}
+
+#[test]
+fn the_printed_scenario_is_valid_and_has_the_programs_that_scripts_name() {
+    let project = Project::new("");
+    let directory = project.path("a b");
+    fs::create_dir(&directory).unwrap();
+    add_script(
+        &project,
+        "a b/save.sh",
+        "#!/bin/sh\n# sort\nmv new state && \"$(dirname \"$0\")/other.sh\"\n",
+    );
+    add_script(&project, "a b/other.sh", "#!/bin/sh\ncmp a b\n");
+    fs::write(directory.join("state"), "from a run on the host").unwrap();
+    let run = r#"./save.sh; sh -c './save.sh {node}'; "./save.sh"; cat ./state"#;
+    let mut command = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
+    command.current_dir(&directory).args([
+        "crash-test",
+        "--run",
+        run,
+        "--check",
+        "true",
+        "--print",
+    ]);
+    let text = String::from_utf8(command.output().unwrap().stdout).unwrap();
+    let script = directory
+        .canonicalize()
+        .unwrap()
+        .join("save.sh")
+        .display()
+        .to_string();
+    assert!(
+        text.contains(&format!(
+            "run \"'{script}'; sh -c '''{script}''' {{node}}';"
+        )),
+        "{text}"
+    );
+    assert!(text.contains("; cat ./state"), "{text}");
+    let has = |name: &str| {
+        directory
+            .join("chaosrun-out/crash-test/input/root/chaosrun-bin")
+            .join(name)
+            .is_symlink()
+    };
+    assert_eq!(
+        ["cat", "mv", "cmp", "sort"].map(has),
+        [true, true, true, false]
+    );
+    fs::write(directory.join("printed.kdl"), text).unwrap();
+    chaosrun(&project, &["list", "a b/printed.kdl"]).expect(PASSED, &["ext4-writeback", "btrfs"]);
+}
+
+#[test]
+#[ignore = "needs Go, and runs a thousand crash states"]
+fn the_templates_of_adapters_pass() {
+    for (language, name, command, adapter) in [
+        (
+            "c",
+            "adapter.c",
+            "cc -O2 -Wall -Wextra -Werror -o adapter adapter.c",
+            "./adapter",
+        ),
+        (
+            "rust",
+            "adapter.rs",
+            "rustc -O --edition 2021 adapter.rs",
+            "./adapter",
+        ),
+        ("go", "adapter.go", "go build adapter.go", "./adapter"),
+        ("python", "adapter.py", "true", "./adapter.py"),
+    ] {
+        let project = with_template(language, name);
+        build(&project, command);
+        let faults = if language == "python" {
+            "process-kill"
+        } else {
+            "process-kill,power-loss,call-error"
+        };
+        let options = [
+            "--adapter",
+            adapter,
+            "--operations",
+            "4",
+            "--filesystem",
+            "ext4",
+            "--faults",
+            faults,
+        ];
+        crash_test(&project, &options).expect(PASSED, &[" 0 findings"]);
+    }
+}
+
+#[test]
+#[ignore = "boots several images"]
+fn an_adapter_is_judged_byte_for_byte_and_must_follow_the_protocol() {
+    for (edit, code, message) in [
+        (
+            "s/ || fsync(directory)//",
+            PROPERTY_FAILED,
+            "an acknowledged write was lost",
+        ),
+        (
+            "s/int failed = ferror(file)/int failed = 0/",
+            PROPERTY_FAILED,
+            "The error EIO was returned by a read of",
+        ),
+        (
+            "s/fclose(file);$/& if (length > 1 << 20) value[length - 1] ^= 1;/",
+            PROPERTY_FAILED,
+            "which no write of it stored",
+        ),
+        (
+            "s/supports put get/hello/",
+            USAGE,
+            "the adapter's first line is `hello`",
+        ),
+        (
+            "s/%s ok x/%s value x/",
+            USAGE,
+            "which is no valid reply to `get`",
+        ),
+    ] {
+        let project = with_template("c", "adapter.c");
+        build(
+            &project,
+            &format!("sed '{edit}' adapter.c | cc -O2 -x c -o adapter -"),
+        );
+        let steps = if edit.contains("1 << 20") { "24" } else { "3" };
+        crash_test(
+            &project,
+            &[
+                "--adapter",
+                "./adapter",
+                "--operations",
+                steps,
+                "--cpu",
+                "1m",
+            ],
+        )
+        .expect(code, &[message]);
+    }
+}
+
+#[test]
+#[ignore = "runs and searches scenarios with many reboots"]
+fn an_ordinary_scenario_drives_an_adapter_and_gets_the_same_explanation() {
+    let project = with_template("c", "adapter.c");
+    let scenario = r#"scenario "store" schema=1 {
+        node "db" { disk "data" size="64MiB" filesystem="ext4" mount="/data" }
+        workload "key-value" client="./adapter"
+        faults { random rate="2/s" from="power-loss,process-kill,disk-full,disk-write-error" for="1ms..200ms" }
+        run duration="9s"
+    }"#;
+    fs::write(project.path("test.kdl"), scenario).unwrap();
+    build(&project, "cc -O2 -static -o adapter adapter.c");
+    chaosrun(&project, &["test.kdl", "--seeds", "1..4"]).expect(PASSED, &["4 passed"]);
+    build(
+        &project,
+        "sed 's/ || fsync(directory)//' adapter.c | cc -O2 -static -x c -o adapter -",
+    );
+    chaosrun(&project, &["explore", "test.kdl"])
+        .expect(PROPERTY_FAILED, &["Power failed", "LOST rename new →"]);
+}
+
+#[test]
+#[ignore = "needs libsqlite3-dev and liblmdb-dev, and runs thousands of crash states"]
+fn sqlite_and_lmdb_pass_unless_their_syncs_are_off() {
+    for flags in ["-lsqlite3", "-DLMDB -llmdb"] {
+        let project = Project::new("");
+        fs::write(
+            project.path("databases.c"),
+            include_str!("crash_test/databases.c"),
+        )
+        .unwrap();
+        build(&project, &format!("cc -O2 -o adapter databases.c {flags}"));
+        let test = |adapter| {
+            crash_test(
+                &project,
+                &[
+                    "--adapter",
+                    adapter,
+                    "--operations",
+                    "8",
+                    "--filesystem",
+                    "ext4",
+                ],
+            )
+        };
+        test("./adapter").expect(PASSED, &[]);
+        test("./adapter unsafe").expect(PROPERTY_FAILED, &["Power failed"]);
+        if flags.contains("LMDB") {
+            test("./adapter created-in-place").expect(PROPERTY_FAILED, &["cannot open: -30793"]);
+        }
+    }
+}
+
+#[test]
+#[ignore = "fetches git, and runs hundreds of crash states"]
+fn git_keeps_a_repository_whole_only_if_it_syncs_what_is_committed() {
+    let project = Project::new("");
+    let run = "for n in 1 2; do echo $n > file-$n && git add . && git commit -qm $n || exit; done";
+    let test = |fsync: &str| {
+        let setup = format!(
+            "git init -q . && git config user.name a && git config user.email a@example.com {fsync}"
+        );
+        let commands = [
+            "--setup",
+            &setup,
+            "--run",
+            run,
+            "--check",
+            "git fsck --no-reflogs",
+        ];
+        crash_test(
+            &project,
+            &[
+                &commands[..],
+                &["--packages", "git", "--filesystem", "ext4"],
+            ]
+            .concat(),
+        )
+    };
+    test("").expect(PROPERTY_FAILED, &["Power failed", "is empty"]);
+    test("&& git config core.fsync all").expect(PASSED, &[]);
+}
