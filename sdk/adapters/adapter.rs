@@ -1,7 +1,7 @@
 //! A key-value adapter: `chaosrun crash-test --adapter ./adapter`
 //!
-//! Replace `Store` with calls of your own store. A write must be durable when it returns. Add `delete`, `scan`,
-//! `transaction` and `maintain` if it has them.
+//! Replace `Store` with calls of your own store. A write must be durable when it returns. Add `delete`,
+//! `scan`, `transaction` and `maintain` if it has them.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};

@@ -65,7 +65,7 @@ impl StoreDriver<'_> {
         command
     }
 
-    /// Reports a problem. If the file system no longer accepts writes, it reboots the node, as an operator would.
+    /// Reports a problem. If the file system accepts no writes, it reboots the node, as an operator would.
     fn fail(&self, StoreProblem { error, output }: StoreProblem) {
         let is_unwritable = node::is_unwritable(self.directory);
         self.report(

@@ -1,5 +1,6 @@
 //! `chaosrun crash-test`: writes the scenario for a few commands or an adapter, and searches it.
 
+use std::io::ErrorKind::NotFound;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -97,7 +98,8 @@ fn variable(text: &str) -> Result<(String, String), &'static str> {
 
 impl From<CrashTestError> for Failure {
     fn from(error: CrashTestError) -> Self {
-        let is_missing = matches!(&error, CrashTestError::File { source, .. } if source.kind() == std::io::ErrorKind::NotFound);
+        let is_missing =
+            matches!(&error, CrashTestError::File { source, .. } if source.kind() == NotFound);
         let is_usage = is_missing || matches!(error, CrashTestError::Usage { .. });
         Self::new(
             if is_usage {
@@ -225,7 +227,7 @@ fn require_success_without_faults(results: &RunResults) -> Result<(), CrashTestE
             format!("without any fault, {}", finding.summary),
             |text, line| text + "\n  " + line,
         ),
-        help: "it starts in the data directory, with only the programs that it names; add other files with `--file`",
+        help: "it starts in the data directory, with only the programs that it names; see `--file`",
     })
 }
 

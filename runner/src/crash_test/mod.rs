@@ -1,4 +1,4 @@
-//! Crash tests: compiles a few commands or an adapter to an ordinary scenario, with the programs that it needs.
+//! Crash tests: compiles a few commands or an adapter to an ordinary scenario, with its programs.
 
 mod programs;
 mod python;
@@ -32,7 +32,7 @@ pub(crate) enum TestedProgram {
     },
 }
 
-/// Where the programs that commands name come from. Scripts and programs given by path always come from the host.
+/// Where the programs that commands name come from. Those given by path always come from the host.
 #[derive(Debug, Clone)]
 pub(crate) enum ProgramSource {
     Host,
@@ -74,8 +74,8 @@ impl CrashTestError {
 }
 
 impl CrashTest {
-    /// Replaces `input` with the scenario and its files, and returns the scenario's path. Also returns its text
-    /// for a file in the working directory.
+    /// Replaces `input` with the scenario and its files, and returns the scenario's path. Also returns its
+    /// text for a file in the working directory.
     pub fn write(mut self, input: &Path) -> Result<(PathBuf, String), CrashTestError> {
         let (file, root) = (input.join(SCENARIO), input.join("root"));
         if input.exists() {

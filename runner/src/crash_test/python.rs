@@ -90,8 +90,8 @@ pub(super) fn add(
     Ok(found)
 }
 
-/// Marks the copy of a compiled module as needing no check, if it is current. Files have other times in a guest,
-/// which would otherwise compile each module at each start. The header is that of PEP 552.
+/// Marks the copy of a compiled module as needing no check, if it is current. Files have other times in a
+/// guest, which would otherwise compile each module at each start. The header is that of PEP 552.
 fn keep_valid(compiled: &Path, copy: &Path) -> Option<()> {
     let module = compiled.file_name()?.to_str()?.split('.').next()?;
     let source = compiled

@@ -114,7 +114,8 @@ fn each_classic_mistake_is_found_and_explained() {
         (
             "unsynced-rename",
             &[
-                "The rename of `new` to `counter` reached the disk; the write to `new` at offset 0, made before it, did not",
+                "The rename of `new` to `counter` reached the disk; the write to `new` at offset 0, \
+                 made before it, did not",
                 "Sync `new` after the write to `new` at offset 0 and before the rename",
             ],
         ),
@@ -129,7 +130,7 @@ fn each_classic_mistake_is_found_and_explained() {
         (
             "early-commit",
             &[
-                "Power failed during fsync of `log`. The write to `log` at offset 0 reached the disk; the write",
+                "Power failed during fsync of `log`. The write to `log` at offset 0 reached the disk;",
                 "and before the write to `log` at offset 0. A replay with a sync there passes",
             ],
         ),
@@ -263,7 +264,8 @@ fn the_printed_scenario_is_valid_and_has_the_programs_that_scripts_name() {
     assert!(text.contains("; cat ./state"), "{text}");
     let has = |name: &str| {
         directory
-            .join("chaosrun-out/crash-test/input/root/chaosrun-bin")
+            .join("chaosrun-out/crash-test/input/root")
+            .join("chaosrun-bin")
             .join(name)
             .is_symlink()
     };

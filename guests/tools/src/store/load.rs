@@ -8,7 +8,7 @@ use super::node;
 
 /// Few keys make most writes replace a value.
 pub const KEYS: u64 = 12;
-/// A load of at least this length ends with a value of megabytes, which makes a store split, flush and compact.
+/// A load this long or longer ends with a value of megabytes, which makes a store split, flush and compact.
 /// It comes late, so that few timelines pay for it.
 const LONG_LOAD: u64 = 24;
 const LARGE_VALUE_BYTES: u64 = 1 << 20;

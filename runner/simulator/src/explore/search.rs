@@ -170,6 +170,24 @@ pub struct Search {
     pub suspects: BTreeSet<String>,
 }
 
+fn branch_yield(
+    branch: &PlannedBranch,
+    news: FailureNews,
+    new_sites: u64,
+    novelty: Novelty,
+) -> BranchYield {
+    match news {
+        FailureNews::New => BranchYield::NewFailure,
+        // A probe's site pays for that instead.
+        FailureNews::Repeated if branch.site.is_none() => BranchYield::KnownFailure,
+        // Nearly every branch of a large program hits some new edge.
+        _ if new_sites + novelty.outcomes > 0 || novelty.cell || novelty.goal_progress => {
+            BranchYield::Novelty
+        }
+        _ => BranchYield::Nothing,
+    }
+}
+
 impl Search {
     /// Starts a search whose root is the ready cluster at `ready_ns`, with the state `observed`. Its only
     /// technique is the corpus.
@@ -337,16 +355,7 @@ impl Search {
                 .ok()
                 .filter(|ns| (1..self.settings.stretch_ns).contains(ns));
         }
-        let gain = match news {
-            FailureNews::New => BranchYield::NewFailure,
-            // A probe's site pays for that instead.
-            FailureNews::Repeated if branch.site.is_none() => BranchYield::KnownFailure,
-            // Nearly every branch of a large program hits some new edge.
-            _ if new_sites + novelty.outcomes > 0 || novelty.cell || novelty.goal_progress => {
-                BranchYield::Novelty
-            }
-            _ => BranchYield::Nothing,
-        };
+        let gain = branch_yield(&branch, news, new_sites, novelty);
         self.scheduler
             .charge_result(&branch, (summary.instructions, length_ns), gain);
         self.record_stats(&branch, summary, novelty);

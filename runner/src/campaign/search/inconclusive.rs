@@ -112,7 +112,7 @@ pub(super) fn add_untried_faults(search: &Search, reason: &str, report: &mut Run
             "shorten the workload",
         )
     } else if !has_changes {
-        let help = "check that the program keeps its files in the data directory, and changes them with system calls";
+        let help = "check that the program changes files in the data directory with system calls";
         ("no call changed a file on a mounted disk".to_owned(), help)
     } else {
         return;

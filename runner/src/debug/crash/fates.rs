@@ -78,7 +78,7 @@ fn fate(
     }
 }
 
-/// Compares a write with what is `found` in its place, apart from the ranges that later operations have changed.
+/// Compares a write with what is `found` in its place, apart from ranges that later operations changed.
 fn write_fate(
     offset: u64,
     data: &[u8],

@@ -240,7 +240,8 @@ impl CrashStory {
         match last.action {
             FileAction::Truncate(0) if last.old_size > Some(0) => {
                 format!(
-                    "`{name}` is overwritten in place: it had been emptied, and had no new contents yet. {advice}"
+                    "`{name}` is overwritten in place: it had been emptied, and had no new contents yet. \
+                     {advice}"
                 )
             }
             FileAction::Write {

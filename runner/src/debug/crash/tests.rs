@@ -144,7 +144,8 @@ fn the_story_is_about_the_file_that_the_failure_names() {
     ];
     let story = story(judged(operations, &[("state", 1, &[])]), "state is empty");
     let text = story.explanation().replace('\n', " ");
-    let order = "The rename of `new` to `state` reached the disk; the write to `new` at offset 0, made before it, did not.";
+    let order = "The rename of `new` to `state` reached the disk; the write to `new` at offset 0, \
+                 made before it, did not.";
     assert!(
         text.contains(order) && !text.contains("debug.log") && !text.contains('\u{1b}'),
         "{text}"

@@ -56,8 +56,8 @@ pub(crate) struct ExplainedCrash {
 }
 
 impl ExplainedCrash {
-    /// When and in which thread the operation with this index returned, and the trigger that reaches the fault's
-    /// call from there, however long that takes.
+    /// When and in which thread the operation with this index returned, and the trigger that reaches the
+    /// fault's call from there, however long that takes.
     pub fn trigger_after(&self, index: usize) -> Option<((u64, u64), CallTrigger)> {
         let hit = self.story.hit.min(self.calls.len().checked_sub(1)?);
         let is_after = self.phase == CallPhase::After;
@@ -264,8 +264,8 @@ impl DebugSession<'_> {
         own_frame(&self.stack(&self.plan.nodes[node].name, None).ok()?)
     }
 
-    /// The operations up to a fault at `at_ns`, and after it if it fails a call. Also returns the index of the
-    /// last call at `site`, or else their number.
+    /// The operations up to a fault at `at_ns`, and after it if it fails a call. Also returns the index of
+    /// the last call at `site`, or else their number.
     fn calls_around(
         &mut self,
         node: usize,

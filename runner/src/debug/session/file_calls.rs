@@ -116,7 +116,7 @@ impl FileCall {
         }
     }
 
-    /// Asks the kernel which file and offset the call is about to use. Returns whether the call can change anything.
+    /// Asks the kernel which file and offset the call will use. Returns whether it can change anything.
     fn identify(&mut self, caller: &mut GuestCaller<'_>) -> io::Result<bool> {
         let Self {
             operation,
@@ -191,8 +191,8 @@ impl FileCall {
     }
 }
 
-/// Removes the output that promises nothing, because it only goes down a pipeline or repeats a promise. That of
-/// a crash test's command goes to a disk, and that of an adapter comes from a process that uses files.
+/// Removes the output that promises nothing, because it only goes down a pipeline or repeats a promise. That
+/// of a crash test's command goes to a disk, and that of an adapter comes from a process that uses files.
 pub(super) fn remove_chatter(calls: &mut Vec<FileCall>, hit_ns: Option<u64>) {
     let is_told = |call: &FileCall| matches!(call.operation.action, FileAction::Tell(_));
     let is_printed = |call: &FileCall| is_told(call) && call.call.is_none();

@@ -96,8 +96,12 @@ pub(super) static WORKLOAD: SectionDef = SectionDef {
         ),
         key("allow", ValueType::Choices(TOLERATED_ANOMALIES), "Behaviors that do not count as violations."),
         key("concurrency", ValueType::Int(1, 100), "The number of connections.").default("6"),
-        key("timeout", ValueType::Duration, "The time after which an operation's outcome is unknown. `key-value` and `commands` wait for 30 \
-             seconds, and then fail.")
+        key(
+            "timeout",
+            ValueType::Duration,
+            "The time after which an operation's outcome is unknown. `key-value` and `commands` wait for 30 \
+             seconds, and then fail.",
+        )
             .default("2s"),
         key(
             "keys",
@@ -134,7 +138,7 @@ pub(super) static WORKLOAD: SectionDef = SectionDef {
         ),
         key("file", ValueType::Block(&FILE), "A file that the adapter needs.").many(),
         key("env", ValueType::Map, "The adapter's environment variables.").many(),
-        key("command", ValueType::Texts, "For `key-value`: the adapter with its arguments, instead of `client`."),
+        key("command", ValueType::Texts, "For `key-value`: the adapter and arguments, instead of `client`."),
         key(
             "operations",
             ValueType::Int(1, 100_000),

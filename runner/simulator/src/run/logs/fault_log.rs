@@ -21,8 +21,8 @@ pub(crate) struct FaultLog {
     pub(crate) strength: u64,
 }
 
-/// Ranks faults by how rare they are: a kill, a plain power loss, lost pages, a torn page and an error. Any two
-/// faults are stronger than one.
+/// Ranks faults by how rare they are: a kill, a plain power loss, lost pages, a torn page and an error. Any
+/// two faults are stronger than one.
 fn strength(fault: &InjectedFault) -> u64 {
     let detail = |key: &str| {
         fault

@@ -94,7 +94,7 @@ fault!(
                 "keep",
                 ValueType::Text,
                 "The unflushed pages that survive: `none`, `all`, `first N`, `all but N`, `pattern BITS` \
-                 or `holes`. See [crash states](CALLS.md#crash-states). It changes the default of `torn` to 0%."
+                 or `holes`. See [crash states](CALLS.md#crash-states). With it, `torn` defaults to 0%."
             ),
             key(
                 "write-back",
