@@ -154,16 +154,16 @@ fn a_power_loss_keeps_what_the_guest_has_written_back() {
 #[test]
 #[ignore = "merge: reboots a node several times"]
 fn a_disk_with_large_sectors_tears_no_page() {
-    let cut = |nth| {
-        format!(
-            r#"before syscall=fdatasync nth={nth} flush=1 {{ power-loss torn="100%" restart-after="10ms" }}"#
-        )
-    };
-    let is_old = |scenario: &str, nth| found_after(scenario, &cut(nth)) == json!(vec![nth - 1; 4]);
-    assert!(!(2..9).all(|nth| is_old(PAGES, nth)));
+    let cut =
+        r#"before syscall=fdatasync nth=3 flush=1 { power-loss torn="100%" restart-after="10ms" }"#;
+    let with_seed = |seed| PAGES.replace("seed=1", &format!("seed={seed}"));
+    let is_old = |scenario: &String| found_after(scenario, cut) == json!([2, 2, 2, 2]);
+    let torn = (2..9)
+        .map(with_seed)
+        .find(|scenario| !is_old(scenario))
+        .unwrap();
     assert!(is_old(
-        &PAGES.replace("filesystem=", r#"sector-size="4KiB" filesystem="#),
-        3
+        &torn.replace("filesystem=", r#"sector-size="4KiB" filesystem="#)
     ));
 }
 

@@ -256,9 +256,7 @@ fn the_printed_scenario_is_valid_and_has_the_programs_that_scripts_name() {
         .display()
         .to_string();
     assert!(
-        text.contains(&format!(
-            "run \"'{script}'; sh -c '''{script}''' {{node}}';"
-        )),
+        text.contains(&format!("run \"'{script}'; sh -c '''{script}'' {{node}}';")),
         "{text}"
     );
     assert!(text.contains("; cat ./state"), "{text}");

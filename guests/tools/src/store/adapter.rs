@@ -168,7 +168,8 @@ impl AdapterProcess {
             })?;
             let invalid = || {
                 format!(
-                    "the adapter printed `{:.80}`, which is no valid reply to `{name}`; log to standard error",
+                    "the adapter printed `{:.80}`, which is no valid reply to `{name}`; \
+                     write logs to standard error",
                     reply::excerpt(&line)
                 )
             };

@@ -7,7 +7,7 @@ mod contents;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use chaosrun_language::plan::workload::STORE_EVENT;
 use serde::Deserialize;
@@ -24,6 +24,8 @@ use crate::outcome::{FindingKind, PropertyKind};
 use contents::ExpectedContents;
 
 pub(super) const KIND: PropertyKind = PropertyKind::Always;
+/// Init takes and frees the inodes of a full disk one by one, so the guest lags behind the fault.
+const AFTERMATH_NS: u64 = 5_000_000_000;
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct StoreChecker {
@@ -32,8 +34,11 @@ pub(super) struct StoreChecker {
     node: String,
     is_finite: bool,
     contents: ExpectedContents,
-    /// The active faults, except for crashes, which end before the store starts again.
-    lasting_faults: BTreeSet<u64>,
+    /// The active faults, except for crashes, which end before the store starts again. Those that take
+    /// space or memory have their start times.
+    lasting_faults: BTreeMap<u64, Option<u64>>,
+    /// Until when the guest may still feel such a fault.
+    aftermath_end_ns: u64,
     /// Whether a fault has hit the current attempt.
     is_disturbed: bool,
     /// The number of verifications, and whether the last one came after all faults.
@@ -65,9 +70,12 @@ impl StoreChecker {
     }
 
     /// Returns a result if the step decides the property.
-    fn step(&mut self, step: StoreStep) -> Option<CheckResult> {
+    fn step(&mut self, step: StoreStep, time_ns: u64) -> Option<CheckResult> {
         match step {
-            StoreStep::Start { .. } => self.is_disturbed = !self.lasting_faults.is_empty(),
+            StoreStep::Start { .. } => {
+                self.is_disturbed =
+                    !self.lasting_faults.is_empty() || time_ns < self.aftermath_end_ns
+            }
             StoreStep::Write { id, changes } => {
                 if !self.contents.begin_write(id, changes) {
                     let reason = "too many writes have an unknown outcome";
@@ -151,17 +159,30 @@ impl Checker for StoreChecker {
                 if nodes.is_empty() || nodes.contains(&self.node) =>
             {
                 (self.is_verified, self.is_disturbed) = (false, true);
-                self.lasting_faults
-                    .extend((!["process", "node"].contains(&&**class)).then_some(id));
+                if !["process", "node"].contains(&&**class) {
+                    let began_ns = ["disk", "memory"]
+                        .contains(&&**class)
+                        .then_some(observation.time_ns);
+                    self.lasting_faults.insert(*id, began_ns);
+                }
             }
-            ObservationKind::FaultEnded { id } => _ = self.lasting_faults.remove(id),
+            ObservationKind::FaultEnded { id } => {
+                if self
+                    .lasting_faults
+                    .remove(id)
+                    .flatten()
+                    .is_some_and(|began_ns| began_ns < observation.time_ns)
+                {
+                    self.aftermath_end_ns = observation.time_ns.saturating_add(AFTERMATH_NS);
+                }
+            }
             ObservationKind::Event { name, details }
                 if name == STORE_EVENT
                     && details["workload"] == *self.workload
                     && observation.node == Some(&self.node) =>
             {
                 let result = match StoreStep::deserialize(details) {
-                    Ok(step) => self.step(step),
+                    Ok(step) => self.step(step, observation.time_ns),
                     Err(error) => Some(CheckResult::inconclusive(
                         &self.name,
                         KIND,

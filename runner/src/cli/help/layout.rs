@@ -355,4 +355,5 @@ const LAYOUTS: &[(&str, &[Section], &str)] = &[
     ),
     ("doctor", &[(MAIN, "full kernel json")], "no-build"),
     ("schema", &[(MAIN, "write")], "no-build"),
+    ("sdk", &[(MAIN, "adapter")], "no-build"),
 ];

@@ -21,10 +21,16 @@ fn step(name: &str) -> Value {
     json!({"step": name, "what": "it", "error": "it exited", "output": "", "is_unwritable": false})
 }
 
-/// A string starts a fault of that class, and null ends it.
+/// A string starts a fault of that class, and null ends it. A number lets that many seconds pass.
 fn judge(is_finite: bool, steps: &[Value]) -> CheckResult {
     let mut checker = StoreChecker::new("recovers", "kv", "db", is_finite);
+    let times = steps.iter().scan(0, |now_ns, step| {
+        *now_ns += step.as_u64().unwrap_or(0) * 1_000_000_000;
+        Some(*now_ns)
+    });
+    let mut times = [0].into_iter().chain(times);
     let kinds = steps.iter().cloned().map(|mut details| match details {
+        Value::Number(_) => ObservationKind::FaultEnded { id: 0 },
         Value::String(class) => ObservationKind::FaultBegan {
             id: 1,
             class,
@@ -46,7 +52,7 @@ fn judge(is_finite: bool, steps: &[Value]) -> CheckResult {
     ) {
         checker.observe(&Observation {
             seq,
-            time_ns: seq,
+            time_ns: times.next().unwrap(),
             node: Some("db"),
             pid: None,
             kind,
@@ -130,6 +136,23 @@ fn only_a_fault_during_an_attempt_excuses_its_failure() {
         verdict(&[&start, kill, &start, &failed, end]),
         Verdict::Fail
     );
+}
+
+#[test]
+fn a_full_disk_excuses_failures_only_for_a_while_after_its_end() {
+    let verdict = |seconds| {
+        let steps = [
+            json!("disk"),
+            json!(1),
+            Value::Null,
+            json!(seconds),
+            step("start"),
+            step("failed"),
+            step("done"),
+        ];
+        judge(true, &steps).verdict
+    };
+    assert_eq!([1, 6].map(verdict), [Verdict::Pass, Verdict::Fail]);
 }
 
 #[test]
