@@ -204,7 +204,15 @@ fn scalar(value: Value) -> KdlValue {
 /// Converts a recorded fault to its scenario declaration, with every random choice made explicit.
 pub(crate) fn fault(fault: &InjectedFault) -> NodeBuilder {
     /// Details that become child nodes, or that only describe the fault's effect.
-    const NOT_PROPERTIES: [&str; 6] = ["call", "sides", "command", "source", "lasted_ns", "why"];
+    const NOT_PROPERTIES: [&str; 7] = [
+        "id",
+        "call",
+        "sides",
+        "command",
+        "source",
+        "lasted_ns",
+        "why",
+    ];
     let section = FaultKind::from_name(&fault.name).map(FaultKind::section);
     let (details, targets) = (&fault.details.named, &fault.affected_nodes);
     let sides = details.get("sides").and_then(Value::as_array);
@@ -213,6 +221,8 @@ pub(crate) fn fault(fault: &InjectedFault) -> NodeBuilder {
         let list = (!targets.is_empty()).then(|| targets.join(","));
         node = if fault.class == Family::Network.name() {
             node.prop("from", list)
+        } else if let Some(name) = fault.action_name() {
+            node.arg(name).args(targets.clone())
         } else if section.is_none_or(|section| section.args.first() == Some(&"target")) {
             node.args(targets.clone())
         } else {

@@ -367,7 +367,8 @@ mod tests {
         let mut scenarios = campaign
             .load(&[Path::new(env!("CARGO_MANIFEST_DIR")).join(file)])
             .unwrap();
-        scenarios.retain(|scenario| scenario.plan().variant == "right");
+        scenarios.retain(|scenario| scenario.plan().matrix_variant() == "right");
+        scenarios.truncate(1);
         let plan = &mut scenarios[0].compiled.plan;
         plan.properties
             .retain(|property| !property.name.starts_with("history: "));

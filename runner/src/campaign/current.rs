@@ -114,12 +114,14 @@ fn locate(recording: &Recording, no_build: bool) -> Option<PathBuf> {
 /// Whether `plan` is the recorded scenario, or the scenario whose search produced the recorded
 /// finding.
 fn is_version_of(plan: &Plan, recorded: &Plan) -> bool {
-    let finding = match plan.variant.as_str() {
+    let finding = match plan.matrix_variant() {
         "" => format!("{}-finding-", plan.name),
         variant => format!("{}-{variant}-finding-", plan.name),
     };
-    (&plan.name, &plan.variant) == (&recorded.name, &recorded.variant)
-        || recorded.name.starts_with(&finding)
+    let is_same =
+        (&plan.name, plan.matrix_variant()) == (&recorded.name, recorded.matrix_variant());
+    (is_same || recorded.name.starts_with(&finding))
+        && plan.settings.agrees_with(&recorded.settings)
 }
 
 /// Describes a network, node, disk or guest that `recorded` has and `plan` lacks. Faults can refer

@@ -108,6 +108,10 @@ impl<'a> ExerciseAudit<'a> {
                 .iter()
                 .for_each(|generator| audit.generator(generator));
             workloads(plan).for_each(|workload| audit.workload(workload));
+            plan.faults
+                .actions
+                .keys()
+                .for_each(|name| audit.action(name));
             audit.remarks();
         }
         audit
@@ -163,6 +167,20 @@ impl<'a> ExerciseAudit<'a> {
         let Some((name, counts)) = idle.first() else {
             return;
         };
+        // A finding often needs an action that another fault interrupts.
+        let is_interrupted = trigger
+            .faults
+            .iter()
+            .all(|fault| fault.action.kind().family() == Family::Action)
+            && counts.injected > 0
+            && self
+                .account
+                .faults_by_kind()
+                .keys()
+                .any(|kind| !kind.starts_with("action"));
+        if is_interrupted {
+            return;
+        }
         let weight = match idle.len() == trigger.faults.len() {
             true => self.weight_of_block(repeats),
             false => ShortfallWeight::Remark,
@@ -180,6 +198,14 @@ impl<'a> ExerciseAudit<'a> {
             account.faults_of([name].into_iter()),
             account.fired.get(name).copied().unwrap_or(0),
         );
+        if generator
+            .kinds
+            .iter()
+            .all(|kind| kind.family() == Family::Action)
+        {
+            // Each action is judged by itself.
+            return;
+        }
         if counts.effective == 0 {
             let was_blocked = counts.injected == 0 && (counts.skipped > 1 || draws >= MIN_DRAWS);
             let is_chance = account.timelines == 1 && !was_blocked;
@@ -205,6 +231,34 @@ impl<'a> ExerciseAudit<'a> {
         if !idle.is_empty() {
             let text = format!("these kinds of `{name}` had no effect: {}", idle.join(", "));
             self.add(ShortfallWeight::Remark, name, text);
+        }
+    }
+
+    fn action(&mut self, name: &str) {
+        let block = format!("action {name}");
+        let counts = self
+            .account
+            .faults_by_kind()
+            .remove(&block)
+            .unwrap_or_default();
+        let mut kinds = self
+            .plan
+            .faults
+            .random
+            .iter()
+            .flat_map(|generator| &generator.kinds);
+        if counts.effective == 0 && kinds.any(|kind| kind.family() == Family::Action) {
+            let weight = if counts.injected < FEW_OPERATIONS {
+                ShortfallWeight::Remark
+            } else {
+                ShortfallWeight::Gap
+            };
+            let attempts = counted(counts.injected, "attempt", "attempts");
+            self.add(
+                weight,
+                &block,
+                format!("the action `{name}` never succeeded in {attempts}; see the consoles"),
+            );
         }
     }
 

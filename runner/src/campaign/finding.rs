@@ -215,7 +215,7 @@ impl FindingCandidate<'_> {
     ) -> String {
         let plan = &mut self.plan();
         plan.run.stop_on_failure &= !self.continued;
-        let variant = match plan.variant.as_str() {
+        let variant = match plan.matrix_variant() {
             "" => String::new(),
             variant => format!("-{variant}"),
         };
@@ -321,6 +321,7 @@ impl Sweep<'_> {
             .ok_or_else(|| ScenarioEdited(self.selected.file.clone()))
             .classify(ErrorClass::InvalidScenario)?;
         let selected = SelectedScenario {
+            combination: (0, 1),
             file,
             hash: blake3::hash(text.as_bytes()).to_hex().to_string(),
             compiled,

@@ -132,7 +132,7 @@ impl Campaign {
         // Invalid seeds are reported when the scenario runs.
         selected.retain(|scenario| {
             !self
-                .seeds(scenario.plan(), seeds)
+                .seeds(scenario, seeds)
                 .is_ok_and(|seeds| seeds.is_empty())
         });
         let mut reader = GuestSourceReader::default();
@@ -157,12 +157,13 @@ impl Campaign {
         Ok(())
     }
 
-    /// The seeds of `plan` that belong to this CI partition.
+    /// The seeds of a scenario that belong to this CI partition, and that draw its settings.
     pub(super) fn seeds(
         &self,
-        plan: &Plan,
+        scenario: &SelectedScenario,
         choice: &SeedChoice,
     ) -> Result<Vec<u64>, CampaignError> {
+        let (plan, (index, count)) = (scenario.plan(), scenario.combination);
         let seeds = match *choice {
             SeedChoice::Scenario => SeedRange::between(plan.run.seed_first, plan.run.seed_last),
             SeedChoice::One(seed) => SeedRange::one(seed),
@@ -174,7 +175,13 @@ impl Campaign {
         if let Some(seed) = seeds.iter().find(|seed| i64::try_from(*seed).is_err()) {
             return Err(SeedChoiceError::TooLarge(seed)).classify(ErrorClass::Usage);
         }
-        let is_ours = |seed: &u64| self.options().selection.has_seed(plan, *seed);
+        // With fewer seeds than combinations, each runs with all of them.
+        let draws_it = |seed: u64| {
+            seeds.count() < count.into()
+                || seed % u64::from(count) == u64::from((index + 1) % count)
+        };
+        let is_ours =
+            |seed: &u64| draws_it(*seed) && self.options().selection.has_seed(plan, *seed);
         Ok(seeds.iter().filter(is_ours).collect())
     }
 }

@@ -57,6 +57,23 @@ pub struct RunOptions {
     pub(crate) repeats_recorded_faults: bool,
 }
 
+impl RunOptions {
+    /// Divides the budgets among the combinations of a scenario's drawn settings.
+    fn share_of(&self, scenario: &SelectedScenario, all: &[SelectedScenario]) -> Self {
+        let sharing = all.iter().filter(|other| {
+            other.file == scenario.file && scenario.plan().shares_seeds_with(other.plan())
+        });
+        let count = sharing.count().max(1) as u32;
+        let [time_budget, cpu_budget] =
+            [self.time_budget, self.cpu_budget].map(|budget| Some(budget? / count));
+        Self {
+            time_budget,
+            cpu_budget,
+            ..self.clone()
+        }
+    }
+}
+
 /// The reports of a sweep, a search or a minimization.
 #[derive(Debug)]
 #[non_exhaustive]
@@ -145,9 +162,9 @@ impl Campaign {
     ) -> Result<PreparedScenarios<'a>, CampaignError> {
         self.require_any(scenarios)?;
         let plans: Vec<&Plan> = scenarios.iter().map(SelectedScenario::plan).collect();
-        plans
+        scenarios
             .iter()
-            .try_for_each(|plan| self.seeds(plan, &options.seeds).map(drop))?;
+            .try_for_each(|scenario| self.seeds(scenario, &options.seeds).map(drop))?;
         let dirs = OutputDir::paths_for(options.out.as_deref(), &plans);
         // Open every directory now, to fail before anything is built or run. Each lock holds a file
         // descriptor, so only the directory of the next scenario stays locked.
@@ -206,7 +223,7 @@ impl Campaign {
             let bundler = ImageBundler::new(self, scenario, images);
             let options = &match start {
                 StartPoint::Merge(sets) => sets[index].options(options),
-                _ => options.clone(),
+                _ => options.share_of(scenario, scenarios),
             };
             let sweep = Sweep {
                 ready: ready.as_ref().map(|ready| ready as _),
@@ -352,7 +369,7 @@ impl Campaign {
             images: bundler.images,
             bundler,
             out_dir,
-            seeds: self.seeds(bundler.selected.plan(), &options.seeds)?,
+            seeds: self.seeds(bundler.selected, &options.seeds)?,
             other_runs: ReachabilityTally::default(),
             from: None,
             ready: None,

@@ -28,6 +28,8 @@ pub struct SelectedScenario {
     pub(crate) guest_sources: GuestSourceFiles,
     /// The boot images, if they come from a recording instead of the project.
     pub(crate) recorded: Option<Arc<RecordedInputs>>,
+    /// The index of its combination of drawn settings, and their number. They divide seeds and budgets.
+    pub(crate) combination: (u32, u32),
 }
 
 impl SelectedScenario {
@@ -61,7 +63,18 @@ impl SelectedScenario {
         let text = std::fs::read(&checked.path).unwrap_or_default();
         let hash = blake3::hash(&text).to_hex().to_string();
         let sources = Arc::new(checked.sources);
-        let select = |compiled| Self {
+        let combination = |(index, own): (usize, &CompiledPlan)| {
+            let count = |plans: &[CompiledPlan]| {
+                plans
+                    .iter()
+                    .filter(|other| own.plan.shares_seeds_with(&other.plan))
+                    .count() as u32
+            };
+            (count(&checked.plans[..index]), count(&checked.plans).max(1))
+        };
+        let combinations = Vec::from_iter(checked.plans.iter().enumerate().map(combination));
+        let select = |(compiled, combination)| Self {
+            combination,
             sources: Arc::clone(&sources),
             file: checked.path.clone(),
             hash: hash.clone(),
@@ -69,7 +82,12 @@ impl SelectedScenario {
             guest_sources: GuestSourceFiles::default(),
             recorded: None,
         };
-        checked.plans.into_iter().map(select).collect()
+        checked
+            .plans
+            .into_iter()
+            .zip(combinations)
+            .map(select)
+            .collect()
     }
 
     /// The scenario of the recording at `path`, with its recorded boot images.
@@ -86,6 +104,7 @@ impl SelectedScenario {
             hash,
             compiled: CompiledPlan { plan, origins },
             sources: Arc::default(),
+            combination: (0, 1),
             guest_sources: GuestSourceFiles::default(),
             recorded: Some(Arc::new(RecordedInputs::restore(
                 campaign, path, recording,

@@ -8,6 +8,7 @@
 
 mod pair;
 
+mod action;
 mod boots;
 mod calls;
 mod clock;
@@ -34,6 +35,7 @@ use chaosrun::scenario::vocab::FaultKind;
 #[test]
 fn every_kind_of_fault_has_a_test() {
     let files = [
+        action::TESTED,
         network::TESTED,
         link_down::TESTED,
         disk::TESTED,

@@ -141,7 +141,16 @@ impl Observed {
 /// asserts that only the first run injected a fault of this kind.
 pub fn pair(base: &str, kind: &str, faults: &str, control: &str) -> (Arc<Observed>, Arc<Observed>) {
     let (with, without) = (observe(base, faults), observe(base, control));
-    let injected = |observed: &Observed| observed.outcome.faults.get(kind).copied().unwrap_or(0);
+    let injected = |observed: &Observed| match kind {
+        // Actions do not count as faults.
+        "action" => observed
+            .outcome
+            .events
+            .iter()
+            .filter(|event| event.summary().starts_with(kind))
+            .count() as u64,
+        _ => observed.outcome.faults.get(kind).copied().unwrap_or(0),
+    };
     assert!(injected(&with) > 0, "no {kind} was injected");
     assert_eq!(injected(&without), 0, "the control has a {kind}, too");
     (with, without)

@@ -2,6 +2,7 @@
 //! misbehaving guests (`guests/misbehave`), failing hosts, signals and selection options. They
 //! check exit codes, printed output and output files.
 
+mod actions;
 mod antithesis;
 mod call_table;
 mod canaries;

@@ -421,13 +421,28 @@ impl InjectedFault {
         self
     }
 
+    /// The action's name, if this is an action.
+    pub fn action_name(&self) -> Option<&str> {
+        self.details
+            .named
+            .get("id")
+            .filter(|_| self.name == "action")?
+            .as_str()
+    }
+
+    /// The kind, which for an action includes its name: `power-loss` or `action compact`.
+    pub fn specific_kind(&self) -> String {
+        self.action_name()
+            .map_or_else(|| self.name.clone(), |name| format!("action {name}"))
+    }
+
     /// Describes the fault in one line, such as `partition fault on n1, n2 for 3 s` or `partition
     /// fault on n1, n2 ended after 3 s`.
     pub fn summary(&self) -> String {
         // The HTML timeline finds a fault's event by this leading name.
         let mut line = match self.name.as_str() {
             // These steps of a schedule are not disturbances in themselves.
-            "exec" | "heal" | "restart" | "resume" => self.name.clone(),
+            "action" | "exec" | "heal" | "restart" | "resume" => self.specific_kind(),
             name => format!("{name} fault"),
         };
         if !self.affected_nodes.is_empty() {
@@ -454,7 +469,11 @@ impl InjectedFault {
         }
         // An ineffective fault must not read like an effective one.
         if let Some(why) = self.details.named.get("why").and_then(Value::as_str) {
-            line.push_str(" had no effect: ");
+            line.push_str(if self.name == "action" {
+                " did not succeed: "
+            } else {
+                " had no effect: "
+            });
             line.push_str(why);
         }
         line

@@ -89,7 +89,9 @@ fn ranked_faults<'a>(
 fn unscheduled_outcome(fault: &InjectedFault, start_ns: u64, later: &[&RunEvent]) -> Option<usize> {
     let mut is_latest = true;
     later.iter().position(|event| {
-        let Some(other) = fault_of(event).filter(|other| other.name == fault.name) else {
+        let Some(other) =
+            fault_of(event).filter(|other| other.specific_kind() == fault.specific_kind())
+        else {
             return false;
         };
         is_latest &= !other.is_start();

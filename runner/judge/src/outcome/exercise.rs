@@ -179,18 +179,27 @@ impl ExerciseAccount {
 
     /// The account in one line, or `None` if there were no faults, operations or checks of recovery.
     pub fn summary(&self) -> Option<String> {
-        let faults: FaultCounts = sum(self.faults.values().flat_map(BTreeMap::values));
+        let [actions, faults]: [FaultCounts; 2] = [true, false].map(|is_action| {
+            let kinds = self.faults.values().flatten();
+            sum(kinds
+                .filter(|(kind, _)| kind.starts_with("action") == is_action)
+                .map(|(_, counts)| counts))
+        });
         let OperationCounts {
             invoked,
             ok,
             failed,
         } = sum(self.operations.values().flat_map(BTreeMap::values));
         let mut parts = Vec::new();
-        if !self.faults.is_empty() {
+        if faults.injected > 0 || faults.skipped > 0 {
             let [injected, effective] = [faults.injected, faults.effective].map(thousands);
             parts.push(format!(
                 "faults: {injected} injected, {effective} had an effect"
             ));
+        }
+        if actions.injected > 0 {
+            let [started, succeeded] = [actions.injected, actions.effective].map(thousands);
+            parts.push(format!("actions: {started} started, {succeeded} succeeded"));
         }
         if invoked > 0 {
             let unknown = invoked.saturating_sub(ok).saturating_sub(failed);

@@ -22,12 +22,26 @@ struct WorkloadStatus {
     /// How often a final read was repeated because the servers disagreed.
     #[serde(default)]
     disagreements: u64,
+    /// The latest result of the servers' own checks.
+    check: Option<ServerCheck>,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+enum ServerCheck {
+    /// Names the checks that all servers have passed.
+    Sound(String),
+    Damaged(String),
+    /// The hashes of two servers stay different.
+    Differs(String),
+    Unavailable(String),
 }
 
 pub(super) const fn kind(goal: RecoveryGoal) -> PropertyKind {
     match goal {
         RecoveryGoal::WritesResume | RecoveryGoal::FinalRead => PropertyKind::Liveness,
         RecoveryGoal::ReplicasAgree => PropertyKind::Convergence,
+        RecoveryGoal::ServersConsistent => PropertyKind::Convergence,
     }
 }
 
@@ -79,6 +93,7 @@ impl RecoveryChecker {
             RecoveryGoal::WritesResume => "a write succeeded".to_owned(),
             RecoveryGoal::FinalRead => format!("read back {keys}"),
             RecoveryGoal::ReplicasAgree => format!("all servers agreed on {keys}"),
+            RecoveryGoal::ServersConsistent => return self.checked_servers(reached),
         };
         let delay = human_duration(reached.time_ns.saturating_sub(self.quiet_ns.unwrap_or(0)));
         let reason = format!("{what}, {delay} into the quiet period");
@@ -92,6 +107,25 @@ impl RecoveryChecker {
             .with_counts(1, 0)
     }
 
+    fn checked_servers(&self, reached: &ObservationRef) -> CheckResult {
+        let kind = kind(self.goal);
+        let result = match &self.status.check {
+            Some(ServerCheck::Sound(checks)) => {
+                CheckResult::pass(&self.name, kind, format!("passed {checks}")).with_counts(1, 0)
+            }
+            Some(ServerCheck::Damaged(what)) => {
+                CheckResult::fail(&self.name, kind, FindingKind::Invariant, what)
+                    .evidence("anomaly", "damaged data")
+            }
+            _ => CheckResult::inconclusive(
+                &self.name,
+                kind,
+                "the workload withdrew the result of its check",
+            ),
+        };
+        result.observed_at(reached)
+    }
+
     fn not_reached(&self, end: &RunEnd) -> CheckResult {
         let inconclusive = |why: &str| CheckResult::inconclusive(&self.name, kind(self.goal), why);
         if let Some(why) = end.cut_short() {
@@ -101,6 +135,17 @@ impl RecoveryChecker {
             .quiet_ns
             .map_or(0, |from| end.time_ns.saturating_sub(from));
         let problem = match (self.goal, &self.status.problem) {
+            (RecoveryGoal::ServersConsistent, _) => match &self.status.check {
+                Some(ServerCheck::Differs(problem)) => problem.clone(),
+                Some(ServerCheck::Unavailable(why)) => {
+                    return inconclusive(&format!(
+                        "{why}; to leave the check out, list the other `actions`"
+                    ));
+                }
+                _ => {
+                    return inconclusive("the run ended before the servers had checked their data");
+                }
+            },
             (_, None) => {
                 return inconclusive(
                     "the run ended before the workload; lengthen the `quiet` period",
@@ -127,8 +172,19 @@ impl Checker for RecoveryChecker {
                     && status.workload == self.status.workload
                     && observation.node == Some(WORKLOAD_NODE)
                 {
-                    let is_write_goal = self.goal == RecoveryGoal::WritesResume;
-                    if status.writes_resumed && (is_write_goal || status.keys_read.is_some()) {
+                    let is_reached = match self.goal {
+                        RecoveryGoal::WritesResume => true,
+                        RecoveryGoal::FinalRead | RecoveryGoal::ReplicasAgree => {
+                            status.keys_read.is_some()
+                        }
+                        RecoveryGoal::ServersConsistent => {
+                            matches!(
+                                status.check,
+                                Some(ServerCheck::Sound(_) | ServerCheck::Damaged(_))
+                            )
+                        }
+                    };
+                    if status.writes_resumed && is_reached {
                         self.reached
                             .get_or_insert_with(|| ObservationRef::of(observation));
                     }
@@ -148,5 +204,47 @@ impl Checker for RecoveryChecker {
             Some(reached) => self.passed(reached),
             None => self.not_reached(end),
         }]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::outcome::Verdict;
+
+    fn verdict(check: Value, seconds: u64) -> Verdict {
+        let mut checker =
+            RecoveryChecker::new("consistent", "set", RecoveryGoal::ServersConsistent);
+        let details =
+            json!({"workload": "set", "writes_resumed": true, "keys_read": 1, "check": check});
+        let event = ObservationKind::Event {
+            name: "chaosrun.workload".to_owned(),
+            details,
+        };
+        for kind in [ObservationKind::Phase(RunPhase::Quiet), event] {
+            checker.observe(&Observation {
+                seq: 0,
+                time_ns: 0,
+                node: Some(WORKLOAD_NODE),
+                pid: None,
+                kind,
+            });
+        }
+        checker.finish(&RunEnd::completed(seconds * 1_000_000_000))[0].verdict
+    }
+
+    #[test]
+    fn damage_fails_at_once_and_different_hashes_only_if_they_stay() {
+        assert_eq!(verdict(json!({"sound": "it"}), 1), Verdict::Pass);
+        assert_eq!(verdict(json!({"damaged": "it"}), 1), Verdict::Fail);
+        assert_eq!(verdict(json!({"differs": "it"}), 1), Verdict::Inconclusive);
+        assert_eq!(verdict(json!({"differs": "it"}), 10), Verdict::Fail);
+        assert_eq!(
+            verdict(json!({"unavailable": "it"}), 10),
+            Verdict::Inconclusive
+        );
+        assert_eq!(verdict(Value::Null, 10), Verdict::Inconclusive);
     }
 }

@@ -54,14 +54,19 @@ pub struct FaultSpans {
 impl FaultSpans {
     /// Adds a fault record at time `at`. `nodes` are the indices of the affected nodes.
     pub fn record(&mut self, at: u64, fault: &InjectedFault, nodes: Vec<usize>) {
+        // Actions have totals of their own.
+        let is_action = fault.action_name().is_some();
         match fault.details.stage {
             Some(FaultStage::End) => self.end(at, fault, nodes),
+            Some(FaultStage::LeftOut) if is_action => {}
             Some(FaultStage::LeftOut) => self.idle(fault).left_out += 1,
             Some(FaultStage::WithoutEffect) => {
-                self.idle(fault).without_effect += 1;
+                if !is_action {
+                    self.idle(fault).without_effect += 1;
+                }
                 let why = fault.details.named.get("why").and_then(Value::as_str);
                 let mut spans = self.spans.iter_mut().rev();
-                if let Some(span) = spans.find(|span| span.name == fault.name) {
+                if let Some(span) = spans.find(|span| span.name == fault.specific_kind()) {
                     span.nothing = Some(text::line(why.unwrap_or("no reason was recorded"), 200));
                 }
             }
@@ -83,7 +88,7 @@ impl FaultSpans {
         let from = at.saturating_sub(lasted.unwrap_or(0));
         let mut spans = self.spans.iter_mut().rev();
         let same = |span: &&mut FaultSpan| {
-            span.from == from && span.name == fault.name && span.nodes == nodes
+            span.from == from && span.name == fault.specific_kind() && span.nodes == nodes
         };
         match spans.find(same) {
             Some(span) => span.to = Some(at),
@@ -95,11 +100,11 @@ impl FaultSpans {
 fn span(fault: &InjectedFault, nodes: Vec<usize>, from: u64, to: Option<u64>) -> FaultSpan {
     let about = fault.details.named.iter();
     let about: Vec<String> = about
-        .filter(|(name, _)| !matches!(name.as_str(), "lasted_ns" | "why"))
+        .filter(|(name, _)| !matches!(name.as_str(), "id" | "lasted_ns" | "why"))
         .map(|(name, value)| format!("{} {}", name.replace('_', " "), format_detail(value)))
         .collect();
     FaultSpan {
-        name: fault.name.clone(),
+        name: fault.specific_kind(),
         class: fault.class.clone(),
         nodes,
         from,

@@ -8,11 +8,14 @@ mod canary;
 mod clock;
 mod disk;
 mod interrupt;
+mod maintenance;
 mod memory;
 mod network;
 mod node;
 mod operation;
 mod process;
+
+use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -27,6 +30,7 @@ pub use canary::{Canary, CanaryHarm};
 pub use clock::ClockAction;
 pub use disk::{DiskAction, DiskOpFilter};
 pub use interrupt::InterruptAction;
+pub use maintenance::{ActionMethod, ActionSpec, ActionUse};
 pub use memory::MemoryAction;
 pub use network::{FrameFilter, NetworkAction, PartitionLayout};
 pub use node::{CrashState, NodeAction};
@@ -58,6 +62,9 @@ pub struct FaultPlan {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(with = "Vec<String>")]
     pub exhaustive: Vec<FaultKind>,
+    /// The actions that triggers and generators can start, by name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub actions: BTreeMap<String, ActionSpec>,
     /// The canary of a run of `--canaries`. Such a run is never stored.
     #[doc(hidden)]
     #[serde(skip)]

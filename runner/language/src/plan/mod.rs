@@ -16,6 +16,7 @@ pub mod model;
 mod package_name;
 pub mod placeholder;
 pub mod property;
+mod settings;
 pub mod summary;
 mod timeline;
 pub mod user;

@@ -23,6 +23,7 @@ pub use super::explore::{
     SearchTechnique, SiteFilter,
 };
 pub use super::guest::{GuestSource, GuestSpec, ReadinessProbe, RestartPolicy, RootStorage};
+pub use super::settings::DrawnSettings;
 pub use super::timeline::{ForkSpec, StartCrash, StartSpec};
 
 #[doc(hidden)]
@@ -48,7 +49,7 @@ pub struct Plan {
     pub model: u32,
     /// The scenario's name.
     pub name: String,
-    /// The name of the matrix variant, or empty.
+    /// The name of the matrix variant and the drawn settings, or empty.
     pub variant: String,
     /// The scenario's description.
     pub description: String,
@@ -78,6 +79,9 @@ pub struct Plan {
     /// The triggers, generators and workloads that may stay without effect, by name.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub optional: Vec<String>,
+    /// The values of the settings that seeds draw.
+    #[serde(default, skip_serializing_if = "compat::is_default")]
+    pub settings: DrawnSettings,
 }
 
 impl Plan {

@@ -8,7 +8,8 @@ use std::io;
 use std::ops::RangeInclusive;
 
 use super::fault::{
-    DiskAction, FaultEffect, FaultTrigger, NetworkAction, PartitionLayout, ProcessAction,
+    ActionMethod, DiskAction, FaultEffect, FaultTrigger, NetworkAction, PartitionLayout,
+    ProcessAction,
 };
 use super::model::{ExploreSpec, Plan};
 use super::placeholder::PlaceholderExpander;
@@ -80,6 +81,11 @@ impl Plan {
                 self.validate_fault(&fault.action)?;
             }
         }
+        for action in self.faults.actions.values() {
+            if let ActionMethod::Command { guest, command } = &action.method {
+                self.validate_command(&action.on, guest.as_ref(), command)?;
+            }
+        }
         self.explore.iter().try_for_each(ExploreSpec::validate)
     }
 
@@ -93,28 +99,26 @@ impl Plan {
                 in_range("bits", *bits, 1..=MAX_COUNT)
             }
             FaultEffect::Process(exec @ ProcessAction::Exec { command, .. }) => {
-                self.validate_command(exec, command)
+                self.validate_command(&exec.target().from, exec.process(), command)
             }
             _ => Ok(()),
         }
     }
 
-    fn validate_command(&self, exec: &ProcessAction, command: &[String]) -> io::Result<()> {
+    fn validate_command(
+        &self,
+        set: &str,
+        guest: Option<&String>,
+        command: &[String],
+    ) -> io::Result<()> {
         if command.is_empty() {
-            return Err(invalid("an `exec` fault has no command"));
+            return Err(invalid("an `exec` fault or an action has no command"));
         }
         let expander = PlaceholderExpander::new(&self.nodes);
-        let targets = BTreeSet::from_iter(
-            self.node_sets
-                .get(&exec.target().from)
-                .into_iter()
-                .flatten(),
-        );
+        let targets = BTreeSet::from_iter(self.node_sets.get(set).into_iter().flatten());
         let nodes = self.nodes.iter().enumerate();
         for (index, node) in nodes.filter(|(_, node)| targets.contains(&node.name)) {
-            let guest = exec
-                .process()
-                .or(node.workloads.first().map(|process| &process.guest));
+            let guest = guest.or(node.workloads.first().map(|process| &process.guest));
             for word in command {
                 let expanded = expander.expand(word, index, guest.map(String::as_str));
                 expanded.map_err(|why| invalid(&format!("cannot expand {word:?}: {why}")))?;

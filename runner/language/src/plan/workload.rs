@@ -211,6 +211,12 @@ pub struct WorkloadSpec {
     pub rate: Option<EventRate>,
     /// The share of reads.
     pub reads: Option<Chance>,
+    /// Whether the data is wider, with deletes, large values, long transactions and old keys.
+    #[serde(default, skip_serializing_if = "super::compat::is_default")]
+    pub wide_data: bool,
+    /// Whether the servers check their own data at the end.
+    #[serde(default, skip_serializing_if = "super::compat::is_default")]
+    pub checks_servers: bool,
 }
 
 /// What a workload must achieve in the quiet period.
@@ -223,4 +229,6 @@ pub enum RecoveryGoal {
     FinalRead,
     /// All data is read back from every server, with the same results.
     ReplicasAgree,
+    /// The servers' own checks find no damage, and their hashes are equal.
+    ServersConsistent,
 }

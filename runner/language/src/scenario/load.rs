@@ -180,7 +180,10 @@ fn load_source(
     if loaded.fragment {
         // A fragment only has to parse and validate.
     } else if let Some(name) = check_main_keys(&root, &mut loaded.diags) {
-        loaded.scenarios = matrix::expand(&name, &root, &mut loaded.diags);
+        let variants = matrix::expand(&name, &root, &mut loaded.diags).into_iter();
+        loaded.scenarios = variants
+            .flat_map(|one| super::settings::expand(one, &mut loaded.diags))
+            .collect();
     }
     loaded.root = Some(root);
     loaded

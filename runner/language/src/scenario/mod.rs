@@ -19,6 +19,7 @@ mod load;
 mod matrix;
 pub mod print;
 pub mod scalar;
+pub(crate) mod settings;
 pub mod source;
 pub mod suggest;
 pub mod toml;

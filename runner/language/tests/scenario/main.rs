@@ -2,6 +2,7 @@
 //! scenarios, bad input and the reference.
 
 mod access;
+mod actions;
 mod bad_input;
 mod diagnostics;
 mod golden;

@@ -33,6 +33,8 @@ const SAMPLES: [(usize, usize); 3] = [(0, 4), (1, 32), (6, 64)];
 const RETIMINGS: usize = 16;
 /// The number of other seeds that continue a run from the time of a removed fault.
 const RESEEDS: u64 = 8;
+/// The number of other seeds for a run without all occurrences of an action.
+const KIND_RESEEDS: u64 = 2;
 /// The number of candidates that are handed to the tester together.
 pub(super) const BATCH_SIZE: usize = 16;
 /// The successive granularities to which times are rounded down while the failure survives, in
@@ -75,7 +77,7 @@ impl Minimized {
     pub fn fault_kinds(&self) -> BTreeSet<String> {
         let faults = self.difference.faults.iter().flatten();
         faults
-            .map(|scheduled| scheduled.fault.name.clone())
+            .map(|scheduled| scheduled.fault.specific_kind())
             .collect()
     }
 
@@ -200,7 +202,15 @@ pub fn minimize<E>(
     {
         return Ok(None);
     }
+    let from = minimizer.remove_whole_actions(from)?;
+    let actions = from
+        .faults
+        .iter()
+        .flatten()
+        .filter_map(|it| it.fault.action_name());
     let sample = match minimizer.keep_last_faults(&from)? {
+        // The last faults would be nothing but actions.
+        None if actions.count() > SAMPLE_WINDOW => None,
         None => minimizer.sample_last_faults(&from)?,
         last => last,
     };
@@ -254,6 +264,37 @@ impl<E> Minimizer<'_, E> {
             }
         }
         Ok(None)
+    }
+
+    /// Runs have dozens of actions. So this tries without all of them, without all other faults, and then
+    /// without all occurrences of each.
+    fn remove_whole_actions(&mut self, from: Reproducer) -> Result<Reproducer, E> {
+        let name = |it: &ScheduledFault| it.fault.action_name().map(str::to_owned);
+        let names = BTreeSet::from_iter(from.faults.iter().flatten().filter_map(name));
+        let all = Vec::from_iter(names.into_iter().map(Some));
+        let each = all.iter().map(|name| vec![name.clone()]);
+        let mut best = from;
+        for removed in [all.clone(), vec![None]]
+            .into_iter()
+            .chain(each)
+            .filter(|_| !all.is_empty())
+        {
+            let mut faults = best.faults.clone().unwrap_or_default();
+            if faults
+                .extract_if(.., |it| removed.contains(&name(it)))
+                .count()
+                > 0
+            {
+                let mut batch = with_faults(&best, [faults].into_iter());
+                batch.extend(Vec::from_iter(
+                    (1..=KIND_RESEEDS).map(|seed| reseeded(batch[0].clone(), 0, seed)),
+                ));
+                best = self
+                    .first_failing(MinimizePass::Remove, &batch)?
+                    .unwrap_or(best);
+            }
+        }
+        Ok(best)
     }
 
     /// Tries the last few faults alone and at their own times, which suffices for most failures at a call.
@@ -443,22 +484,26 @@ fn without_each(base: &Reproducer) -> Vec<Reproducer> {
         .collect()
 }
 
+/// Lets `seed` take over at `at_ns`.
+fn reseeded(mut run: Reproducer, at_ns: u64, seed: u64) -> Reproducer {
+    run.forks.retain(|fork| fork.at_ns < at_ns);
+    run.forks.push(ForkSpec {
+        at_ns,
+        faults: Some(seed),
+        inputs: Some(seed),
+        schedule: Some(seed),
+        ..ForkSpec::default()
+    });
+    run
+}
+
 /// Like [`without_each`], but `seed` takes over when the removed fault would have begun.
 ///
 /// A fault that comes after the damage can still decide by chance whether a client notices it. These runs
 /// repeat everything up to that fault exactly, and give the rest another chance.
 fn reseeded_without_each(base: &Reproducer, seed: u64) -> Vec<Reproducer> {
-    let reseed = |(mut fewer, removed): (Reproducer, &ScheduledFault)| {
-        fewer.forks.retain(|fork| fork.at_ns < removed.at_ns);
-        fewer.forks.push(ForkSpec {
-            at_ns: removed.at_ns,
-            faults: Some(seed),
-            inputs: Some(seed),
-            schedule: Some(seed),
-            ..ForkSpec::default()
-        });
-        fewer
-    };
+    let reseed =
+        |(fewer, removed): (Reproducer, &ScheduledFault)| reseeded(fewer, removed.at_ns, seed);
     let removed = base.faults.iter().flatten();
     without_each(base)
         .into_iter()

@@ -207,15 +207,21 @@ pub fn scenario_text(
         .arg(relative_path(original, dir).to_string_lossy())
         .prop(
             "variant",
-            Some(plan.variant.as_str()).filter(|name| !name.is_empty()),
+            Some(plan.matrix_variant()).filter(|name| !name.is_empty()),
         )
         .prop("without", without);
     let left_out =
         (reproducer.left_out.iter()).map(|node| NodeBuilder::new("leave-out").arg(node.as_str()));
+    let settings = plan.settings.drawn.iter();
+    let settings = settings.map(|(name, value)| NodeBuilder::new("setting").args([&**name, value]));
     let quiet_ns = (plan.run.duration_ns).saturating_sub(plan.faults.quiet_from_ns);
     let faults = reproducer.faults.as_ref().map(|steps| {
         NodeBuilder::new("faults")
             .children(steps.iter().map(ScheduledFault::to_kdl))
+            .children(
+                (!plan.faults.actions.is_empty())
+                    .then(|| NodeBuilder::new("random-actions").arg(false)),
+            )
             .child(NodeBuilder::new("quiet").arg(duration(quiet_ns)))
             .after_blank_line()
     });
@@ -224,6 +230,7 @@ pub fn scenario_text(
         .prop("schema", 1)
         .child(include)
         .child(NodeBuilder::new("model").arg(plan.model))
+        .children(settings)
         .children(left_out)
         .children(start_node(plan, reproducer))
         .children(faults)

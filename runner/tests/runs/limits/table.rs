@@ -280,6 +280,36 @@ const REFUSALS: &[Refusal] = &[
 /// tested next to that code.
 const CONSTANTS: &[(&str, &str, &str)] = &[
     (
+        "`setting` blocks",
+        "language/src/scenario/settings.rs",
+        "MAX_SETTINGS",
+    ),
+    (
+        "values of a setting",
+        "language/src/scenario/settings.rs",
+        "MAX_VALUES",
+    ),
+    (
+        "size of the files that `crash-test` copies from the host",
+        "src/crash_test/root.rs",
+        "MAX_BYTES",
+    ),
+    (
+        "number of those files",
+        "src/crash_test/root.rs",
+        "MAX_FILES",
+    ),
+    (
+        "disk for the output of its `--run`",
+        "language/src/plan/lower/workload/store.rs",
+        "DRIVER_DISK_BYTES",
+    ),
+    (
+        "contexts of call sites in a crash test",
+        "simulator/src/run/call_sites.rs",
+        "MAX_SITES",
+    ),
+    (
         "a console line that patterns see whole",
         "judge/src/property/lines.rs",
         "MAX_JOINED_BYTES",

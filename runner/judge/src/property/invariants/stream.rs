@@ -2,7 +2,7 @@
 //! consumers see all records in order, from wherever they resume.
 //!
 //! Offsets need not be consecutive. A gap is a skipped record that was acknowledged or that some consumer
-//! has seen.
+//! has seen. A deletion is a record without a value, and a bookmark an offset without a record.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ use crate::property::history::abbreviate;
 use crate::property::json::ExactJson;
 
 pub(crate) static STREAM: Invariant = Invariant {
-    operations: &["send", "poll", "drain"],
+    operations: &["send", "delete", "poll", "drain"],
     check,
     holds: "the stream was ordered and had no gaps",
     untested: "no poll returned a record",
@@ -25,6 +25,19 @@ struct StreamRecord<'a> {
     offset: i128,
     value: &'a ExactJson,
     source: IndexedOperation<'a>,
+}
+
+impl StreamRecord<'_> {
+    fn describe(&self) -> String {
+        match *self.value == ExactJson::Null {
+            true => format!("deletion at offset {}", self.offset),
+            false => format!(
+                "record {} at offset {}",
+                abbreviate(self.value),
+                self.offset
+            ),
+        }
+    }
 }
 
 /// The earliest report of each offset.
@@ -40,12 +53,16 @@ fn records(source: IndexedOperation<'_>) -> Result<Vec<StreamRecord<'_>>, String
             source,
         })
     };
+    if source.f == "delete" {
+        return Ok(vec![record(&source.result, &ExactJson::Null)?]);
+    }
     if source.f == "send" {
         return Ok(vec![record(&source.result, &source.operation.argument)?]);
     }
     let pairs = source
         .result_list()?
         .iter()
+        .filter(|entry| !matches!(entry.as_array(), Some([_])))
         .map(|pair| match pair.as_array() {
             Some([offset, value]) => record(offset, value),
             _ => Err(source.malformed("each record must be [offset, value]")),
@@ -60,13 +77,15 @@ fn check(object: &mut ObjectCheck<'_>) -> Result<(), String> {
             return Err(send.malformed("each value must be sent only once"));
         }
     }
+    let first_delete = object.attempted(&["delete"]).first().copied();
+    sends.extend(first_delete.map(|delete| (&ExactJson::Null, delete)));
     let (mut known, mut by_value) = (KnownRecords::new(), BTreeMap::new());
     let (mut acknowledged, mut polled) = (Vec::new(), BTreeSet::new());
     for source in object.completed(STREAM.operations) {
         for record in records(source)? {
             let (offset, value) = (record.offset, || abbreviate(record.value));
             match source.f.as_str() {
-                "send" => acknowledged.push((source, offset)),
+                "send" | "delete" => acknowledged.push((source, offset)),
                 _ => _ = polled.insert(offset),
             }
             if sends
@@ -90,7 +109,11 @@ fn check(object: &mut ObjectCheck<'_>) -> Result<(), String> {
             }
             *first = std::cmp::min_by_key(*first, record, |one| one.source.end());
             let first = by_value.entry(record.value).or_insert(record);
-            if first.offset != offset && !object.allows(ToleratedAnomaly::Duplicates) {
+            let is_deletion = first_delete.is_some() && *record.value == ExactJson::Null;
+            if first.offset != offset
+                && !is_deletion
+                && !object.allows(ToleratedAnomaly::Duplicates)
+            {
                 let why = format!(
                     "record {} is at both offset {} and {offset}",
                     value(),
@@ -138,7 +161,15 @@ fn check_consumers(
             object.findings.undecided = Some(poll.malformed(why));
         }
         let mut skipped = None;
-        for StreamRecord { offset, .. } in records(poll)? {
+        for entry in poll.result_list()?.iter().filter_map(ExactJson::as_array) {
+            let [offset, rest @ ..] = entry else { continue };
+            let offset = poll.integer(offset, "an offset")?;
+            if rest.is_empty() {
+                position
+                    .iter()
+                    .for_each(|next| check_bookmark(object, known, poll, *next, offset));
+                continue;
+            }
             match position.replace(offset + 1) {
                 Some(next) if offset < next => {
                     let why = format!("a consumer at offset {next} went back to offset {offset}");
@@ -153,11 +184,7 @@ fn check_consumers(
             skipped = skipped.or(tail.filter(|(_, record)| record.source.end() < poll.start()));
         }
         if let Some((_, record)) = skipped {
-            let what = format!(
-                "record {} at offset {}",
-                abbreviate(record.value),
-                record.offset
-            );
+            let what = record.describe();
             let (name, why) = match polled.contains(&record.offset) || !object.is_complete {
                 true => ("gap", format!("a consumer skipped {what}")),
                 false => ("lost", format!("acknowledged {what} was lost")),
@@ -166,4 +193,24 @@ fn check_consumers(
         }
     }
     Ok(())
+}
+
+/// A bookmark tells a consumer at `next` that it has every record up to `offset`, and can resume after that.
+fn check_bookmark<'a>(
+    object: &mut ObjectCheck<'_>,
+    known: &KnownRecords<'a>,
+    poll: IndexedOperation<'a>,
+    next: i128,
+    offset: i128,
+) {
+    if offset + 1 < next {
+        let why = format!("a consumer at offset {next} got a bookmark at offset {offset}");
+        object.report("stale bookmark", why, &[poll]);
+    } else if let Some((_, record)) = known.range(next..offset + 1).next() {
+        let why = format!(
+            "a bookmark at offset {offset} overtook {}",
+            record.describe()
+        );
+        object.report("early bookmark", why, &[record.source, poll]);
+    }
 }

@@ -150,6 +150,12 @@ fn stream_anomalies() {
         send 7 1; poll 0 [[1,7],[2,7]] => duplicate
         send 7 !; poll 0 [[1,7]] => unexpected
         send 7 1; poll 0 [] => ?
+        send 7 1; delete - 2; send 8 3; delete - ?; drain 0 [[1,7],[2,null],[3,8],[4,null]] =>
+        send 7 1; delete - 2; drain 2 []; poll 0 [[1,7]] => lost
+        send 7 1; delete - !; poll 0 [[1,7],[2,null]] => unexpected
+        send 7 1; send 8 5; poll 0 [[1,7],[4],[5,8],[5]]; poll 7 [[6]] =>
+        send 7 1; send 8 5; poll 0 [[1,7],[5],[5,8]] => early bookmark
+        send 7 1; poll 0 [[1,7]]; poll 9 [[3]] => stale bookmark
         send 7 1; send 7 2; poll 0 [[1,7]] => ?";
     expect(&stream::STREAM, &[], cases);
     expect(

@@ -84,6 +84,10 @@ function failureSection(run, title, timeline) {
     const property = failed.find((one) => one.name === name) ?? failed[0];
     const index = run.report.findings.findIndex((one) => one.property === property.name);
     const finding = run.report.findings[index];
+    // The picture of a crash needs the room.
+    if (finding?.evidence?.some((one) => one.label === 'file operations')) {
+      expand.setAttribute('aria-pressed', String(element.classList.toggle('expanded', true)));
+    }
     const { evidence } = finding ?? property;
     heading.textContent = choice.value = property.name;
     body.replaceChildren(

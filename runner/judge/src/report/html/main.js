@@ -112,12 +112,15 @@ function exercisedBy({ exercised }) {
   if (!exercised) return [];
   const rows = (groups) => Object.values(groups).flatMap(Object.values);
   const sum = (list, name) => list.reduce((total, row) => total + row[name], 0);
-  const faults = rows(exercised.faults);
+  const kinds = Object.values(exercised.faults).flatMap((group) => Object.entries(group));
+  const [actions, faults] = [true, false].map((isAction) => kinds
+    .filter(([kind]) => kind.startsWith('action') === isAction).map(([, counts]) => counts));
   const [invoked, ok, failed] = ['invoked', 'ok', 'failed'].map((name) => sum(rows(exercised.operations), name));
   const share = (part, all) => (all ? `${count(part)} of ${count(all)}` : null);
   const unknown = Math.max(invoked - ok - failed, 0);
   return [
     ['Faults with an effect', share(sum(faults, 'effective'), sum(faults, 'injected'))],
+    ['Actions that succeeded', share(sum(actions, 'effective'), sum(actions, 'injected'))],
     ['Operations', invoked ? `${count(ok)} ok, ${count(failed)} failed, ${count(unknown)} unknown` : null],
     ['Recovery checked', share(exercised.recovery_checked, exercised.recovery_due)],
     ...Object.entries(exercised.canaries).map(([name, catchers]) => [

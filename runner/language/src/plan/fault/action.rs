@@ -7,14 +7,14 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use serde_json::Value;
 
 use super::{
-    ClockAction, DiskAction, FaultTarget, InterruptAction, MemoryAction, NetworkAction, NodeAction,
-    OperationAction, ProcessAction,
+    ActionUse, ClockAction, DiskAction, FaultTarget, InterruptAction, MemoryAction, NetworkAction,
+    NodeAction, OperationAction, ProcessAction,
 };
 use crate::plan::lower::Lowerer;
 use crate::plan::model::DurationRange;
 use crate::plan::summary::describe_target;
 use crate::scenario::block::ScenarioBlock;
-use crate::scenario::vocab::{Family, FaultKind};
+use crate::scenario::vocab::{ActionKind, Family, FaultKind};
 
 /// The effect of a fault. JSON omits the family and has the kind's name in the `kind` field.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -29,6 +29,7 @@ pub enum FaultEffect {
     Memory(MemoryAction),
     Interrupt(InterruptAction),
     Operation(OperationAction),
+    Action(ActionUse),
 }
 
 /// The networks or nodes that a fault affects.
@@ -52,6 +53,7 @@ impl FaultEffect {
             FaultKind::Process(kind) => Self::Process(ProcessAction::lower(kind, lower, block)?),
             FaultKind::Clock(kind) => Self::Clock(ClockAction::lower(kind, lower, block)?),
             FaultKind::Memory(kind) => Self::Memory(MemoryAction::lower(kind, lower, block)?),
+            FaultKind::Action(ActionKind::Action) => Self::Action(lower.action_use(block)?),
             FaultKind::Operation(kind) => {
                 Self::Operation(OperationAction::lower(kind, lower, block)?)
             }
@@ -73,6 +75,7 @@ impl FaultEffect {
             Self::Memory(action) => FaultKind::Memory(action.kind()),
             Self::Interrupt(action) => FaultKind::Interrupt(action.kind()),
             Self::Operation(action) => FaultKind::Operation(action.kind()),
+            Self::Action(_) => FaultKind::Action(ActionKind::Action),
         }
     }
 
@@ -87,6 +90,7 @@ impl FaultEffect {
             Self::Memory(action) => action.scope(),
             Self::Interrupt(action) => action.scope(),
             Self::Operation(action) => action.scope(),
+            Self::Action(action) => action.scope(),
         }
     }
 
@@ -100,7 +104,8 @@ impl FaultEffect {
             | Self::Clock(_)
             | Self::Memory(_)
             | Self::Interrupt(_)
-            | Self::Operation(_) => None,
+            | Self::Operation(_)
+            | Self::Action(_) => None,
         }
     }
 
@@ -115,14 +120,18 @@ impl FaultEffect {
             | Self::Clock(_)
             | Self::Memory(_)
             | Self::Interrupt(_)
-            | Self::Operation(_) => None,
+            | Self::Operation(_)
+            | Self::Action(_) => None,
         }
     }
 
     /// A short description such as `kill n1`. It is part of default fault names, and so of the
     /// plan.
     pub(in crate::plan) fn describe(&self) -> String {
-        let kind = self.kind().name();
+        let kind = match self {
+            Self::Action(ActionUse::Action { id, .. }) => id,
+            _ => self.kind().name(),
+        };
         match self.scope() {
             FaultScope::Networks(networks) => format!("{kind} {}", networks.join(",")),
             FaultScope::Nodes(target) => format!("{kind} {}", describe_target(target)),
@@ -148,6 +157,7 @@ impl<'de> Deserialize<'de> for FaultEffect {
                 FaultKind::Memory(_) => Self::Memory(MemoryAction::deserialize(&value)?),
                 FaultKind::Interrupt(_) => Self::Interrupt(InterruptAction::deserialize(&value)?),
                 FaultKind::Operation(_) => Self::Operation(OperationAction::deserialize(&value)?),
+                FaultKind::Action(_) => Self::Action(ActionUse::deserialize(&value)?),
             })
         };
         read().map_err(de::Error::custom)
@@ -172,6 +182,7 @@ impl JsonSchema for FaultEffect {
                 Family::Memory => MemoryAction::json_schema(generator),
                 Family::Interrupt => InterruptAction::json_schema(generator),
                 Family::Operation => OperationAction::json_schema(generator),
+                Family::Action => ActionUse::json_schema(generator),
             };
             if let Some(Value::Array(of_family)) = schema.remove("oneOf") {
                 kinds.extend(of_family);

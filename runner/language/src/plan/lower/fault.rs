@@ -139,15 +139,20 @@ impl Lowerer<'_> {
             schedule,
             random,
             budget,
-            vary: block.bool("vary")
-                && self
-                    .require_second_model("vary", block.span_of("vary"))
-                    .is_some(),
+            vary: self.varies(block),
             quiet_from_ns: window.quiet_from_ns,
             overtime_ns: self.overtime(body, block, duration_ns - window.quiet_from_ns),
             exhaustive: self.exhaustive_kinds(block),
+            actions: self.action_specs(),
             canary: None,
         }
+    }
+
+    fn varies(&mut self, faults: &ScenarioBlock) -> bool {
+        faults.bool("vary")
+            && self
+                .require_second_model("vary", faults.span_of("vary"))
+                .is_some()
     }
 
     fn exhaustive_kinds(&mut self, faults: &ScenarioBlock) -> Vec<FaultKind> {

@@ -76,6 +76,7 @@ impl Lowerer<'_> {
             let (Some(rate), Some(kinds)) = (random.rate("rate"), self.kinds(random)) else {
                 continue;
             };
+            self.require_actions(&kinds, random.span_of("from"));
             let start_ns = random.amount("start").unwrap_or(0);
             if self
                 .check_in_window("`start`", start_ns, random.span_of("start"), window)
@@ -130,6 +131,7 @@ impl Lowerer<'_> {
                 duration: random.range("for").unwrap_or((0, 0)).into(),
             });
         }
+        out.extend(self.action_generator(block, &out, window));
         out.sort_by(|a, b| a.name.cmp(&b.name));
         out
     }

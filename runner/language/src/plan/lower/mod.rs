@@ -1,6 +1,7 @@
 //! Lowering: the pass that turns a validated scenario into a plan. It resolves names, hashes files,
 //! fills in defaults and reports semantic errors. Each submodule lowers one kind of block.
 
+mod actions;
 mod call;
 mod cluster;
 mod conflicts;
@@ -35,7 +36,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::artifacts::ArtifactResolver;
-use super::model::{FORMAT, GuestSpec, Plan, ProcessSpec};
+use super::fault::ActionSpec;
+use super::model::{DrawnSettings, FORMAT, GuestSpec, Plan, ProcessSpec};
 use super::{CompiledPlan, PlanOrigins, ScenarioLocation, compat};
 use crate::scenario::Scenario;
 use crate::scenario::block::ScenarioBlock;
@@ -74,6 +76,7 @@ pub(super) struct Lowerer<'a> {
     /// The node sets created so far, each with its members in node order.
     sets: BTreeMap<String, Vec<usize>>,
     guests: BTreeMap<String, (GuestSpec, Span)>,
+    declared_actions: BTreeMap<String, (ActionSpec, Span)>,
     /// The block of each node that the scenario defines, with its templates.
     node_blocks: Vec<Arc<ScenarioBlock>>,
     /// The size of the disks for each guest's image volumes.
@@ -123,6 +126,7 @@ pub(super) fn lower(
         roles: BTreeMap::new(),
         sets: BTreeMap::new(),
         guests: BTreeMap::new(),
+        declared_actions: BTreeMap::new(),
         node_blocks: Vec::new(),
         image_volumes: BTreeMap::new(),
         upgrades: BTreeMap::new(),
@@ -153,6 +157,8 @@ fn lower_body(mut ctx: Lowerer<'_>, scenario: &Scenario, body: &ScenarioBlock) -
         .flat_map(finish)
         .chain(stores)
         .collect();
+    ctx.command_actions(body);
+    ctx.require_third_model(body, &["setting"]);
     let ready = ctx.ready(body);
     let start = ctx.start(body);
     let mut run = ctx.run(body, &nodes);
@@ -184,6 +190,7 @@ fn lower_body(mut ctx: Lowerer<'_>, scenario: &Scenario, body: &ScenarioBlock) -
         explore,
         shard: run::shard(body),
         optional: Vec::from_iter(ctx.optional),
+        settings: DrawnSettings::of(body),
     };
     plan.change_start(start);
     CompiledPlan {

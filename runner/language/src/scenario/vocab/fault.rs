@@ -267,7 +267,7 @@ pub static RANDOM: SectionDef = SectionDef {
             "from",
             ValueType::Names(NameKind::FaultKind),
             "The fault kinds or families to choose from. The families are network, disk, \
-             node, process, clock, memory, interrupt and operation.",
+             node, process, clock, memory, interrupt, operation and action.",
         )
         .default("network,disk,node,clock"),
         key(
@@ -387,6 +387,12 @@ pub static FAULTS: SectionDef = SectionDef {
             "Faults with random kinds, targets and times.",
         )
         .many(),
+        key(
+            "random-actions",
+            ValueType::Bool,
+            "Whether [actions](ACTIONS.md) start four times a second if no `random` block draws them.",
+        )
+        .default("true"),
         key(
             "exhaustive",
             ValueType::Choices(&["process-kill", "power-loss", "call-error"]),

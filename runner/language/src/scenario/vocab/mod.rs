@@ -12,6 +12,7 @@ mod kinds;
 mod network;
 mod property;
 mod root;
+mod setting;
 mod workload;
 
 pub use cluster::{
@@ -21,8 +22,8 @@ pub(crate) use container::{IMAGE_KEYS, STACK_KEYS};
 pub use explore::{EXPLORE, LOG};
 pub use fault::{AFTER, AT, BETWEEN, BUDGET, EVERY, FAULTS, RANDOM};
 pub use kinds::{
-    ClockKind, DiskKind, Family, FaultKind, InterruptKind, KINDS, MemoryKind, NetworkKind,
-    NodeKind, OperationFaultKind, ProcessKind,
+    ActionKind, ClockKind, DiskKind, Family, FaultKind, InterruptKind, KINDS, MemoryKind,
+    NetworkKind, NodeKind, OperationFaultKind, ProcessKind,
 };
 pub use network::{LINK, NETWORK};
 pub use property::{HISTORY_MODELS, ISOLATION_LEVELS, PROPERTIES, TOLERATED_ANOMALIES};

@@ -81,6 +81,8 @@ const BODY: &[KeyDef] = &[
         "Operations to send to the servers and check.",
     )
     .many(),
+    key("action", ValueType::Named(&super::kinds::ACTION), "A command that the system must tolerate.").many(),
+    key("setting", ValueType::Named(&super::setting::SETTING), "A value that each seed draws.").many(),
     key("preload", ValueType::Block(&super::kinds::PRELOAD), "A guest that nodes can be upgraded to.").many(),
     key(
         "leave-out",

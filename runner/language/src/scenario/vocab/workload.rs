@@ -124,6 +124,17 @@ pub(super) static WORKLOAD: SectionDef = SectionDef {
             "The highest average rate of operations. Drawn from the seed by default.",
         ),
         key("reads", ValueType::Ratio, "The share of reads. Drawn from the seed by default."),
+        key(
+            "maintenance",
+            ValueType::Bool,
+            "Adds the client's [actions, wider data and the server's own check](ACTIONS.md#maintenance).",
+        )
+        .default("false"),
+        key(
+            "actions",
+            ValueType::Names(NameKind::Free),
+            "The workload's actions, instead of those of `maintenance`. `check` is the server's check.",
+        ),
         key("request", ValueType::Named(&REQUEST), "A request template of the `http` client.").many(),
         key(
             "embedded",

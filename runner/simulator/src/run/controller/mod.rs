@@ -508,6 +508,10 @@ impl<'a> RunController<'a> {
                     self.seq += 1;
                     self.recorder
                         .add(self.seq, now, None, fault_event(now, logged));
+                    // An action excuses nothing, and moves no deadline.
+                    if event.action_name().is_some() {
+                        continue;
+                    }
                     if begins {
                         let (class, nodes) =
                             (class_for_checkers(&event).to_owned(), event.affected_nodes);

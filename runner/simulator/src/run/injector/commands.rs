@@ -1,12 +1,12 @@
-//! Tracking of one-shot guest commands, from the request to their exit: test commands and `exec`
-//! faults.
+//! Tracking of one-shot guest commands, from the request to their exit: test commands, `exec`
+//! faults and actions.
 
 use std::collections::BTreeSet;
 
 use chaosrun_protocol::control::Role;
 use serde_json::{Value, json};
 
-use super::kinds::{process_name, shell_line};
+use super::kinds::{RunningAction, process_name, shell_line};
 use super::{FaultAction, FaultInjector};
 use crate::plan::fault::{FaultEffect, ProcessAction};
 use crate::property::observation::{InitObservation, ProcessExitStatus};
@@ -31,6 +31,7 @@ pub(super) struct OneShotCommand {
     message: Option<String>,
     /// The command's role, if it is a test command.
     pub role: Option<Role>,
+    pub action: Option<RunningAction>,
 }
 
 /// The result of a one-shot guest command.
@@ -50,8 +51,8 @@ impl FaultInjector<'_> {
         process: &str,
         message: Option<String>,
         role: Option<Role>,
-    ) {
-        self.commands.push(OneShotCommand {
+    ) -> &mut OneShotCommand {
+        self.commands.push_mut(OneShotCommand {
             node,
             process: process.to_owned(),
             request_id: None,
@@ -59,7 +60,8 @@ impl FaultInjector<'_> {
             started_ns: None,
             message,
             role,
-        });
+            action: None,
+        })
     }
 
     /// Tracks the command of an `exec` fault on each target, unless the command may fail.
@@ -129,6 +131,9 @@ impl FaultInjector<'_> {
         };
         let ended = command_result(report).filter(|_| !self.is_killed_for_memory(node, report));
         self.composer.count_end(&command, ended.is_some());
+        if let Some(action) = &command.action {
+            self.end_action(action, ended.as_ref());
+        }
         if let (Some(message), Some(ended)) = (command.message, ended) {
             self.actions.push(FaultAction::Assert {
                 node,
@@ -144,7 +149,11 @@ impl FaultInjector<'_> {
     /// Forgets the commands of a node that has gone down, and counts its test commands as killed.
     pub(super) fn drop_node_commands(&mut self, node: usize) {
         let lost = self.commands.extract_if(.., |command| command.node == node);
-        let lost: Vec<OneShotCommand> = lost.filter(|command| command.role.is_some()).collect();
+        let mut lost: Vec<OneShotCommand> = lost.collect();
+        for action in lost.iter().flat_map(|command| &command.action) {
+            self.end_action(action, None);
+        }
+        lost.retain(|command| command.role.is_some());
         for command in &lost {
             self.composer.count_end(command, false);
         }

@@ -6,8 +6,8 @@ use chaosrun_vmm::world::{OperationCommand, WorldCommand};
 
 use super::init_requests::RequestPurpose;
 use super::kinds::{
-    ClockEffect, ClockUndo, DiskEffect, DiskUndo, InterruptEffect, InterruptUndo, NetworkEffect,
-    NetworkUndo, NodeEffect, NodeUndo, OperationFault,
+    ActionEffect, ClockEffect, ClockUndo, DiskEffect, DiskUndo, InterruptEffect, InterruptUndo,
+    NetworkEffect, NetworkUndo, NodeEffect, NodeUndo, OperationFault,
 };
 use super::{FaultAction, FaultInjector};
 
@@ -20,6 +20,7 @@ pub(super) enum ResolvedEffect {
     Clock(ClockEffect),
     Interrupt(InterruptEffect),
     Operation(OperationFault),
+    Action(ActionEffect),
     /// A request to the node's init, for process and memory faults.
     Guest {
         node: usize,
@@ -54,6 +55,10 @@ impl FaultInjector<'_> {
             ResolvedEffect::Clock(effect) => self.perform_on_clock(id, effect),
             ResolvedEffect::Interrupt(effect) => self.perform_interrupt(at, id, effect),
             ResolvedEffect::Operation(effect) => self.perform_operation(id, effect),
+            ResolvedEffect::Action(effect) => {
+                self.perform_action(id, effect);
+                None
+            }
             ResolvedEffect::Guest { node, action } => self.perform_in_guest(at, id, node, action),
         }
     }

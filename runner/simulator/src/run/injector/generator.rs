@@ -1,5 +1,7 @@
 //! Generators of `random` faults, which draw each fault's time, kind, target and strength.
 
+use chaosrun_vmm::tape::fault_stream;
+
 use super::FaultInjector;
 use super::kinds::{DrawContext, draw};
 use super::queue::ScheduledEvent;
@@ -56,7 +58,9 @@ impl FaultInjector<'_> {
         if !possible.is_empty() && !is_replaced {
             let choice = self.stream(&generator.name).below(possible.len() as u64);
             let kind = possible[choice as usize];
-            if let Some(fault) = self.draw_fault(generator, kind) {
+            if let Some(fault) = self.draw_fault(generator, kind)
+                && !self.skips_rare_action(&fault)
+            {
                 self.start_or_skip(at, &fault);
             }
         }
@@ -81,7 +85,21 @@ impl FaultInjector<'_> {
             | Family::Memory
             | Family::Interrupt
             | Family::Operation => true,
+            Family::Action => !self.plan.faults.actions.is_empty(),
         }
+    }
+
+    /// In a varied environment, half of the seeds use only some actions, so that one cannot hide another.
+    fn enabled_actions(&self, generator: &FaultGenerator, kind: FaultKind) -> Vec<String> {
+        if kind.family() != Family::Action {
+            return Vec::new();
+        }
+        let all = self.actions_on(&generator.target.from);
+        // Read the stream from its start each time, so that the subset is constant for a seed.
+        let mut swarm = self.tape.stream(&fault_stream("enabled actions"));
+        let one_in = if self.varies() { swarm.range(1, 2) } else { 1 };
+        let some = Vec::from_iter(all.iter().filter(|_| swarm.below(one_in) == 0).cloned());
+        if some.is_empty() { all } else { some }
     }
 
     pub(super) fn draw_fault(
@@ -119,6 +137,7 @@ impl FaultInjector<'_> {
         let mut from = DrawContext {
             model: self.plan.model,
             varies: self.varies(),
+            actions: self.enabled_actions(generator, kind),
             stream: self.stream(&generator.name),
             all,
             among,
@@ -129,7 +148,7 @@ impl FaultInjector<'_> {
         };
         let action = draw(kind, &mut from)?;
         // A fault that restarts its target has used the duration as the restart delay.
-        let duration = action.restart_after().is_none();
+        let duration = action.restart_after().is_none() && kind.family() != Family::Action;
         Some(FaultSpec {
             name: generator.name.clone(),
             action,

@@ -336,6 +336,7 @@ impl ResolvedEffect {
     fn involves_init(&self) -> bool {
         match self {
             Self::Guest { .. }
+            | Self::Action(_)
             | Self::Operation(OperationFault::DamageFile { .. })
             | Self::Clock(ClockEffect::Skew { .. } | ClockEffect::Jump { .. }) => true,
             Self::Network(_)

@@ -2,6 +2,7 @@
 //! undone and described. All matches are exhaustive, so a new kind does not compile until it is
 //! handled everywhere.
 
+mod action;
 mod clock;
 mod disk;
 mod interrupt;
@@ -20,6 +21,7 @@ use crate::plan::fault::{FaultEffect, FaultTarget};
 use crate::plan::model::DurationRange;
 use crate::scenario::vocab::FaultKind;
 
+pub(super) use action::{ActionEffect, RunningAction};
 pub(super) use clock::{ClockEffect, ClockUndo};
 pub(super) use disk::{DiskEffect, DiskUndo};
 pub(super) use interrupt::{InterruptEffect, InterruptUndo};
@@ -51,6 +53,8 @@ pub(super) struct DrawContext<'a> {
     pub memory_bytes: u64,
     /// Whether the environment varies, which widens some ranges.
     pub varies: bool,
+    /// The names of the actions that can be aimed at the generator's nodes.
+    pub actions: Vec<String>,
 }
 
 impl DrawContext<'_> {
@@ -88,6 +92,7 @@ pub(super) fn draw(kind: FaultKind, draw: &mut DrawContext<'_>) -> Option<FaultE
         FaultKind::Memory(kind) => FaultEffect::Memory(memory::draw(kind, draw)),
         FaultKind::Interrupt(kind) => FaultEffect::Interrupt(interrupt::draw(kind, draw)),
         FaultKind::Operation(kind) => FaultEffect::Operation(operation::draw(kind, draw)?),
+        FaultKind::Action(_) => FaultEffect::Action(action::draw(draw)?),
     })
 }
 
@@ -104,6 +109,7 @@ impl FaultInjector<'_> {
             FaultEffect::Memory(action) => self.prepare_memory(name, action),
             FaultEffect::Interrupt(action) => self.prepare_interrupt(name, action),
             FaultEffect::Operation(action) => self.prepare_operation(name, action),
+            FaultEffect::Action(action) => self.prepare_action(name, action),
         }
     }
 }

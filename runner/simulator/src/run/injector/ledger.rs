@@ -171,6 +171,17 @@ impl FaultLedger {
         counts.skipped = counts.skipped.saturating_add(1);
     }
 
+    /// Counts the start of an action, or its success. Its kind in the account is `action NAME`.
+    pub(super) fn count_action(&mut self, source: &str, id: &str, has_succeeded: bool) {
+        let counts = counts(&mut self.account, source, &format!("action {id}"));
+        let count = if has_succeeded {
+            &mut counts.effective
+        } else {
+            &mut counts.injected
+        };
+        *count = count.saturating_add(1);
+    }
+
     pub(super) fn count_excuse(&mut self, property: &str, what: &str) {
         let excuses = self.account.excuses.entry(property.to_owned()).or_default();
         let count = excuses.entry(what.to_owned()).or_default();
@@ -184,6 +195,9 @@ impl FaultLedger {
     }
 
     pub(super) fn begin(&mut self, id: u64, source: &str, kind: &str, effects: &[ResolvedEffect]) {
+        if let [ResolvedEffect::Action(_), ..] = effects {
+            return;
+        }
         let gauges: Option<Vec<_>> = effects.iter().map(EffectGauge::of).collect();
         let Some(gauges) = gauges.filter(|gauges| !gauges.is_empty()) else {
             let counts = counts(&mut self.account, source, kind);

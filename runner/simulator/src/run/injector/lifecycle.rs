@@ -42,7 +42,8 @@ impl FaultInjector<'_> {
             .take(self.plan.faults.budget.faults.unwrap_or(0) as usize)
             .count();
         let down = self.nodes.down();
-        if uses_budget(&name) && !self.budget.allows(at, &prepared.cost, active, &down) {
+        let is_free = !uses_budget(&name) || matches!(fault.action, FaultEffect::Action(_));
+        if !is_free && !self.budget.allows(at, &prepared.cost, active, &down) {
             // Retry when the gap ends. Otherwise this fault would wait until another one ends.
             if let Some(gap_end) = self.budget.gap_end().filter(|gap_end| *gap_end > at)
                 && self.budget.add_retry(self.max_gap_retries())
@@ -83,7 +84,7 @@ impl FaultInjector<'_> {
             .begin(id, source, &event.name, &prepared.effects);
         self.maybe_start_storm(at, &prepared);
         let missed = prepared.missed;
-        if uses_budget(source) {
+        if uses_budget(source) && !matches!(action, FaultEffect::Action(_)) {
             self.budget.begin(at, id, prepared.cost);
         }
         self.last_fault = Some(self.last_fault.map_or(at, |last| last.max(at)));

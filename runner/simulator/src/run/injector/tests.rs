@@ -30,8 +30,13 @@ fn plan(faults: &str) -> Plan {
 
 /// A plan with five nodes, each with this disk, and these faults.
 fn plan_with(disk: &str, faults: &str) -> Plan {
+    let action = if faults.contains("action") {
+        "action text { command app }"
+    } else {
+        ""
+    };
     let text = format!(
-        "scenario \"d\" schema=1 {{\n guest \"app\" binary=\"app\"\n network \"lan\"\n \
+        "scenario \"d\" schema=1 {{\n {action}\n guest \"app\" binary=\"app\"\n network \"lan\"\n \
          node \"n\" replicas=5 {{ guest \"app\"; network \"lan\"; disk \"data\" {disk} }}\n \
          faults {{ {faults} }}\n run duration=\"30s\"\n}}\n"
     );
@@ -307,8 +312,8 @@ fn a_guest_event_fires_its_trigger_at_most_times_times() {
 #[test]
 fn drawn_faults_differ_by_seed_and_repeat_with_it() {
     let plan = plan(
-        "random rate=\"3/s\" from=\"network,disk,node,clock,process,memory,interrupt,operation\"\n \
-         quiet \"10s\"",
+        "random rate=\"3/s\" from=\"network,disk,node,clock,process,memory,interrupt,operation,\
+         action\"\n quiet \"10s\"",
     );
     let runs: Vec<Vec<(u64, FaultAction)>> = [1, 1, 2].map(|seed| play(&plan, seed)).into();
     assert_eq!(runs[0], runs[1]);

@@ -13,6 +13,11 @@ impl FaultInjector<'_> {
         self.sets.contains_key(SYSTEM_NODES)
     }
 
+    /// The index of the workloads' node, which comes last.
+    pub(super) fn workload_node(&self) -> usize {
+        self.plan.selectable_nodes().len() - 1
+    }
+
     /// Sends `start` or `quiet` to each workload.
     pub(super) fn signal_workloads(&mut self, phase: &str) {
         let plan = self.plan;
@@ -24,8 +29,7 @@ impl FaultInjector<'_> {
                     args: vec![phase.to_owned()],
                     like: None,
                 };
-                // The workloads' node comes last.
-                self.send_to_init(plan.selectable_nodes().len() - 1, action);
+                self.send_to_init(self.workload_node(), action);
             }
         }
     }

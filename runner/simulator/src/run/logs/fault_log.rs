@@ -64,7 +64,7 @@ impl FaultLog {
     }
 
     fn remember(&mut self, now: u64, source: &str, fault: &InjectedFault) {
-        self.kinds.entry(fault.name.clone()).or_insert(now);
+        self.kinds.entry(fault.specific_kind()).or_insert(now);
         if source == PROBE
             && let Some(call) = FaultCall::of(fault)
         {
@@ -133,7 +133,7 @@ mod tests {
             let end = record(3_477_000_000, FaultTransition::End);
             let left_out = record(5_000_000_000, FaultTransition::LeftOut);
             let what = match kind {
-                "exec" | "heal" | "restart" | "resume" => format!("{kind} on n1"),
+                "action" | "exec" | "heal" | "restart" | "resume" => format!("{kind} on n1"),
                 _ => format!("{kind} fault on n1"),
             };
             assert_eq!(begin.summary(), format!("{what} for 4 s"));

@@ -111,7 +111,10 @@ fn exit_notes(plan: &Plan, outcome: &RunOutcome) -> Vec<String> {
 /// Notes about the faults that had no effect.
 fn ineffective_fault_notes(events: &[RunEvent]) -> Vec<String> {
     let faults = events.iter().filter_map(|event| match &event.kind {
-        RunEventKind::Fault(record) => Some((event.vtime_ns, &record.fault)),
+        // Actions often fail under faults, and are judged by their totals.
+        RunEventKind::Fault(record) if record.fault.action_name().is_none() => {
+            Some((event.vtime_ns, &record.fault))
+        }
         _ => None,
     });
     let mut notes: Vec<String> = faults

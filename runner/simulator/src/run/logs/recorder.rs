@@ -79,6 +79,7 @@ impl EventRecorder {
     pub fn add(&mut self, seq: u64, time_ns: u64, node: Option<&str>, kind: RunEventKind) {
         if let RunEventKind::Fault(recorder) = &kind
             && recorder.fault.is_start()
+            && recorder.fault.action_name().is_none()
         {
             *self.faults.entry(recorder.fault.name.clone()).or_default() += 1;
         }

@@ -155,6 +155,7 @@ fn cache_key(plan: &Plan, images: &[NodeImage], tape: &Tape) -> Option<String> {
             },
         // Covered by the boot images.
         guests: _,
+        settings: _,
         // These matter only after start-up, or only to readers.
         name: _,
         variant: _,

@@ -74,6 +74,7 @@ const SESSION: ClientOption = ("session", "", &[]);
 const DATABASE: ClientOption = ("database", "chaosrun", &[]);
 const READS: ClientOption = ("reads", "linearizable", &["linearizable", "local"]);
 const WAIT: ClientOption = ("wait", "0", &["0", "1", "2", "3", "4", "5", "6"]);
+const WAIT_AOF: ClientOption = ("wait-aof", "", &["true", "false"]);
 const REPLICAS: ClientOption = ("replicas", "", &["1", "2", "3", "4", "5"]);
 const STORAGE: ClientOption = ("storage", "file", &["file", "memory"]);
 
@@ -99,7 +100,7 @@ pub(super) fn support(client: WorkloadClient) -> ClientSupport {
         WorkloadClient::Redis => (
             6379,
             REDIS_GENERATORS,
-            &[("user", "default", &[]), PASSWORD, WAIT],
+            &[("user", "default", &[]), PASSWORD, WAIT, WAIT_AOF],
         ),
         WorkloadClient::Etcd => (
             2379,
@@ -156,8 +157,10 @@ impl Lowerer<'_> {
         client: WorkloadClient,
     ) -> BTreeMap<String, String> {
         let known = support(client).options;
+        // The plans of released models lack the options that came later.
         let defaults = known
             .iter()
+            .filter(|option| **option != WAIT_AOF)
             .map(|&(name, default, _)| (name.to_owned(), default.to_owned()));
         let mut options: BTreeMap<_, _> = defaults.collect();
         for (name, value) in block.map("options") {
@@ -166,6 +169,14 @@ impl Lowerer<'_> {
                     let names: Vec<&str> = known.iter().map(|(name, ..)| *name).collect();
                     let what = format!("{} option", client.name());
                     self.report_undefined(&what, &name.value, name.span, &names, None);
+                }
+                Some(&WAIT_AOF) if !self.has_third_model() => {
+                    let diag =
+                        Diag::error(codes::CONFLICTING_KEYS, "machine model 2 has no `wait-aof`");
+                    self.push(
+                        diag.label(name.span, "needs model 3 or later")
+                            .help("remove `model 2`"),
+                    );
                 }
                 Some((_, _, allowed)) if !allowed.is_empty() && !allowed.contains(&&*value) => {
                     let title = format!("the option `{}` can't be `{}`", name.value, clip(&value));
@@ -185,7 +196,9 @@ impl Lowerer<'_> {
         block: &ScenarioBlock,
         generator: WorkloadGenerator,
     ) -> BTreeMap<String, HttpTemplate> {
-        let needed = generator.operations();
+        let actions = block.texts("actions");
+        let actions = actions.iter().map(|name| &*name.value);
+        let needed = &Vec::from_iter(generator.operations().iter().copied().chain(actions));
         let mut templates = BTreeMap::new();
         for request in block.blocks("request") {
             let Some(name) = &request.name else { continue };

@@ -1,6 +1,7 @@
 //! Lowering of `workload` blocks into guests and properties.
 
 mod clients;
+mod maintenance;
 mod placement;
 mod store;
 
@@ -39,6 +40,9 @@ pub(super) struct PendingWorkload<'a> {
     block: &'a ScenarioBlock,
     spec: WorkloadSpec,
     servers: Vec<usize>,
+    /// The name of the servers' node set.
+    on: String,
+    actions: Vec<String>,
     network: String,
     port: u16,
 }
@@ -65,10 +69,17 @@ impl Lowerer<'_> {
         if pending.is_empty() {
             return pending;
         }
+        for index in 0..pending.len() {
+            let actions = self.workload_actions(&pending[index], &pending[..index]);
+            pending[index].spec.checks_servers =
+                actions.iter().any(|name| name == maintenance::CHECK);
+            pending[index].actions = actions;
+        }
         let networks = pending.iter().map(|workload| &*workload.network).collect();
         let Some(own) = self.add_workload_node(body, &networks, nodes) else {
             return Vec::new();
         };
+        self.declare_workload_actions(&pending);
         let adapters = pending
             .iter_mut()
             .filter(|one| one.spec.client == WorkloadClient::Adapter);
@@ -104,6 +115,7 @@ impl Lowerer<'_> {
             servers,
             network,
             port,
+            ..
         } = workload;
         let own = nodes.len() - 1;
         let is_local = spec.client == WorkloadClient::Adapter && !block.bool("embedded");
@@ -173,6 +185,8 @@ impl Lowerer<'_> {
                 per_ns: rate.per_ns,
             }),
             reads: block.ratio("reads"),
+            wide_data: block.bool("maintenance"),
+            checks_servers: false,
         };
         self.reject_unused_workload_keys(block, &spec);
         self.check_workload_ranges(block, &spec);
@@ -190,6 +204,8 @@ impl Lowerer<'_> {
             network: self.shared_network(body, &servers, block.span_of("on"))?,
             servers,
             port: port.unwrap_or(support(client).port),
+            on,
+            actions: Vec::new(),
         })
     }
 
@@ -354,6 +370,10 @@ impl Lowerer<'_> {
             ("history", history),
             ("writes-resume", recovery(RecoveryGoal::WritesResume)),
             reads,
+            (
+                "consistent",
+                recovery(RecoveryGoal::ServersConsistent).filter(|_| spec.checks_servers),
+            ),
         ];
         let property = |(kind, check): (&str, Option<_>)| {
             Some(PropertySpec {

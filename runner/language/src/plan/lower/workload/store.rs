@@ -27,7 +27,9 @@ pub(super) const OWN_KEYS: [&str; 9] = [
     "chroot",
     "root",
 ];
-const CLIENT_KEYS: [&str; 13] = [
+const CLIENT_KEYS: [&str; 15] = [
+    "maintenance",
+    "actions",
     "port",
     "options",
     "isolation",

@@ -132,6 +132,7 @@ macro_rules! families {
     };
 }
 
+mod action;
 mod clock;
 mod disk;
 mod interrupt;
@@ -141,8 +142,10 @@ mod node;
 mod operation;
 mod process;
 
+pub(super) use action::DECLARATION as ACTION;
 pub(super) use node::PRELOAD;
 
+pub use action::ActionKind;
 pub use clock::ClockKind;
 pub use disk::DiskKind;
 pub use interrupt::InterruptKind;
@@ -161,6 +164,7 @@ families! {
     Memory(MemoryKind) = "memory", "Memory pressure.";
     Interrupt(InterruptKind) = "interrupt", "Spurious or delayed interrupts.";
     Operation(OperationFaultKind) = "operation", "Faults of one system call, connection or file.";
+    Action(ActionKind) = "action", "Maintenance that the system must tolerate.";
 }
 
 /// The purpose of a fault kind.

@@ -141,20 +141,31 @@ fn guest_action(
             },
         },
         ProcessAction::Exec { command, .. } => {
-            let first = nodes[node].workloads.first();
-            let like = process.or_else(|| Some(first?.guest.clone()));
-            let fill = |word: &String| {
-                let filled = PlaceholderExpander::new(nodes).expand(word, node, like.as_deref());
-                filled.expect("placeholders were validated when the plan was compiled")
-            };
-            let mut words: Vec<String> = command.iter().map(fill).collect();
-            GuestAction::Run {
-                process: process_name(command),
-                program: words.remove(0),
-                args: words,
-                like,
-            }
+            run_request(process_name(command), command, process, nodes, node)
         }
+    }
+}
+
+/// The request to run a command as `process`, with the user and environment of `guest` or the first one.
+pub(super) fn run_request(
+    process: String,
+    command: &[String],
+    guest: Option<String>,
+    nodes: &[NodeSpec],
+    node: usize,
+) -> GuestAction {
+    let first = nodes[node].workloads.first();
+    let like = guest.or_else(|| Some(first?.guest.clone()));
+    let fill = |word: &String| {
+        let filled = PlaceholderExpander::new(nodes).expand(word, node, like.as_deref());
+        filled.expect("placeholders were validated when the plan was compiled")
+    };
+    let mut words: Vec<String> = command.iter().map(fill).collect();
+    GuestAction::Run {
+        process,
+        program: words.remove(0),
+        args: words,
+        like,
     }
 }
 

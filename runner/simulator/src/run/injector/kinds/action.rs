@@ -1,0 +1,169 @@
+//! Actions. Each is a command: the scenario's own, or one that asks a workload to send requests.
+//! It has had an effect if that command succeeds.
+
+use chaosrun_protocol::control::Action as GuestAction;
+use chaosrun_protocol::node::BIN;
+
+use super::DrawContext;
+use super::process::run_request;
+use crate::plan::fault::{ActionMethod, ActionUse, FaultEffect, FaultSpec};
+use crate::run::injector::FaultInjector;
+use crate::run::injector::commands::CommandResult;
+use crate::run::injector::effect::ResolvedEffect;
+use crate::run::injector::prepare::PreparedFault;
+
+/// Choices stay short enough to read in a finding.
+const CHOICES: u64 = 1000;
+const RARE_ODDS: u64 = 4;
+
+/// An action with its resolved command.
+#[derive(Debug, Clone, PartialEq)]
+pub(in crate::run::injector) struct ActionEffect {
+    id: String,
+    target: usize,
+    /// The node that runs the command.
+    runner: usize,
+    request: GuestAction,
+}
+
+/// An action whose command has not ended.
+#[derive(Debug, Clone)]
+pub(in crate::run::injector) struct RunningAction {
+    fault: u64,
+    source: String,
+    id: String,
+    target: usize,
+}
+
+pub(super) fn draw(draw: &mut DrawContext<'_>) -> Option<ActionUse> {
+    let index = draw.stream.below(draw.actions.len() as u64);
+    let id = draw.actions.get(index as usize)?.clone();
+    Some(ActionUse::Action {
+        target: draw.target.clone(),
+        id,
+        choice: None,
+    })
+}
+
+impl FaultInjector<'_> {
+    /// The names of the actions that can be aimed at a node of `set`.
+    pub(in crate::run::injector) fn actions_on(&self, set: &str) -> Vec<String> {
+        let (nodes, all) = (self.node_set(set), self.plan.faults.actions.iter());
+        let possible = all.filter(|(_, action)| {
+            self.node_set(&action.on)
+                .iter()
+                .any(|node| nodes.contains(node))
+        });
+        possible.map(|(name, _)| name.clone()).collect()
+    }
+
+    pub(in crate::run::injector) fn skips_rare_action(&mut self, fault: &FaultSpec) -> bool {
+        let FaultEffect::Action(ActionUse::Action { id, .. }) = &fault.action else {
+            return false;
+        };
+        let is_rare = self
+            .plan
+            .faults
+            .actions
+            .get(id)
+            .is_some_and(|action| action.is_rare);
+        is_rare && self.stream(&fault.name).below(RARE_ODDS) != 0
+    }
+
+    pub(super) fn prepare_action(
+        &mut self,
+        name: &str,
+        action: &ActionUse,
+    ) -> Option<PreparedFault> {
+        let (plan, ActionUse::Action { target, id, choice }) = (self.plan, action);
+        let action = plan.faults.actions.get(id)?;
+        let on = self.node_set(&action.on);
+        let targets = self.pick_targets(name, target, |this, node| {
+            on.contains(&node) && this.nodes.accepts_requests(node)
+        })?;
+        let mut prepared = PreparedFault {
+            details: vec![("id", id.as_str().into())],
+            ..PreparedFault::default()
+        };
+        let choice = choice.map_or_else(|| self.stream(name).below(CHOICES), u64::from);
+        if matches!(action.method, ActionMethod::Request { .. }) {
+            prepared.details.push(("choice", choice.into()));
+        }
+        for target in targets {
+            let process = format!("action {id}");
+            let (runner, request) = match &action.method {
+                ActionMethod::Command { guest, command } => (
+                    target,
+                    run_request(process, command, guest.clone(), &plan.nodes, target),
+                ),
+                ActionMethod::Request { workload, request } => {
+                    let args = vec![
+                        request.clone(),
+                        plan.nodes[target].name.clone(),
+                        choice.to_string(),
+                    ];
+                    let program = format!("{BIN}/workload-{workload}");
+                    (
+                        self.workload_node(),
+                        GuestAction::Run {
+                            process,
+                            program,
+                            args,
+                            like: None,
+                        },
+                    )
+                }
+            };
+            prepared.targets.insert(target);
+            prepared.effects.push(ResolvedEffect::Action(ActionEffect {
+                id: id.clone(),
+                target,
+                runner,
+                request,
+            }));
+        }
+        Some(prepared)
+    }
+
+    pub(in crate::run::injector) fn perform_action(&mut self, fault: u64, effect: ActionEffect) {
+        let ActionEffect {
+            id,
+            target,
+            runner,
+            request,
+        } = effect;
+        let source = self
+            .active
+            .get(&fault)
+            .map(|it| it.source.clone())
+            .unwrap_or_default();
+        let process = format!("action {id}");
+        self.ledger.count_action(&source, &id, false);
+        self.track_command(runner, &process, None, None).action = Some(RunningAction {
+            fault,
+            source,
+            id,
+            target,
+        });
+        let request = self.send_to_init(runner, request);
+        self.assign_request_id(runner, &process, request);
+    }
+
+    /// Handles the end of an action's command, which has no result if a fault ended it.
+    pub(in crate::run::injector) fn end_action(
+        &mut self,
+        action: &RunningAction,
+        result: Option<&CommandResult>,
+    ) {
+        let why = match result {
+            Some(result) if result.well => {
+                return self.ledger.count_action(&action.source, &action.id, true);
+            }
+            Some(result) => result.details["error"]
+                .as_str()
+                .unwrap_or("see the console"),
+            None => "a fault interrupted it",
+        };
+        self.record_ineffective(action.fault, action.target, why, false);
+    }
+}

@@ -1,0 +1,63 @@
+//! Actions and drawn settings, from a sweep through a search to a minimized finding.
+
+use std::process::Command;
+
+use crate::runs::harness::{PASSED, PROPERTY_FAILED, Project};
+
+/// Only `compact` breaks anything, and only with the smaller size.
+const SCENARIO: &str = r#"scenario test schema=1 {
+    setting size "large" "small"
+    guest db {
+        packages busybox
+        command "sleep" "1000"
+        env SIZE="{setting:size}"
+        ready state=started
+    }
+    node n replicas=2 { guest db; memory "128MiB" }
+    action compact on=n2 { command "sh" "-c" "echo {node} compacts a $SIZE store" }
+    action backup { command "true" }
+    properties { never console="n2 compacts a small" }
+    run duration="3s"
+}"#;
+
+#[test]
+#[ignore = "merge: searches and minimizes"]
+fn a_finding_has_only_the_action_that_it_needs_and_the_setting_that_was_drawn() {
+    let project = Project::new(SCENARIO);
+    let result = project.run(&["--seeds", "1..4"]);
+    result
+        .exits(PROPERTY_FAILED)
+        .prints("test[size=small] seed 4 started")
+        .prints("test[size=large] seed 3 started");
+    assert!(
+        !result.stderr.contains("test[size=small] seed 3"),
+        "{}",
+        result.stderr
+    );
+    project
+        .run(&["-E", "scenario(large)"])
+        .exits(PASSED)
+        .prints("actions: ");
+
+    let project = Project::new(&SCENARIO.replace("run duration", "explore rounds=1; run duration"));
+    project
+        .run(&["-E", "scenario(small)"])
+        .exits(PROPERTY_FAILED);
+    let finding = std::fs::read_to_string(project.path("out/findings/001/scenario.kdl")).unwrap();
+    assert!(finding.contains(r#"setting "size" "small""#), "{finding}");
+    assert_eq!(
+        Vec::from_iter(finding.matches(r#"{ action ""#)).len(),
+        1,
+        "{finding}"
+    );
+    assert!(
+        finding.contains(r#"{ action "compact" "n2" }"#),
+        "{finding}"
+    );
+    // A fix is checked with the finding's setting.
+    let mut current = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
+    current
+        .current_dir(project.path(""))
+        .args(["reproduce", "out/findings/001", "--current"]);
+    project.execute(&mut current).exits(PROPERTY_FAILED);
+}
