@@ -77,6 +77,10 @@ pub struct WorkloadConfig {
     pub transaction_size: Option<u64>,
     pub rate: Option<OperationRate>,
     pub reads: Option<ReadShare>,
+    #[serde(default)]
+    pub wide_data: bool,
+    #[serde(default)]
+    pub checks_servers: bool,
 }
 
 impl WorkloadConfig {

@@ -1,4 +1,5 @@
-//! The phases of a workload: set-up, load until writes have resumed in the quiet period, and final reads.
+//! The phases of a workload: set-up, load until writes have resumed in the quiet period, final reads
+//! and the servers' checks.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -6,16 +7,20 @@ use std::io;
 use std::time::Duration;
 
 use chaosrun_sdk::lifecycle::{send_event, setup_complete};
+use chaosrun_sdk::random::ChaosRng;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
-use tokio::net::UnixDatagram;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::actions::ActionRunner;
 use crate::client::{ClientError, ConnectPurpose, ConnectTarget, DatabaseClient};
-use crate::config::WorkloadConfig;
+use crate::config::{GeneratorKind, WorkloadConfig};
 use crate::final_reads;
 use crate::generator::{OpGenerator, WorkerMemory};
+use crate::mix::OperationMix;
+use crate::server_check::{self, ServerCheck};
 use crate::session::{ClientSession, STARTUP_ALLOWANCE};
+use crate::signals::{HostSignal, SignalSocket};
 
 pub const RETRY_DELAY: Duration = Duration::from_millis(200);
 const SETUP_TIMEOUT: Duration = Duration::from_secs(15);
@@ -26,6 +31,9 @@ const MAX_LOGGED_ERRORS: usize = 100;
 const MAX_REFUSALS: u32 = 4;
 /// It also moves after this many operations if some server has never answered.
 const MAX_VISIT: u32 = 16;
+/// The numbers of operations with which wide data can start, and the most time that they may take.
+const AGES: [u64; 3] = [16, 16, 400];
+const AGING_TIME: Duration = Duration::from_secs(10);
 
 /// The progress of the workload, which the host's checkers follow.
 pub struct WorkloadProgress {
@@ -33,6 +41,7 @@ pub struct WorkloadProgress {
     is_quiet: Cell<bool>,
     writes_resumed: Cell<bool>,
     keys_read: Cell<Option<u64>>,
+    check: RefCell<Option<ServerCheck>>,
     /// How often a final read found servers that disagreed.
     disagreements: Cell<u64>,
     /// The servers that have never answered.
@@ -50,6 +59,7 @@ impl WorkloadProgress {
             is_quiet: Cell::new(false),
             writes_resumed: Cell::new(false),
             keys_read: Cell::new(None),
+            check: RefCell::default(),
             disagreements: Cell::new(0),
             unreached: RefCell::new(config.servers.iter().map(|server| &*server.node).collect()),
             problems: RefCell::default(),
@@ -68,6 +78,11 @@ impl WorkloadProgress {
             eprintln!("{line}");
         }
         line
+    }
+
+    pub fn set_check(&self, check: Option<ServerCheck>) {
+        self.check.replace(check);
+        self.report();
     }
 
     pub fn count_disagreement(&self) {
@@ -95,6 +110,7 @@ impl WorkloadProgress {
             "workload": self.config.name,
             "writes_resumed": self.writes_resumed.get(),
             "keys_read": self.keys_read.get(),
+            "check": *self.check.borrow(),
             "disagreements": self.disagreements.get(),
             "unreached": *self.unreached.borrow(),
             "problem": self.problems.borrow().values().next(),
@@ -107,39 +123,88 @@ impl WorkloadProgress {
 
 pub async fn run<C: DatabaseClient>(
     config: &'static WorkloadConfig,
-    phases: &UnixDatagram,
+    signals: &SignalSocket,
 ) -> io::Result<()> {
     let progress = WorkloadProgress::new(config);
-    let set_up_time = set_up::<C>(&progress).await;
+    let (target, set_up_time) = set_up::<C>(&progress).await;
     if C::STARTS_PROCESS {
         // All connections may start their processes at once, on one CPU.
         let processes = config.concurrency * config.servers.len();
         _ = STARTUP_ALLOWANCE.set((set_up_time * processes as u32).min(2 * SETUP_TIMEOUT));
     }
+    let aged = age::<C>(target).await;
     setup_complete(&());
-    // Nothing is drawn before the start, so that seeds which share a boot seed still differ.
-    phases.recv(&mut [0; 8]).await?;
-    let (generator, mix) = OpGenerator::new(config);
-    println!("mix of {}: {mix}", config.name);
-    let generator = RefCell::new(generator);
+    // The mix is drawn after the start, so that seeds which share a boot seed still differ.
+    while let HostSignal::Action(_) = signals.receive().await? {}
+    let mix = OperationMix::draw(config, aged.as_ref().map_or(0, |aged| aged.last_value));
+    println!("mix of {}: {}", config.name, mix.describe());
+    let generator = RefCell::new(OpGenerator::new(
+        config,
+        mix,
+        C::deletes(config.generator),
+        aged.as_ref(),
+    ));
     let workers = (0..config.concurrency).map(|worker| work::<C>(worker, &generator, &progress));
-    let quiet = async {
-        phases
-            .recv(&mut [0; 8])
-            .await
-            .map(|_| progress.is_quiet.set(true))
+    let (actions, served) = (ActionRunner::<C>::new(config), tokio::sync::Notify::new());
+    let maintain = async {
+        actions
+            .serve(signals, || progress.is_quiet.set(true))
+            .await?;
+        served.notify_one();
+        actions.keep_restoring().await;
+        Ok(())
     };
-    tokio::join!(quiet, join_all(workers)).0?;
-    sleep(SETTLE_TIME).await;
-    let generator = generator.into_inner();
-    final_reads::run::<C>(config, &generator.final_reads(), &progress).await;
-    progress.keys_read.set(Some(generator.keys));
-    progress.report();
-    Ok(())
+    let load_and_check = async {
+        tokio::join!(join_all(workers), served.notified());
+        sleep(SETTLE_TIME).await;
+        let reads = generator.borrow_mut().final_reads();
+        final_reads::run::<C>(config, &reads, &progress).await;
+        progress.keys_read.set(Some(generator.borrow().keys));
+        progress.report();
+        if config.checks_servers {
+            server_check::run::<C>(config, &progress).await;
+        }
+        Ok(())
+    };
+    tokio::select! {
+        biased;
+        result = maintain => result,
+        result = load_and_check => result,
+    }
 }
 
-/// Tries the servers in turn until one has created the workload's tables. Returns how long that attempt took.
-async fn set_up<C: DatabaseClient>(progress: &WorkloadProgress) -> Duration {
+/// Writes data that the load never changes again. Returns its generator.
+async fn age<C: DatabaseClient>(target: ConnectTarget) -> Option<OpGenerator> {
+    use GeneratorKind::{Bank, Lock, Queue, UniqueIds};
+    let config = target.config;
+    if !config.wide_data || [Bank, Lock, Queue, UniqueIds].contains(&config.generator) {
+        return None;
+    }
+    let count =
+        AGES[ChaosRng::named(&format!("age/{}", config.name)).below(AGES.len() as u64) as usize];
+    let mut generator = OpGenerator::new(
+        config,
+        OperationMix::for_aging(config),
+        C::deletes(config.generator),
+        None,
+    );
+    let mut session = ClientSession::<C>::new(ConnectTarget {
+        purpose: ConnectPurpose::Load,
+        ..target
+    });
+    let (mut memory, started) = (WorkerMemory::default(), Instant::now());
+    session.connect().await.ok()?;
+    for _ in (0..count).take_while(|_| started.elapsed() < AGING_TIME) {
+        let op = generator.next(&mut memory, false);
+        if session.perform(&op).await.is_err() && !session.is_connected() {
+            break;
+        }
+    }
+    Some(generator)
+}
+
+/// Tries the servers in turn until one has created the workload's tables. Returns it, and how long it took.
+async fn set_up<C: DatabaseClient>(progress: &WorkloadProgress) -> (ConnectTarget, Duration) {
     let mut attempt = 0;
     loop {
         let target = ConnectTarget::new(progress.config, 0, attempt, ConnectPurpose::Setup);
@@ -151,7 +216,7 @@ async fn set_up<C: DatabaseClient>(progress: &WorkloadProgress) -> Duration {
         match result.unwrap_or_else(|_| Err(ClientError::unknown("the set-up timed out"))) {
             Ok(()) => {
                 progress.mark_reached(&target);
-                return started.elapsed();
+                return (target, started.elapsed());
             }
             Err(error) => _ = progress.log(&target, &error),
         }

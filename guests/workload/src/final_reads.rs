@@ -59,6 +59,7 @@ async fn compare<C: DatabaseClient>(
             .await
             .map_err(|error| unreadable(&session.target, &error, progress))?;
     }
+    let op = &op.skipping_to(C::first_offset());
     let name = match op.call {
         Call::ReadSet | Call::ReadCounter | Call::ReadBalances | Call::Txn(_) => "final-read",
         Call::Poll { .. } => "drain",

@@ -1,19 +1,22 @@
-//! Draws the operation mix of a run, and then each operation. All choices come from the tape.
+//! Draws each operation of a run. All choices come from the tape.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use chaosrun_sdk::random::ChaosRng;
-use serde_json::{Value, json};
+use serde_json::Value;
+use tokio::time::Instant;
 
-use crate::config::{GeneratorKind, OperationRate, ReadShare, WorkloadConfig};
-use crate::operation::{Call, MicroOp, WorkloadOp};
-use crate::value::ValueCodec;
+use crate::config::{GeneratorKind, WorkloadConfig};
+use crate::mix::OperationMix;
+use crate::operation::{Call, MicroOp, OpVariation, WorkloadOp};
 
 /// The most messages that wait in a queue, so that the final drain is short.
 const MAX_BACKLOG: u64 = 16;
 /// The number of keys in each final read of a transactional workload.
 const FINAL_BATCH: usize = 8;
+/// For each [`OpVariation`], one in how many operations has it.
+const VARIATION_ODDS: [u64; 8] = [4, 2, 4, 48, 4, 6, 8, 150];
 
 /// A key that is in use.
 #[derive(Debug, Default)]
@@ -33,6 +36,8 @@ pub struct WorkerMemory {
     last_written: u64,
     /// The next offset of each log.
     offsets: BTreeMap<u64, u64>,
+    /// The highest offset that a send has had.
+    highest_offset: u64,
     /// The key and token of a lock to release.
     lock: Option<(u64, i64)>,
     /// Whether the next new connection starts without a read of the last write.
@@ -41,7 +46,10 @@ pub struct WorkerMemory {
 
 /// The offset after the last record in a poll's result.
 pub fn next_offset(records: &Value) -> Option<u64> {
-    records.as_array()?.last()?[0].as_u64()?.checked_add(1)
+    let is_record = |entry: &&Value| entry.get(1).is_some();
+    records.as_array()?.iter().rfind(is_record)?[0]
+        .as_u64()?
+        .checked_add(1)
 }
 
 impl WorkerMemory {
@@ -51,13 +59,16 @@ impl WorkerMemory {
 
     pub fn on_success(&mut self, op: &WorkloadOp, result: &Value) {
         match op.call {
-            Call::Poll { .. } => self
-                .offsets
-                .extend(next_offset(result).map(|next| (op.key, next))),
+            Call::Poll { from } => {
+                _ = self
+                    .offsets
+                    .insert(op.key, next_offset(result).unwrap_or(from))
+            }
             Call::Acquire => self.lock = result.as_i64().map(|token| (op.key, token)),
             _ if op.proves_write(result) => self.last_written = op.key,
             _ => {}
         }
+        self.highest_offset = self.highest_offset.max(result.as_u64().unwrap_or(0));
     }
 }
 
@@ -65,94 +76,120 @@ impl WorkerMemory {
 pub struct OpGenerator {
     kind: GeneratorKind,
     rng: ChaosRng,
-    codec: ValueCodec,
-    reads: ReadShare,
-    transaction_size: u64,
-    /// The number of writes after which a key is replaced. That bounds the size of reads and the checkers'
-    /// work, and leaves old data to be read back at the end.
-    key_lifetime: u64,
+    pub mix: OperationMix,
+    /// Whether the client can delete a key.
+    can_delete: bool,
+    /// The choice of the operation that is being drawn.
+    choice: u64,
+    rests_until: Option<Instant>,
     /// The average time between two operations of a worker.
     interval_ns: u64,
     active: Vec<ActiveKey>,
     /// The number of keys so far. They are numbered from 0.
     pub keys: u64,
-    last_value: u64,
+    pub last_value: u64,
 }
 
 impl OpGenerator {
-    /// Creates a generator, and returns it with a description of its mix.
-    pub fn new(config: &WorkloadConfig) -> (Self, Value) {
-        let mut rng = ChaosRng::named(&format!("mix/{}", config.name));
-        // Fixed parts are drawn too, so that fixing one does not change the others.
-        let mut draw = |choices: &[u64]| choices[rng.below(choices.len() as u64) as usize];
-        let keys = config.keys.unwrap_or(draw(&[1, 2, 4, 8, 16]));
-        let transaction_size = config.transaction_size.unwrap_or(draw(&[2, 4, 4, 8, 16]));
-        let reads = config.reads.unwrap_or(ReadShare {
-            num: draw(&[1, 3, 5, 7]),
-            den: 10,
-        });
-        let rate = config.rate.unwrap_or(OperationRate {
-            count: draw(&[50, 100, 200, 400]),
-            per_ns: 1_000_000_000,
-        });
-        // Most servers rewrite a whole list at each append.
-        let divisor = if config.generator == GeneratorKind::ListAppend {
-            8
-        } else {
-            1
-        };
-        let most_bytes = draw(&[0, 0, 128, 1024, 8192]) / divisor;
-        let mix = json!({
-            "keys": keys,
-            "transaction-size": transaction_size,
-            "reads": format!("{}%", u128::from(reads.num) * 100 / u128::from(reads.den)),
-            "rate": format!("{}/s", rate.count as f64 * 1e9 / rate.per_ns as f64),
-            "value-size": config.value_bytes.map_or(format!("up to {most_bytes}B"), |n| format!("{n}B")),
-        });
-        let generator = Self {
+    /// Creates a generator that continues after the keys and values of `earlier`.
+    pub fn new(
+        config: &WorkloadConfig,
+        mix: OperationMix,
+        can_delete: bool,
+        earlier: Option<&Self>,
+    ) -> Self {
+        let (first, last_value) =
+            earlier.map_or((0, 0), |earlier| (earlier.keys, earlier.last_value));
+        Self {
             kind: config.generator,
             rng: ChaosRng::named(&format!("operations/{}", config.name)),
-            codec: config
-                .value_bytes
-                .map_or(ValueCodec::Mixed(most_bytes), ValueCodec::Fixed),
-            reads,
-            transaction_size,
-            key_lifetime: draw(&[8, 16, 32])
-                * if config.generator == GeneratorKind::Log {
-                    4
-                } else {
-                    1
-                },
-            interval_ns: (rate.per_ns / rate.count).saturating_mul(config.concurrency as u64),
-            active: (0..keys)
+            can_delete,
+            choice: 0,
+            rests_until: None,
+            interval_ns: (mix.rate.per_ns / mix.rate.count)
+                .saturating_mul(config.concurrency as u64),
+            active: (first..first + mix.keys)
                 .map(|key| ActiveKey {
                     key,
                     ..ActiveKey::default()
                 })
                 .collect(),
-            keys,
-            last_value: 0,
-        };
-        (generator, mix)
+            keys: first + mix.keys,
+            last_value,
+            mix,
+        }
     }
 
     /// Draws the time from the start of a worker's operation to that of its next one.
     pub fn pause(&mut self) -> Duration {
+        let rest = self
+            .rests_until
+            .map(|end| end.duration_since(Instant::now()));
         Duration::from_nanos(self.rng.below(self.interval_ns.saturating_mul(2)))
+            + rest.unwrap_or_default()
     }
 
     fn op(&self, key: u64, call: Call) -> WorkloadOp {
         WorkloadOp {
             key,
             call,
-            codec: self.codec,
+            codec: self.mix.codec,
+            choice: self.choice,
         }
+    }
+
+    fn has(&self, variation: OpVariation) -> bool {
+        self.choice & 1 << variation as u8 != 0
+    }
+
+    fn draw_choice(&mut self, is_plain: bool) {
+        self.choice = 0;
+        for (bit, odds) in VARIATION_ODDS.into_iter().enumerate() {
+            if !is_plain && self.mix.choices & 1 << bit != 0 && self.rng.below(odds) == 0 {
+                self.choice |= 1 << bit;
+            }
+        }
+        if self.has(OpVariation::Rest) {
+            self.rests_until =
+                Some(Instant::now() + Duration::from_millis(50 << self.rng.below(4)));
+        }
+    }
+
+    /// Draws where a read goes in wide data: to an old key, or to another offset of a log.
+    fn vary_read(&mut self, mut key: u64, worker: &mut WorkerMemory) -> u64 {
+        if self.has(OpVariation::OldKey) {
+            // Half are recent, because their watches are still open.
+            let span = if self.rng.below(2) == 0 {
+                self.keys
+            } else {
+                self.keys.min(2 * self.mix.keys + 2)
+            };
+            key = self.keys - 1 - self.rng.below(span);
+        }
+        if self.has(OpVariation::Seek) && self.kind == GeneratorKind::Log {
+            let ahead = worker.highest_offset + (1 << self.rng.below(11));
+            worker
+                .offsets
+                .insert(key, if self.rng.below(2) == 0 { 0 } else { ahead });
+        }
+        key
+    }
+
+    fn draws_delete(&mut self, slot: usize) -> bool {
+        let is_possible =
+            self.can_delete && self.mix.deletes > 0 && self.active[slot].last_value.is_some();
+        let deletes = is_possible && self.rng.below(8) < self.mix.deletes;
+        if deletes {
+            let active = &mut self.active[slot];
+            (active.previous_value, active.writes) = (active.last_value.take(), active.writes + 1);
+        }
+        deletes
     }
 
     /// Draws an active key, as its slot and its number, and whether to read it.
     fn draw_access(&mut self, must_write: bool) -> (usize, u64, bool) {
         let slot = self.rng.below(self.active.len() as u64) as usize;
-        let is_read = self.rng.below(self.reads.den) < self.reads.num && !must_write;
+        let is_read = self.rng.below(self.mix.reads.den) < self.mix.reads.num && !must_write;
         (slot, self.active[slot].key, is_read)
     }
 
@@ -162,7 +199,7 @@ impl OpGenerator {
         let active = &mut self.active[slot];
         active.writes += 1;
         active.previous_value = active.last_value.replace(self.last_value);
-        if active.writes >= self.key_lifetime && self.kind != GeneratorKind::Queue {
+        if active.writes >= self.mix.key_lifetime && self.kind != GeneratorKind::Queue {
             *active = ActiveKey {
                 key: self.keys,
                 ..ActiveKey::default()
@@ -176,12 +213,21 @@ impl OpGenerator {
         if let Some((key, token)) = worker.lock.take() {
             return self.op(key, Call::Release { token });
         }
+        self.draw_choice(must_write);
         let (slot, key, is_read) = self.draw_access(must_write);
+        let read_key = if is_read {
+            self.vary_read(key, worker)
+        } else {
+            key
+        };
+        let deletes = !is_read && !must_write && self.draws_delete(slot);
         let call = match self.kind {
             GeneratorKind::ListAppend | GeneratorKind::RwRegister => {
                 return self.transaction(must_write);
             }
-            _ if is_read && let Some(read) = self.read(key, worker) => return read,
+            _ if is_read && let Some(read) = self.read(read_key, worker) => return read,
+            GeneratorKind::Log if deletes => Call::Delete,
+            _ if deletes => Call::Clear,
             GeneratorKind::CasRegister
                 if let Some(old) = self.active[slot].previous_value
                     && !must_write
@@ -233,12 +279,18 @@ impl OpGenerator {
     }
 
     fn transaction(&mut self, must_write: bool) -> WorkloadOp {
-        let length = 1 + self.rng.below(self.transaction_size) as usize;
+        let length = 1 + self.rng.below(self.mix.transaction_size) as usize;
         let (mut steps, mut written_key) = (Vec::new(), 0);
         while steps.len() < length {
             let (slot, key, is_read) = self.draw_access(must_write);
             // The checker learns the order of a register's writes only from reads before them.
             if is_read || self.kind == GeneratorKind::RwRegister && steps.len() + 1 < length {
+                let is_old = is_read && self.has(OpVariation::OldKey) && steps.is_empty();
+                let key = if is_old {
+                    self.rng.below(self.keys)
+                } else {
+                    key
+                };
                 steps.push(self.read_step(key));
             }
             if !is_read {
@@ -275,7 +327,8 @@ impl OpGenerator {
     }
 
     /// The operations that together read all data.
-    pub fn final_reads(&self) -> Vec<WorkloadOp> {
+    pub fn final_reads(&mut self) -> Vec<WorkloadOp> {
+        self.choice = 0;
         let keys: Vec<u64> = (0..self.keys).collect();
         match self.kind {
             GeneratorKind::Bank => vec![self.op(0, Call::ReadBalances)],

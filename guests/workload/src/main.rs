@@ -1,41 +1,41 @@
 //! `chaosrun-workload`: generates operations, sends them to servers, and records the history.
 //!
-//! The configuration is the JSON file beside the executable. With the argument `start` or `quiet`, the
-//! program only tells its running instance that the scenario has entered that phase.
+//! The configuration is the JSON file beside the executable. With arguments, the program only passes them
+//! to its running instance, as a signal.
 
 // Each client uses only a part of the shared code.
 #![cfg_attr(not(feature = "all"), allow(dead_code))]
 
+mod actions;
 mod client;
 mod config;
 mod driver;
 mod final_reads;
 mod generator;
+mod mix;
 mod operation;
+mod server_check;
 mod session;
+mod signals;
 mod value;
 
 use std::error::Error;
-use std::os::unix::net::UnixDatagram;
+use std::process::ExitCode;
 
 use config::WorkloadConfig;
+use signals::SignalSocket;
 
 #[tokio::main(flavor = "current_thread")]
-async fn main() -> Result<(), Box<dyn Error>> {
-    let program = std::env::current_exe()?;
-    let socket = program.with_added_extension("socket");
-    if let Some(phase) = std::env::args().nth(1) {
-        // With some readiness conditions, the scenario can start before the instance listens.
-        while UnixDatagram::unbound()?
-            .send_to(phase.as_bytes(), &socket)
-            .is_err()
-        {
-            std::thread::sleep(std::time::Duration::from_millis(100));
-        }
-        return Ok(());
+async fn serve(config: WorkloadConfig) -> std::io::Result<()> {
+    client::run(Box::leak(Box::new(config)), &SignalSocket::bind()?).await
+}
+
+fn main() -> Result<ExitCode, Box<dyn Error>> {
+    let words = Vec::from_iter(std::env::args().skip(1));
+    if !words.is_empty() {
+        return Ok(u8::from(!signals::send(&words)?).into());
     }
-    let config: WorkloadConfig =
-        serde_json::from_slice(&std::fs::read(program.with_added_extension("json"))?)?;
-    let phases = tokio::net::UnixDatagram::bind(socket)?;
-    Ok(client::run(Box::leak(Box::new(config)), &phases).await?)
+    let file = std::env::current_exe()?.with_added_extension("json");
+    serve(serde_json::from_slice(&std::fs::read(file)?)?)?;
+    Ok(ExitCode::SUCCESS)
 }

@@ -1,5 +1,7 @@
 //! The operations that generators produce and clients perform, and their form in a history.
 
+use std::time::Duration;
+
 use serde_json::{Value, json};
 
 use crate::value::ValueCodec;
@@ -37,29 +39,50 @@ impl MicroOp {
 pub enum Call {
     Read,
     Write(u64),
-    Cas { old: u64, new: u64 },
+    Cas {
+        old: u64,
+        new: u64,
+    },
+    /// A write of null to a register.
+    Clear,
     Insert(u64),
     ReadSet,
     Increment(u64),
     ReadCounter,
-    Transfer { from: u64, to: u64, amount: i64 },
+    Transfer {
+        from: u64,
+        to: u64,
+        amount: i64,
+    },
     ReadBalances,
     Txn(Vec<MicroOp>),
     Enqueue(u64),
     Dequeue,
     Send(u64),
-    Poll { from: u64 },
+    /// A record of a log that says that its key was deleted.
+    Delete,
+    Poll {
+        from: u64,
+    },
     Generate,
     Acquire,
-    Release { token: i64 },
+    Release {
+        token: i64,
+    },
 }
 
 impl Call {
     pub fn has_result(&self) -> bool {
-        use Call::{Enqueue, Increment, Insert, Release, Transfer, Write};
+        use Call::{Clear, Enqueue, Increment, Insert, Release, Transfer, Write};
         !matches!(
             self,
-            Write(_) | Insert(_) | Increment(_) | Enqueue(_) | Transfer { .. } | Release { .. }
+            Write(_)
+                | Clear
+                | Insert(_)
+                | Increment(_)
+                | Enqueue(_)
+                | Transfer { .. }
+                | Release { .. }
         )
     }
 }
@@ -70,13 +93,64 @@ pub struct WorkloadOp {
     pub key: u64,
     pub call: Call,
     pub codec: ValueCodec,
+    /// Eight bits with which a client picks among equivalent ways to perform it. Zero is the plainest.
+    pub choice: u64,
+}
+
+/// The bits of an operation's `choice`.
+#[derive(Debug, Clone, Copy)]
+pub enum OpVariation {
+    /// Reads a range instead of one key, or through a consumer.
+    Scan,
+    /// Reads from a secondary index.
+    Index,
+    /// Changes data within a savepoint, and rolls that back.
+    Savepoint,
+    /// Keeps the transaction open for a while.
+    Linger,
+    /// Asks a watch how far it has come.
+    Bookmark,
+    /// Reads a key that is no longer written.
+    OldKey,
+    /// Polls a log from its start, or from beyond its end.
+    Seek,
+    /// Lets all connections rest.
+    Rest,
 }
 
 impl WorkloadOp {
+    pub fn has(&self, variation: OpVariation) -> bool {
+        self.choice & 1 << variation as u8 != 0
+    }
+
+    /// Waits before the commit of a long transaction.
+    pub async fn linger(&self) {
+        if self.has(OpVariation::Linger) {
+            tokio::time::sleep(Duration::from_millis(
+                20 << (self.written().unwrap_or(self.key) % 5),
+            ))
+            .await;
+        }
+    }
+
+    /// The same operation, unless it polls from before `first`.
+    pub fn skipping_to(&self, first: u64) -> Self {
+        match self.call {
+            Call::Poll { from } => Self {
+                call: Call::Poll {
+                    from: from.max(first),
+                },
+                ..*self
+            },
+            _ => self.clone(),
+        }
+    }
+
     pub fn name(&self) -> &'static str {
         match self.call {
             Call::Read | Call::ReadSet | Call::ReadCounter | Call::ReadBalances => "read",
-            Call::Write(_) => "write",
+            Call::Write(_) | Call::Clear => "write",
+            Call::Delete => "delete",
             Call::Cas { .. } => "cas",
             Call::Insert(_) | Call::Increment(_) => "add",
             Call::Transfer { .. } => "transfer",

@@ -92,6 +92,7 @@ impl<C: DatabaseClient> ClientSession<C> {
 
     /// Performs and records an operation.
     pub async fn perform(&mut self, op: &WorkloadOp) -> ClientResult<Value> {
+        let op = &op.skipping_to(C::first_offset());
         let record = self.begin(op.name(), op);
         let result = self.invoke(op).await;
         match &result {

@@ -8,6 +8,12 @@ pub enum ValueCodec {
     Fixed(u64),
     /// Sizes from this one down to a 128th of it.
     Mixed(u64),
+    /// Like `Mixed`, but only one value in 32 comes near `most`, and the filler varies. The values up to
+    /// `aged_until` are written before `most` is drawn.
+    Wide {
+        most: u64,
+        aged_until: u64,
+    },
 }
 
 fn scramble(number: u64) -> u64 {
@@ -21,6 +27,11 @@ impl ValueCodec {
         match self {
             Self::Fixed(bytes) => bytes as usize,
             Self::Mixed(most) => (most >> (scramble(value) >> 61)) as usize,
+            Self::Wide { aged_until, .. } if value <= aged_until => Self::Mixed(2048).size(value),
+            Self::Wide { most, .. } => match scramble(scramble(value)) >> 57 {
+                shift @ 0..4 => (most >> shift) as usize,
+                _ => Self::Mixed(most.min(2048)).size(value),
+            },
         }
     }
 
@@ -28,11 +39,17 @@ impl ValueCodec {
     pub fn encode(self, value: u64) -> String {
         let (mut text, mut state) = (value.to_string().into_bytes(), value);
         let size = self.size(value).max(text.len());
+        // Some fillers compress well, and others have capital letters too.
+        let style = if let Self::Wide { .. } = self {
+            value % 4
+        } else {
+            0
+        };
+        let capitals = if style == 1 { 0x2020_2020_2020_2020 } else { 0 };
         while text.len() < size {
-            state = scramble(state);
-            text.extend_from_slice(
-                &((state & 0x0f0f_0f0f_0f0f_0f0f) + 0x6161_6161_6161_6161).to_le_bytes(),
-            );
+            state = scramble(if style == 2 { value } else { state });
+            let letters = (state & 0x0f0f_0f0f_0f0f_0f0f) + 0x6161_6161_6161_6161;
+            text.extend_from_slice(&(letters ^ state & capitals).to_le_bytes());
         }
         text.truncate(size);
         String::from_utf8(text).expect("it has only digits and letters")
@@ -89,6 +106,10 @@ mod tests {
                 ValueCodec::Fixed(0),
                 ValueCodec::Fixed(61),
                 ValueCodec::Mixed(300),
+                ValueCodec::Wide {
+                    most: 300,
+                    aged_until: 0,
+                },
             ] {
                 let stored = codec.encode(value).into_bytes();
                 assert_eq!(codec.decode(&stored), value);

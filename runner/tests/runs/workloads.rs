@@ -57,6 +57,33 @@ fn replicas_that_differ_fail_only_after_enough_time() {
 }
 
 #[test]
+fn maintenance_passes_only_if_the_actions_and_the_servers_check_succeed() {
+    let run = |bug| {
+        project(
+            "log",
+            bug,
+            r#"maintenance=#true actions="compact,check" rate="30/s""#,
+            [4, 10],
+        )
+        .run(&[])
+    };
+    run("none")
+        .exits(PASSED)
+        .has_verdict("consistent: log", "pass");
+    assert!(
+        run("damages")
+            .has_verdict("consistent", "fail")
+            .ends_with("reports: page 7 is bad")
+    );
+    run("cannot-check")
+        .exits(INCONCLUSIVE)
+        .has_verdict("consistent", "inconclusive");
+    run("cannot-compact")
+        .exits(INCONCLUSIVE)
+        .prints("the action `compact` never succeeded");
+}
+
+#[test]
 fn a_store_that_refuses_writes_fails_with_its_error() {
     let result = project("set", "read-only", "rate=\"20/s\"", [1, 10]).run(&[]);
     let reason = result.has_verdict("writes-resume", "fail");

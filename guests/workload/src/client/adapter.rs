@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
-use super::{ClientError, ClientResult, ConnectTarget, DatabaseClient};
+use super::{ClientError, ClientResult, ConnectTarget, DatabaseClient, ServerHealth, custom_check};
 use crate::operation::WorkloadOp;
 use crate::value::unquote;
 
@@ -56,9 +56,22 @@ impl DatabaseClient for AdapterClient {
 
     async fn invoke(&mut self, op: &WorkloadOp) -> ClientResult<Value> {
         let (f, key) = (op.name(), op.history_key());
-        self.exchange(
-            json!({ "f": f, "key": key, "value": op.argument(), "padding": op.padding() }),
-        )
-        .await
+        let mut request =
+            json!({ "f": f, "key": key, "value": op.argument(), "padding": op.padding() });
+        if self.target.config.wide_data {
+            request["choice"] = op.choice.into();
+        }
+        self.exchange(request).await
+    }
+
+    async fn maintain(&mut self, action: &str, choice: u64) -> ClientResult<String> {
+        let effect = self
+            .exchange(json!({ "f": action, "key": null, "value": choice, "padding": 0 }))
+            .await?;
+        Ok(effect.as_str().unwrap_or("done").to_owned())
+    }
+
+    async fn check(&mut self) -> ClientResult<ServerHealth> {
+        custom_check(self.maintain("check", 0).await)
     }
 }

@@ -2,25 +2,27 @@
 //!
 //! A log is the sequence of a key's values, with revisions as offsets, and polls read it from a watch.
 
-use std::collections::BTreeMap;
+mod maintenance;
+mod watch;
 
 use etcd_client::{
     Client, Compare, CompareOp, ConnectOptions, GetOptions, KeyValue, PutOptions, ResponseHeader,
-    Txn, TxnOp, WatchOptions, WatchStream,
+    Txn, TxnOp,
 };
 use serde_json::{Value, json};
 
-use super::{ClientError, ClientResult, ConnectTarget, DatabaseClient, LEASE_SECONDS, unsupported};
-use crate::operation::{Call, WorkloadOp};
-
-const MAX_WATCHES: usize = 16;
+use super::{
+    ClientError, ClientResult, ConnectTarget, DatabaseClient, LEASE_SECONDS, ServerHealth,
+    unsupported,
+};
+use crate::config::GeneratorKind;
+use crate::operation::{Call, OpVariation, WorkloadOp};
 
 pub struct EtcdClient {
     target: ConnectTarget,
     client: Client,
     prefix: String,
-    /// The open watches, by key and by the offset at which they continue.
-    watches: BTreeMap<(u64, i64), WatchStream>,
+    watches: watch::OpenWatches,
 }
 
 fn revision(header: Option<&ResponseHeader>) -> Value {
@@ -43,43 +45,30 @@ impl EtcdClient {
             .await?;
         Ok(reply.succeeded().then(|| revision(reply.header())))
     }
-
-    /// Reads events up to the key's current revision.
-    async fn poll(&mut self, op: &WorkloadOp, key: &str, mut next: i64) -> ClientResult<Value> {
-        let current = self
-            .range(key, GetOptions::new().with_keys_only())
-            .await?
-            .pop();
-        let Some(current) = current.filter(|current| current.mod_revision() >= next) else {
-            return Ok(json!([]));
-        };
-        let mut watch = match self.watches.remove(&(op.key, next)) {
-            Some(watch) => watch,
-            None => {
-                let options =
-                    WatchOptions::new().with_start_revision(next.max(current.create_revision()));
-                self.client.watch(key, Some(options)).await?
-            }
-        };
-        let mut records = Vec::new();
-        while next <= current.mod_revision() {
-            let reply = watch.message().await?.filter(|reply| !reply.canceled());
-            let reply =
-                reply.ok_or_else(|| ClientError::aborted("the watch was canceled or compacted"))?;
-            for pair in reply.events().iter().filter_map(|event| event.kv()) {
-                records.push(json!([pair.mod_revision(), op.codec.decode(pair.value())]));
-                next = pair.mod_revision() + 1;
-            }
-        }
-        if self.watches.len() >= MAX_WATCHES {
-            self.watches.pop_first();
-        }
-        self.watches.insert((op.key, next), watch);
-        Ok(records.into())
-    }
 }
 
 impl DatabaseClient for EtcdClient {
+    fn deletes(generator: GeneratorKind) -> bool {
+        [
+            GeneratorKind::Register,
+            GeneratorKind::CasRegister,
+            GeneratorKind::Log,
+        ]
+        .contains(&generator)
+    }
+
+    fn first_offset() -> u64 {
+        watch::compacted_revision().cast_unsigned()
+    }
+
+    async fn maintain(&mut self, action: &str, choice: u64) -> ClientResult<String> {
+        self.perform_action(action, choice).await
+    }
+
+    async fn check(&mut self) -> ClientResult<ServerHealth> {
+        self.hash_and_alarms().await
+    }
+
     async fn connect(target: ConnectTarget) -> ClientResult<Self> {
         let (user, password) = (
             target.config.option("user"),
@@ -96,7 +85,7 @@ impl DatabaseClient for EtcdClient {
             target,
             client,
             prefix,
-            watches: BTreeMap::new(),
+            watches: watch::OpenWatches::of(target),
         })
     }
 
@@ -110,6 +99,23 @@ impl DatabaseClient for EtcdClient {
             .written()
             .map_or(String::new(), |value| codec.encode(value));
         Ok(match op.call {
+            Call::Read if op.has(OpVariation::Scan) => {
+                let pairs = self
+                    .range(key, GetOptions::new().with_from_key().with_limit(3))
+                    .await?;
+                codec.decode_option(
+                    pairs
+                        .iter()
+                        .find(|pair| pair.key() == key.as_bytes())
+                        .map(KeyValue::value),
+                )
+            }
+            Call::Clear | Call::Delete => match self.client.delete(key, None).await? {
+                reply if reply.deleted() == 0 => {
+                    return Err(ClientError::rejected("the key is absent"));
+                }
+                reply => revision(reply.header()),
+            },
             Call::Read => codec.decode_option(
                 self.range(key, GetOptions::new())
                     .await?

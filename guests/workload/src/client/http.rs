@@ -4,7 +4,9 @@ use reqwest::redirect::Policy;
 use reqwest::{Client, RequestBuilder, StatusCode};
 use serde_json::{Deserializer, Value, json};
 
-use super::{ClientError, ClientResult, ConnectTarget, DatabaseClient, describe};
+use super::{
+    ClientError, ClientResult, ConnectTarget, DatabaseClient, ServerHealth, custom_check, describe,
+};
 use crate::config::RequestTemplate;
 use crate::operation::{Call, WorkloadOp};
 use crate::value::unquote;
@@ -188,6 +190,19 @@ impl DatabaseClient for TemplateClient {
                     .map(drop)?,
             ),
         }
+    }
+
+    async fn maintain(&mut self, action: &str, choice: u64) -> ClientResult<String> {
+        let template = &self.target.config.requests[action];
+        let reply = self
+            .request(template, |text| expand(text, 0, &json!(choice), 0))
+            .await?;
+        let status = reply.status.to_string();
+        reply.success().map(|_| status)
+    }
+
+    async fn check(&mut self) -> ClientResult<ServerHealth> {
+        custom_check(self.maintain("check", 0).await)
     }
 
     async fn invoke(&mut self, op: &WorkloadOp) -> ClientResult<Value> {

@@ -26,13 +26,14 @@ mod zookeeper;
 use std::error::Error;
 use std::fmt::Display;
 use std::io;
+use std::time::Duration;
 
 use serde_json::Value;
-use tokio::net::UnixDatagram;
 
-use crate::config::{ServerAddress, WorkloadConfig};
+use crate::config::{GeneratorKind, ServerAddress, WorkloadConfig};
 use crate::driver;
 use crate::operation::WorkloadOp;
+use crate::signals::SignalSocket;
 
 /// The time after which an abandoned lock expires.
 const LEASE_SECONDS: u32 = 2;
@@ -42,8 +43,9 @@ const REPLICA: &str = "it is a read-only replica";
 pub enum ConnectPurpose {
     Setup,
     Load,
-    /// The only purpose for which a read-only replica is used.
+    /// This and the next also use read-only replicas.
     FinalRead,
+    Maintenance,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -74,6 +76,23 @@ impl ConnectTarget {
         &self.config.servers[self.server_index % self.config.servers.len()]
     }
 
+    /// The same target on the server that has this address, in the form `HOST:PORT` or as a URL.
+    fn at(self, address: &str) -> ClientResult<Self> {
+        let host = address
+            .rsplit('/')
+            .next()
+            .and_then(|rest| rest.split(':').next());
+        let mut servers = self.config.servers.iter();
+        let index =
+            servers.position(|server| [Some(&*server.host), Some(&*server.node)].contains(&host));
+        let server_index = index
+            .ok_or_else(|| ClientError::rejected(format!("`{address}` is no known server")))?;
+        Ok(Self {
+            server_index,
+            ..self
+        })
+    }
+
     fn is_final(&self) -> bool {
         self.purpose == ConnectPurpose::FinalRead
     }
@@ -91,7 +110,7 @@ impl ConnectTarget {
 
     /// Refuses a read-only replica, whose reads are stale by design.
     fn check_role(&self, is_primary: bool) -> ClientResult<()> {
-        match is_primary || self.is_final() {
+        match is_primary || self.is_final() || self.purpose == ConnectPurpose::Maintenance {
             true => Ok(()),
             false => Err(ClientError::aborted(REPLICA)),
         }
@@ -110,6 +129,18 @@ pub enum ClientError {
 }
 
 pub type ClientResult<T> = Result<T, ClientError>;
+
+/// The result of a check that the user has written, which reports damage as a definite failure.
+fn custom_check(result: ClientResult<String>) -> ClientResult<ServerHealth> {
+    match result {
+        Ok(_) => Ok(ServerHealth::Sound {
+            checks: "`check`",
+            hash: String::new(),
+        }),
+        Err(ClientError::Rejected(what)) => Ok(ServerHealth::Damaged(what)),
+        Err(error) => Err(error),
+    }
+}
 
 fn one_line(why: impl Display) -> String {
     format!("{:.300}", why.to_string().trim().replace('\n', " "))
@@ -163,10 +194,64 @@ fn unsupported(op: &WorkloadOp) -> ! {
     )
 }
 
+fn unknown_action(name: &str) -> ! {
+    unreachable!("the scenario compiler allowed the action `{name}` for this client")
+}
+
+/// Describes the effect of an action on something that the server reports. Without a change, it had none.
+fn changed<T: PartialEq + Display>(what: &str, before: T, after: T) -> ClientResult<String> {
+    match before == after {
+        true => Err(ClientError::rejected(format!("{what} is still {before}"))),
+        false => Ok(format!("{what} went from {before} to {after}")),
+    }
+}
+
+/// Like [`changed`], for an action that goes on in the background. The action's timeout ends the wait.
+async fn await_change<T: PartialEq + Display>(
+    what: &str,
+    before: T,
+    mut read: impl AsyncFnMut() -> ClientResult<T>,
+) -> ClientResult<String> {
+    loop {
+        tokio::time::sleep(Duration::from_millis(50)).await;
+        let after = read().await?;
+        if after != before {
+            return changed(what, before, after);
+        }
+    }
+}
+
+/// Waits between the two halves of an action, for 10 to 640 ms.
+async fn pause_action(choice: u64) {
+    tokio::time::sleep(Duration::from_millis(10 << (choice % 7))).await;
+}
+
+/// The result of a server's own check.
+pub enum ServerHealth {
+    /// `hash` must be equal on all servers.
+    Sound {
+        checks: &'static str,
+        hash: String,
+    },
+    Damaged(String),
+}
+
 /// One connection to one server. It must never retry a write by itself.
 pub trait DatabaseClient: Sized {
     /// Whether each connection starts a process.
     const STARTS_PROCESS: bool = false;
+    /// The actions that leave something for [`Self::restore`] if they are interrupted.
+    const UNDONE_ACTIONS: &[&str] = &[];
+
+    /// Whether it can delete the keys of this generator.
+    fn deletes(_: GeneratorKind) -> bool {
+        false
+    }
+
+    /// The offset before which the servers have discarded their logs.
+    fn first_offset() -> u64 {
+        0
+    }
 
     async fn connect(target: ConnectTarget) -> ClientResult<Self>;
 
@@ -174,33 +259,47 @@ pub trait DatabaseClient: Sized {
     async fn set_up(&mut self) -> ClientResult<()>;
 
     async fn invoke(&mut self, op: &WorkloadOp) -> ClientResult<Value>;
+
+    /// Performs an action, and returns the effect that the server has reported.
+    async fn maintain(&mut self, action: &str, _choice: u64) -> ClientResult<String> {
+        unknown_action(action)
+    }
+
+    /// Brings back removed members, and ends backups.
+    async fn restore(&mut self) -> ClientResult<()> {
+        Ok(())
+    }
+
+    async fn check(&mut self) -> ClientResult<ServerHealth> {
+        unknown_action("check")
+    }
 }
 
 /// Runs the workload with the client that it names.
-pub async fn run(config: &'static WorkloadConfig, phases: &UnixDatagram) -> io::Result<()> {
+pub async fn run(config: &'static WorkloadConfig, signals: &SignalSocket) -> io::Result<()> {
     match config.client.as_str() {
         #[cfg(feature = "adapter")]
-        "adapter" => driver::run::<adapter::AdapterClient>(config, phases).await,
+        "adapter" => driver::run::<adapter::AdapterClient>(config, signals).await,
         #[cfg(feature = "etcd")]
-        "etcd" => driver::run::<etcd::EtcdClient>(config, phases).await,
+        "etcd" => driver::run::<etcd::EtcdClient>(config, signals).await,
         #[cfg(feature = "http")]
-        "http" => driver::run::<http::TemplateClient>(config, phases).await,
+        "http" => driver::run::<http::TemplateClient>(config, signals).await,
         #[cfg(feature = "mongodb")]
-        "mongodb" => driver::run::<mongodb::MongoClient>(config, phases).await,
+        "mongodb" => driver::run::<mongodb::MongoClient>(config, signals).await,
         #[cfg(feature = "mysql")]
-        "mysql" => driver::run::<sql::SqlClient<mysql::MysqlConnection>>(config, phases).await,
+        "mysql" => driver::run::<sql::SqlClient<mysql::MysqlConnection>>(config, signals).await,
         #[cfg(feature = "nats")]
-        "nats" => driver::run::<nats::JetStreamClient>(config, phases).await,
+        "nats" => driver::run::<nats::JetStreamClient>(config, signals).await,
         #[cfg(feature = "postgres")]
         "postgres" => {
-            driver::run::<sql::SqlClient<postgres::PostgresConnection>>(config, phases).await
+            driver::run::<sql::SqlClient<postgres::PostgresConnection>>(config, signals).await
         }
         #[cfg(feature = "redis")]
-        "redis" => driver::run::<redis::RedisClient>(config, phases).await,
+        "redis" => driver::run::<redis::RedisClient>(config, signals).await,
         #[cfg(feature = "s3")]
-        "s3" => driver::run::<s3::S3Client>(config, phases).await,
+        "s3" => driver::run::<s3::S3Client>(config, signals).await,
         #[cfg(feature = "zookeeper")]
-        "zookeeper" => driver::run::<zookeeper::ZooKeeperClient>(config, phases).await,
+        "zookeeper" => driver::run::<zookeeper::ZooKeeperClient>(config, signals).await,
         other => Err(io::Error::other(format!(
             "this build lacks the cargo feature `{other}`"
         ))),

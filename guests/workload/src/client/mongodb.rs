@@ -1,5 +1,7 @@
 //! MongoDB. Each key is a document, whose field `v` holds a value, a list or a counter.
 
+mod maintenance;
+
 use mongodb::bson::{Bson, Document, doc};
 use mongodb::error::{Error, TRANSIENT_TRANSACTION_ERROR};
 use mongodb::options::{ClientOptions, Credential, ReadConcern, WriteConcern};
@@ -7,9 +9,11 @@ use mongodb::{Client, ClientSession, Collection};
 use serde_json::{Value, json};
 
 use super::{
-    ClientError, ClientResult, ConnectPurpose, ConnectTarget, DatabaseClient, unsupported,
+    ClientError, ClientResult, ConnectPurpose, ConnectTarget, DatabaseClient, ServerHealth,
+    unsupported,
 };
-use crate::operation::{Call, MicroOp, WorkloadOp};
+use crate::config::GeneratorKind;
+use crate::operation::{Call, MicroOp, OpVariation, WorkloadOp};
 
 pub struct MongoClient {
     target: ConnectTarget,
@@ -33,9 +37,14 @@ fn by_key(key: u64) -> Document {
 
 impl MongoClient {
     async fn find(&mut self, op: &WorkloadOp, key: u64) -> ClientResult<Option<Bson>> {
+        // A linearizable read must name one document.
+        let filter = match op.has(OpVariation::Scan) && matches!(op.call, Call::Txn(_)) {
+            true => doc! { "_id": { "$gte": key.cast_signed(), "$lt": key.cast_signed() + 1 } },
+            false => by_key(key),
+        };
         let mut find = self
             .collection
-            .find_one(by_key(key))
+            .find_one(filter)
             .max_time(self.target.config.timeout());
         if !matches!(op.call, Call::Txn(_)) {
             find = find.read_concern(self.read_concern.clone());
@@ -89,6 +98,7 @@ impl MongoClient {
         for step in steps {
             results.push(step.to_json(self.step(op, *step).await?));
         }
+        op.linger().await;
         Ok(results.into())
     }
 
@@ -145,6 +155,25 @@ async fn initiate(client: &Client, target: ConnectTarget) -> ClientResult<()> {
 }
 
 impl DatabaseClient for MongoClient {
+    const UNDONE_ACTIONS: &[&str] = &["change-members", "backup"];
+
+    fn deletes(generator: GeneratorKind) -> bool {
+        [GeneratorKind::Register, GeneratorKind::CasRegister].contains(&generator)
+    }
+
+    async fn maintain(&mut self, action: &str, choice: u64) -> ClientResult<String> {
+        self.perform_action(action, choice).await
+    }
+
+    async fn restore(&mut self) -> ClientResult<()> {
+        self.unlock().await;
+        self.restore_members().await.map(drop)
+    }
+
+    async fn check(&mut self) -> ClientResult<ServerHealth> {
+        self.validate().await
+    }
+
     async fn connect(target: ConnectTarget) -> ClientResult<Self> {
         let (address, option) = (target.server().authority(), |name| {
             target.config.option(name)
@@ -205,6 +234,17 @@ impl DatabaseClient for MongoClient {
         match op.call {
             Call::Read => self.step(op, MicroOp::Read(op.key)).await,
             Call::Write(value) => self.step(op, MicroOp::Write(op.key, value)).await,
+            // Like a mismatch below, an absent key says nothing about the current value.
+            Call::Clear => match self
+                .collection
+                .delete_one(by_key(op.key))
+                .await
+                .map_err(classify)?
+                .deleted_count
+            {
+                0 => Err(ClientError::rejected("the key is absent")),
+                _ => Ok(Value::Null),
+            },
             Call::Cas { old, new } => {
                 let filter = doc! { "_id": op.key.cast_signed(), "v": op.codec.encode(old) };
                 let update = self

@@ -1,18 +1,22 @@
 //! NATS JetStream. Each log is a subject of one stream, with the stream's sequence numbers as offsets.
 
+mod maintenance;
+
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
 
 use async_nats::ConnectOptions;
+use async_nats::jetstream::consumer::{DeliverPolicy, pull};
 use async_nats::jetstream::stream::{
     Config, DirectGetErrorKind, RawMessageErrorKind, StorageType, Stream,
 };
 use async_nats::jetstream::{self, Context};
+use futures_util::StreamExt;
 use futures_util::future::try_join_all;
 use serde_json::{Value, json};
 
 use super::{ClientError, ClientResult, ConnectTarget, DatabaseClient, unsupported};
-use crate::operation::{Call, WorkloadOp};
+use crate::operation::{Call, OpVariation, WorkloadOp};
 
 /// Each record of a poll takes one request.
 const POLL_BATCH: usize = 4;
@@ -32,6 +36,16 @@ pub struct JetStreamClient {
 }
 
 impl DatabaseClient for JetStreamClient {
+    const UNDONE_ACTIONS: &[&str] = &["change-members"];
+
+    async fn maintain(&mut self, action: &str, choice: u64) -> ClientResult<String> {
+        self.perform_action(action, choice).await
+    }
+
+    async fn restore(&mut self) -> ClientResult<()> {
+        self.scale_to(self.replicas()).await
+    }
+
     async fn connect(target: ConnectTarget) -> ClientResult<Self> {
         let mut options = ConnectOptions::new()
             .ignore_discovered_servers()
@@ -57,10 +71,7 @@ impl DatabaseClient for JetStreamClient {
         let stream = Config {
             name: self.stream.clone(),
             subjects: vec![format!("{}.*", self.stream)],
-            num_replicas: config
-                .option("replicas")
-                .parse()
-                .unwrap_or(config.servers.len().min(5)),
+            num_replicas: self.replicas(),
             storage: match config.option("storage") {
                 "memory" => StorageType::Memory,
                 _ => StorageType::File,
@@ -80,6 +91,9 @@ impl DatabaseClient for JetStreamClient {
                     .publish(subject, op.codec.encode(value).into())
                     .await?;
                 Ok(json!(ack.await?.sequence))
+            }
+            Call::Poll { from } if op.has(OpVariation::Scan) => {
+                self.consume(subject, op, from.max(1)).await
             }
             Call::Poll { mut from } => {
                 let replicated = match self.target.is_final() {
@@ -108,6 +122,54 @@ impl DatabaseClient for JetStreamClient {
 }
 
 impl JetStreamClient {
+    fn replicas(&self) -> usize {
+        let config = self.target.config;
+        config
+            .option("replicas")
+            .parse()
+            .unwrap_or(config.servers.len().min(5))
+    }
+
+    /// Reads through a new consumer, and acknowledges each record.
+    async fn consume(&self, subject: String, op: &WorkloadOp, from: u64) -> ClientResult<Value> {
+        let config = pull::Config {
+            filter_subject: subject,
+            deliver_policy: DeliverPolicy::ByStartSequence {
+                start_sequence: from,
+            },
+            inactive_threshold: self.target.config.timeout(),
+            ..pull::Config::default()
+        };
+        let consumer = self
+            .context
+            .create_consumer_on_stream(config, &self.stream)
+            .await?;
+        let mut messages = consumer
+            .fetch()
+            .max_messages(4 * POLL_BATCH)
+            .messages()
+            .await?;
+        let (mut records, mut deliveries) = (Vec::new(), 0);
+        while let Some(message) = messages.next().await {
+            let message = message.map_err(ClientError::unknown)?;
+            let info = message.info().map_err(ClientError::unknown)?;
+            deliveries += 1;
+            // A delivery can be lost on its way, and would be repeated later.
+            if info.consumer_sequence != deliveries || info.delivered > 1 {
+                break;
+            }
+            // The server moves a start beyond the end of the stream back to its end.
+            if info.stream_sequence >= from {
+                records.push(json!([
+                    info.stream_sequence,
+                    op.codec.decode(&message.payload)
+                ]));
+            }
+            message.ack().await.map_err(ClientError::unknown)?;
+        }
+        Ok(records.into())
+    }
+
     async fn read_from_leader(
         &self,
         subject: &str,

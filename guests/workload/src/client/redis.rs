@@ -1,12 +1,18 @@
 //! Redis and Valkey, without cluster mode.
 
+mod maintenance;
+
 use redis::aio::MultiplexedConnection;
 use redis::{
     AsyncConnectionConfig, Cmd, FromRedisValue, RedisError, ToRedisArgs, cmd, from_redis_value,
 };
 use serde_json::{Value, json};
 
-use super::{ClientError, ClientResult, ConnectTarget, DatabaseClient, LEASE_SECONDS, unsupported};
+use super::{
+    ClientError, ClientResult, ConnectTarget, DatabaseClient, LEASE_SECONDS, ServerHealth,
+    unsupported,
+};
+use crate::config::GeneratorKind;
 use crate::operation::{Call, MicroOp, WorkloadOp};
 
 const CAS: &str =
@@ -21,6 +27,16 @@ pub struct RedisClient {
     target: ConnectTarget,
     connection: MultiplexedConnection,
     prefix: String,
+}
+
+async fn open(authority: &str) -> ClientResult<MultiplexedConnection> {
+    let client = redis::Client::open(format!("redis://{authority}"))?;
+    let config = AsyncConnectionConfig::new()
+        .set_response_timeout(None)
+        .set_connection_timeout(None);
+    Ok(client
+        .get_multiplexed_async_connection_with_config(&config)
+        .await?)
 }
 
 fn classify(error: RedisError) -> ClientError {
@@ -54,16 +70,25 @@ impl RedisClient {
     /// connection's own writes, so one more is made first.
     async fn await_replicas(&mut self) -> ClientResult<()> {
         let wanted: u64 = self.target.config.option("wait").parse()?;
-        if wanted == 0 || self.target.is_final() {
+        let waits_for_disks = self.target.config.option("wait-aof") == "true";
+        if wanted == 0 && !waits_for_disks || self.target.is_final() {
             return Ok(());
         }
         let mut pipeline = redis::pipe();
-        pipeline
-            .cmd("INCR")
-            .arg(&self.prefix)
-            .cmd("WAIT")
-            .arg((wanted, 0));
-        let (_, count): (u64, u64) = pipeline.query_async(&mut self.connection).await?;
+        pipeline.cmd("INCR").arg(&self.prefix).ignore();
+        let count = if waits_for_disks {
+            pipeline.cmd("WAITAOF").arg((1, wanted, 0));
+            match pipeline.query_async(&mut self.connection).await? {
+                ((1_u64, count),) => count,
+                _ => return Err(ClientError::unknown("the primary did not sync its log")),
+            }
+        } else {
+            pipeline.cmd("WAIT").arg((wanted, 0));
+            pipeline
+                .query_async::<(u64,)>(&mut self.connection)
+                .await?
+                .0
+        };
         match count >= wanted {
             true => Ok(()),
             false => Err(ClientError::unknown(format!(
@@ -110,6 +135,13 @@ impl RedisClient {
                 codec.decode_option(self.call::<Option<StoredBytes>>(("GET", key)).await?)
             }
             Call::Write(value) => self.write(("SET", key, codec.encode(value))).await?,
+            Call::Clear => match self
+                .call((["DEL", "UNLINK"][op.key as usize % 2], key))
+                .await?
+            {
+                0_u64 => return Err(ClientError::rejected("the key is absent")),
+                _ => Value::Null,
+            },
             Call::Cas { old, new } => {
                 let words = ("EVAL", CAS, 1, key, codec.encode(old), codec.encode(new));
                 json!(self.call::<Option<u8>>(words).await?.is_some())
@@ -152,20 +184,30 @@ impl RedisClient {
                 json!(token.ok_or_else(|| ClientError::rejected("the lock is held"))?)
             }
             Call::Release { token } => self.write(("EVAL", RELEASE, 1, key, token)).await?,
-            Call::Transfer { .. } | Call::ReadBalances => unsupported(op),
+            Call::Transfer { .. } | Call::ReadBalances | Call::Delete => unsupported(op),
         })
     }
 }
 
 impl DatabaseClient for RedisClient {
+    fn deletes(generator: GeneratorKind) -> bool {
+        [GeneratorKind::Register, GeneratorKind::CasRegister].contains(&generator)
+    }
+
+    async fn maintain(&mut self, action: &str, _: u64) -> ClientResult<String> {
+        self.perform_action(action).await
+    }
+
+    async fn check(&mut self) -> ClientResult<ServerHealth> {
+        let digest: String = self.call(("DEBUG", "DIGEST")).await?;
+        Ok(ServerHealth::Sound {
+            checks: "`DEBUG DIGEST`",
+            hash: format!("the digest {digest}"),
+        })
+    }
+
     async fn connect(target: ConnectTarget) -> ClientResult<Self> {
-        let client = redis::Client::open(format!("redis://{}", target.server().authority()))?;
-        let config = AsyncConnectionConfig::new()
-            .set_response_timeout(None)
-            .set_connection_timeout(None);
-        let mut connection = client
-            .get_multiplexed_async_connection_with_config(&config)
-            .await?;
+        let mut connection = open(&target.server().authority()).await?;
         let (user, password) = (
             target.config.option("user"),
             target.config.option("password"),

@@ -5,8 +5,11 @@
 
 use serde_json::{Value, json};
 
-use super::{ClientError, ClientResult, ConnectTarget, DatabaseClient, unsupported};
-use crate::operation::{Call, MicroOp, WorkloadOp};
+use super::{
+    ClientError, ClientResult, ConnectTarget, DatabaseClient, ServerHealth, changed, unsupported,
+};
+use crate::config::GeneratorKind;
+use crate::operation::{Call, MicroOp, OpVariation, WorkloadOp};
 
 #[derive(Debug, Default)]
 pub struct SqlReply {
@@ -21,6 +24,9 @@ impl SqlReply {
     }
 }
 
+/// The columns of secondary indexes. Updates change only `n`.
+pub const INDEXED_COLUMNS: [&str; 3] = ["id, k", "k", "k, n"];
+
 pub trait SqlConnection: Sized {
     /// The type of a column with long text.
     const TEXT: &str;
@@ -30,22 +36,50 @@ pub trait SqlConnection: Sized {
     const SET_ISOLATION: &str;
     /// A query that returns 0 unless the server is a read-only replica.
     const IS_REPLICA: &str;
+    /// The statements that make a session prefer indexes, and that undo this.
+    const PLANS: [&str; 2];
     /// Whether a server can become a replica while a connection stays open, and still accept its writes.
     const DEMOTES_SILENTLY: bool = false;
 
     async fn open(target: ConnectTarget) -> ClientResult<Self>;
     async fn execute(&mut self, statement: &str) -> ClientResult<SqlReply>;
+    async fn maintain(&mut self, table: &str, action: &str, choice: u64) -> ClientResult<String>;
+    async fn check(&mut self, table: &str) -> ClientResult<ServerHealth>;
+
+    /// Installs what [`Self::check`] needs, if the server allows that.
+    async fn prepare_check(&mut self) {}
+
+    /// Runs the statements of an action, which must change `what` the query `gauge` returns.
+    async fn change(
+        &mut self,
+        (what, gauge): (&str, &str),
+        statements: &[&str],
+    ) -> ClientResult<String> {
+        let before = self.execute(gauge).await?.rows.concat();
+        for statement in statements {
+            self.execute(statement).await?;
+        }
+        changed(what, before, self.execute(gauge).await?.rows.concat())
+    }
 }
 
 pub struct SqlClient<C> {
     target: ConnectTarget,
     connection: C,
     table: String,
+    /// Whether the current operation selects keys by a range.
+    scans: bool,
+    prefers_indexes: bool,
 }
 
 impl<C: SqlConnection> SqlClient<C> {
     async fn select(&mut self, column: &str, key: u64) -> ClientResult<SqlReply> {
-        let statement = format!("SELECT {column} FROM {} WHERE k = {key}", self.table);
+        let rows = if self.scans {
+            format!("k >= {key} AND k < {}", key + 1)
+        } else {
+            format!("k = {key}")
+        };
+        let statement = format!("SELECT {column} FROM {} WHERE {rows}", self.table);
         self.connection.execute(&statement).await
     }
 
@@ -141,6 +175,15 @@ impl<C: SqlConnection> SqlClient<C> {
         match op.call {
             Call::Read => self.step(op, MicroOp::Read(key)).await,
             Call::Write(value) => self.step(op, MicroOp::Write(key, value)).await,
+            Call::Clear => match self
+                .connection
+                .execute(&format!("DELETE FROM {table} WHERE k = {key}"))
+                .await?
+                .affected
+            {
+                0 => Err(ClientError::rejected("the key is absent")),
+                _ => Ok(Value::Null),
+            },
             Call::Cas { old, new } => {
                 let [old, new] = [old, new].map(|value| op.codec.encode(value));
                 let statement =
@@ -182,6 +225,22 @@ impl<C: SqlConnection> SqlClient<C> {
         }
     }
 
+    /// Damages a key within a savepoint. No read may ever see that.
+    async fn change_and_undo(&mut self, op: &WorkloadOp) -> ClientResult<()> {
+        let change = match op.written().unwrap_or(op.key) % 2 {
+            0 => format!("DELETE FROM {}", self.table),
+            _ => format!("UPDATE {} SET v = 'rolled back', n = -1", self.table),
+        };
+        for statement in [
+            "SAVEPOINT s",
+            &format!("{change} WHERE k = {}", op.key),
+            "ROLLBACK TO SAVEPOINT s",
+        ] {
+            self.connection.execute(statement).await?;
+        }
+        Ok(())
+    }
+
     async fn is_still_primary(&mut self) -> ClientResult<bool> {
         Ok(!C::DEMOTES_SILENTLY || self.connection.execute(C::IS_REPLICA).await?.rows == ["0"])
     }
@@ -189,7 +248,12 @@ impl<C: SqlConnection> SqlClient<C> {
     async fn transaction(&mut self, op: &WorkloadOp) -> ClientResult<Value> {
         let body = async {
             self.connection.execute("BEGIN").await?;
-            self.statements(op).await
+            if op.has(OpVariation::Savepoint) && !op.is_read_only() {
+                self.change_and_undo(op).await?;
+            }
+            let result = self.statements(op).await?;
+            op.linger().await;
+            Ok(result)
         };
         match body.await {
             Ok(result) => self.connection.execute("COMMIT").await.map(|_| result),
@@ -205,6 +269,21 @@ impl<C: SqlConnection> SqlClient<C> {
 }
 
 impl<C: SqlConnection> DatabaseClient for SqlClient<C> {
+    fn deletes(generator: GeneratorKind) -> bool {
+        [GeneratorKind::Register, GeneratorKind::CasRegister].contains(&generator)
+    }
+
+    async fn maintain(&mut self, action: &str, choice: u64) -> ClientResult<String> {
+        if self.connection.execute(C::IS_REPLICA).await?.rows != ["0"] {
+            return Err(ClientError::rejected(super::REPLICA));
+        }
+        self.connection.maintain(&self.table, action, choice).await
+    }
+
+    async fn check(&mut self) -> ClientResult<ServerHealth> {
+        self.connection.check(&self.table).await
+    }
+
     async fn connect(target: ConnectTarget) -> ClientResult<Self> {
         let mut connection = C::open(target).await?;
         target.check_role(connection.execute(C::IS_REPLICA).await?.rows == ["0"])?;
@@ -232,6 +311,8 @@ impl<C: SqlConnection> DatabaseClient for SqlClient<C> {
             target,
             connection,
             table: target.config.namespace(),
+            scans: false,
+            prefers_indexes: false,
         })
     }
 
@@ -241,6 +322,9 @@ impl<C: SqlConnection> DatabaseClient for SqlClient<C> {
         self.connection
             .execute(&format!("CREATE TABLE IF NOT EXISTS {table} ({columns})"))
             .await?;
+        if self.target.config.checks_servers {
+            self.connection.prepare_check().await;
+        }
         for (key, balance) in (0..).zip(self.target.config.balances().unwrap_or_default()) {
             let balance = balance.to_string();
             self.upsert(key, "n", &balance, &balance).await?;
@@ -256,8 +340,22 @@ impl<C: SqlConnection> DatabaseClient for SqlClient<C> {
                 .map_err(|error| ClientError::aborted(error.message()))?;
             self.target.check_role(is_primary)?;
         }
+        self.scans = op.has(OpVariation::Scan);
+        if op.has(OpVariation::Index) != self.prefers_indexes {
+            let result = self
+                .connection
+                .execute(C::PLANS[usize::from(self.prefers_indexes)])
+                .await;
+            result.map_err(|error| ClientError::aborted(error.message()))?;
+            self.prefers_indexes ^= true;
+        }
         let result = match op.call {
             Call::Txn(_) | Call::Transfer { .. } | Call::Dequeue | Call::Generate => {
+                self.transaction(op).await
+            }
+            _ if !op.is_read_only()
+                && (op.has(OpVariation::Savepoint) || op.has(OpVariation::Linger)) =>
+            {
                 self.transaction(op).await
             }
             _ => self.statements(op).await,

@@ -1,11 +1,17 @@
 //! ZooKeeper. A set is the children of a znode, and a lock an ephemeral znode whose zxid is the token.
 
+mod maintenance;
+
 use std::time::Duration;
 
 use serde_json::{Value, json};
 use zookeeper_client::{Acls, Client, CreateMode, Error, Stat};
 
-use super::{ClientError, ClientResult, ConnectTarget, DatabaseClient, LEASE_SECONDS, unsupported};
+use super::{
+    ClientError, ClientResult, ConnectTarget, DatabaseClient, LEASE_SECONDS, ServerHealth,
+    unsupported,
+};
+use crate::config::GeneratorKind;
 use crate::operation::{Call, WorkloadOp};
 use crate::value::ValueCodec;
 
@@ -72,6 +78,11 @@ impl ZooKeeperClient {
                 }
                 Value::Null
             }
+            Call::Clear => self
+                .client
+                .delete(&path, None)
+                .await
+                .map(|()| Value::Null)?,
             Call::Cas { old, .. } => match self.read(&path).await? {
                 Some((stored, stat)) if op.codec.decode(&stored) == old => {
                     self.client
@@ -109,6 +120,25 @@ impl ZooKeeperClient {
 }
 
 impl DatabaseClient for ZooKeeperClient {
+    const UNDONE_ACTIONS: &[&str] = &["change-members"];
+
+    /// A znode that is created again repeats its versions, which would defeat a compare-and-set.
+    fn deletes(generator: GeneratorKind) -> bool {
+        generator == GeneratorKind::Register
+    }
+
+    async fn maintain(&mut self, action: &str, choice: u64) -> ClientResult<String> {
+        self.perform_action(action, choice).await
+    }
+
+    async fn restore(&mut self) -> ClientResult<()> {
+        self.restore_members().await.map(drop)
+    }
+
+    async fn check(&mut self) -> ClientResult<ServerHealth> {
+        self.digest_mismatches().await
+    }
+
     async fn connect(target: ConnectTarget) -> ClientResult<Self> {
         let lease = Duration::from_secs(LEASE_SECONDS.into()).max(target.config.timeout());
         let connector = Client::connector()

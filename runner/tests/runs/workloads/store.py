@@ -59,6 +59,12 @@ def perform(objects, f, key, value):
 earlier = "{}"
 for count, line in enumerate(sys.stdin, 1):
     op = json.loads(line)
+    if op["f"] in ("compact", "check"):
+        is_damaged = bug == "damages" and os.path.exists(f"{path}.compacted") and op["f"] == "check"
+        open(f"{path}.compacted", "w").close()
+        kind = "fail" if is_damaged else "ok"
+        print(json.dumps({"type": "info" if bug == f"cannot-{op['f']}" else kind, "error": "page 7 is bad"}))
+        continue
     if bug == "logs":
         print("connected")
     if bug == "raises" and op["f"] == "add":
