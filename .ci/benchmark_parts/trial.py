@@ -7,7 +7,7 @@ import shlex
 import subprocess
 import tempfile
 import time
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from .subject import Subject
@@ -69,7 +69,15 @@ def failed_technique(out: Path) -> str | None:
     return None
 
 
+def with_settings(binary: Path, subject: Subject, number: int) -> Subject:
+    """Trials take the combinations of a scenario's drawn settings in turn."""
+    listing = subprocess.run([binary, "list", *subject.selection()], capture_output=True, text=True).stdout
+    variants = re.findall(r"\[(\S+=\S+)\]  ", listing)
+    return replace(subject, variant=variants[number % len(variants)]) if variants else subject
+
+
 def measure(binary: Path, subject: Subject, method: str, number: int, cap: float) -> Result:
+    subject = with_settings(binary, subject, number)
     with tempfile.TemporaryDirectory() as directory:
         out, log = Path(directory) / "out", Path(directory) / "log"
         command = [str(binary), *arguments(subject, method, number), "--out", str(out)]

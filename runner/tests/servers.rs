@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use chaosrun_test_support::ScratchDir;
+use serde_json::{Map, Value};
 
 const SQL_GENERATORS: &str =
     "register cas-register set counter bank list-append rw-register queue unique-ids";
@@ -27,13 +28,34 @@ fn sweep(file: &Path, variant: &str, seeds: &str, code: i32) -> String {
         "--replay",
         "none",
     ]);
+    let json = out.path().join("all.json");
     let output = command
-        .args(["-E", &format!("scenario({variant})")])
+        .args(["-E", &format!("scenario({variant})"), "--json"])
+        .arg(&json)
         .output()
         .unwrap();
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     assert_eq!(output.status.code(), Some(code), "{text}");
+    if code == 0 && seeds == "1..20" {
+        assert_every_action_succeeded(
+            &serde_json::from_slice(&std::fs::read(json).unwrap()).unwrap(),
+        );
+    }
     text
+}
+
+fn assert_every_action_succeeded(document: &Value) {
+    let reports = document["reports"].as_array().unwrap().iter();
+    let actions =
+        Vec::from_iter(reports.filter_map(|it| it["exercised"]["faults"]["actions"].as_object()));
+    for name in actions.iter().flat_map(|counts| counts.keys()) {
+        let succeeded = |counts: &&Map<_, _>| {
+            counts
+                .get(name)
+                .is_some_and(|it: &Value| it["effective"] != 0)
+        };
+        assert!(actions.iter().any(succeeded), "`{name}` never succeeded");
+    }
 }
 
 fn assert_told_apart(name: &str, [sound, unsound]: [&str; 2], expected: &str) {
@@ -64,8 +86,11 @@ fn assert_published(name: &str, expected: &str) {
 
 /// Runs all of a client's generators at once against a sound service. `client` has the workloads' keys.
 fn assert_generators_pass(name: &str, client: &str, generators: &str) {
-    let workload =
-        |generator| format!("workload {generator} concurrency=4 rate=\"25/s\" client={client}\n");
+    let workload = |generator| {
+        format!(
+            "workload {generator} concurrency=4 rate=\"25/s\" maintenance=#true client={client}\n"
+        )
+    };
     let workloads: String = generators.split(' ').map(workload).collect();
     let base = scenario(&format!("services/{name}"));
     let file = tempfile::NamedTempFile::with_suffix(".kdl").unwrap();
@@ -90,13 +115,13 @@ fn etcd() {
 #[test]
 #[ignore = "merge: builds a client"]
 fn etcd_with_one_seed() {
-    sweep(&scenario("services/etcd"), "right", "1..1", 0);
+    sweep(&scenario("services/etcd"), "right,batch=4", "1..1", 0);
 }
 
 #[test]
 #[ignore = "merge: builds a client"]
 fn mariadb_with_one_seed() {
-    sweep(&scenario("services/mariadb"), "right", "1..1", 0);
+    sweep(&scenario("services/mariadb"), "right,pool=8M", "1..1", 0);
 }
 
 #[test]
@@ -127,9 +152,9 @@ fn sqlite() {
 
 #[test]
 fn sqlite_with_few_seeds() {
-    assert_service_briefly("sqlite", "normal", "acknowledged element");
-    let adapter = include_str!("../../scenarios/services/sqlite_adapter.py");
-    assert!(include_str!("../../docs/WORKLOADS.md").contains(adapter));
+    let file = scenario("services/sqlite");
+    sweep(&file, "right,pages=10", "1..1", 0);
+    assert!(sweep(&file, "normal,pages=500", "1..20", 1).contains("acknowledged element"));
 }
 
 #[test]

@@ -1,6 +1,6 @@
 #!/bin/sh
 # Makes an empty database at the first start, and becomes the server.
-set -- --no-defaults --datadir="$PWD" --skip-grant-tables --socket=/tmp/socket $OPTIONS
+set -- --no-defaults --datadir="$PWD" --skip-grant-tables --socket=/tmp/socket "$@" $OPTIONS
 # A server that has made its files itself cannot start again if the power goes before it first ends.
 [ -e ibdata1 ] || mariadbd "$@" --bootstrap </dev/null
 exec mariadbd "$@"

@@ -3,7 +3,7 @@
 # therefore made at the first start only.
 if [ ! -e sentinel.conf ]; then
     printf '%s\n' 'protected-mode no' 'appendonly yes' 'appendfsync always' \
-        'repl-diskless-sync-delay 0' >redis.conf
+        'repl-diskless-sync-delay 0' 'repl-backlog-size 16kb' 'enable-debug-command yes' ${3:+"$3"} >redis.conf
     [ "$1" = "$2" ] || echo "replicaof $2 6379" >>redis.conf
     printf '%s\n' 'protected-mode no' "sentinel monitor main $2 6379 2" \
         'sentinel down-after-milliseconds main 1000' 'sentinel failover-timeout main 4000' >sentinel.new

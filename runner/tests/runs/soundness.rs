@@ -25,6 +25,21 @@ fn path(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("{name}.kdl"))
 }
 
+/// Fixes each setting of an example at its first value, so that there is one report.
+fn first_settings(example: &str) -> String {
+    let file = path(&format!(
+        "../scenarios/services/{}",
+        example.replace('_', "-")
+    ));
+    let text = std::fs::read_to_string(file).unwrap_or_default();
+    let settings = text
+        .lines()
+        .filter(|line| line.trim_start().starts_with("setting "));
+    settings
+        .map(|line| Vec::from_iter(line.split_whitespace().take(3)).join(" ") + "; ")
+        .collect()
+}
+
 /// Searches a scenario, and returns the report after checking that all of it passes.
 fn search(body: &str, options: &[&str]) -> Value {
     let scenario =
@@ -102,7 +117,8 @@ fn assert_service_sound(name: &str, generator: &str) {
     };
     assert_sound(
         &format!(
-            "include {base:?} variant=right {without}; include {faults:?} variant={kinds}; {more}"
+            "include {base:?} variant=right {without}; include {faults:?} variant={kinds}; {} {more}",
+            first_settings(name)
         ),
         generator,
     );
@@ -138,8 +154,16 @@ fn published_bugs_notice_every_canary_once_they_are_fixed() {
         ("benchmark/published/zookeeper-4785", "variant=fixed", quiet),
     ] {
         let base = path(&format!("../scenarios/{name}"));
+        let system = name
+            .strip_prefix("benchmark/published/")
+            .filter(|_| !name.ends_with("14370"));
+        let settings = first_settings(
+            system
+                .and_then(|name| name.split('-').next())
+                .unwrap_or_default(),
+        );
         let project = Project::new(&format!(
-            "scenario test schema=1 {{ include {base:?} {variant} without=faults; {more} }}"
+            "scenario test schema=1 {{ include {base:?} {variant} without=faults; {settings} {more} }}"
         ));
         let result = project.run(&["--canaries", "--seed", "1"]);
         result
