@@ -136,7 +136,7 @@ impl DatabaseClient for ZooKeeperClient {
     }
 
     async fn check(&mut self) -> ClientResult<ServerHealth> {
-        self.digest_mismatches().await
+        self.compare_digests().await
     }
 
     async fn connect(target: ConnectTarget) -> ClientResult<Self> {

@@ -122,9 +122,7 @@ impl ZooKeeperClient {
         }
     }
 
-    pub(super) async fn digest_mismatches(&self) -> ClientResult<ServerHealth> {
-        // A write makes the server compare its digest.
-        self.client.set_data(&self.root, &[], None).await?;
+    async fn digest_mismatches(&self) -> ClientResult<u64> {
         let (mut socket, mut text) = (
             TcpStream::connect(self.target.server().authority()).await?,
             String::new(),
@@ -134,18 +132,28 @@ impl ZooKeeperClient {
         match text
             .lines()
             .find_map(|line| line.strip_prefix("zk_digest_mismatches_count"))
-            .map(str::trim)
         {
-            Some("0") => Ok(ServerHealth::Sound {
-                checks: "the comparison of digests",
-                hash: String::new(),
-            }),
-            Some(count) => Ok(ServerHealth::Damaged(format!(
-                "its digest differed from the leader's {count} times"
-            ))),
+            Some(count) => Ok(count.trim().parse()?),
             None => Err(ClientError::rejected(format!(
                 "`mntr` reports no digests: {text:.100}"
             ))),
         }
+    }
+
+    /// A write makes the server compare its digest with the leader's. Earlier mismatches do not count, because
+    /// a snapshot can be one transaction ahead of its digest.
+    pub(super) async fn compare_digests(&self) -> ClientResult<ServerHealth> {
+        self.client.sync(&self.root).await?;
+        let before = self.digest_mismatches().await?;
+        self.client.set_data(&self.root, &[], None).await?;
+        Ok(match self.digest_mismatches().await? {
+            count if count == before => ServerHealth::Sound {
+                checks: "the comparison of digests",
+                hash: String::new(),
+            },
+            count => ServerHealth::Damaged(format!(
+                "its digest differs from the leader's, and has done so {count} times"
+            )),
+        })
     }
 }
