@@ -16,7 +16,7 @@ const MAX_BACKLOG: u64 = 16;
 /// The number of keys in each final read of a transactional workload.
 const FINAL_BATCH: usize = 8;
 /// For each [`OpVariation`], one in how many operations has it.
-const VARIATION_ODDS: [u64; 8] = [4, 2, 4, 48, 4, 6, 8, 150];
+const VARIATION_ODDS: [u64; 8] = [4, 2, 4, 12, 4, 6, 8, 150];
 
 /// A key that is in use.
 #[derive(Debug, Default)]

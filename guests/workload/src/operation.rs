@@ -123,13 +123,15 @@ impl WorkloadOp {
         self.choice & 1 << variation as u8 != 0
     }
 
-    /// Waits before the commit of a long transaction.
-    pub async fn linger(&self) {
-        if self.has(OpVariation::Linger) {
-            tokio::time::sleep(Duration::from_millis(
-                20 << (self.written().unwrap_or(self.key) % 5),
-            ))
-            .await;
+    /// Lets a long transaction wait after one of its steps, while it holds a snapshot and perhaps locks.
+    pub async fn linger_after(&self, step: usize) {
+        let steps = match &self.call {
+            Call::Txn(steps) => steps.len() as u64,
+            _ => 1,
+        };
+        let number = self.written().unwrap_or(self.key);
+        if self.has(OpVariation::Linger) && number % steps == step as u64 {
+            tokio::time::sleep(Duration::from_millis(10 << (number / steps % 5))).await;
         }
     }
 

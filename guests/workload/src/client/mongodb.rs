@@ -95,10 +95,10 @@ impl MongoClient {
 
     async fn steps(&mut self, op: &WorkloadOp, steps: &[MicroOp]) -> ClientResult<Value> {
         let mut results = Vec::new();
-        for step in steps {
+        for (index, step) in steps.iter().enumerate() {
             results.push(step.to_json(self.step(op, *step).await?));
+            op.linger_after(index).await;
         }
-        op.linger().await;
         Ok(results.into())
     }
 

@@ -98,6 +98,13 @@ impl SqlConnection for PostgresConnection {
             }
             "vacuum" => {
                 let statement = format!("VACUUM {} {table}", ["", "FREEZE", "ANALYZE"][pick]);
+                // Older servers report their statistics too late, and stall after a clock jump.
+                if !self.is_at_least(15).await? {
+                    self.execute(&statement).await?;
+                    let pages = format!("SELECT relpages FROM pg_class WHERE oid = {own}");
+                    let pages = self.execute(&pages).await?.rows.concat();
+                    return Ok(format!("the vacuum left {pages} pages"));
+                }
                 (
                     "the number of vacuums",
                     format!("SELECT pg_stat_get_vacuum_count({own})"),

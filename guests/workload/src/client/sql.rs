@@ -211,8 +211,9 @@ impl<C: SqlConnection> SqlClient<C> {
             }
             Call::Txn(ref steps) => {
                 let mut results = Vec::new();
-                for step in steps {
+                for (index, step) in steps.iter().enumerate() {
                     results.push(step.to_json(self.step(op, *step).await?));
+                    op.linger_after(index).await;
                 }
                 Ok(results.into())
             }
@@ -252,7 +253,9 @@ impl<C: SqlConnection> SqlClient<C> {
                 self.change_and_undo(op).await?;
             }
             let result = self.statements(op).await?;
-            op.linger().await;
+            if !matches!(op.call, Call::Txn(_)) {
+                op.linger_after(0).await;
+            }
             Ok(result)
         };
         match body.await {
