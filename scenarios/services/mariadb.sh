@@ -1,6 +1,7 @@
 #!/bin/sh
 # Makes an empty database at the first start, and becomes the server.
-set -- --no-defaults --datadir="$PWD" --skip-grant-tables --socket=/tmp/socket "$@" $OPTIONS
+# With TLS, each start of a newer server searches for an RSA key, which can take longer than the quiet period.
+set -- --no-defaults --datadir="$PWD" --skip-grant-tables --skip-ssl --socket=/tmp/socket "$@" $OPTIONS
 # A server that has made its files itself cannot start again if the power goes before it first ends.
 [ -e ibdata1 ] || mariadbd "$@" --bootstrap </dev/null
 exec mariadbd "$@"
