@@ -1,6 +1,6 @@
 //! A counter server that should never lose an acknowledged count, and a client that checks this.
-//! The server has a bug. The first argument selects the role: `serve`, or `client` followed by the
-//! server's name.
+//! The server has a bug. The first argument selects the role: `serve`, `backup`, or `client`
+//! followed by the server's name.
 
 use std::fs::OpenOptions;
 use std::io::{self, Read, Write};
@@ -19,9 +19,10 @@ fn main() -> io::Result<()> {
     let args: Vec<String> = std::env::args().skip(1).collect();
     match args.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         ["serve"] => serve(),
+        ["backup"] => std::fs::copy(LOG, "/data/log.bak").map(drop),
         ["client", server] => client(server),
         _ => Err(io::Error::other(
-            "usage: serve | client SERVER (the host name of the server)",
+            "usage: serve | backup | client SERVER (the host name of the server)",
         )),
     }
 }
