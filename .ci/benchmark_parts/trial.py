@@ -12,7 +12,7 @@ from pathlib import Path
 
 from .subject import Subject
 
-TECHNIQUES = "corpus environment sequences call-sites crash-states transitions edges first-start".split()
+TECHNIQUES = "corpus environment sequences call-sites crash-states transitions edges first-start calm".split()
 METHODS = ["seeds", "baseline", "explore", *TECHNIQUES]
 # Trials use disjoint ranges of seeds, so that they are independent.
 SEEDS_PER_TRIAL = 10_000

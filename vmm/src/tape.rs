@@ -92,6 +92,8 @@ pub struct TapeHints {
     pub vary: bool,
     /// The flag that is serialized as `sequences`.
     pub sequences: bool,
+    /// The flag that is serialized as `calm`.
+    pub calm: bool,
     /// The numbers that are serialized as `probe`.
     pub probe: Option<[u32; 4]>,
     /// The number that is serialized as `quiet_after_ns`.
@@ -109,7 +111,7 @@ pub struct Tape {
     /// The boot seed, which replaces all other seeds until it is removed.
     #[serde(rename = "first", default, skip_serializing_if = "Option::is_none")]
     boot_seed: Option<u64>,
-    // The next seven fields are the `TapeHints`. They are inline to keep the serialized form flat.
+    // The next eight fields are the `TapeHints`. They are inline to keep the serialized form flat.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     storms: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -120,6 +122,8 @@ pub struct Tape {
     vary: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     sequences: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    calm: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     probe: Option<[u32; 4]>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -211,6 +215,7 @@ impl Tape {
             steps: self.steps,
             vary: self.vary,
             sequences: self.sequences,
+            calm: self.calm,
             probe: self.probe,
             quiet_after_ns: self.quiet_after_ns,
         }
@@ -220,7 +225,7 @@ impl Tape {
     pub fn set_hints(&mut self, hints: TapeHints) {
         (self.storms, self.ambushes, self.steps) = (hints.storms, hints.ambushes, hints.steps);
         (self.vary, self.sequences, self.probe) = (hints.vary, hints.sequences, hints.probe);
-        self.quiet_after_ns = hints.quiet_after_ns;
+        (self.calm, self.quiet_after_ns) = (hints.calm, hints.quiet_after_ns);
     }
 
     /// Draws a range of decisions from another seed. Overrides take precedence.
@@ -453,6 +458,7 @@ mod tests {
         let hints = TapeHints {
             vary: true,
             sequences: true,
+            calm: true,
             quiet_after_ns: None,
             probe: Some([1, 2, 3, 4]),
             storms: true,

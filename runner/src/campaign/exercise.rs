@@ -254,11 +254,11 @@ impl<'a> ExerciseAudit<'a> {
                 ShortfallWeight::Gap
             };
             let attempts = counted(counts.injected, "attempt", "attempts");
-            self.add(
-                weight,
-                &block,
-                format!("the action `{name}` never succeeded in {attempts}; see the consoles"),
-            );
+            let text = match counts.injected {
+                0 => format!("the action `{name}` was never started"),
+                _ => format!("the action `{name}` never succeeded in {attempts}; see the consoles"),
+            };
+            self.add(weight, &block, text);
         }
     }
 

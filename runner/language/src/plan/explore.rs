@@ -48,11 +48,13 @@ pub enum SearchTechnique {
     Edges,
     /// Crashes a server after each sync of its first start.
     FirstStart,
+    /// Runs seeds with some of the actions, and without the faults that would interrupt the load.
+    Calm,
 }
 
 impl SearchTechnique {
     /// All techniques.
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
         Self::Corpus,
         Self::Environment,
         Self::Sequences,
@@ -61,6 +63,7 @@ impl SearchTechnique {
         Self::Transitions,
         Self::Edges,
         Self::FirstStart,
+        Self::Calm,
     ];
 
     /// The name in scenarios and reports.
@@ -75,6 +78,7 @@ impl SearchTechnique {
             Self::Transitions => "transitions",
             Self::Edges => "edges",
             Self::FirstStart => "first-start",
+            Self::Calm => "calm",
         }
     }
 }

@@ -40,6 +40,9 @@ pub struct ForkSpec {
     /// Whether faults come in sequences that follow rare activity.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sequences: Option<bool>,
+    /// Whether `random` and `every` blocks start nothing but actions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub calm: Option<bool>,
     /// A fault at a call site: the numbers of the node, site, phase and attempt.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub probe: Option<[u32; 4]>,

@@ -307,6 +307,7 @@ fn run_node(run: &RunSpec, overtime_ns: u64, reproducer: &Reproducer) -> NodeBui
             .prop("ambushes", fork.ambushes)
             .prop("vary", fork.vary)
             .prop("sequences", fork.sequences)
+            .prop("calm", fork.calm)
             .prop("quiet-after", fork.quiet_after_ns.map(duration))
             .children(
                 fork.probe

@@ -202,6 +202,7 @@ impl SearchTree {
                 .filter(|now| *now != node.tape.ambushes_enabled()),
             vary: Some(hints.vary).filter(|now| *now != before.vary),
             sequences: Some(hints.sequences).filter(|now| *now != before.sequences),
+            calm: Some(hints.calm).filter(|now| *now != before.calm),
             probe: new_seed(StreamTopic::Faults).and(hints.probe),
             quiet_after_ns: new_seed(StreamTopic::Faults).and(hints.quiet_after_ns),
             ..ForkSpec::default()

@@ -118,6 +118,7 @@ pub(super) fn apply_fork(tape: &mut Tape, fork: &ForkSpec) {
         ambushes,
         vary,
         sequences,
+        calm,
         probe,
         quiet_after_ns,
         start: _,
@@ -144,6 +145,7 @@ pub(super) fn apply_fork(tape: &mut Tape, fork: &ForkSpec) {
     let mut hints = tape.hints();
     hints.vary = vary.unwrap_or(hints.vary);
     hints.sequences = sequences.unwrap_or(hints.sequences);
+    hints.calm = calm.unwrap_or(hints.calm);
     hints.probe = probe.or(hints.probe);
     hints.quiet_after_ns = quiet_after_ns.or(hints.quiet_after_ns);
     tape.set_hints(hints);

@@ -86,7 +86,7 @@ fn with_explicit_faults(
     from.duration_ns -= early_ns;
     for fork in &mut from.forks {
         (fork.storms, fork.ambushes, fork.vary, fork.sequences) = Default::default();
-        (fork.probe, fork.quiet_after_ns) = Default::default();
+        (fork.calm, fork.probe, fork.quiet_after_ns) = Default::default();
     }
     from
 }

@@ -13,6 +13,7 @@ const ARMS = {
   seeds: 'plain seeds',
   environment: 'vary the environment',
   sequences: 'sequences of faults',
+  calm: 'load and actions without faults',
   'call-sites': 'faults at call sites',
   'crash-states': 'crash states at flushes',
   transitions: 'faults after changes of state',

@@ -251,7 +251,7 @@ impl Lowerer<'_> {
         if self.model < 3 || !fork.has("faults") {
             self.reject_keys(
                 fork,
-                &["quiet-after"],
+                &["quiet-after", "calm"],
                 "needs machine model 3, and a seed in `faults`",
             );
         }
@@ -265,6 +265,7 @@ impl Lowerer<'_> {
             ambushes: fork.field("ambushes").map(|_| fork.bool("ambushes")),
             vary: fork.field("vary").map(|_| fork.bool("vary")),
             sequences: fork.field("sequences").map(|_| fork.bool("sequences")),
+            calm: fork.field("calm").map(|_| fork.bool("calm")),
             probe: probe.map(|numbers| numbers.map(|number| number as u32)),
             quiet_after_ns: fork.amount("quiet-after"),
             start: StartSpec::default(),

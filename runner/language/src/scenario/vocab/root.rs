@@ -476,6 +476,11 @@ pub static FORK: SectionDef = SectionDef {
             "Whether faults come in [sequences](EXPLORING.md#sequences).",
         ),
         key(
+            "calm",
+            ValueType::Bool,
+            "Whether the run is [calm](EXPLORING.md#calm-runs). Requires this fork's `faults` key.",
+        ),
+        key(
             "probe",
             ValueType::Ints(0, u32::MAX as i64),
             "A fault at a call site, as a search chose it: the numbers of the node, site, phase and \

@@ -145,7 +145,12 @@ fn weight_of(
         SearchTechnique::CallSites => 3,
         // The benchmark shows no gain over plain seeds.
         SearchTechnique::Transitions => 2 * u64::from(plan.model < 3 || is_selected),
-        SearchTechnique::Edges | SearchTechnique::FirstStart if plan.model < 3 => 0,
+        SearchTechnique::Edges | SearchTechnique::FirstStart | SearchTechnique::Calm
+            if plan.model < 3 =>
+        {
+            0
+        }
+        SearchTechnique::Calm => 12 * u64::from(is_selected || !plan.faults.actions.is_empty()),
         SearchTechnique::Edges => 2 * u64::from(counts_edges),
         SearchTechnique::FirstStart => 2 * u64::from(has_start_crashes),
         // On a single server, storage is most of what can go wrong.
@@ -455,6 +460,14 @@ mod tests {
         assert!(!probes("explore"));
         assert!(probes("explore techniques=transitions"));
         assert!(probes("model 2; explore"));
+    }
+
+    #[test]
+    fn calm_runs_are_a_default_only_beside_actions() {
+        let is_calm = |rest| portfolio("", rest).uses(SearchTechnique::Calm);
+        assert!(!is_calm("explore"));
+        assert!(is_calm("explore techniques=calm"));
+        assert!(is_calm("explore; action compact on=n { command dbctl }"));
     }
 
     #[test]

@@ -63,6 +63,7 @@ impl StageId {
             None => Self::Seeds(SeedStage::Plain),
             Some(SearchTechnique::Environment) => Self::Seeds(SeedStage::Environment),
             Some(SearchTechnique::Sequences) => Self::Seeds(SeedStage::Sequences),
+            Some(SearchTechnique::Calm) => Self::Seeds(SeedStage::Calm),
             Some(SearchTechnique::CallSites) => Self::Probes(ProbeStage::CallSites),
             Some(SearchTechnique::CrashStates) => Self::Probes(ProbeStage::CrashStates),
             Some(SearchTechnique::Transitions) => Self::Probes(ProbeStage::Transitions),

@@ -48,10 +48,14 @@ impl FaultInjector<'_> {
     /// Draws a fault, tries to start it, and schedules the next one.
     pub(super) fn generate(&mut self, at: u64, index: usize) {
         let generator = &self.plan.faults.random[index];
+        let is_calm = self.tape.hints().calm;
         let kinds = generator.kinds.iter().copied();
+        let kinds =
+            kinds.filter(|kind| !is_calm || !self.enabled_actions(generator, *kind).is_empty());
         let possible: Vec<FaultKind> = kinds.filter(|kind| self.is_possible(*kind)).collect();
         let possible = self.enabled_kinds(possible);
-        let is_replaced = self.gives_way_to_search(&generator.kinds);
+        let is_replaced =
+            is_calm && possible.is_empty() || self.gives_way_to_search(&generator.kinds);
         if !is_replaced {
             self.ledger.count_firing(&generator.name);
         }
@@ -89,7 +93,8 @@ impl FaultInjector<'_> {
         }
     }
 
-    /// In a varied environment, half of the seeds use only some actions, so that one cannot hide another.
+    /// Many varied and calm seeds use only some actions, so that one cannot hide another. Only a calm one may
+    /// have none.
     fn enabled_actions(&self, generator: &FaultGenerator, kind: FaultKind) -> Vec<String> {
         if kind.family() != Family::Action {
             return Vec::new();
@@ -97,9 +102,18 @@ impl FaultInjector<'_> {
         let all = self.actions_on(&generator.target.from);
         // Read the stream from its start each time, so that the subset is constant for a seed.
         let mut swarm = self.tape.stream(&fault_stream("enabled actions"));
-        let one_in = if self.varies() { swarm.range(1, 2) } else { 1 };
+        let is_calm = self.tape.hints().calm;
+        let one_in = match (is_calm, self.varies()) {
+            (true, _) => swarm.range(1, 5),
+            (false, true) => swarm.range(1, 2),
+            (false, false) => 1,
+        };
         let some = Vec::from_iter(all.iter().filter(|_| swarm.below(one_in) == 0).cloned());
-        if some.is_empty() { all } else { some }
+        if some.is_empty() && !is_calm {
+            all
+        } else {
+            some
+        }
     }
 
     pub(super) fn draw_fault(

@@ -16,7 +16,7 @@ use crate::plan::fault::{
 use crate::plan::model::DurationRange;
 use crate::run::TapePolicy;
 use crate::scenario::vocab::{
-    DiskKind, FaultKind, NetworkKind, NodeKind, OperationFaultKind, ProcessKind,
+    DiskKind, Family, FaultKind, NetworkKind, NodeKind, OperationFaultKind, ProcessKind,
 };
 
 pub(crate) const PROBE: &str = "call site";
@@ -92,7 +92,10 @@ impl<'p> FaultInjector<'p> {
         let is_probe_booting = restarts_at_once(self.plan)
             && self.tape.probe().is_some()
             && !self.nodes.accepts_requests(0);
-        is_probe_booting || self.is_replaced_by_sequences(kinds)
+        let is_disruption = kinds.iter().all(|kind| kind.family() != Family::Action);
+        is_probe_booting
+            || self.tape.hints().calm && is_disruption
+            || self.is_replaced_by_sequences(kinds)
     }
 
     /// The number of different probes that are possible at a call at time `at`.

@@ -12,7 +12,7 @@ use crate::explore::tree::ROOT;
 use crate::plan::model::SearchTechnique;
 use crate::run::TapePolicy;
 
-/// One in this many sequences keeps the scenario's own environment.
+/// One in this many sequences keeps the scenario's own environment, and one in as many calm runs does not.
 const FIXED_ENVIRONMENT_ODDS: u64 = 4;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,6 +21,7 @@ pub(in crate::explore::search) enum SeedStage {
     Plain,
     Environment,
     Sequences,
+    Calm,
 }
 
 impl SeedStage {
@@ -29,6 +30,7 @@ impl SeedStage {
             Self::Plain => "seeds",
             Self::Environment => SearchTechnique::Environment.name(),
             Self::Sequences => SearchTechnique::Sequences.name(),
+            Self::Calm => SearchTechnique::Calm.name(),
         }
     }
 
@@ -56,10 +58,15 @@ impl SearchStage for SeedStage {
         branch.is_extra = portfolio.is_exhaustive;
         let mut hints = branch.tape.hints();
         hints.sequences = *self == Self::Sequences;
-        hints.vary = *self == Self::Environment
-            || hints.sequences
-                && portfolio.uses(SearchTechnique::Environment)
-                && draws.below(FIXED_ENVIRONMENT_ODDS) != 0;
+        hints.calm = *self == Self::Calm;
+        hints.vary = match self {
+            Self::Environment => true,
+            _ if !portfolio.uses(SearchTechnique::Environment) => false,
+            Self::Sequences => draws.below(FIXED_ENVIRONMENT_ODDS) != 0,
+            // A slow environment leaves fewer operations.
+            Self::Calm => draws.below(FIXED_ENVIRONMENT_ODDS) == 0,
+            Self::Plain => false,
+        };
         branch.tape.set_hints(hints);
         // A healthy cluster executes the most instructions and shows the least.
         if *self != Self::Plain && !portfolio.needs_final_reads && draws.below(QUIET_ODDS) != 0 {

@@ -81,6 +81,29 @@ fn sequences_replace_only_repeating_outages_and_not_in_every_seed() {
 }
 
 #[test]
+fn calm_runs_keep_only_actions_and_the_faults_at_fixed_times() {
+    let plan = plan(
+        r#"random rate="2/s" from="partition,action"; every "2s" { pause any=1 for="1s" }
+           at "2s" { kill "n1" restart-after="1s" }"#,
+    );
+    let kinds = |seed| {
+        let mut tape = Tape::new(seed);
+        let mut hints = tape.hints();
+        hints.calm = true;
+        tape.set_hints(hints);
+        let actions = play_with_tape(&plan, &tape);
+        let started =
+            [FaultTransition::Begin, FaultTransition::Moment].map(|it| records(&actions, it));
+        let started = started.into_iter().flatten();
+        std::collections::BTreeSet::from_iter(started.map(|(_, fault)| fault.name.clone()))
+    };
+    let seen = std::collections::BTreeSet::from_iter(
+        (1..20).map(|seed| Vec::from_iter(kinds(seed)).join(" ")),
+    );
+    assert_eq!(Vec::from_iter(seen), ["action kill", "kill"]);
+}
+
+#[test]
 fn sequences_in_a_varied_environment_always_get_slow_links() {
     let slow_seeds = |model, sequences| {
         let plan = Plan {
