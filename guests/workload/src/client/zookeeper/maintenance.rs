@@ -140,8 +140,8 @@ impl ZooKeeperClient {
         }
     }
 
-    /// A write makes the server compare its digest with the leader's. Earlier mismatches do not count, because
-    /// a snapshot can be one transaction ahead of its digest.
+    /// A write makes the server compare its digest with the leader's. Earlier mismatches do not count,
+    /// because a snapshot can be one transaction ahead of its digest.
     pub(super) async fn compare_digests(&self) -> ClientResult<ServerHealth> {
         self.client.sync(&self.root).await?;
         let before = self.digest_mismatches().await?;
