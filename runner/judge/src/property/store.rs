@@ -167,12 +167,8 @@ impl Checker for StoreChecker {
                 }
             }
             ObservationKind::FaultEnded { id } => {
-                if self
-                    .lasting_faults
-                    .remove(id)
-                    .flatten()
-                    .is_some_and(|began_ns| began_ns < observation.time_ns)
-                {
+                let began_ns = self.lasting_faults.remove(id).flatten();
+                if began_ns.is_some_and(|began_ns| began_ns < observation.time_ns) {
                     self.aftermath_end_ns = observation.time_ns.saturating_add(AFTERMATH_NS);
                 }
             }
