@@ -27,8 +27,8 @@ check)
     read -r committed <log
     record=$(dd if=log bs=4096 skip="$committed" status=none | head -n 1)
     [ "$record" = "$committed" ] || { echo "error: a committed record is missing" && exit 1; }
-    read -r counter <counter || { echo "error: the counter is empty" && exit 1; }
-    [ $((counter + committed)) -ge "${promised:-0}" ] || { echo "error: the counter is old" && exit 1; }
+    read -r count <counter || { echo "error: the counter is empty" && exit 1; }
+    [ $((count + committed)) -ge "${promised:-0}" ] || { echo "error: the counter is old" && exit 1; }
     ;;
 *)
     for number in 1 2; do
