@@ -232,6 +232,16 @@ fn nats_does_not_load_its_streams_from_a_full_disk() {
     );
 }
 
+#[test]
+#[ignore = "takes minutes"]
+fn mariadb_loses_a_table_definition_unless_its_directory_is_synced() {
+    assert_told_apart(
+        "found/mariadb-alter-table",
+        ["synced-directories", "affected"],
+        "is corrupted",
+    );
+}
+
 /// Servers that the scenarios install with micromamba.
 mod conda {
     use super::*;
