@@ -62,7 +62,7 @@ impl OperationMix {
             deletes = draw(&[0, 1, 2, 4]);
         }
         let codec = config.value_bytes.map_or(codec, ValueCodec::Fixed);
-        Self {
+        let mix = Self {
             keys,
             transaction_size,
             reads,
@@ -71,6 +71,35 @@ impl OperationMix {
             key_lifetime,
             choices,
             deletes,
+        };
+        let has_transactions = matches!(
+            config.generator,
+            GeneratorKind::ListAppend | GeneratorKind::RwRegister
+        );
+        if config.wide_data && has_transactions && draw(&[0, 1]) == 1 {
+            return mix.contended(config, aged_until, draw(&[2, 3, 4]));
+        }
+        mix
+    }
+
+    /// Makes many cheap transactions overlap on a few keys, and often create one. Isolation is tested only
+    /// where all of that holds at once, which independent draws would rarely give.
+    fn contended(self, config: &WorkloadConfig, aged_until: u64, keys: u64) -> Self {
+        let small = ValueCodec::Wide {
+            most: 0,
+            aged_until,
+        };
+        Self {
+            keys: config.keys.unwrap_or(keys),
+            transaction_size: config.transaction_size.unwrap_or(4),
+            reads: config.reads.unwrap_or(ReadShare { num: 1, den: 2 }),
+            rate: config.rate.unwrap_or(OperationRate {
+                count: 1000,
+                per_ns: 1_000_000_000,
+            }),
+            codec: config.value_bytes.map_or(small, ValueCodec::Fixed),
+            key_lifetime: 4,
+            ..self
         }
     }
 
