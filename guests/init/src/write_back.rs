@@ -85,8 +85,8 @@ fn files(root: &Path) -> Vec<PathBuf> {
 
 /// The indices of the pages that are neither holes nor merely preallocated.
 fn data_pages(file: &File) -> impl Iterator<Item = i64> {
-    // SAFETY: lseek takes only integers.
     let seek = |offset, whence| {
+        // SAFETY: lseek takes only integers.
         Some(unsafe { libc::lseek(file.as_raw_fd(), offset, whence) }).filter(|at| *at >= 0)
     };
     let mut position = 0;

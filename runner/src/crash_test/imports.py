@@ -1,4 +1,4 @@
-"""Prints where this interpreter is, and which modules the scripts in its arguments import. It runs none of them."""
+"""Prints where this interpreter is, and which modules the given scripts import, without running them."""
 
 from __future__ import annotations
 
@@ -17,7 +17,8 @@ def imports(source: Path) -> set[str]:
     except (OSError, SyntaxError, ValueError):
         return set()
     names = {alias.name for node in nodes if isinstance(node, ast.Import) for alias in node.names}
-    names |= {node.module for node in nodes if isinstance(node, ast.ImportFrom) and node.module and not node.level}
+    absolute = [node for node in nodes if isinstance(node, ast.ImportFrom) and not node.level]
+    names |= {node.module for node in absolute if node.module}
     return {name.split(".")[0] for name in names}
 
 

@@ -36,7 +36,7 @@ pub fn store(input: &[u8]) -> FuzzResult {
             words.iter().for_each(|word| drop(reply::fingerprint(word)));
         }
         let mut word = Vec::new();
-        reply::encode(&part, &mut word);
+        reply::encode(part, &mut word);
         assert!(
             reply::fingerprint(&word)
                 .is_some_and(|print| print.starts_with(&format!("{}:", part.len())))

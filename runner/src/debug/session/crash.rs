@@ -302,7 +302,10 @@ impl DebugSession<'_> {
                     .operation
                     .error
                     .is_some_and(|error| !["EIO", "ENOSPC"].contains(&error));
-            if (is_hit || !is_noise) && (self.identify_call(node, &mut call)? || is_hit) {
+            if is_noise && !is_hit {
+                continue;
+            }
+            if self.identify_call(node, &mut call)? || is_hit {
                 kept.push(call);
             }
         }
