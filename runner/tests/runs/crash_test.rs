@@ -378,11 +378,14 @@ fn an_ordinary_scenario_drives_an_adapter_and_gets_the_same_explanation() {
     }"#;
     fs::write(project.path("test.kdl"), scenario).unwrap();
     build(&project, "cc -O2 -static -o adapter adapter.c");
-    chaosrun(&project, &["test.kdl", "--seeds", "1..4"]).expect(PASSED, &["4 passed"]);
+    chaosrun(&project, &["test.kdl", "--seeds", "1..4"]).expect(PASSED, &["4 runs of 1 scenario"]);
     build(
         &project,
         "sed 's/ || fsync(directory)//' adapter.c | cc -O2 -static -x c -o adapter -",
     );
+    // A write error can expose the mistake too, by aborting the journal.
+    let crashes = scenario.replace(r#",disk-full,disk-write-error" for="1ms..200ms""#, "\"");
+    fs::write(project.path("test.kdl"), crashes).unwrap();
     chaosrun(&project, &["explore", "test.kdl"])
         .expect(PROPERTY_FAILED, &["Power failed", "LOST rename new →"]);
 }
