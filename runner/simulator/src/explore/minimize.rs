@@ -411,7 +411,8 @@ impl<E> Minimizer<'_, E> {
             });
             let without: Vec<Vec<ScheduledFault>> = without.collect();
             let mut batch = with_faults(&best, without.iter().cloned());
-            if faults.len() <= SAMPLE_WINDOW && self.may_move {
+            // Without the only fault, nothing is left to retime.
+            if (2..=SAMPLE_WINDOW).contains(&faults.len()) && self.may_move {
                 for part in without.iter().cycle().take(RETIMINGS * without.len()) {
                     batch.push(self.retime(&best, part.clone(), true));
                 }
