@@ -1,6 +1,6 @@
 //! Compares each operation with the files that a power loss has left.
 
-use super::{FileAction, FileOperation, OperationFate, SurvivingFiles};
+use super::{FileAction, FileHandle, FileOperation, OperationFate, SurvivingFiles};
 
 const SECTOR: u64 = 512;
 const PAGE: u64 = 4096;
@@ -8,7 +8,41 @@ const PAGE: u64 = 4096;
 /// Sets the fates of `operations`, all of which the kernel has seen.
 pub(crate) fn assign_fates(operations: &mut [FileOperation], files: &SurvivingFiles) {
     for index in 0..operations.len() {
+        if let Some(handle) = created_file(operations, index, files) {
+            operations[index].handle = Some(handle.clone());
+        }
+    }
+    for index in 0..operations.len() {
         operations[index].fate = fate(operations, index, files);
+    }
+}
+
+/// The file that a creation has made. Its own handle comes from a trial of the call, in which the inode can
+/// get another generation.
+fn created_file<'a>(
+    operations: &'a [FileOperation],
+    index: usize,
+    files: &'a SurvivingFiles,
+) -> Option<&'a FileHandle> {
+    let own = Some(&operations[index]).filter(|own| own.action == FileAction::Create)?;
+    let name = own.path.rsplit('/').next();
+    let is_moved = |it: &FileOperation| match &it.action {
+        FileAction::Rename { from, .. } => name == Some(from),
+        _ => false,
+    };
+    let uses_name = |it: &&FileOperation| it.path == own.path || is_moved(it);
+    match operations[index + 1..].iter().find(uses_name) {
+        // The name then belongs to another file.
+        Some(next)
+            if next.path == own.path
+                && matches!(next.action, FileAction::Create | FileAction::Rename { .. }) =>
+        {
+            None
+        }
+        Some(next) => next.handle.as_ref(),
+        // The name may have survived with an earlier file.
+        None if operations[..index].iter().any(|it| uses_name(&it)) => None,
+        None => files.names.get(&own.path),
     }
 }
 

@@ -237,6 +237,23 @@ impl CrashStory {
         });
         let name = self.name(&last.path);
         let advice = "Write a new file, sync it, and rename it over the old one.";
+        let replaced = self.operations.get(self.hit).filter(|hit| {
+            matches!(hit.action, FileAction::Rename { .. })
+                && match &last.action {
+                    FileAction::Rename {
+                        from,
+                        is_link: false,
+                    } => hit.path.rsplit('/').next() == Some(from),
+                    action => *action == FileAction::Remove && last.path == hit.path,
+                }
+        });
+        if let Some(replaced) = replaced {
+            return format!(
+                "`{}` did not exist: the old file had lost that name. Rename the new file directly over \
+                 the old one, which is atomic.",
+                self.name(&replaced.path)
+            );
+        }
         match last.action {
             FileAction::Truncate(0) if last.old_size > Some(0) => {
                 format!(

@@ -183,3 +183,18 @@ fn only_a_synced_file_whose_new_name_stays_unsynced_gets_a_warning() {
     assert_eq!(count(&[&create, &sync, &on(1, "log", Remove)], 0), 0);
     assert_eq!(count(&[&create, &create, &sync], 1), 0);
 }
+
+#[test]
+fn a_creation_is_kept_although_its_trial_made_another_inode() {
+    let operations = vec![
+        on(9, "log", Create),
+        on(1, "log", write(0, b"a")),
+        on(8, "idle", Create),
+        on(7, "gone", Create),
+    ];
+    let judged = judged(operations, &[("log", 1, b"a"), ("idle", 2, b"")]);
+    assert_eq!(
+        Vec::from_iter(judged.iter().flat_map(|it| it.fate)),
+        [Kept, Kept, Kept, Lost]
+    );
+}

@@ -97,6 +97,20 @@ impl ExplainedCrash {
     }
 }
 
+/// An inlined function has only a short name, so its source shows where it belongs.
+const LIBRARY_SOURCES: [&str; 5] = ["/rustc/", "sysdeps/", "/rustix-", "/nix-", "/memmap2-"];
+
+/// A source line without the directories of the machine that built it. That of a crate names its version.
+fn short_place(place: &str) -> &str {
+    let in_registry = place
+        .split_once("/registry/src/")
+        .and_then(|(_, rest)| rest.split_once('/'));
+    match in_registry {
+        Some((_, rest)) => rest,
+        None => place.rfind("/src/").map_or(place, |at| &place[at + 1..]),
+    }
+}
+
 /// The innermost frame of the program's own code.
 fn own_frame(frames: &[StackFrame]) -> Option<String> {
     frames.iter().find_map(|frame| {
@@ -107,8 +121,8 @@ fn own_frame(frames: &[StackFrame]) -> Option<String> {
         let place = frame
             .place
             .as_deref()
-            .filter(|place| !place.contains("/rustc/") && !place.contains("sysdeps/"));
-        let place = place.map(|place| place.rfind("/src/").map_or(place, |at| &place[at + 1..]));
+            .filter(|place| !LIBRARY_SOURCES.iter().any(|it| place.contains(it)));
+        let place = place.map(short_place);
         let function = function
             .split_once('<')
             .map(|it| it.0)
