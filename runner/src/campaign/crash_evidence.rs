@@ -1,12 +1,16 @@
 //! Adds to a finding what its crash did to the files, and where a sync would have prevented the failure.
 
 use chaosrun_simulator::internal::SharedProbe;
+use chaosrun_vmm::engine::EngineOptions;
 use chaosrun_vmm::machine::{MachineProbe, ProbedThread};
 use chaosrun_vmm::tape::Tape;
+use chaosrun_vmm::world::BootCache;
 use syscalls::Sysno;
 
+use super::Campaign;
 use super::debugger::ReplayInterrupter;
 use super::sweep::Sweep;
+use crate::artifact::node_image::NodeImage;
 use crate::debug::session::{DebugSession, ExplainedCrash};
 use crate::outcome::event::RunEventKind;
 use crate::outcome::model::{Evidence, RunReport};
@@ -46,8 +50,18 @@ impl MachineProbe for SyncInjector {
     }
 }
 
-impl Sweep<'_> {
-    fn setup<'p>(&self, plan: &'p Plan, tape: &'p Tape) -> Option<RunSetup<'p>> {
+/// A run that can be repeated, also with other triggers.
+pub(super) struct CrashReplayer<'a> {
+    pub campaign: &'a Campaign,
+    pub plan: &'a Plan,
+    pub tape: Tape,
+    pub images: &'a [NodeImage],
+    pub engine_options: EngineOptions,
+    pub boots: &'a BootCache,
+}
+
+impl CrashReplayer<'_> {
+    fn setup<'p>(&'p self, plan: &'p Plan) -> Option<RunSetup<'p>> {
         let resources = HostResources {
             engine_options: self.engine_options,
             boots: self.boots.clone(),
@@ -58,18 +72,18 @@ impl Sweep<'_> {
             .iter()
             .all(|node| node.engine != EngineSetting::Kvm);
         let world = (is_exact && !self.campaign.is_cancelled())
-            .then(|| cluster::world(plan, self.images, tape, resources));
+            .then(|| cluster::world(plan, self.images, &self.tape, resources));
         Some(RunSetup {
             plan,
-            tape,
+            tape: &self.tape,
             world: world?.ok()?,
         })
     }
 
-    fn session<'p>(&self, plan: &'p Plan, tape: &'p Tape) -> Option<DebugSession<'p>> {
+    fn session(&self) -> Option<DebugSession<'_>> {
         let mut observer = ReplayInterrupter(self.campaign.start_running());
         DebugSession::with_lookup(
-            self.setup(plan, tape)?,
+            self.setup(self.plan)?,
             TerminalStyle::PLAIN,
             Box::new(|_| None),
             &mut observer,
@@ -77,21 +91,18 @@ impl Sweep<'_> {
         .ok()
     }
 
-    /// Explains the first finding of this sweep's only run. Nothing is added if a replay fails.
-    pub(super) fn explain_crash(&self, report: &mut RunReport) -> Option<()> {
-        let (plan, finding) = (self.selected.plan(), report.findings.first_mut()?);
+    fn can_explain(&self, finding: &Finding) -> bool {
         let kinds = finding.observed().faults;
-        let has_disk = plan
-            .nodes
-            .iter()
-            .flat_map(|node| &node.disks)
-            .any(|disk| disk.mount.is_some());
+        let mut disks = self.plan.nodes.iter().flat_map(|node| &node.disks);
         let has_crash = ["kill", "power-loss", "process-kill", "call-error"]
             .iter()
             .any(|kind| kinds.contains(*kind));
-        let tape = (has_disk && has_crash && plan.model >= 3)
-            .then(|| crate::run::tape(plan, self.seeds[0]))?;
-        let mut session = self.session(plan, &tape)?;
+        has_crash && self.plan.model >= 3 && disks.any(|disk| disk.mount.is_some())
+    }
+
+    /// Explains a finding of the run that `session` has replayed. Nothing is added if a replay fails.
+    pub fn explain(&self, session: &mut DebugSession<'_>, finding: &mut Finding) -> Option<()> {
+        let plan = self.can_explain(finding).then_some(self.plan)?;
         let evidence = finding.evidence.iter().map(|evidence| &*evidence.text);
         let failure = Vec::from_iter([&*finding.summary].into_iter().chain(evidence)).join("\n");
         let crash = session
@@ -126,7 +137,7 @@ impl Sweep<'_> {
         original: &RunOutcome,
     ) -> Option<()> {
         let ((at_ns, thread), mut trigger) = crash.trigger_after(index)?;
-        let mut plan = self.selected.plan().clone();
+        let mut plan = self.plan.clone();
         let node = plan.nodes[crash.node].name.clone();
         trigger.on = format!("the node {node}");
         plan.node_sets.insert(trigger.on.clone(), vec![node]);
@@ -136,9 +147,8 @@ impl Sweep<'_> {
             .iter_mut()
             .find(|it| it.faults.iter().any(|fault| fault.name == crash.source))?;
         block.trigger = FaultTrigger::Call(trigger);
-        let tape = crate::run::tape(&plan, self.seeds[0]);
         let run = |probe: Option<&SharedProbe<SyncInjector>>| {
-            let mut setup = self.setup(&plan, &tape)?;
+            let mut setup = self.setup(&plan)?;
             setup
                 .world
                 .set_probe(crash.node, probe.and_then(SharedProbe::handle));
@@ -161,6 +171,29 @@ impl Sweep<'_> {
             .then_some(())?;
         CheckResult::violated(&run(None)?, &finding.property).map(drop)
     }
+}
+
+impl Sweep<'_> {
+    fn replayer(&self) -> CrashReplayer<'_> {
+        CrashReplayer {
+            campaign: self.campaign,
+            plan: self.selected.plan(),
+            tape: crate::run::tape(self.selected.plan(), self.seeds[0]),
+            images: self.images,
+            engine_options: self.engine_options,
+            boots: self.boots,
+        }
+    }
+
+    /// Explains the first finding of this sweep's only run.
+    pub(super) fn explain_crash(&self, report: &mut RunReport) -> Option<()> {
+        let replayer = self.replayer();
+        let finding = report
+            .findings
+            .first_mut()
+            .filter(|it| replayer.can_explain(it))?;
+        replayer.explain(&mut replayer.session()?, finding)
+    }
 
     /// Adds notes about what ext4 forgives, if this is a crash test on its defaults.
     pub(super) fn warn_of_unsynced_names(&self, report: &mut RunReport) -> Option<()> {
@@ -172,11 +205,10 @@ impl Sweep<'_> {
             .filter(|disk| disk.mount.is_some());
         let is_ext4 =
             disks.any(|disk| disk.filesystem() == Filesystem::Ext4 && disk.options.is_empty());
-        let tape = (is_ext4 && !plan.faults.exhaustive.is_empty())
-            .then(|| crate::run::tape(plan, self.seeds[0]))?;
+        let replayer = (is_ext4 && !plan.faults.exhaustive.is_empty()).then(|| self.replayer())?;
         report
             .notes
-            .extend(self.session(plan, &tape)?.durability_warnings().ok()?);
+            .extend(replayer.session()?.durability_warnings().ok()?);
         Some(())
     }
 }

@@ -7,12 +7,13 @@ use miette::Diagnostic;
 use thiserror::Error;
 
 use super::Campaign;
+use super::crash_evidence::CrashReplayer;
 use super::error::{CampaignError, Classify, ErrorClass};
 use super::recording::{OpenRecording, run_label};
 use crate::artifact::packages;
 use crate::campaign::report::{ReportContext, build_report};
 use crate::debug::session::DebugSession;
-use crate::debug::triage::BugReport;
+use crate::debug::triage::{self, BugReport};
 use crate::explore::minimize::claims_minimality;
 use crate::outcome::model::HostTiming;
 use crate::plan::model::GuestSource;
@@ -138,7 +139,7 @@ impl OpenRecording {
         let Some(property) = self.property(property) else {
             return Ok(None);
         };
-        let session = self.debug(TerminalStyle::PLAIN)?;
+        let mut session = self.debug(TerminalStyle::PLAIN)?;
         self.campaign.require_finished(session.outcome())?;
         let context = ReportContext {
             scenario_file: self.recording.file.clone(),
@@ -149,12 +150,21 @@ impl OpenRecording {
             replay: Err("the recording was replayed instead".to_owned()),
         };
         let origins = PlanOrigins::default();
-        let report = build_report(&self.recording.plan, &origins, session.outcome(), &context);
-        let has_faults = report
+        let mut report = build_report(&self.recording.plan, &origins, session.outcome(), &context);
+        let mut can_shrink = false;
+        if let Some(finding) = report
             .findings
-            .iter()
-            .any(|it| it.property == property && !it.faults.steps.is_empty());
-        let can_shrink = has_faults && !self.is_minimized();
+            .iter_mut()
+            .find(|it| it.property == property)
+        {
+            let count = finding.faults.steps.len();
+            finding.faults.minimal = count > 0 && self.is_minimized();
+            can_shrink = count > 0 && !finding.faults.minimal;
+            // With more faults than it needs, the last crash may have nothing to do with the failure.
+            if count == 1 || finding.faults.minimal {
+                self.replayer().explain(&mut session, finding);
+            }
+        }
         let steps = NEXT_STEPS
             .iter()
             .filter(|(name, _)| can_shrink || *name != "minimize");
@@ -162,10 +172,22 @@ impl OpenRecording {
             .map(|(name, about)| (self.command(name, &[]), (*about).to_owned()))
             .collect();
         Ok(Some(BugReport {
+            context: triage::describe(&self.recording, &property),
             report,
             session,
             property,
             commands,
         }))
+    }
+
+    fn replayer(&self) -> CrashReplayer<'_> {
+        CrashReplayer {
+            campaign: &self.campaign,
+            plan: &self.recording.plan,
+            tape: self.recording.tape.clone(),
+            images: &self.inputs.images,
+            engine_options: self.campaign.options().engine,
+            boots: &self.boots,
+        }
     }
 }

@@ -5,7 +5,7 @@
 //! chaosrun would assemble them. Debian kernels and packages are only referenced, by version and
 //! hash. The package files serve as the compression dictionary for the images.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -138,6 +138,30 @@ impl From<Vec<Arc<[u8]>>> for BlobTable {
 
 fn hash(bytes: &[u8]) -> String {
     blake3::hash(bytes).to_hex().to_string()
+}
+
+impl BundleManifest {
+    /// The packages that were asked for by name, and the kernels.
+    pub(super) fn versions(&self) -> BTreeSet<String> {
+        let named = self.trees.iter().flat_map(|tree| {
+            let is_named = |name: &str| {
+                tree.names
+                    .iter()
+                    .any(|it| it.split('=').next() == Some(name))
+            };
+            tree.packages
+                .versions
+                .iter()
+                .filter(move |(name, _)| is_named(name) && *name != "busybox")
+        });
+        let kernels = self.nodes.iter().filter_map(|node| match &node.kernel {
+            BundledKernel::Debian { packages, .. } => Some(&packages.versions),
+            BundledKernel::Embedded(_) => None,
+        });
+        let all = named.chain(kernels.flatten());
+        all.map(|(name, version)| format!("{name} {version}"))
+            .collect()
+    }
 }
 
 impl BlobTable {

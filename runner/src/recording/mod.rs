@@ -266,6 +266,15 @@ impl Recording {
         Some(Bundle { manifest, payload })
     }
 
+    /// The kernels and the Debian packages that the scenario names, each with its version.
+    pub(crate) fn package_versions(&self) -> Vec<String> {
+        Vec::from_iter(
+            self.bundle
+                .iter()
+                .flat_map(bundle::BundleManifest::versions),
+        )
+    }
+
     /// Whether the recording refers to a payload that was not found in an object store.
     pub(crate) fn lacks_payload(&self) -> bool {
         self.bundle.is_some() && self.payload.is_empty()

@@ -80,7 +80,7 @@ fn github_actions_get_annotations_and_a_summary() {
 #[test]
 fn triage_describes_the_failure_in_every_format() {
     let dir = results();
-    for (format, start) in [("markdown", "# bare"), ("json", "{"), ("html", "<!")] {
+    for (format, start) in [("markdown", "# "), ("json", "{"), ("html", "<!")] {
         let report = stdout(&dir.run(&["triage", "plain.crr", "--format", format]));
         assert!(report.starts_with(start), "{report}");
         assert!(report.contains("prints bug"), "{report}");

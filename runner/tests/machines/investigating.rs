@@ -201,7 +201,7 @@ fn gdb_and_triage_show_the_instruction_that_crashed() {
     );
     assert_in_order(
         &suspect.text("triage out", ""),
-        &["## Stack trace", "#0   crash at"],
+        &["**stack trace**", "#0   crash at"],
     );
     let sources = concat!(env!("CARGO_MANIFEST_DIR"), "/../guests/software");
     for (directory, has_source) in [(sources, true), (".", false)] {

@@ -591,7 +591,9 @@ fn triage_and_replay_describe_a_failure() {
     let (_project, recording) = failing();
     let issue = passes(&run_on_recording(&recording, "triage", &[]));
     for text in [
-        "# test: never: nmi",
+        "# the console of a printed `NMI received`",
+        "## Expected\n\nThe property `never: nmi` holds.",
+        "## Steps\n\n1. Start ",
         "nmi \"a\"",
         "chaosrun reproduce ",
         "kernel tiny",

@@ -230,7 +230,7 @@ pub(super) fn escape(content: &str) -> String {
 }
 
 /// Escapes text that starts a line, where it could also begin a list, a rule or a code block.
-fn paragraph(content: &str) -> String {
+pub(super) fn paragraph(content: &str) -> String {
     let mut safe = escape(content).trim_start().to_owned();
     let digits = safe.len() - safe.trim_start_matches(|c: char| c.is_ascii_digit()).len();
     if safe[digits..].starts_with(if digits == 0 { ['-', '+'] } else { ['.', ')'] }) {

@@ -1,19 +1,72 @@
-//! The output of `chaosrun triage`: a self-contained bug report for one failure, with its evidence,
-//! preceding events and reproduction commands.
+//! The output of `chaosrun triage`: a self-contained bug report for one failure, in the form that
+//! issue trackers ask for: what was expected and observed, the steps, the cause and the versions.
 
 use std::fmt::Write;
 
 use serde::Serialize;
 
-use super::github::{code, escape, fenced};
+use super::github::{code, escape, fenced, paragraph};
 use super::terminal::{self, TerminalStyle};
-use crate::outcome::event::RunEvent;
 use crate::outcome::finding::Finding;
-use crate::outcome::model::{PropertyResult, RunInfo, RunReport};
+use crate::outcome::model::{Evidence, PropertyResult, RunInfo, RunReport};
 use crate::outcome::{text, time};
 
 #[doc(hidden)]
 pub use crate::compat::report_triage::*;
+
+/// The evidence that explains a crash.
+const CAUSE_LABELS: [&str; 2] = ["cause", "file operations"];
+
+/// Escapes a line, and keeps what it has in backticks as code.
+fn with_code(line: &str) -> String {
+    let line = text::short_line(line);
+    if line.contains("``") || !line.matches('`').count().is_multiple_of(2) {
+        return escape(&line);
+    }
+    let parts = line.split('`').enumerate();
+    let part = |(index, part): (usize, &str)| match index % 2 {
+        0 => escape(part),
+        _ => format!("`{part}`"),
+    };
+    parts.map(part).collect()
+}
+
+/// What a bug report says about the tested system, apart from the failure.
+#[derive(Debug, Clone, Default, Serialize)]
+#[non_exhaustive]
+pub struct TriageContext {
+    /// What the failed property demands, unless its name says so.
+    pub promise: Option<String>,
+    /// What the scenario does, apart from its faults.
+    pub steps: Vec<TriageStep>,
+    /// Packages and kernels, each with its version.
+    pub versions: Vec<String>,
+    /// The commands that built or fetched other programs.
+    pub builds: Vec<String>,
+}
+
+/// One step toward a failure.
+#[derive(Debug, Clone, Serialize)]
+#[non_exhaustive]
+pub struct TriageStep {
+    /// The step in words.
+    pub text: String,
+    /// Its command, or nothing.
+    pub code: String,
+    /// Whether it comes after the faults.
+    pub follows_faults: bool,
+}
+
+impl TriageStep {
+    /// Creates a step that precedes the faults.
+    pub fn new(text: impl Into<String>, code: impl Into<String>) -> Self {
+        Self {
+            text: text.into(),
+            code: code.into(),
+            follows_faults: false,
+        }
+    }
+}
 
 /// A bug report for one finding.
 #[derive(Debug, Clone, Copy, Serialize)]
@@ -52,113 +105,190 @@ impl<'a> TriageReport<'a> {
         })
     }
 
-    /// Renders the bug report as Markdown.
+    /// Renders the bug report as Markdown, without what only the plan can tell.
     #[must_use]
     pub fn markdown(&self) -> String {
-        let Self {
-            run,
-            property,
-            finding,
-            stack,
-            commands,
-        } = self;
-        let mut out = format!(
-            "# {}: {}\n\n{}\n\n",
-            escape(&text::line(&run.scenario, 80)),
-            escape(&text::line(&finding.property, 120)),
-            self.paragraph()
+        self.markdown_with(&TriageContext::default())
+    }
+
+    /// Renders the bug report as Markdown.
+    #[must_use]
+    pub fn markdown_with(&self, context: &TriageContext) -> String {
+        let mut out = format!("# {}\n\n", with_code(&self.title()));
+        if let Some(description) = &self.run.description {
+            let _ = write!(out, "{}\n\n", paragraph(description));
+        }
+        let name = code(&self.property.name);
+        let _ = match &context.promise {
+            Some(promise) => write!(out, "## Expected\n\n{}\n\n", paragraph(promise)),
+            None => write!(out, "## Expected\n\nThe property {name} holds.\n\n"),
+        };
+        out += &self.observed();
+        out += &self.steps(&context.steps);
+        let mut cause = self
+            .finding
+            .evidence
+            .iter()
+            .filter(|it| CAUSE_LABELS.contains(&&*it.label));
+        if let Some(first) = cause.next() {
+            let blocks = [first]
+                .into_iter()
+                .chain(cause)
+                .map(|it| fenced("text", &text::block(&it.text)));
+            let _ = write!(out, "## Cause\n\n{}", String::from_iter(blocks));
+        }
+        out += &self.versions(context);
+        out += &self.reproduction();
+        out + &self.details()
+    }
+
+    /// What happened, and after which kinds of faults if all of them are needed.
+    fn title(&self) -> String {
+        let summary = text::line(&self.finding.summary, 140);
+        let (faults, kinds) = (
+            &self.finding.faults,
+            Vec::from_iter(self.finding.observed().faults),
         );
-        if let Some(location) = &property.guest_location {
-            let _ = writeln!(
+        if kinds.is_empty() || !faults.minimal && faults.steps.len() > 1 {
+            return summary;
+        }
+        format!("After {}: {summary}", kinds.join(", ").replace('-', " "))
+    }
+
+    fn observed(&self) -> String {
+        let Finding {
+            moment, summary, ..
+        } = self.finding;
+        let node = moment.node.as_deref().map(|node| format!(" on {node}"));
+        let mut out = format!(
+            "## Observed\n\nAt {} s{}: **{}**\n\n",
+            time::seconds_micros(moment.vtime_ns),
+            escape(&text::line(&node.unwrap_or_default(), 80)),
+            with_code(summary),
+        );
+        if let Some(location) = &self.property.guest_location {
+            let _ = write!(
                 out,
-                "The assertion is at {}.\n",
+                "The assertion is at {}.\n\n",
                 code(&location.to_string())
             );
         }
-        for evidence in &finding.evidence {
-            let label = escape(&text::line(&evidence.label, 80));
-            let text = fenced("text", &text::block(&evidence.text));
-            let _ = write!(out, "**{label}**\n\n{text}");
+        // An anomaly only classifies the summary.
+        let is_shown =
+            |it: &&Evidence| it.label != "anomaly" && !CAUSE_LABELS.contains(&&*it.label);
+        let evidence = self.finding.evidence.iter().filter(is_shown);
+        let blocks = evidence.map(|it| (&*it.label, &*it.text));
+        for (label, block) in blocks.chain(self.stack.map(|stack| ("stack trace", stack))) {
+            if !block.trim().is_empty() {
+                let label = escape(&text::line(label, 80));
+                let _ = write!(
+                    out,
+                    "**{label}**\n\n{}",
+                    fenced("text", &text::block(block))
+                );
+            }
         }
-        if let Some(stack) = stack {
-            let stack = fenced("text", &text::block(stack));
-            let _ = write!(out, "## Stack trace\n\n{stack}");
-        }
-        if !finding.nearest_events.is_empty() {
-            let events: Vec<&RunEvent> = finding.nearest_events.iter().collect();
-            let events = terminal::events(&events, TerminalStyle::PLAIN);
-            let events = fenced("text", events.trim_end());
-            let _ = write!(out, "## Events before the failure\n\n{events}");
-        }
-        out.push_str(&self.faults());
-        out.push_str("## How to reproduce\n\n");
-        for (command, description) in *commands {
-            let _ = write!(out, "{}:\n\n{}", escape(description), fenced("sh", command));
-        }
-        out.push_str(&self.versions());
         out
     }
 
-    /// The opening paragraph: what failed, when, on which node and how often.
-    fn paragraph(&self) -> String {
-        let Finding {
-            moment,
-            summary,
-            seed,
-            seen_in_timelines,
-            ..
-        } = self.finding;
-        let node = moment.node.as_deref().map(|node| format!(" on {node}"));
-        let often = match seen_in_timelines {
-            0 | 1 => String::new(),
-            many => format!(
-                " The failure occurred in {} timelines.",
-                time::thousands(*many)
-            ),
+    fn steps(&self, steps: &[TriageStep]) -> String {
+        let faults = &self.finding.faults;
+        let lines = faults.steps.iter().map(|step| {
+            let fault = text::short_line(&step.fault);
+            format!("{} s  {fault}\n", time::seconds_micros(step.at_ns))
+        });
+        let text = match faults.steps.len() {
+            0 => "Inject no fault.",
+            1 => "Inject this fault.",
+            _ if faults.minimal => {
+                "Inject these faults. Without any one of them, this run does not fail."
+            }
+            _ => "Inject these faults. Fewer may be enough.",
         };
-        let summary = escape(&text::short_line(summary));
+        let injection = TriageStep::new(text, String::from_iter(lines));
+        let (later, earlier): (Vec<_>, Vec<_>) = steps.iter().partition(|step| step.follows_faults);
+        let mut out = "## Steps\n\n".to_owned();
+        for (index, step) in earlier
+            .into_iter()
+            .chain([&injection])
+            .chain(later)
+            .enumerate()
+        {
+            let marker = format!("{}. ", index + 1);
+            let _ = write!(out, "{marker}{}\n\n", paragraph(&step.text));
+            if !step.code.is_empty() {
+                let block = fenced("text", text::block(&step.code).trim_end());
+                for line in block.trim_end().lines() {
+                    let _ = writeln!(out, "{:1$}{line}", "", marker.len());
+                }
+                out.push('\n');
+            }
+        }
+        out
+    }
+
+    fn versions(&self, context: &TriageContext) -> String {
+        let versions = context
+            .versions
+            .iter()
+            .map(|it| format!("- {}\n", paragraph(it)));
+        let builds = context
+            .builds
+            .iter()
+            .map(|it| format!("- built with {}\n", code(it)));
+        match String::from_iter(builds.chain(versions)) {
+            list if list.is_empty() => list,
+            list => format!("## Versions\n\n{list}\n"),
+        }
+    }
+
+    fn reproduction(&self) -> String {
+        let Some(((command, _), _)) = self.commands.split_first() else {
+            return String::new();
+        };
         format!(
-            "**{summary}**, at {} s of virtual time{}, with seed {}.{often}",
-            time::seconds_micros(moment.vtime_ns),
-            escape(&text::line(&node.unwrap_or_default(), 80)),
-            escape(&text::line(seed, 24)),
+            "## To reproduce\n\nThe recording has the programs and their inputs. chaosrun replays it on \
+             simulated machines, with the same result each time:\n\n{}",
+            fenced("sh", command)
         )
     }
 
-    fn faults(&self) -> String {
-        let faults = &self.finding.faults;
-        if faults.steps.is_empty() {
-            return "No fault was injected before the failure.\n\n".to_owned();
+    /// What few readers need, folded away.
+    fn details(&self) -> String {
+        let (run, finding) = (self.run, self.finding);
+        let mut out =
+            "<details><summary>Events, further commands and hashes</summary>\n\n".to_owned();
+        if !finding.nearest_events.is_empty() {
+            let events = Vec::from_iter(&finding.nearest_events);
+            out += &fenced(
+                "text",
+                terminal::events(&events, TerminalStyle::PLAIN).trim_end(),
+            );
         }
-        let title = super::schedule::heading(faults);
-        let steps = faults.steps.iter().map(|step| {
-            let fault = text::short_line(&step.fault);
-            format!("{:>14} s  {fault}\n", time::seconds_micros(step.at_ns))
-        });
-        let steps: String = steps.collect();
-        format!("## {title}\n\n{}", fenced("text", steps.trim_end()))
-    }
-
-    fn versions(&self) -> String {
-        let run = self.run;
-        let mut out = "| | |\n|---|---|\n".to_owned();
-        let mut row = |what: &str, value: &str| {
+        for (command, description) in self.commands.iter().skip(1) {
+            let _ = write!(out, "{}:\n\n{}", escape(description), fenced("sh", command));
+        }
+        out += "| | |\n|---|---|\n";
+        let rows = [
+            ("scenario", &run.scenario_file),
+            ("property", &finding.property),
+            ("seed", &finding.seed),
+            ("plan", &run.plan_hash),
+            ("engine", &run.engine),
+        ];
+        let state = finding
+            .state_hash
+            .iter()
+            .map(|hash| ("state hash at the failure", hash));
+        let artifacts = run.artifacts.iter().map(|(name, hash)| (&**name, hash));
+        for (what, value) in rows.into_iter().chain(state).chain(artifacts) {
             let _ = writeln!(
                 out,
                 "| {} | {} |",
                 escape(&text::line(what, 80)),
                 code(value)
             );
-        };
-        row("scenario", &run.scenario_file);
-        row("plan", &run.plan_hash);
-        row("engine", &run.engine);
-        if let Some(hash) = &self.finding.state_hash {
-            row("state hash at the failure", hash);
         }
-        for (name, hash) in &run.artifacts {
-            row(name, hash);
-        }
-        out
+        out + "\n</details>\n"
     }
 }

@@ -72,7 +72,9 @@ fn elements(xml: &str) -> Vec<Vec<u8>> {
 fn markup(markdown: &str) -> String {
     let (mut found, mut fence) = (String::new(), None);
     for line in markdown.lines() {
-        let ticks = line.len() - line.trim_start_matches('`').len();
+        // A block in a numbered list is indented.
+        let unindented = line.strip_prefix("   ").unwrap_or(line);
+        let ticks = unindented.len() - unindented.trim_start_matches('`').len();
         if let Some(length) = fence {
             let line = line.trim();
             let closes = line.len() >= length && line.chars().all(|c| c == '`');

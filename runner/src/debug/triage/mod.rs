@@ -2,6 +2,8 @@
 //!
 //! [`OpenRecording::triage`](crate::campaign::OpenRecording::triage) creates one.
 
+mod context;
+
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
 
@@ -13,7 +15,8 @@ use crate::outcome::summary::ReportAttachment;
 use crate::report::events::EventWriter;
 use crate::report::html;
 use crate::report::sources::GuestSourceFiles;
-use crate::report::triage::TriageReport;
+use crate::report::triage::{TriageContext, TriageReport};
+pub(crate) use context::describe;
 
 /// A replayed failure that can be rendered as Markdown, JSON or HTML.
 pub struct BugReport<'a> {
@@ -23,19 +26,29 @@ pub struct BugReport<'a> {
     pub(crate) property: String,
     /// The commands to suggest, each with its description.
     pub(crate) commands: Vec<(String, String)>,
+    pub(crate) context: TriageContext,
 }
 
 impl BugReport<'_> {
     /// Renders the report for an issue tracker.
     #[must_use]
     pub fn into_markdown(self) -> String {
-        self.render(|triage| triage.markdown())
+        self.render(|triage, context| triage.markdown_with(context))
     }
 
     /// Renders the report as an indented JSON document.
     #[must_use]
     pub fn into_json(self) -> String {
-        self.render(|triage| serde_json::to_string_pretty(triage).unwrap_or_default() + "\n")
+        #[derive(serde::Serialize)]
+        struct Document<'a> {
+            #[serde(flatten)]
+            triage: &'a TriageReport<'a>,
+            #[serde(flatten)]
+            context: &'a TriageContext,
+        }
+        self.render(|triage, context| {
+            serde_json::to_string_pretty(&Document { triage, context }).unwrap_or_default() + "\n"
+        })
     }
 
     /// Writes the run's self-contained HTML report, with the lines of `sources` around the failure.
@@ -82,7 +95,10 @@ impl BugReport<'_> {
         html::write_with_sources(&document, scratch.path(), &loaded, out)
     }
 
-    fn render(mut self, format: impl FnOnce(&TriageReport<'_>) -> String) -> String {
+    fn render(
+        mut self,
+        format: impl FnOnce(&TriageReport<'_>, &TriageContext) -> String,
+    ) -> String {
         let mut findings = self.report.findings.iter();
         let finding = findings.find(|finding| finding.property == self.property);
         let stack = finding.and_then(|finding| backtrace(&mut self.session, finding));
@@ -90,7 +106,10 @@ impl BugReport<'_> {
         let triage = finding.and_then(|finding| {
             TriageReport::new(&self.report, finding, stack.as_deref(), &self.commands)
         });
-        format(&triage.expect("every failed property has a finding in the report"))
+        format(
+            &triage.expect("every failed property has a finding in the report"),
+            &self.context,
+        )
     }
 }
 
