@@ -49,6 +49,9 @@ pub(super) struct CrashTestArgs {
     /// Take programs from these Debian packages instead of the host.
     #[arg(long, value_name = "LIST", value_delimiter = ',')]
     packages: Vec<String>,
+    /// The Debian release of those packages, such as `trixie` or `forky`.
+    #[arg(long, value_name = "NAME", requires = "packages")]
+    suite: Option<String>,
     /// Take programs from this container image instead of the host.
     #[arg(long, value_name = "IMAGE", conflicts_with = "packages")]
     image: Option<String>,
@@ -160,6 +163,7 @@ impl CrashTestArgs {
                 None if self.packages.is_empty() => ProgramSource::Host,
                 None => ProgramSource::Packages(self.packages.clone()),
             },
+            suite: self.suite.clone(),
             files: self.file.clone(),
             env: self.env.clone(),
             faults: self.faults.clone(),

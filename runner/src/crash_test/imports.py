@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import importlib.metadata
 import importlib.util
 import json
 import os
@@ -33,11 +34,19 @@ def locations(name: str) -> list[Path]:
     return [Path(path) for path in found if os.path.isabs(path)]
 
 
+def versions(names: set[str]) -> list[str]:
+    # Python 3.10 added this function.
+    owners = getattr(importlib.metadata, "packages_distributions", dict)()
+    distributions = {distribution for name in names for distribution in owners.get(name, [])}
+    return sorted(f"{name} {importlib.metadata.version(name)}" for name in distributions)
+
+
 def main() -> None:
     sources = [Path(path) for path in sys.argv[1:]]
     sys.path[:1] = [str(source.parent) for source in sources]
     library = Path(sysconfig.get_path("stdlib"))
     extensions = [path for path in sys.path if path.endswith("lib-dynload")]
+    direct = {name for source in sources for name in imports(source)}
     seen: set[str] = set()
     modules: set[Path] = set()
     while sources:
@@ -50,6 +59,7 @@ def main() -> None:
     found = {
         "executable": os.path.realpath(sys.executable),
         "library": [str(library), *extensions],
+        "versions": versions(direct),
         "modules": sorted(map(str, modules)),
         "path": [path for path in sys.path if any(str(module.parent) == path for module in modules)],
     }

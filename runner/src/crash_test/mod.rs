@@ -1,9 +1,11 @@
 //! Crash tests: compiles a few commands or an adapter to an ordinary scenario, with its programs.
 
+mod node;
 mod programs;
 mod python;
 mod root;
 mod scenario;
+mod versions;
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -44,6 +46,7 @@ pub(crate) enum ProgramSource {
 pub(crate) struct CrashTest {
     pub program: TestedProgram,
     pub source: ProgramSource,
+    pub suite: Option<String>,
     /// Further files and directories of the host.
     pub files: Vec<PathBuf>,
     pub env: Vec<(String, String)>,
@@ -101,11 +104,16 @@ impl CrashTest {
         let mut adapter = Vec::new();
         match &mut self.program {
             TestedProgram::Commands { setup, run, check } => {
-                for command in setup.iter_mut().chain([run, check]) {
+                *run = programs.add_command(run)?;
+                programs.note_versions();
+                for command in setup.iter_mut().chain([check]) {
                     *command = programs.add_command(command)?;
                 }
             }
-            TestedProgram::Adapter { command, .. } => adapter = programs.add_adapter(command)?,
+            TestedProgram::Adapter { command, .. } => {
+                adapter = programs.add_adapter(command)?;
+                programs.note_versions();
+            }
         }
         let staged = programs.finish()?;
         let text = |root: &Path, header| self.scenario(&staged, &adapter, root).into_file(header);

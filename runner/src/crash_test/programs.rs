@@ -6,12 +6,12 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 
 use super::root::{StagedRoot, start_of};
-use super::{CrashTestError, python};
+use super::{CrashTestError, node, python, versions};
 
 /// The directory of links to the programs that were found in the host's `PATH`.
 const LINKS: &str = "/chaosrun-bin";
-const SCRIPT_EXTENSIONS: [&str; 10] = [
-    "sh", "bash", "py", "pl", "rb", "js", "lua", "php", "sql", "jar",
+const SCRIPT_EXTENSIONS: [&str; 13] = [
+    "sh", "bash", "py", "pl", "rb", "js", "mjs", "cjs", "ts", "lua", "php", "sql", "jar",
 ];
 const MAX_SCRIPT_BYTES: u64 = 1 << 20;
 /// The characters that end a word of a command.
@@ -24,6 +24,8 @@ pub(super) struct StagedPrograms {
     pub own_files: BTreeSet<String>,
     pub mount: &'static str,
     pub bytes: u64,
+    /// The packages under test, each with its version.
+    pub versions: BTreeSet<String>,
 }
 
 pub(super) struct ProgramCollector {
@@ -36,6 +38,12 @@ pub(super) struct ProgramCollector {
     seen: BTreeSet<String>,
     /// The names of the Python interpreters, with their paths on the host.
     interpreters: BTreeMap<String, PathBuf>,
+    /// The scripts that run with Python or Node.js, whether they are the user's or installed.
+    python_scripts: Vec<PathBuf>,
+    node_scripts: Vec<PathBuf>,
+    /// The programs that were found in `PATH`, except for the shell.
+    found: Vec<PathBuf>,
+    versions: BTreeSet<String>,
 }
 
 fn is_executable(path: &Path) -> bool {
@@ -91,10 +99,15 @@ impl ProgramCollector {
             own_files: BTreeSet::new(),
             seen: BTreeSet::new(),
             interpreters: BTreeMap::new(),
+            python_scripts: Vec::new(),
+            node_scripts: Vec::new(),
+            found: Vec::new(),
+            versions: BTreeSet::new(),
         };
         if uses_host {
             collector.add_program(Path::new("/bin/sh"), false)?;
             collector.add_name("sh")?;
+            collector.found.clear();
         }
         Ok(collector)
     }
@@ -161,6 +174,15 @@ impl ProgramCollector {
         Ok(words)
     }
 
+    /// Notes that the programs so far are those under test.
+    pub fn note_versions(&mut self) {
+        self.versions.extend(
+            self.found
+                .iter()
+                .filter_map(|program| versions::package_of(program)),
+        );
+    }
+
     /// Adds the program that a word of the user's may name. Returns its path, if the word is one.
     fn add_word(&mut self, word: &str) -> Result<Option<String>, CrashTestError> {
         match own_program(word).filter(|_| self.uses_host || !word.starts_with('/')) {
@@ -181,6 +203,7 @@ impl ProgramCollector {
             return Ok(());
         }
         self.link(name, &path)?;
+        self.found.push(path.clone());
         self.add_program(&path, false)
     }
 
@@ -212,6 +235,16 @@ impl ProgramCollector {
                     .join(format!("{}{suffix}", name.display()));
                 self.root.add(&data, &|_| false)?;
             }
+        }
+        let start = String::from_utf8_lossy(&start_of(path, 256)).into_owned();
+        // pip starts a script with a shell if the path of its interpreter is long.
+        let names = |language| {
+            start.starts_with("#!") && start.lines().take(2).any(|it| it.contains(language))
+        };
+        if has_extension(path, &["py"]) || names("python") {
+            self.python_scripts.push(path.to_owned());
+        } else if has_extension(path, &node::EXTENSIONS) || names("node") {
+            self.node_scripts.push(path.to_owned());
         }
         let is_shell = has_extension(path, &["sh", "bash"]);
         if !is_shell && start_of(path, 2) != b"#!" {
@@ -251,20 +284,18 @@ impl ProgramCollector {
     }
 
     pub fn finish(mut self) -> Result<StagedPrograms, CrashTestError> {
-        let is_python = |path: &&PathBuf| {
-            has_extension(path, &["py"])
-                || String::from_utf8_lossy(&start_of(path, 100)).starts_with("#!/")
-        };
-        let scripts = Vec::from_iter(self.own_files.iter().filter(is_python).cloned());
         let mut defaults = BTreeMap::from([("HOME", "/tmp".to_owned())]);
         for (name, path) in std::mem::take(&mut self.interpreters) {
-            let found = python::add(&mut self.root, &path, &scripts)?;
+            let found = python::add(&mut self.root, &path, &self.python_scripts)?;
+            self.versions.extend(found.versions);
             if !name.starts_with('/') {
                 self.link(&name, &found.executable)?;
             }
             defaults.insert("PYTHONPATH", found.path.join(":"));
         }
         if self.uses_host {
+            self.versions
+                .extend(node::add(&mut self.root, self.node_scripts)?);
             self.root.add_libraries()?;
             let etc = self.root.place(Path::new("/etc"));
             let accounts = [
@@ -299,6 +330,7 @@ impl ProgramCollector {
                 "/data"
             },
             bytes: self.root.bytes,
+            versions: self.versions,
         })
     }
 }

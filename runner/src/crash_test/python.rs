@@ -29,6 +29,8 @@ pub(super) struct PythonInstallation {
     pub executable: PathBuf,
     /// The directories with other modules than the standard library's.
     pub path: Vec<String>,
+    /// The distributions that the scripts import themselves, each with its version.
+    pub versions: Vec<String>,
     library: Vec<PathBuf>,
     modules: Vec<PathBuf>,
 }

@@ -94,6 +94,11 @@ impl CrashTest {
         node("scenario")
             .arg("crash-test")
             .prop("schema", 1)
+            .children((!staged.versions.is_empty()).then(|| {
+                let versions = Vec::from_iter(staged.versions.iter().map(String::as_str));
+                node("description").arg(&*format!("A crash test of {}.", versions.join(", ")))
+            }))
+            .children(self.suite.as_deref().map(|suite| node("suite").arg(suite)))
             .children([
                 node("node")
                     .arg("store")

@@ -276,6 +276,107 @@ fn the_printed_scenario_is_valid_and_has_the_programs_that_scripts_name() {
 }
 
 #[test]
+fn the_modules_that_scripts_import_are_copied_and_their_versions_named() {
+    let project = Project::new("");
+    let manifest =
+        |name: &str, rest: &str| format!(r#"{{"name":"{name}","version":"1.2.3"{rest}}}"#);
+    for (name, text) in [
+        (
+            "save.mjs",
+            "import 'node:fs'; import { a } from \"./near\";".to_owned(),
+        ),
+        ("near.js", "require('@own/store/lib')".to_owned()),
+        (
+            "node_modules/@own/store/package.json",
+            manifest("@own/store", r#","dependencies":{"needed":"1"}"#),
+        ),
+        ("node_modules/needed/package.json", manifest("needed", "")),
+        ("node_modules/unused/package.json", manifest("unused", "")),
+        (
+            "bin/tool",
+            "#!/usr/bin/env python3\nimport toollib\n".to_owned(),
+        ),
+        ("site/toollib.py", String::new()),
+    ] {
+        fs::create_dir_all(project.path(name).parent().unwrap()).unwrap();
+        add_script(&project, name, &text);
+    }
+    let path = format!(
+        "{}:{}",
+        project.path("bin").display(),
+        std::env::var("PATH").unwrap()
+    );
+    let output = Command::new(env!("CARGO_BIN_EXE_chaosrun"))
+        .current_dir(project.path(""))
+        .envs([("PATH", path.into()), ("PYTHONPATH", project.path("site"))])
+        .args([
+            "crash-test",
+            "--run",
+            "./save.mjs; tool",
+            "--check",
+            "true",
+            "--print",
+        ])
+        .output();
+    let text = String::from_utf8(output.unwrap().stdout).unwrap();
+    assert!(
+        text.contains("description \"A crash test of @own/store 1.2.3.\""),
+        "{text}"
+    );
+    let own = project.path("").canonicalize().unwrap();
+    let copy = project
+        .path("chaosrun-out/crash-test/input/root")
+        .join(own.strip_prefix("/").unwrap());
+    let names = [
+        "near.js",
+        "node_modules/needed",
+        "site/toollib.py",
+        "node_modules/unused",
+    ];
+    assert_eq!(
+        names.map(|name| copy.join(name).exists()),
+        [true, true, true, false]
+    );
+}
+
+#[test]
+#[ignore = "runs crash states"]
+fn a_bug_report_has_the_promise_the_steps_the_cause_and_the_versions() {
+    let project = Project::new("");
+    let run = "echo 1 > new; mv counter old; mv new counter";
+    let commands = [
+        "--setup",
+        "echo 0 > counter",
+        "--run",
+        run,
+        "--check",
+        "cat counter",
+    ];
+    let options = [
+        "--faults",
+        "process-kill",
+        "--env",
+        "MODE=a b",
+        "--out",
+        "out",
+    ];
+    crash_test(&project, &[commands, options].concat()).expect(PROPERTY_FAILED, &[]);
+    chaosrun(&project, &["triage", "out/findings/001"]).expect(
+        PASSED,
+        &[
+            "# After process kill: `check` exited with code 1: cat: ",
+            "## Expected The check succeeds",
+            "export MODE='a b'",
+            &format!("3. Run this command. ```text {run} ``` 4. Inject this fault."),
+            "5. Run this check",
+            "`counter` did not exist: the old file had lost that name.",
+            "## Versions - linux-image-",
+            "```sh chaosrun reproduce out/findings/001 ```",
+        ],
+    );
+}
+
+#[test]
 #[ignore = "needs Go, and runs a thousand crash states"]
 fn the_templates_of_adapters_pass() {
     for (language, name, command, adapter) in [
@@ -335,6 +436,11 @@ fn an_adapter_is_judged_byte_for_byte_and_must_follow_the_protocol() {
             "which no write of it stored",
         ),
         (
+            "s/fclose(file);$/& if (length > 1000) abort();/; s/supports put get/& max-value=1000/",
+            PASSED,
+            " 0 findings",
+        ),
+        (
             "s/supports put get/hello/",
             USAGE,
             "the adapter's first line is `hello`",
@@ -360,6 +466,12 @@ fn an_adapter_is_judged_byte_for_byte_and_must_follow_the_protocol() {
                 steps,
                 "--cpu",
                 "1m",
+                "--faults",
+                if code == PASSED {
+                    "process-kill"
+                } else {
+                    "process-kill,power-loss,call-error"
+                },
             ],
         )
         .expect(code, &[message]);

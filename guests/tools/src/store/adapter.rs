@@ -6,7 +6,7 @@ use std::process::Stdio;
 
 use chaosrun_sdk::serde_json::{Map, Value, json};
 
-use super::load::{KEYS, StoreRequest};
+use super::load::{KEYS, StoreRequest, value_limit};
 use super::program::ChildProgram;
 use super::reply::{self, AdapterReply};
 use super::{StoreDriver, StoreProblem};
@@ -92,13 +92,14 @@ impl AdapterProcess {
         })?;
         let words = Vec::from_iter(reply::words(&line).into_iter().map(reply::excerpt));
         let has = |name: &str| words.iter().any(|word| word == name);
-        let is_known = |word: &String| OPERATIONS.contains(&&**word);
+        let is_known = |word: &String| OPERATIONS.contains(&&**word) || value_limit(word).is_some();
         if !matches!(&words[..], [first, rest @ ..] if first == "supports" && rest.iter().all(is_known))
             || !has("put")
             || !has("get")
         {
             return Err(format!(
-                "the adapter's first line is `{}`, but must be `supports put get`, followed by any of `{}`",
+                "the adapter's first line is `{}`, but must be `supports put get`, followed by any \
+                 of `{} max-value=BYTES`",
                 reply::excerpt(&line),
                 OPERATIONS[2..].join(" ")
             )

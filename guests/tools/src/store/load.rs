@@ -26,6 +26,11 @@ pub enum StoreRequest {
     Reopen,
 }
 
+/// The size in an adapter's declaration of its largest value.
+pub fn value_limit(word: &str) -> Option<u64> {
+    word.strip_prefix("max-value=")?.parse().ok()
+}
+
 pub struct LoadGenerator<'a> {
     state: u64,
     directory: &'a Path,
@@ -61,6 +66,11 @@ impl<'a> LoadGenerator<'a> {
     }
 
     fn random_bytes(&mut self, length: u64) -> Vec<u8> {
+        let length = self
+            .supported
+            .iter()
+            .filter_map(|word| value_limit(word))
+            .fold(length, u64::min);
         let mut bytes = vec![0; length.next_multiple_of(8) as usize];
         bytes
             .as_chunks_mut()
