@@ -242,6 +242,91 @@ fn mariadb_loses_a_table_definition_unless_its_directory_is_synced() {
     );
 }
 
+/// The scenarios in `scenarios/found` that have no control, with a part of each variant's failure.
+mod found {
+    use super::*;
+
+    pub fn assert_fails(name: &str, variants: &[(&str, &str)]) {
+        for (variant, expected) in variants {
+            let text = sweep(&scenario(&format!("found/{name}")), variant, "1..3", 1);
+            assert!(text.contains(expected), "{name}[{variant}]: {text}");
+        }
+    }
+
+    const LOST: &str = "an acknowledged write was lost";
+
+    #[test]
+    #[ignore = "builds five storage engines"]
+    fn stores_in_rust() {
+        assert_fails(
+            "candystore",
+            &[
+                ("compaction", LOST),
+                ("rows", "row index out of bounds"),
+                ("new-file", "data file header too short"),
+                ("creation", "invalid index file header"),
+            ],
+        );
+        assert_fails(
+            "canopydb",
+            &[
+                ("failed-read", LOST),
+                ("short-file", "smaller than expected"),
+            ],
+        );
+        assert_fails(
+            "fjall",
+            &[
+                ("torn-batch", "ChecksumMismatch"),
+                ("creation", "AlreadyExists"),
+            ],
+        );
+        assert_fails(
+            "jammdb",
+            &[
+                ("meta-page", LOST),
+                ("failed-sync", LOST),
+                ("creation", "Did not find meta page"),
+            ],
+        );
+        assert_fails(
+            "persy",
+            &[
+                ("torn-record", "which no write of it stored"),
+                ("creation", "failed to fill whole buffer"),
+            ],
+        );
+    }
+
+    #[test]
+    #[ignore = "needs pip"]
+    fn stores_in_python() {
+        assert_fails("unqlite", &[("unqlite", "Page playback error")]);
+        assert_fails("zodb", &[("renames", LOST), ("unsynced-pack", LOST)]);
+    }
+
+    #[test]
+    #[ignore = "downloads Jujutsu"]
+    fn jujutsu() {
+        assert_fails("jujutsu", &[("jujutsu", "Empty loose object file")]);
+    }
+
+    #[test]
+    fn each_is_listed_in_the_manual_and_run_by_a_test() {
+        let (page, tests) = (
+            include_str!("../../docs/BUGS.md"),
+            include_str!("servers.rs"),
+        );
+        for entry in std::fs::read_dir(scenario("found").with_extension("")).unwrap() {
+            let file = entry.unwrap().file_name().into_string().unwrap();
+            if let Some(name) = file.strip_suffix(".kdl") {
+                assert!(page.contains(&format!("`{file}`")), "{file}");
+                assert!(tests.contains(&format!("{name}\"")), "{file}");
+            }
+        }
+    }
+}
+
 /// Servers that the scenarios install with micromamba.
 mod conda {
     use super::*;
@@ -251,6 +336,18 @@ mod conda {
     fn valkey_does_not_restart_with_zeros_in_its_log() {
         let text = sweep(&scenario("found/valkey-aof-tail"), "valkey", "1..20", 1);
         assert!(text.contains("Bad file format"), "{text}");
+    }
+
+    #[test]
+    #[ignore = "needs micromamba"]
+    fn rclone_loses_its_configuration() {
+        found::assert_fails(
+            "rclone",
+            &[
+                ("failed-sync", "could not parse line"),
+                ("renames", "not found - using defaults"),
+            ],
+        );
     }
 
     #[test]
