@@ -36,7 +36,7 @@ def locations(name: str) -> list[Path]:
 
 def versions(names: set[str]) -> list[str]:
     # Python 3.10 added this function.
-    owners = getattr(importlib.metadata, "packages_distributions", dict)()
+    owners: dict[str, list[str]] = getattr(importlib.metadata, "packages_distributions", dict)()
     distributions = {distribution for name in names for distribution in owners.get(name, [])}
     return sorted(f"{name} {importlib.metadata.version(name)}" for name in distributions)
 
