@@ -145,7 +145,7 @@ const LAYOUTS: &[(&str, &[Section], &str)] = &[
         "crash-test",
         &[
             (MAIN, "setup run check adapter operations for cpu out print"),
-            ("Programs", "packages image file env timeout"),
+            ("Programs", "packages suite image file env timeout"),
             ("Faults", "faults filesystem sector-size seed"),
             ("Findings", "dashboard findings discard-findings record"),
             WORKERS,
