@@ -61,7 +61,8 @@ pub(super) struct CrashTestArgs {
     /// Set an environment variable.
     #[arg(long, value_name = "NAME=VALUE", value_parser = variable)]
     env: Vec<(String, String)>,
-    /// The virtual time that a command or request may take [default: 30s].
+    /// The virtual time that a command or request may take; an adapter may compute for a fifth of it
+    /// [default: 30s].
     #[arg(long, value_name = "TIME", value_parser = units::duration)]
     timeout: Option<u64>,
     /// The faults to try.

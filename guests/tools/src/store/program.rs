@@ -13,6 +13,10 @@ use super::StoreProblem;
 const LOG_BYTES: usize = 1_500;
 /// The limit on a reply. All values together have less than half of it.
 const MAX_LINE: usize = 128 << 20;
+/// The CPU time for one line is limited to this part of the timeout. Waiting costs the host nothing, but an
+/// endless loop costs it several seconds for each virtual one.
+const BUSY_SHARE: u32 = 5;
+const BUSY_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 pub struct ChildProgram {
     child: Child,
@@ -31,12 +35,17 @@ pub struct ChildProgram {
 }
 
 fn now() -> Duration {
+    time_of(libc::CLOCK_MONOTONIC)
+}
+
+/// The time of a clock, or zero if it does not exist.
+fn time_of(clock: libc::clockid_t) -> Duration {
     let mut time = libc::timespec {
         tv_sec: 0,
         tv_nsec: 0,
     };
     // SAFETY: the result outlives the call.
-    unsafe { libc::clock_gettime(libc::CLOCK_MONOTONIC, &raw mut time) };
+    unsafe { libc::clock_gettime(clock, &raw mut time) };
     Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }
 
@@ -179,19 +188,40 @@ impl ChildProgram {
         Some(std::mem::replace(lines, rest))
     }
 
+    /// The CPU time that the threads of the child have used.
+    fn cpu_time(&self) -> Duration {
+        let mut clock = 0;
+        // SAFETY: the result outlives the call.
+        match unsafe { libc::clock_getcpuclockid(self.child.id().cast_signed(), &raw mut clock) } {
+            0 => time_of(clock),
+            _ => Duration::ZERO,
+        }
+    }
+
     /// The next line of standard output. An error says what the program did instead.
     pub fn read_line(&mut self, timeout: Duration) -> Result<Vec<u8>, String> {
-        let deadline = now() + timeout;
+        let (started, busy_limit) = (now(), timeout / BUSY_SHARE);
+        let (deadline, mut first_cpu_time) = (started + timeout, None);
+        let mut next_check = deadline.min(started + BUSY_CHECK_INTERVAL);
         loop {
             if let Some(line) = self.take_line() {
                 return Ok(line);
             }
             let status = self.child.try_wait().ok().flatten();
             match status {
-                _ if self.transfer() && now() < deadline => {}
+                _ if self.transfer() && now() < status.map_or(next_check, |_| deadline) => {}
                 Some(status) => return Err(describe_exit(status)),
-                None if self.wait(deadline) => {}
-                None => return Err(format!("printed no line within {timeout:?}")),
+                None if self.wait(next_check) => {}
+                None if next_check == deadline => {
+                    return Err(format!("printed no line within {timeout:?}"));
+                }
+                None => {
+                    let used = self.cpu_time();
+                    if used.saturating_sub(*first_cpu_time.get_or_insert(used)) > busy_limit {
+                        return Err(format!("printed no line within {busy_limit:?} of CPU time"));
+                    }
+                    next_check = deadline.min(now() + BUSY_CHECK_INTERVAL);
+                }
             }
         }
     }
