@@ -223,7 +223,12 @@ impl DebugSession<'_> {
     }
 
     /// When the node next had this state.
-    fn next_change(&self, node: usize, from_ns: u64, wanted: NodeLifecycle) -> Option<u64> {
+    pub(super) fn next_change(
+        &self,
+        node: usize,
+        from_ns: u64,
+        wanted: NodeLifecycle,
+    ) -> Option<u64> {
         let events = self
             .outcome
             .events

@@ -13,7 +13,9 @@ use syscalls::Sysno;
 
 use super::disks::DiskReader;
 use super::guest_calls::GuestCaller;
+use super::threads::QUERY_TIMEOUT_NS;
 use super::{DebugError, DebugOutput, DebugSession};
+use crate::outcome::event::NodeLifecycle;
 use crate::outcome::text;
 use crate::plan::model::DiskSpec;
 
@@ -297,16 +299,29 @@ impl DebugSession<'_> {
     ) -> Result<T, DebugError> {
         let (index, path) = (self.node(node)?, &Path::new("/").join(path));
         let specs = &self.plan.nodes[index].disks;
+        let now_ns = self.timeline.now_ns();
+        let restart_ns = self.next_change(
+            index,
+            now_ns.saturating_sub(QUERY_TIMEOUT_NS),
+            NodeLifecycle::Restarted,
+        );
+        let may_be_booting = restart_ns.is_some_and(|restart_ns| restart_ns <= now_ns);
         let result = self.timeline.with_scratch_world(|world| {
-            if world.status(index) == Some(PowerState::Down) {
-                let disk = OfflineDisk::containing(path, specs, world.copy_disks(index));
-                return Ok(disk.and_then(|mut disk| work(&mut disk, path)));
+            let disks = world.copy_disks(index);
+            if world.status(index) != Some(PowerState::Down) {
+                match GuestCaller::spawn(world, index) {
+                    Ok(mut caller) => {
+                        // Stop all programs, so that the files belong together. There may be none.
+                        let _ = caller.call(Sysno::kill, &[u64::MAX, libc::SIGSTOP as u64]);
+                        return Ok(work(&mut caller, path));
+                    }
+                    // A request gets lost until init listens, and no program has changed a file by then.
+                    Err(_) if may_be_booting => {}
+                    Err(error) => return Ok(Err(error)),
+                }
             }
-            Ok(GuestCaller::spawn(world, index).and_then(|mut caller| {
-                // Stop all programs, so that the files belong together. There may be none.
-                let _ = caller.call(Sysno::kill, &[u64::MAX, libc::SIGSTOP as u64]);
-                work(&mut caller, path)
-            }))
+            Ok(OfflineDisk::containing(path, specs, disks)
+                .and_then(|mut disk| work(&mut disk, path)))
         })?;
         result.map_err(|why| {
             DebugError::unavailable(format!("cannot read {} on {node}: {why}", path.display()))
