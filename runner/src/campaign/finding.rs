@@ -242,6 +242,16 @@ impl FindingCandidate<'_> {
     /// Adds what the search and the minimizer know to the report. If the run did not reproduce the failure,
     /// execution is not deterministic, and an internal error is added instead.
     fn annotate(&self, report: &mut RunReport, minimized: Option<&Minimized>) {
+        // The finding includes the user's files by way of its own directory.
+        for place in report
+            .properties
+            .iter_mut()
+            .filter_map(|it| it.declared_at.as_mut())
+        {
+            if let Some(file) = self.sweep.selected.source_at(&place.file) {
+                place.file.clone_from(&file.name);
+            }
+        }
         let cause = self.signature_after(minimized);
         for finding in &mut report.findings {
             if finding.property == self.property {

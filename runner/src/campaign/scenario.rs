@@ -11,7 +11,7 @@ use super::inputs::RecordedInputs;
 use crate::plan::{CompiledPlan, Plan, PlanOrigins};
 use crate::recording::{Recording, SnapshotFile};
 use crate::report::sources::GuestSourceFiles;
-use crate::scenario::source::SourceMap;
+use crate::scenario::source::{SourceFile, SourceMap};
 
 /// A compiled scenario, or one variant of a scenario's matrix.
 #[derive(Clone)]
@@ -50,12 +50,16 @@ impl SelectedScenario {
     pub(super) fn source_text(&self, name: &str) -> Option<String> {
         let own = self.compiled.origins.texts.get(name).map(String::as_str);
         let known = own.or_else(|| self.guest_sources.text(name));
-        known.map(str::to_owned).or_else(|| {
-            let path = Path::new(name).canonicalize().ok()?;
-            let mut files = self.sources.all().iter();
-            let file = files.find(|file| file.path.canonicalize().is_ok_and(|own| own == path))?;
-            Some(file.text.to_string())
-        })
+        known
+            .or_else(|| Some(&*self.source_at(name)?.text))
+            .map(str::to_owned)
+    }
+
+    /// The scenario file to which a path leads.
+    pub(super) fn source_at(&self, name: &str) -> Option<&SourceFile> {
+        let path = Path::new(name).canonicalize().ok()?;
+        let mut files = self.sources.all().iter();
+        files.find(|file| file.path.canonicalize().is_ok_and(|own| own == path))
     }
 
     /// One scenario for each plan of a compiled file.

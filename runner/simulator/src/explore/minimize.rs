@@ -109,12 +109,13 @@ impl Minimized {
             }
             tried if self.complete => {
                 let rest = match tried.out_of_budget {
-                    true => "the minimizer ran out of budget while trying other start times",
-                    false => "with other start times, fewer may be enough",
+                    _ if left == 1 => "",
+                    true => "; the minimizer ran out of budget while trying other start times",
+                    false => "; with other start times, fewer may be enough",
                 };
                 return format!(
                     "needs {left} of {all} in this run: the failure disappears if any remaining one is \
-                     removed; {rest}"
+                     removed{rest}"
                 );
             }
             tried if tried.inconclusive => {

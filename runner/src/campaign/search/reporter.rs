@@ -50,6 +50,37 @@ pub(super) fn is_exposed(sweep: &Sweep<'_>, failure: &FailureCandidate<'_>) -> b
     })
 }
 
+/// The call and the kind of a report's only fault, if that was aimed at a call.
+fn aim_of(report: &RunReport) -> Option<Vec<&str>> {
+    let [step] = &report.findings.first()?.faults.steps[..] else {
+        return None;
+    };
+    let (trigger, fault) = step.fault.split_once(" { ")?;
+    let names_call = |word: &&str| {
+        !["nth=", "start=", "on="]
+            .iter()
+            .any(|key| word.starts_with(key))
+    };
+    let words = trigger
+        .split(' ')
+        .filter(names_call)
+        .chain(fault.split(' ').next());
+    trigger.contains(" syscall=").then(|| words.collect())
+}
+
+/// Links findings that may be symptoms of one mistake.
+fn note_shared_aims(reports: &mut [RunReport]) {
+    for index in 1..reports.len() {
+        let aim = aim_of(&reports[index]);
+        let first = reports[..index]
+            .iter()
+            .position(|it| aim.is_some() && aim_of(it) == aim);
+        reports[index].notes.extend(first.map(|first| {
+            format!("finding {} has the same fault at the same kind of call, and may have the same cause", first + 1)
+        }));
+    }
+}
+
 /// Reports each cause once. Properties that fail in the same run share a finding.
 pub(super) struct FindingReporter<'a> {
     sweep: &'a Sweep<'a>,
@@ -187,6 +218,7 @@ impl<'a> FindingReporter<'a> {
                 self.add(reports.push_mut(finding.report(self.dirs, minimized.as_ref())?));
             }
         }
+        note_shared_aims(&mut reports);
         // Minimizing can merge findings, so there may be fewer than were written during the search.
         self.dirs
             .truncate(reports.len())
