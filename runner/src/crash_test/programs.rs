@@ -73,15 +73,24 @@ fn own_program(word: &str) -> Option<PathBuf> {
         .then(|| std::path::absolute(path).ok())?
 }
 
-/// `path` as a part of a shell word, whichever quotes are open after `before`.
+/// `path` as a part of a shell word, whichever quotes are open after `before`. Within the argument of `sh -c`,
+/// it is quoted for both shells.
 fn quoted(path: &str, before: &str) -> String {
     let is_closed_by = |quote: &&str| shlex::split(&format!("{before}{quote}")).is_some();
     let open = ["", "'", "\""]
         .into_iter()
         .find(is_closed_by)
         .unwrap_or_default();
+    let mut starts = before.rmatch_indices(open).filter(|_| !open.is_empty());
+    let start = starts.find(|(at, _)| shlex::split(&before[..*at]).is_some());
+    let path = &match start {
+        Some((at, _)) if before[..at].trim_end().ends_with("sh -c") => {
+            quoted(path, &before[at + 1..])
+        }
+        _ => path.to_owned(),
+    };
     match shlex::try_quote(path) {
-        Ok(word) if word != path => format!("{open}{word}{open}"),
+        Ok(word) if word != *path => format!("{open}{word}{open}"),
         _ => path.to_owned(),
     }
 }
@@ -180,6 +189,12 @@ impl ProgramCollector {
             self.found
                 .iter()
                 .filter_map(|program| versions::package_of(program)),
+        );
+        self.versions.extend(
+            self.own_files
+                .iter()
+                .filter_map(|it| versions::crates_of(it))
+                .flatten(),
         );
     }
 
@@ -293,9 +308,19 @@ impl ProgramCollector {
             }
             defaults.insert("PYTHONPATH", found.path.join(":"));
         }
+        let earlier = BTreeSet::from_iter(self.root.paths().map(Path::to_owned));
+        self.versions
+            .extend(node::add(&mut self.root, self.node_scripts)?);
+        let modules = self.root.paths().filter(|path| !earlier.contains(*path));
+        self.own_files.extend(modules.map(|path| {
+            // Packages may be links to their neighbors.
+            let outermost = path
+                .ancestors()
+                .filter(|it| it.ends_with("node_modules"))
+                .last();
+            outermost.unwrap_or(path).to_owned()
+        }));
         if self.uses_host {
-            self.versions
-                .extend(node::add(&mut self.root, self.node_scripts)?);
             self.root.add_libraries()?;
             let etc = self.root.place(Path::new("/etc"));
             let accounts = [

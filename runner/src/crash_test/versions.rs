@@ -4,6 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use regex::bytes::Regex;
 use serde::Deserialize;
 
 /// A file in `conda-meta`.
@@ -18,6 +19,44 @@ struct CondaPackage {
 pub(super) fn package_of(program: &Path) -> Option<String> {
     let real = program.canonicalize().ok()?;
     conda_package(&real).or_else(|| debian_package(&real))
+}
+
+/// A `Cargo.lock`.
+#[derive(Deserialize)]
+struct CargoLock {
+    package: Vec<LockedCrate>,
+}
+
+#[derive(Deserialize)]
+struct LockedCrate {
+    name: String,
+    version: String,
+    /// Crates of the project itself have none.
+    source: Option<String>,
+    /// Each is a name, which a version follows if there are several.
+    #[serde(default)]
+    dependencies: Vec<String>,
+}
+
+/// The direct dependencies of a cargo project that are linked into `program`, which is in its `target` directory.
+pub(super) fn crates_of(program: &Path) -> Option<Vec<String>> {
+    let target = program.ancestors().find(|it| it.ends_with("target"))?;
+    let lock: CargoLock =
+        toml::from_str(&fs::read_to_string(target.with_file_name("Cargo.lock")).ok()?).ok()?;
+    let bytes = fs::read(program).ok()?;
+    let own = lock.package.iter().filter(|it| it.source.is_none());
+    let direct = Vec::from_iter(own.flat_map(|it| &it.dependencies));
+    let linked = lock
+        .package
+        .iter()
+        .filter_map(|LockedCrate { name, version, .. }| {
+            let both = format!("{name} {version}");
+            // The locations of panics name a crate's directory, even in a stripped program.
+            let directory = regex::escape(&format!("/{name}-{version}/"));
+            let is_direct = direct.contains(&name) || direct.contains(&&both);
+            (is_direct && Regex::new(&directory).ok()?.is_match(&bytes)).then_some(both)
+        });
+    Some(linked.collect())
 }
 
 fn conda_package(program: &Path) -> Option<String> {

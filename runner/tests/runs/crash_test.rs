@@ -255,9 +255,28 @@ fn the_printed_scenario_is_valid_and_has_the_programs_that_scripts_name() {
         .join("save.sh")
         .display()
         .to_string();
-    assert!(
-        text.contains(&format!("run \"'{script}'; sh -c '''{script}'' {{node}}';")),
-        "{text}"
+    add_script(&project, "a b/save.sh", "#!/bin/sh\necho $0 $1\n");
+    let scenario: kdl::KdlDocument = text.parse().unwrap();
+    let workload = scenario.nodes()[0]
+        .children()
+        .unwrap()
+        .get("workload")
+        .unwrap();
+    let run = workload
+        .children()
+        .unwrap()
+        .get_arg("run")
+        .unwrap()
+        .as_string()
+        .unwrap();
+    let output = Command::new("sh")
+        .args(["-c", run])
+        .current_dir(project.path(""))
+        .output()
+        .unwrap();
+    assert_eq!(
+        String::from_utf8(output.stdout).unwrap(),
+        format!("{script}\n{script} {{node}}\n{script}\n")
     );
     assert!(text.contains("; cat ./state"), "{text}");
     let has = |name: &str| {
@@ -337,6 +356,83 @@ fn the_modules_that_scripts_import_are_copied_and_their_versions_named() {
         names.map(|name| copy.join(name).exists()),
         [true, true, true, false]
     );
+    let packaged = [
+        "--packages",
+        "nodejs",
+        "--run",
+        "node save.mjs",
+        "--check",
+        "true",
+        "--print",
+    ];
+    let file = |name| format!("file \"{}\"", own.join(name).display());
+    crash_test(&project, &packaged).expect(PASSED, &[&file("near.js"), &file("node_modules")]);
+}
+
+#[test]
+fn the_crates_in_an_adapter_are_named_with_their_versions() {
+    let project = Project::new("");
+    let locked =
+        |name| format!("[[package]]\nname = '{name}'\nversion = '1.2.3'\nsource = 'registry'\n");
+    let own = "[[package]]\nname = 'own'\nversion = '0.1.0'\ndependencies = ['store', 'unused']\n";
+    fs::write(
+        project.path("Cargo.lock"),
+        ["store", "unused", "indirect"].map(locked).concat() + own,
+    )
+    .unwrap();
+    fs::create_dir_all(project.path("target/release")).unwrap();
+    add_script(
+        &project,
+        "target/release/own",
+        "/store-1.2.3/src/lib.rs /indirect-1.2.3/src/lib.rs",
+    );
+    crash_test(&project, &["--adapter", "target/release/own", "--print"])
+        .expect(PASSED, &["description \"A crash test of store 1.2.3.\""]);
+}
+
+#[test]
+#[ignore = "runs crash states"]
+fn symptoms_of_one_mistake_are_linked_and_a_booting_node_shows_its_files() {
+    let project = Project::new("");
+    let run = "echo 1 > a; echo 1 > b; echo 1 > c; sync";
+    let check = "case $(cat a b c | xargs) in '0 1 1') echo first; exit 1;; '1 0 1') echo second; exit 1;; esac";
+    let run = run.replace(" > ", " 1<> ");
+    let commands = [
+        "--setup",
+        "for n in a b c; do echo 0 > $n; done",
+        "--run",
+        &run,
+        "--check",
+        check,
+    ];
+    let options = [
+        "--faults",
+        "power-loss",
+        "--filesystem",
+        "ext4",
+        "--out",
+        "out",
+    ];
+    let result = crash_test(&project, &[commands, options].concat());
+    result.expect(
+        PROPERTY_FAILED,
+        &[
+            "finding 1 has the same fault at the same kind of call",
+            "scenario out/input/scenario.kdl:",
+        ],
+    );
+    let at = format!(
+        "{}ns",
+        result.findings[0]["faults"]["steps"][0]["at_ns"]
+            .as_u64()
+            .unwrap()
+            + 20_000_000
+    );
+    chaosrun(
+        &project,
+        &["files", "out/findings/001", "store", "/data", "--at", &at],
+    )
+    .expect(PASSED, &["2 /data/a", "2 /data/b"]);
 }
 
 #[test]
@@ -439,6 +535,11 @@ fn an_adapter_is_judged_byte_for_byte_and_must_follow_the_protocol() {
             "s/fclose(file);$/& if (length > 1000) abort();/; s/supports put get/& max-value=1000/",
             PASSED,
             " 0 findings",
+        ),
+        (
+            "s/fclose(file);$/& for (;;) {}/",
+            USAGE,
+            "printed no line within 6s of CPU time",
         ),
         (
             "s/supports put get/hello/",

@@ -24,6 +24,7 @@ pub(crate) fn describe(recording: &Recording, property: &str) -> TriageContext {
         .versions
         .push(format!("chaosrun {}", recording.recorded_by()));
     let added = plan.guests.values().flat_map(|guest| &guest.files);
+    let added = added.chain(plan.nodes.iter().flat_map(|node| &node.files));
     let builds = added.filter_map(|file| match &file.content {
         FileContent::Made(step) => Some(step.command.clone()),
         _ => None,
