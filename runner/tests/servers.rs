@@ -256,7 +256,7 @@ mod found {
     const LOST: &str = "an acknowledged write was lost";
 
     #[test]
-    #[ignore = "builds five storage engines"]
+    #[ignore = "builds storage engines"]
     fn stores_in_rust() {
         assert_fails(
             "candystore",
@@ -287,6 +287,22 @@ mod found {
                 ("meta-page", LOST),
                 ("failed-sync", LOST),
                 ("creation", "Did not find meta page"),
+            ],
+        );
+        assert_fails(
+            "nebari",
+            &[
+                ("failed-write", LOST),
+                ("failed-compaction", "failed to fill whole buffer"),
+                ("first-sync", "No entries found"),
+            ],
+        );
+        assert_fails("raft-engine", &[("raft-engine", LOST)]);
+        assert_fails(
+            "sled",
+            &[
+                ("failed-read", LOST),
+                ("creation", "failed to fill whole buffer"),
             ],
         );
         assert_fails(
