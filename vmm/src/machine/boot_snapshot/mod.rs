@@ -27,8 +27,9 @@ use crate::tape::Tape;
 use crate::time::VirtTime;
 
 /// The limits on a recorded boot, in instructions and in virtual time. A guest that has not
-/// requested its identity by then gets no snapshot and boots normally.
-const INSTRUCTIONS_MAX: u64 = 6_000_000_000;
+/// requested its identity by then gets no snapshot and boots normally. Unpacking the XFS module
+/// of a recent Debian kernel brings a boot to over six billion instructions.
+const INSTRUCTIONS_MAX: u64 = 24_000_000_000;
 const TIME_MAX: VirtTime = VirtTime(120_000_000_000);
 /// How often outputs are drained while recording, in nanoseconds, so that the buffer does not
 /// overflow.
