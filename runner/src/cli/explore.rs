@@ -9,12 +9,37 @@ use clap::builder::PossibleValuesParser;
 
 use super::run::CommonRunArgs;
 use super::{Exit, Failure, units};
-use crate::campaign::SearchOptions;
+use crate::campaign::{ResumeOptions, RunOptions, SearchOptions};
 use crate::explore::UNLIMITED_ROUNDS;
 use crate::plan::model::{CoverageSource, ExploreMode, SearchTechnique};
 
 /// Ten years.
 const NO_WALL_LIMIT_NS: u64 = 10 * 365 * 24 * 3600 * 1_000_000_000;
+
+/// The time that a search may take.
+#[derive(Debug, clap::Args)]
+pub(super) struct BudgetArgs {
+    /// Search and minimize for this much host time, such as `10m`, instead of a number of rounds.
+    #[arg(long = "for", id = "for", value_name = "TIME", value_parser = units::duration)]
+    time: Option<u64>,
+    /// Like `--for`, but in CPU time, so that other load on the host does not shorten the search.
+    #[arg(long, value_name = "TIME", value_parser = units::duration, conflicts_with = "on")]
+    cpu: Option<u64>,
+}
+
+impl BudgetArgs {
+    /// Sets the budget, and returns the limits with which nothing else ends the search.
+    pub fn apply(&self, options: &mut RunOptions) -> ResumeOptions {
+        options.cpu_budget = self.cpu.map(Duration::from_nanos);
+        options.time_budget = self.time.map(Duration::from_nanos);
+        let has_budget = self.time.or(self.cpu).is_some();
+        ResumeOptions {
+            rounds: has_budget.then_some(UNLIMITED_ROUNDS),
+            stop_after: (has_budget && !options.fail_fast).then_some(0),
+            wall_limit_ns: self.time.or(self.cpu.map(|_| NO_WALL_LIMIT_NS)),
+        }
+    }
+}
 
 /// Search scenarios for runs that violate a property.
 ///
@@ -53,12 +78,8 @@ pub(super) struct ExploreArgs {
     #[arg(long, value_name = "LIST", value_delimiter = ',')]
     #[arg(value_parser = PossibleValuesParser::new(SearchTechnique::ALL.map(SearchTechnique::name)))]
     techniques: Option<Vec<String>>,
-    /// Search and minimize for this much host time, such as `10m`, instead of a number of rounds.
-    #[arg(long = "for", id = "for", value_name = "TIME", value_parser = units::duration)]
-    time_budget: Option<u64>,
-    /// Like `--for`, but in CPU time, so that other load on the host does not shorten the search.
-    #[arg(long, value_name = "TIME", value_parser = units::duration, conflicts_with = "on")]
-    cpu: Option<u64>,
+    #[command(flatten)]
+    budget: BudgetArgs,
     /// Which code coverage guides the search.
     #[arg(long, value_enum, value_name = "SOURCE")]
     coverage: Option<CoverageArg>,
@@ -133,9 +154,9 @@ impl From<CoverageArg> for CoverageSource {
 impl ExploreArgs {
     pub(super) fn run(self) -> Result<Exit, Failure> {
         let mut options = self.options.run_options();
-        let has_budget = self.time_budget.or(self.cpu).is_some();
+        let limits = self.budget.apply(&mut options);
         let search = SearchOptions {
-            rounds: self.rounds.or(has_budget.then_some(UNLIMITED_ROUNDS)),
+            rounds: self.rounds.or(limits.rounds),
             techniques: self.techniques.map(|names| {
                 let all = SearchTechnique::ALL.into_iter();
                 all.filter(|technique| names.iter().any(|name| name == technique.name()))
@@ -148,19 +169,12 @@ impl ExploreArgs {
             mode: self.mode.map(Into::into),
             coverage: self.coverage.map(Into::into),
             seed: self.search_seed,
-            stop_after: self
-                .stop_after
-                .or((has_budget && !options.fail_fast).then_some(0)),
+            stop_after: self.stop_after.or(limits.stop_after),
             plateau: self.plateau,
-            wall_limit_ns: self
-                .wall_limit
-                .or(self.time_budget)
-                .or(self.cpu.map(|_| NO_WALL_LIMIT_NS)),
+            wall_limit_ns: self.wall_limit.or(limits.wall_limit_ns),
         };
         let campaign = self.options.campaign();
         let scenarios = self.options.load(&campaign, &self.files)?;
-        options.cpu_budget = self.cpu.map(Duration::from_nanos);
-        options.time_budget = self.time_budget.map(Duration::from_nanos);
         options.canaries = self.canaries;
         let results = campaign.search(scenarios, &search, &options)?;
         self.options.publish_results(results)

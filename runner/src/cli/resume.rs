@@ -3,6 +3,7 @@
 
 use std::path::PathBuf;
 
+use super::explore::BudgetArgs;
 use super::run::CommonRunArgs;
 use super::{Exit, Failure, units};
 use crate::campaign::ResumeOptions;
@@ -25,18 +26,22 @@ pub(super) struct ResumeArgs {
     #[arg(long, value_name = "TIME", value_parser = units::duration)]
     wall_limit: Option<u64>,
     #[command(flatten)]
+    budget: BudgetArgs,
+    #[command(flatten)]
     options: CommonRunArgs,
 }
 
 impl ResumeArgs {
     pub(super) fn run(self) -> Result<Exit, Failure> {
+        let mut options = self.options.run_options();
+        let lifted = self.budget.apply(&mut options);
         let limits = ResumeOptions {
-            rounds: self.rounds,
-            stop_after: self.stop_after,
-            wall_limit_ns: self.wall_limit,
+            rounds: self.rounds.or(lifted.rounds),
+            stop_after: self.stop_after.or(lifted.stop_after),
+            wall_limit_ns: self.wall_limit.or(lifted.wall_limit_ns),
         };
         let campaign = self.options.campaign();
-        let results = campaign.resume(&self.dir, &limits, &self.options.run_options())?;
+        let results = campaign.resume(&self.dir, &limits, &options)?;
         self.options.publish_results(results)
     }
 }

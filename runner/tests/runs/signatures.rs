@@ -162,4 +162,7 @@ fn a_cpu_budget_ends_a_search_and_leaves_time_to_minimize() {
         .exits(PROPERTY_FAILED)
         .prints("its time was up")
         .prints("minimizing the faults");
+    invoke(&project, "resume out --cpu 2s")
+        .exits(PROPERTY_FAILED)
+        .prints("its time was up");
 }

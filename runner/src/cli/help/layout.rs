@@ -178,7 +178,7 @@ const LAYOUTS: &[(&str, &[Section], &str)] = &[
         &[
             (
                 MAIN,
-                "rounds wall-limit stop-after dashboard findings discard-findings record",
+                "for cpu rounds wall-limit stop-after dashboard findings discard-findings record",
             ),
             WORKERS,
             REPORTS,
