@@ -391,7 +391,9 @@ fn build_checker(plan: &Plan, property: &PropertySpec) -> Box<dyn Checker> {
             let programs = programs(plan, on, process.as_deref());
             Box::new(ExitChecker::new(name, programs, codes, *required))
         }
-        PropertyCheck::NoPanic { on } => Box::new(NoPanicChecker::new(name, on_nodes(on))),
+        PropertyCheck::NoPanic { on } => {
+            Box::new(NoPanicChecker::new(name, on_nodes(on)).for_model(plan.model))
+        }
         PropertyCheck::NoHang { on, within_ns } => {
             let ready_ns = plan.ready.within_ns;
             Box::new(NoHangChecker::new(name, on_nodes(on), *within_ns, ready_ns))

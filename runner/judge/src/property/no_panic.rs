@@ -6,7 +6,7 @@
 //! - kernel bug reports on the console: `Kernel panic - not syncing`, `BUG:`, `kernel BUG at`,
 //!   `Oops:`, `general protection fault`, `Unable to handle kernel` and `invalid opcode:`;
 //! - the kernel's `segfault at` and `traps:` messages about programs;
-//! - a Rust program's `thread '...' panicked at`;
+//! - a Rust program's `thread '...' panicked at`, and from machine model 3 any `panicked at FILE.rs:LINE`;
 //! - init's report that a supervised program died from a signal.
 //!
 //! These do not: a node or program killed by a fault, a SIGKILL during a memory fault (the OOM
@@ -54,6 +54,10 @@ static KERNEL: LazyLock<Option<Regex>> = LazyLock::new(|| {
 static RUST: LazyLock<Option<Regex>> =
     LazyLock::new(|| Regex::new(r"thread '.*'(?: \(\d+\))? panicked at ").ok());
 
+/// Matches what a program's own panic hook prints if it displays its argument, which names no thread.
+static RUST_HOOK: LazyLock<Regex> =
+    LazyLock::new(|| Regex::new(r"\bpanicked at \S+\.rs:\d+").expect("the pattern is valid"));
+
 /// Describes the panic or crash that a console line reports, if any.
 #[must_use]
 pub fn panic_in(line: &str) -> Option<&'static str> {
@@ -85,6 +89,7 @@ pub struct NoPanicChecker {
     /// The nodes affected by each active memory fault, by fault id.
     memory_faults: BTreeMap<u64, Vec<String>>,
     unimplemented: Option<(ObservationRef, String)>,
+    knows_hooks: bool,
 }
 
 impl NoPanicChecker {
@@ -100,7 +105,20 @@ impl NoPanicChecker {
             first: None,
             memory_faults: BTreeMap::new(),
             unimplemented: None,
+            knows_hooks: true,
         }
+    }
+
+    /// A failure ends a run, so the recordings of earlier machine models need the earlier rules.
+    pub(super) const fn for_model(mut self, model: u32) -> Self {
+        self.knows_hooks = model >= 3;
+        self
+    }
+
+    fn panic_in(&self, line: &str) -> Option<&'static str> {
+        let is_from_hook =
+            || self.knows_hooks && line.contains("panicked at") && RUST_HOOK.is_match(line);
+        panic_in(line).or_else(|| is_from_hook().then_some("a program panicked"))
     }
 
     fn panic(
@@ -187,7 +205,7 @@ impl Checker for NoPanicChecker {
         {
             context.push(line.text.to_owned());
         }
-        if let Some(what) = panic_in(line.text) {
+        if let Some(what) = self.panic_in(line.text) {
             let observation = || ObservationRef {
                 seq: line.seq,
                 time_ns: line.time_ns,
@@ -237,7 +255,20 @@ impl Checker for NoPanicChecker {
 
 #[cfg(test)]
 mod tests {
-    use super::panic_in;
+    use super::{NoPanicChecker, panic_in};
+
+    #[test]
+    fn the_message_of_a_panic_hook_counts_from_model_3() {
+        let finds = |model, line| {
+            NoPanicChecker::new("", [].into())
+                .for_model(model)
+                .panic_in(line)
+                .is_some()
+        };
+        let hook = "ERROR db: panicked at src/rpc/system.rs:253:48:";
+        assert!(finds(3, hook) && !finds(2, hook));
+        assert!(!finds(3, "the test has not panicked at all"));
+    }
 
     #[test]
     fn only_real_panic_messages_match() {
