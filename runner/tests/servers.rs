@@ -322,6 +322,49 @@ mod found {
     }
 
     #[test]
+    #[ignore = "needs pip"]
+    fn pysyncobj() {
+        assert_fails(
+            "pysyncobj",
+            &[
+                ("snapshot-commits", "was lost"),
+                ("untrimmed-journal", "is missing from a later read"),
+                ("leader-changed", "no add can have put it there"),
+            ],
+        );
+    }
+
+    #[test]
+    #[ignore = "downloads dqlite"]
+    fn dqlite() {
+        assert_fails("dqlite", &[("repeated-write", "is not linearizable")]);
+    }
+
+    #[test]
+    #[ignore = "downloads Galera"]
+    fn galera() {
+        assert_fails(
+            "galera",
+            &[
+                ("unsynced-transfer", "n2 is down with exit code 1"),
+                ("extra-member", "no write has succeeded"),
+            ],
+        );
+    }
+
+    #[test]
+    #[ignore = "downloads ZooKeeper"]
+    fn zookeeper() {
+        assert_fails(
+            "zookeeper",
+            &[
+                ("replaced-snapshot", "and n3 disagree on key"),
+                ("first-snapshot", "ended with exit code 1"),
+            ],
+        );
+    }
+
+    #[test]
     #[ignore = "downloads Jujutsu"]
     fn jujutsu() {
         assert_fails("jujutsu", &[("jujutsu", "Empty loose object file")]);
@@ -362,6 +405,35 @@ mod conda {
             &[
                 ("failed-sync", "could not parse line"),
                 ("renames", "not found - using defaults"),
+            ],
+        );
+    }
+
+    #[test]
+    #[ignore = "needs micromamba"]
+    fn garage_has_the_listed_bugs() {
+        found::assert_fails(
+            "garage",
+            &[
+                ("failed-write", "reads fail on store"),
+                ("layout", "Layout not ready"),
+                ("node-key", "panicked at src/rpc/system.rs"),
+                ("failed-accept", "Too many open files"),
+                ("last-commit", "was lost"),
+            ],
+        );
+        found::assert_fails("garage-read-repair", &[("garage", "only n1 has")]);
+    }
+
+    #[test]
+    #[ignore = "needs micromamba"]
+    fn seaweedfs_loses_objects() {
+        found::assert_fails(
+            "seaweedfs",
+            &[
+                ("s3-fsync", "reads fail on store"),
+                ("index", "404 Not Found"),
+                ("lost-reply", "reads fail on store"),
             ],
         );
     }
