@@ -15,7 +15,9 @@ SDK = ["chaosrun-sdk"]
 
 SIMULATOR_MODULES = "allocator crash_report executor explore guest_exec host_memory replay run".split()
 FOREIGN_ALIASES = {"run": ["report"], "defect": ["Running"]}
-MIRRORS = r" in \S*runner/(language/src/(plan|scenario)|judge/src/outcome)/"
+# A `CheckResult` is a property's entry in the report, before it is given its place there.
+MIRRORS = r" in \S*runner/(language/src/(plan|scenario)/|judge/src/(outcome/|property/check_result\.rs))"
+GROWTH = ("constructible_struct_adds_field:", "enum_variant_added:", "enum_struct_variant_field_added:")
 
 # Differences from a544e72 that docs/COMPATIBILITY.md explains, as patterns.
 KNOWN = {
@@ -103,11 +105,24 @@ def rustdoc(folder: Path, packages: list[str]) -> dict[str, Any]:
     return {package: json.loads(file.read_text()) for package, file in files.items()}
 
 
-def is_growth_of_mirrors(failure: str) -> bool:
-    """Whether a lint lists only new fields or variants of types that mirror the language or reports."""
+def castable_enums(crate: Any) -> set[str]:
+    """The enums without fields. No program can observe the discriminants of the others."""
+    index = crate["index"]
+
+    def has_fields(variant: int) -> bool:
+        return bool(index[str(variant)]["inner"]["variant"]["kind"] != "plain")
+
+    enums = (item for item in index.values() if "enum" in item["inner"])
+    return {item["name"] for item in enums if not any(map(has_fields, item["inner"]["enum"]["variants"]))}
+
+
+def is_allowed(failure: str, baseline: Any) -> bool:
+    """Whether a lint lists only growth of types that mirror the language or reports, or what nobody sees."""
     places = failure.partition("Failed in:")[2].strip().splitlines()
-    is_growth = failure.startswith(("constructible_struct_adds_field:", "enum_variant_added:"))
-    return is_growth and bool(places) and all(re.search(MIRRORS, place) for place in places)
+    if failure.startswith("enum_no_repr_variant_discriminant_changed:"):
+        names = set(re.findall(r"variant (\w+)::", "\n".join(places)))
+        return bool(names) and not names & castable_enums(baseline)
+    return failure.startswith(GROWTH) and bool(places) and all(re.search(MIRRORS, place) for place in places)
 
 
 def is_compatible(baseline: Any, today: Any) -> bool:
@@ -118,7 +133,7 @@ def is_compatible(baseline: Any, today: Any) -> bool:
     command = [str(semver_checks()), "semver-checks", "--release-type=minor", "--color=never", *files]
     ended = subprocess.run(command, stdout=subprocess.PIPE, text=True)
     failures = ended.stdout.split("--- failure ")[1:]
-    breaks = [failure for failure in failures if not is_growth_of_mirrors(failure)]
+    breaks = [failure for failure in failures if not is_allowed(failure, baseline)]
     print(*breaks, sep="\n", flush=True)
     return ended.returncode == 0 or (bool(failures) and not breaks)
 
