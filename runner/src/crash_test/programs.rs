@@ -73,8 +73,8 @@ fn own_program(word: &str) -> Option<PathBuf> {
         .then(|| std::path::absolute(path).ok())?
 }
 
-/// `path` as a part of a shell word, whichever quotes are open after `before`. Within the argument of `sh -c`,
-/// it is quoted for both shells.
+/// `path` as a part of a shell word, whichever quotes are open after `before`. Within the argument of
+/// `sh -c`, it is quoted for both shells.
 fn quoted(path: &str, before: &str) -> String {
     let is_closed_by = |quote: &&str| shlex::split(&format!("{before}{quote}")).is_some();
     let open = ["", "'", "\""]

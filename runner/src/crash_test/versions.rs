@@ -38,7 +38,8 @@ struct LockedCrate {
     dependencies: Vec<String>,
 }
 
-/// The direct dependencies of a cargo project that are linked into `program`, which is in its `target` directory.
+/// The direct dependencies of a cargo project that are linked into `program`, which is in its
+/// `target` directory.
 pub(super) fn crates_of(program: &Path) -> Option<Vec<String>> {
     let target = program.ancestors().find(|it| it.ends_with("target"))?;
     let lock: CargoLock =

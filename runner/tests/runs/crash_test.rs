@@ -395,7 +395,8 @@ fn the_crates_in_an_adapter_are_named_with_their_versions() {
 fn symptoms_of_one_mistake_are_linked_and_a_booting_node_shows_its_files() {
     let project = Project::new("");
     let run = "echo 1 > a; echo 1 > b; echo 1 > c; sync";
-    let check = "case $(cat a b c | xargs) in '0 1 1') echo first; exit 1;; '1 0 1') echo second; exit 1;; esac";
+    let check = "case $(cat a b c | xargs) in '0 1 1') echo first; exit 1;; \
+                 '1 0 1') echo second; exit 1;; esac";
     let run = run.replace(" > ", " 1<> ");
     let commands = [
         "--setup",

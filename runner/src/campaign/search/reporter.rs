@@ -76,7 +76,10 @@ fn note_shared_aims(reports: &mut [RunReport]) {
             .iter()
             .position(|it| aim.is_some() && aim_of(it) == aim);
         reports[index].notes.extend(first.map(|first| {
-            format!("finding {} has the same fault at the same kind of call, and may have the same cause", first + 1)
+            format!(
+                "finding {} has the same fault at the same kind of call, and may have the same cause",
+                first + 1
+            )
         }));
     }
 }
