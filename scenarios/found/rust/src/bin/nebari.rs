@@ -17,7 +17,7 @@ impl Store for Adapter {
         let mut tree = transaction.tree::<Unversioned>(0).ok_or("no tree")?;
         for (key, value) in changes {
             match value {
-                Some(value) => _ = tree.set(key.as_bytes().to_vec(), value)?,
+                Some(value) => tree.set(key.as_bytes().to_vec(), value)?,
                 None => _ = tree.remove(key.as_bytes())?,
             }
         }
