@@ -157,7 +157,7 @@ fn a_search_does_not_pass_if_a_suppressed_exit_ends_its_branches() {
 #[ignore = "merge: needs the tiny kernel"]
 fn a_cpu_budget_ends_a_search_and_leaves_time_to_minimize() {
     let project = store("", "never problem console=PROBLEM");
-    let result = invoke(&project, "explore test.kdl --cpu 8s");
+    let result = invoke(&project, "explore test.kdl --out out --cpu 8s");
     result
         .exits(PROPERTY_FAILED)
         .prints("its time was up")
