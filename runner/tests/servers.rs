@@ -329,7 +329,7 @@ mod found {
             &[
                 ("snapshot-commits", "was lost"),
                 ("untrimmed-journal", "is missing from a later read"),
-                ("leader-changed", "no add can have put it there"),
+                ("leader-changed", "although its add was refused"),
             ],
         );
     }

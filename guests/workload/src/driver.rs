@@ -252,13 +252,14 @@ async fn work<C: DatabaseClient>(
         let attempt = async {
             let is_new = session.connect().await?;
             let read_back = generator.borrow().read_back(&memory);
-            // In the quiet period, a server that fails all reads must still be offered writes.
+            // A server that fails all reads, or those of missing keys, must still be offered writes.
             let read_back =
                 read_back.filter(|_| is_new && !std::mem::take(&mut memory.skips_read_back));
-            memory.skips_read_back = is_quiet && read_back.is_some();
+            memory.skips_read_back = read_back.is_some();
             let op =
                 read_back.unwrap_or_else(|| generator.borrow_mut().next(&mut memory, is_quiet));
             let result = session.perform(&op).await?;
+            memory.skips_read_back = false;
             memory.on_success(&op, &result);
             Ok(op.proves_write(&result))
         };

@@ -12,7 +12,7 @@ use crate::config::{GeneratorKind, WorkloadConfig};
 use crate::driver::{RETRY_DELAY, WorkloadProgress};
 use crate::generator::next_offset;
 use crate::operation::{Call, WorkloadOp};
-use crate::session::ClientSession;
+use crate::session::{ClientSession, was_acknowledged};
 
 pub async fn run<C: DatabaseClient>(
     config: &'static WorkloadConfig,
@@ -100,20 +100,24 @@ fn agreed(op: &WorkloadOp, mut results: Vec<(&str, Value)>) -> Result<Value, Str
     let about = op
         .history_key()
         .map_or(String::new(), |key| format!(" on key {key}"));
-    let only = |ours: &Value, theirs: &Value| {
-        let theirs = theirs
-            .as_array()
-            .filter(|_| !matches!(op.call, Call::ReadBalances))?;
-        Some(
-            ours.as_array()?
-                .iter()
-                .find(|one| !theirs.contains(one))?
-                .to_string(),
-        )
+    let only = |ours: &Value, theirs: &Value| -> Vec<Value> {
+        match (ours, theirs) {
+            (Value::Array(ours), Value::Array(theirs)) if !matches!(op.call, Call::ReadBalances) => {
+                ours.iter().filter(|one| !theirs.contains(one)).cloned().collect()
+            }
+            _ => Vec::new(),
+        }
     };
-    let difference = match (only(&value, other), only(other, &value)) {
-        (Some(extra), _) => format!("only {first} has {extra:.200}"),
-        (_, Some(extra)) => format!("only {second} has {extra:.200}"),
+    let extras = [(first, *second, only(&value, other)), (*second, first, only(other, &value))];
+    let mut extras = extras.iter().flat_map(|(has, lacks, all)| all.iter().map(move |one| (has, lacks, one)));
+    let lost = extras.clone().find_map(|(_, lacks, one)| {
+        // A log's record is an offset and a value.
+        let value = if let Call::Poll { .. } = op.call { &one[1] } else { one };
+        Some((lacks, value.as_u64().filter(|value| was_acknowledged(*value))?))
+    });
+    let difference = match (lost, extras.next()) {
+        (Some((lacks, value)), _) => format!("{lacks} lacks the value {value}, whose write was acknowledged"),
+        (_, Some((has, _, extra))) => format!("only {has} has {:.200}", extra.to_string()),
         _ => format!(
             "{:.200} against {:.200}",
             value.to_string(),

@@ -1,6 +1,7 @@
 //! A connection with timeouts, and the recording of its operations.
 
-use std::sync::OnceLock;
+use std::collections::BTreeSet;
+use std::sync::{Mutex, OnceLock};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
@@ -14,6 +15,13 @@ use crate::operation::WorkloadOp;
 /// The extra time for the first operation of a connection, if its client has to start a process. Otherwise
 /// slow adapters would time out while they start, and be replaced forever.
 pub static STARTUP_ALLOWANCE: OnceLock<Duration> = OnceLock::new();
+
+/// The first value of each write that a server has acknowledged. Values are unique.
+static ACKNOWLEDGED: Mutex<BTreeSet<u64>> = Mutex::new(BTreeSet::new());
+
+pub fn was_acknowledged(value: u64) -> bool {
+    ACKNOWLEDGED.lock().is_ok_and(|values| values.contains(&value))
+}
 
 pub struct ClientSession<C> {
     pub target: ConnectTarget,
@@ -95,6 +103,11 @@ impl<C: DatabaseClient> ClientSession<C> {
         let op = &op.skipping_to(C::first_offset());
         let record = self.begin(op.name(), op);
         let result = self.invoke(op).await;
+        if result.as_ref().is_ok_and(|value| op.proves_write(value))
+            && let Ok(mut values) = ACKNOWLEDGED.lock()
+        {
+            values.extend(op.written());
+        }
         match &result {
             Ok(value) if op.call.has_result() => record.ok(value),
             Ok(_) => record.ok(&()),

@@ -51,7 +51,7 @@ pub async fn send(request: RequestBuilder) -> ClientResult<HttpReply> {
         })?;
     Ok(HttpReply {
         status: response.status(),
-        body: response.text().await?,
+        body: response.text().await.map_err(reqwest::Error::without_url)?,
     })
 }
 

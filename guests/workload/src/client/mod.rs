@@ -143,7 +143,11 @@ fn custom_check(result: ClientResult<String>) -> ClientResult<ServerHealth> {
 }
 
 fn one_line(why: impl Display) -> String {
-    format!("{:.300}", why.to_string().trim().replace('\n', " "))
+    let text = why.to_string().trim().replace('\n', " ");
+    // Libraries wrap an error in another with the same name.
+    let mut parts = Vec::from_iter(text.split(": "));
+    parts.dedup();
+    format!("{:.300}", parts.join(": "))
 }
 
 /// An error with its causes.

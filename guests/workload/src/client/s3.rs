@@ -8,8 +8,9 @@ use rusty_s3::{Bucket, Credentials, S3Action, UrlStyle};
 use serde_json::Value;
 
 use super::http::{new_client, send};
-use super::{ClientResult, ConnectTarget, DatabaseClient, unsupported};
+use super::{ClientError, ClientResult, ConnectTarget, DatabaseClient, unsupported};
 use crate::operation::{Call, WorkloadOp};
+use crate::session::was_acknowledged;
 use crate::value::ValueCodec;
 
 /// The longest that S3 allows, so that signatures survive most clock faults.
@@ -20,6 +21,7 @@ pub struct S3Client {
     bucket: Bucket,
     credentials: Credentials,
     prefix: String,
+    is_final: bool,
 }
 
 impl S3Client {
@@ -32,6 +34,41 @@ impl S3Client {
             .await?
             .success()
             .map(|_| Value::Null)
+    }
+
+    async fn get(&self, object: &str) -> ClientResult<Option<String>> {
+        let url = self.bucket.get_object(Some(&self.credentials), object).sign(SIGNATURE_LIFETIME);
+        let reply = send(self.client.get(url)).await?;
+        match reply.status == StatusCode::NOT_FOUND && reply.body.contains("NoSuchKey") {
+            true => Ok(None),
+            false => reply.success().map(Some),
+        }
+    }
+
+    /// Lists a set. A final read also fetches all of its objects, and any other the newest.
+    async fn read_set(&self, set: &str, codec: ValueCodec) -> ClientResult<Value> {
+        let names = self.list(&format!("{set}/")).await?;
+        let mut elements = Vec::from_iter(names.iter().map(|name| ValueCodec::Fixed(0).decode(name)));
+        let newest = elements.iter().filter_map(Value::as_u64).max();
+        for element in &mut elements {
+            let Some(value) = element.as_u64().filter(|value| self.is_final || Some(*value) == newest) else {
+                continue;
+            };
+            let why = match self.get(&format!("{set}/{value}")).await {
+                Ok(Some(content)) => {
+                    *element = codec.decode(content);
+                    continue;
+                }
+                // Nothing was promised about an upload that failed.
+                _ if !was_acknowledged(value) => continue,
+                Ok(None) => "NoSuchKey".to_owned(),
+                Err(error) => error.message().to_owned(),
+            };
+            return Err(ClientError::unknown(format!(
+                "the acknowledged object {value} is listed, but cannot be read: {why}"
+            )));
+        }
+        Ok(elements.into())
     }
 
     /// The names of the objects with a prefix, without it.
@@ -70,6 +107,7 @@ impl DatabaseClient for S3Client {
             bucket: Bucket::new(endpoint, UrlStyle::Path, option("bucket"), option("region"))?,
             credentials: Credentials::new(option("user"), option("password")),
             prefix: target.config.namespace(),
+            is_final: target.is_final(),
         })
     }
 
@@ -86,25 +124,13 @@ impl DatabaseClient for S3Client {
     async fn invoke(&mut self, op: &WorkloadOp) -> ClientResult<Value> {
         let object = format!("{}/{}", self.prefix, op.key);
         match op.call {
-            Call::Read => {
-                let url = self
-                    .bucket
-                    .get_object(Some(&self.credentials), &object)
-                    .sign(SIGNATURE_LIFETIME);
-                let reply = send(self.client.get(url)).await?;
-                match reply.status == StatusCode::NOT_FOUND && reply.body.contains("NoSuchKey") {
-                    true => Ok(Value::Null),
-                    false => Ok(op.codec.decode(reply.success()?)),
-                }
-            }
+            Call::Read => Ok(op.codec.decode_option(self.get(&object).await?)),
             Call::Write(value) => self.put(&object, op.codec.encode(value)).await,
             Call::Insert(value) => {
                 self.put(&format!("{object}/{value}"), op.codec.encode(value))
                     .await
             }
-            Call::ReadSet => {
-                Ok(ValueCodec::Fixed(0).decode_list(self.list(&format!("{object}/")).await?))
-            }
+            Call::ReadSet => self.read_set(&object, op.codec).await,
             _ => unsupported(op),
         }
     }

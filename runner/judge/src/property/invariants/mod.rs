@@ -239,7 +239,7 @@ fn unanswered_final_read(operations: &[ClientOperation]) -> Option<String> {
     let keys: BTreeSet<_> = answered.iter().map(|read| &read.key).collect();
     let read = others.iter().find(|read| !keys.contains(&read.key))?;
     Some(format!(
-        "no final read of this key succeeded: {}",
+        "the final reads of this key failed or disagreed: {}",
         read.line()
     ))
 }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use chaosrun_language::plan::history::ToleratedAnomaly;
 
 use super::{FINAL_READ, IndexedOperation, Invariant, ObjectCheck, and_more};
-use crate::property::history::abbreviate;
+use crate::property::history::{OperationOutcome, abbreviate};
 use crate::property::json::ExactJson;
 
 pub(crate) static SET: Invariant = Invariant {
@@ -36,6 +36,11 @@ fn check(object: &mut ObjectCheck<'_>) -> Result<(), String> {
         let element = elements.entry(&add.operation.argument).or_insert(first);
         element.proof = std::cmp::min_by_key(element.proof, add, |one| one.end());
     }
+    let refused = object
+        .all
+        .iter()
+        .filter(|one| one.f == "add" && one.outcome == OperationOutcome::Fail);
+    let refused = BTreeMap::from_iter(refused.map(|add| (&add.operation.argument, *add)));
     let mut current_reads = Vec::new();
     for (read, is_final) in object.reads() {
         let mut seen = BTreeSet::new();
@@ -50,11 +55,17 @@ fn check(object: &mut ObjectCheck<'_>) -> Result<(), String> {
                     element.last_seen_ns = Some(read.start());
                 }
                 _ => {
-                    let why = format!(
-                        "element {} was read, but no add can have put it there",
-                        abbreviate(value)
+                    let refused = refused.get(value).copied();
+                    let why = match refused {
+                        Some(_) => "although its add was refused",
+                        None => "but no add can have put it there",
+                    };
+                    let why = format!("element {} was read, {why}", abbreviate(value));
+                    object.report(
+                        "unexpected",
+                        why,
+                        &Vec::from_iter(refused.into_iter().chain([read])),
                     );
-                    object.report("unexpected", why, &[read]);
                 }
             }
         }
