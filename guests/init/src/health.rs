@@ -1,13 +1,11 @@
 //! The health of a service that has become ready: its readiness probe, repeated in the quiet period.
 
-use std::io;
-
 use chaosrun_protocol::Message;
 use chaosrun_protocol::node::Ready;
 use chaosrun_protocol::setup::HEALTH_EVENT;
 use chaosrun_sdk::serde_json::json;
 
-use crate::probe::ReadinessPoller;
+use crate::probe::{ProbeSpawner, ReadinessPoller};
 use crate::report;
 use crate::sys::{self, ExitReason};
 
@@ -56,12 +54,8 @@ impl HealthWatch {
         }
     }
 
-    /// Does the work that is due. `spawn` starts a command with the service's user and environment.
-    pub fn poll(
-        &mut self,
-        now_ns: u64,
-        spawn: impl FnOnce(&str, &[String]) -> io::Result<libc::pid_t>,
-    ) {
+    /// Does the work that is due.
+    pub fn poll(&mut self, now_ns: u64, spawn: ProbeSpawner<'_>) {
         if self.probe.is_running() {
             self.record(false, now_ns);
         }

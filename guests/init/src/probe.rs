@@ -1,17 +1,29 @@
 //! Readiness probes, which poll a TCP port or a command for services that do not report readiness
 //! themselves.
 
-use std::fs;
+use std::fs::{self, File};
 use std::io;
+use std::os::unix::fs::FileExt;
 
+use chaosrun_protocol::Message;
 use chaosrun_protocol::node::Ready;
+use chaosrun_protocol::setup::PROBE_EVENT;
+use chaosrun_sdk::serde_json::json;
 
+use crate::report;
 use crate::sys::{self, ExitReason};
 
 /// The interval between checks of the port.
 const PORT_INTERVAL_NS: u64 = 10_000_000;
 /// The interval between starts of the probe command.
 const COMMAND_INTERVAL_NS: u64 = 100_000_000;
+/// A command's failure is reported once it has failed for this long, and then at doubling intervals.
+const REPORT_AFTER_NS: u64 = 2_000_000_000;
+/// So many bytes from the end of its output go into the report.
+const OUTPUT_BYTES: u64 = 600;
+
+/// Starts a command with the service's user and environment, and with its output in the file.
+pub type ProbeSpawner<'a> = &'a dyn Fn(&str, &[String], Option<&File>) -> io::Result<libc::pid_t>;
 
 /// Polls one service until it is ready.
 #[derive(Debug)]
@@ -25,6 +37,10 @@ pub struct ReadinessPoller {
     has_failed: bool,
     timeout_ns: Option<u64>,
     started_ns: u64,
+    /// The output of the latest command.
+    output: Option<File>,
+    /// When the command began to fail, and when that is reported next.
+    failing: Option<(u64, u64)>,
 }
 
 impl ReadinessPoller {
@@ -39,6 +55,8 @@ impl ReadinessPoller {
             has_failed: false,
             timeout_ns,
             started_ns: 0,
+            output: None,
+            failing: None,
         })
     }
 
@@ -50,13 +68,11 @@ impl ReadinessPoller {
         }
     }
 
-    /// Polls once, and returns whether the service is ready. `spawn` starts a command with the
-    /// service's user and environment.
-    pub fn poll(
-        &mut self,
-        now_ns: u64,
-        spawn: impl FnOnce(&str, &[String]) -> io::Result<libc::pid_t>,
-    ) -> bool {
+    /// Polls once, and returns whether the service is ready.
+    pub fn poll(&mut self, now_ns: u64, spawn: ProbeSpawner<'_>) -> bool {
+        if self.is_running() {
+            self.report_failure("it timed out");
+        }
         self.kill_command();
         let (port, words) = match &self.condition {
             Ready::Port(port) => (Some(*port), None),
@@ -74,7 +90,8 @@ impl ReadinessPoller {
         self.next_ns = now_ns.saturating_add(COMMAND_INTERVAL_NS);
         self.started_ns = now_ns;
         // Keep retrying: the service may create the command's executable later.
-        match spawn(program, args) {
+        self.output = sys::memory_file().ok();
+        match spawn(program, args, self.output.as_ref()) {
             Ok(child) => self.child = Some(child),
             Err(_) if self.has_failed => {}
             Err(error) => {
@@ -102,8 +119,46 @@ impl ReadinessPoller {
             self.child = None;
             // A slow command must leave half of the time to the service.
             self.next_ns = self.next_ns.max(2 * sys::now_ns() - self.started_ns);
+            match end {
+                ExitReason::Code(0) => self.failing = None,
+                ExitReason::Code(code) => {
+                    self.report_failure(&format!("it ended with exit code {code}"))
+                }
+                ExitReason::Signal(signal) => {
+                    self.report_failure(&format!("it ended with signal {signal}"))
+                }
+            }
         }
         own && end == ExitReason::Code(0)
+    }
+
+    /// Sends an event instead of printing, because the console is evidence against the service.
+    fn report_failure(&mut self, how: &str) {
+        let now_ns = sys::now_ns();
+        let (since_ns, due_ns) = self
+            .failing
+            .get_or_insert((self.started_ns, self.started_ns + REPORT_AFTER_NS));
+        if now_ns < *due_ns {
+            return;
+        }
+        *due_ns = 2 * now_ns - *since_ns;
+        let mut tail = vec![0; OUTPUT_BYTES as usize];
+        let read = self.output.as_ref().and_then(|file| {
+            let start = file.metadata().ok()?.len().saturating_sub(OUTPUT_BYTES);
+            file.read_at(&mut tail, start).ok()
+        });
+        let failure = format!(
+            "{how}\n{}",
+            String::from_utf8_lossy(&tail[..read.unwrap_or(0)])
+        );
+        let details = json!({ "failure": failure.trim_end() }).to_string();
+        report::send_for(
+            sys::pid(),
+            Message::Event {
+                name: PROBE_EVENT.to_owned(),
+                details,
+            },
+        );
     }
 
     fn kill_command(&mut self) {
@@ -147,13 +202,13 @@ mod tests {
         let port = listener.local_addr().unwrap().port();
         let condition = Ready::PortThenCommand(port, vec!["true".to_owned()]);
         let mut probe = ReadinessPoller::new(condition, None).unwrap();
-        assert!(!probe.poll(0, |_, _| Ok(i32::MAX)));
+        assert!(!probe.poll(0, &|_, _, _| Ok(i32::MAX)));
         let child = probe.child.expect("the command runs");
         assert!(!probe.on_child_exit(child, ExitReason::Code(1)) && probe.child.is_none());
         // Use port 0, which never has a listener. Another test could take any other port.
         let condition = Ready::PortThenCommand(0, vec!["true".to_owned()]);
         let mut probe = ReadinessPoller::new(condition, None).unwrap();
-        assert!(!probe.poll(0, |_, _| unreachable!("nothing listens")));
+        assert!(!probe.poll(0, &|_, _, _| unreachable!("nothing listens")));
         assert_eq!(probe.due(), Some(PORT_INTERVAL_NS));
     }
 

@@ -285,7 +285,9 @@ impl Service {
     fn poll_readiness(&mut self, now_ns: u64) {
         let is_due = |probe: &mut ReadinessPoller| probe.due().is_some_and(|at| at <= now_ns);
         if let Some(mut probe) = self.probe.take_if(is_due) {
-            let ready = probe.poll(now_ns, |program, args| self.spawn_probe(program, args));
+            let ready = probe.poll(now_ns, &|program, args, output| {
+                self.spawn_probe(program, args, output)
+            });
             if let Some((program, error)) = probe.take_first_error() {
                 let reason = Launcher::of(&self.config).explain(&program, &error);
                 eprintln!(
@@ -309,7 +311,9 @@ impl Service {
             self.health = HealthWatch::new(self.name(), ready.clone(), timeout, now_ns);
         }
         if let Some(mut health) = self.health.take_if(|health| health.due() <= now_ns) {
-            health.poll(now_ns, |program, args| self.spawn_probe(program, args));
+            health.poll(now_ns, &|program, args, output| {
+                self.spawn_probe(program, args, output)
+            });
             self.health = Some(health);
         }
     }

@@ -29,6 +29,17 @@ pub fn pid() -> libc::pid_t {
     unsafe { libc::getpid() }
 }
 
+/// Creates an anonymous file in memory.
+pub fn memory_file() -> io::Result<File> {
+    // SAFETY: the name is a static NUL-terminated string, and nothing else owns the new descriptor.
+    unsafe {
+        Ok(File::from_raw_fd(check(libc::memfd_create(
+            c"output".as_ptr(),
+            libc::MFD_CLOEXEC,
+        ))?))
+    }
+}
+
 /// Calls mount(2).
 pub fn mount_with(
     source: &str,

@@ -5,6 +5,7 @@ pub use crate::executor::batch::lock;
 pub use crate::executor::interface::NO_PROGRESS;
 pub use crate::executor::runs::execute_runs;
 pub use crate::executor::wire::{pack, unpack};
+pub use crate::explore::driver::drive_observed;
 pub use crate::explore::islands::MAX_ISLANDS;
 pub use crate::explore::islands::epoch::{EpochExecutor, EpochRequest, EpochResult, IslandState};
 pub use crate::explore::islands::schedule::{EXCHANGE_LAG, EpochId, EpochSchedule, IslandProgress};
@@ -21,7 +22,7 @@ pub use crate::run::hash_chain::{push_link, same_link};
 pub use crate::run::injector::permits::is_search_source;
 pub use crate::run::logs::captures::MAX_CAPTURE_BYTES;
 pub use crate::run::logs::notes::{
-    CONSOLE_TAIL, console_tail, notes, program_ended, with_startup_details,
+    CONSOLE_TAIL, console_tail, notes, probe_failure, program_ended, with_startup_details,
 };
 pub use crate::run::monitor::evidence::flood_errors;
 pub use crate::run::outcome::network_summaries;

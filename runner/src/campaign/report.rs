@@ -3,8 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use chaosrun_protocol::setup::PROBE_EVENT;
 use chaosrun_simulator::internal::{
-    CONSOLE_TAIL, console_tail, flood_errors, network_summaries, program_ended,
+    CONSOLE_TAIL, console_tail, flood_errors, network_summaries, probe_failure, program_ended,
     with_startup_details,
 };
 
@@ -206,10 +207,13 @@ pub fn trim_outcome(outcome: &mut RunOutcome) {
         }
     }
     outcome.events.retain(|event| {
-        let is_kept = matches!(
-            event.kind,
-            RunEventKind::Fault(_) | RunEventKind::Exercised { .. }
-        );
+        let is_kept = match &event.kind {
+            RunEventKind::Guest { name, .. } => name == PROBE_EVENT,
+            kind => matches!(
+                kind,
+                RunEventKind::Fault(_) | RunEventKind::Exercised { .. }
+            ),
+        };
         is_kept || needed.contains(&event.seq) || program_ended(event).is_some()
     });
     outcome.events.shrink_to_fit();
@@ -433,10 +437,13 @@ fn add_not_ready(report: &mut RunReport, plan: &Plan, outcome: &RunOutcome) {
             format!("not ready within {indented}: {}", names.join(", "))
         }
     };
-    let evidence = nodes.iter().map(|node| {
+    let evidence = nodes.iter().flat_map(|node| {
         let name = &plan.nodes[*node].name;
         let label = format!("end of the console of {name}");
-        Evidence::new(label, console_tail(&outcome.consoles[*node]))
+        let console = Evidence::new(label, console_tail(&outcome.consoles[*node]));
+        probe_failure(name, &outcome.events)
+            .into_iter()
+            .chain([console])
     });
     report.properties.retain(|property| property.kind != kind);
     report.properties.push(PropertyResult {

@@ -36,6 +36,9 @@ pub const WRITE_BACK: &str = "chaosrun:write-back";
 /// The event with which init reports that the service `process` has become `healthy` or not.
 #[doc(hidden)]
 pub const HEALTH_EVENT: &str = "chaosrun.health";
+/// The event with which init reports the `failure` of a `ready` command, with its output.
+#[doc(hidden)]
+pub const PROBE_EVENT: &str = "chaosrun.probe";
 /// A key in the details of the `SetupComplete` messages that init sends for a readiness probe.
 pub const BY_PROBE: &str = "chaosrun_probe";
 /// The program that `ANTITHESIS_STOP_FAULTS` names.

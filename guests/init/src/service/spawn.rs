@@ -71,12 +71,19 @@ impl Service {
         Ok(pid)
     }
 
-    pub(super) fn spawn_probe(&self, program: &str, args: &[String]) -> io::Result<libc::pid_t> {
+    pub(super) fn spawn_probe(
+        &self,
+        program: &str,
+        args: &[String],
+        output: Option<&fs::File>,
+    ) -> io::Result<libc::pid_t> {
         let mut command = self.command(program);
-        command
-            .args(args)
-            .stdout(Stdio::null())
-            .stderr(Stdio::null());
+        let output = || {
+            output
+                .and_then(|file| file.try_clone().ok())
+                .map_or_else(Stdio::null, Stdio::from)
+        };
+        command.args(args).stdout(output()).stderr(output());
         self.launch(
             &mut command,
             self.role.map(|_| ContainerRole::Exec(self.pid())),

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use chaosrun_language::plan::Plan;
-use chaosrun_protocol::setup::HEALTH_EVENT;
+use chaosrun_protocol::setup::{HEALTH_EVENT, PROBE_EVENT};
 
 use super::check_result::CheckResult;
 use super::checker::{Checker, RunEnd};
@@ -12,12 +12,14 @@ use super::observation::{
     InitObservation, NodeChange, Observation, ObservationKind, ProcessExitStatus, RunPhase,
 };
 use super::recovery::unrecovered;
+use crate::outcome::text::clip;
 use crate::outcome::time::{counted, human_duration};
 use crate::outcome::{PropertyKind, PropertyOrigin, TimelinePoint};
 
 const KIND: PropertyKind = PropertyKind::Liveness;
 /// A service that has failed this often without a fault may be in a crash loop.
 const LOOP_EXITS: u64 = 3;
+const MAX_FAILURE_BYTES: usize = 1_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ServiceHealth {
@@ -67,6 +69,8 @@ pub(super) struct ServicesChecker {
     starts: u64,
     /// The first error of each node's init since it booted, which can explain why a service did not start.
     init_errors: BTreeMap<String, String>,
+    /// How a `ready` command of each node has last failed, since a service there was last ready.
+    probe_failures: BTreeMap<String, String>,
 }
 
 impl ServicesChecker {
@@ -100,6 +104,7 @@ impl ServicesChecker {
             uptimes: BTreeMap::new(),
             starts: 0,
             init_errors: BTreeMap::new(),
+            probe_failures: BTreeMap::new(),
         }
     }
 
@@ -126,10 +131,16 @@ impl ServicesChecker {
         let problems = self
             .crash_loops(now_ns)
             .chain(self.unready_services(now_ns));
-        problems.map(move |(node, problem)| CheckResult {
-            moment: Some(TimelinePoint::on(node, now_ns)),
-            origin: PropertyOrigin::BuiltIn,
-            ..unrecovered(&self.name, KIND, &problem, healed_ns)
+        problems.map(move |(node, problem)| {
+            let result = CheckResult {
+                moment: Some(TimelinePoint::on(node, now_ns)),
+                origin: PropertyOrigin::BuiltIn,
+                ..unrecovered(&self.name, KIND, &problem, healed_ns)
+            };
+            match self.probe_failures.get(node) {
+                Some(failure) => result.evidence("its health check", failure),
+                None => result,
+            }
         })
     }
 
@@ -249,6 +260,17 @@ impl Checker for ServicesChecker {
                 self.init_errors
                     .entry(node)
                     .or_insert_with(|| error.clone());
+            }
+            ObservationKind::Event { name, details } if name == PROBE_EVENT => {
+                let failure = details["failure"]
+                    .as_str()
+                    .map(|text| clip(text, MAX_FAILURE_BYTES));
+                self.probe_failures
+                    .extend(observation.node.map(str::to_owned).zip(failure));
+            }
+            ObservationKind::Setup { .. } => {
+                self.probe_failures
+                    .remove(observation.node.unwrap_or_default());
             }
             _ => {}
         }

@@ -26,10 +26,26 @@ pub fn drive_search(
     on_round: RoundCallback<'_>,
     stop: StopCheck<'_>,
 ) -> Result<String, TaskError> {
+    drive_observed(search, executor, on_round, &|_| {}, stop)
+}
+
+/// Like [`drive_search`], and calls `on_branch` after each branch.
+#[doc(hidden)]
+pub fn drive_observed(
+    search: &mut Search,
+    executor: &mut dyn Executor<BranchRequest>,
+    on_round: RoundCallback<'_>,
+    on_branch: &dyn Fn(&Search),
+    stop: StopCheck<'_>,
+) -> Result<String, TaskError> {
     if search.islands.is_some() {
         return Ok("only `Campaign::resume` continues a search with islands".to_owned());
     }
-    drive_until(search, executor, on_round, &|_| false, stop).map(Option::unwrap_or_default)
+    let is_done = |search: &Search| {
+        on_branch(search);
+        false
+    };
+    drive_until(search, executor, on_round, &is_done, stop).map(Option::unwrap_or_default)
 }
 
 /// Like [`drive_search`], but returns `None` after the first branch with which `is_done` holds.

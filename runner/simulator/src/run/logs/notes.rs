@@ -1,6 +1,8 @@
 //! Notes that supplement a report's verdicts: suspicious guest behavior that no property covers,
 //! truncated logs, and the details of failed start-ups.
 
+use chaosrun_protocol::setup::PROBE_EVENT;
+
 use super::captures::MAX_CAPTURE_BYTES;
 use crate::outcome::event::{FaultStage, NodeLifecycle, RunEvent, RunEventKind};
 use crate::outcome::excerpt::is_boot_noise;
@@ -145,6 +147,21 @@ pub fn program_ended(event: &RunEvent) -> Option<(&str, &str)> {
     (name == PROCESS_ENDED && !by_fault).then_some((program.as_str()?, status.as_str()?))
 }
 
+/// How a `ready` command on the node has last failed.
+pub fn probe_failure(node: &str, events: &[RunEvent]) -> Option<Evidence> {
+    let own = events
+        .iter()
+        .filter(|event| event.node.as_deref() == Some(node));
+    let failure = own.rev().find_map(|event| match &event.kind {
+        RunEventKind::Guest { name, details } if name == PROBE_EVENT => details["failure"].as_str(),
+        _ => None,
+    });
+    Some(Evidence::new(
+        format!("the health check of {node}"),
+        failure?,
+    ))
+}
+
 /// Returns the run's results. If nodes failed to become ready, the `no-hang` failure gains their
 /// exit statuses and console tails.
 pub fn with_startup_details(plan: &Plan, outcome: &RunOutcome) -> Vec<CheckResult> {
@@ -161,6 +178,9 @@ pub fn with_startup_details(plan: &Plan, outcome: &RunOutcome) -> Vec<CheckResul
         let of_node = |event: &&RunEvent| event.node.as_deref() == Some(node.name.as_str());
         let events = outcome.events.iter().filter(of_node);
         let ended = events.rev().find_map(program_ended);
+        result
+            .evidence
+            .extend(probe_failure(&node.name, &outcome.events));
         if let Some((program, "exit code 0")) = ended
             && matches!(outcome.end, RunEndReason::NeverReady(_))
         {
