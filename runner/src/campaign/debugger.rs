@@ -172,7 +172,7 @@ impl OpenRecording {
             .map(|(name, about)| (self.command(name, &[]), (*about).to_owned()))
             .collect();
         Ok(Some(BugReport {
-            context: triage::describe(&self.recording, &property),
+            context: triage::describe(&self.recording, &property, &mut session),
             report,
             session,
             property,

@@ -158,7 +158,9 @@ impl BundleManifest {
             BundledKernel::Debian { packages, .. } => Some(&packages.versions),
             BundledKernel::Embedded(_) => None,
         });
-        let all = named.chain(kernels.flatten());
+        // The others only have modules or refer to it.
+        let is_image = |name: &str| name.starts_with("linux-image-") && name.contains('.');
+        let all = named.chain(kernels.flatten().filter(|(name, _)| is_image(name)));
         all.map(|(name, version)| format!("{name} {version}"))
             .collect()
     }

@@ -17,14 +17,17 @@ pub use crate::compat::report_triage::*;
 /// The evidence that explains a crash.
 const CAUSE_LABELS: [&str; 2] = ["cause", "file operations"];
 
+const MAX_PARAGRAPH_CHARS: usize = 2_000;
+
 /// Escapes a line, and keeps what it has in backticks as code.
 fn with_code(line: &str) -> String {
-    let line = text::short_line(line);
+    let line = text::line(line, MAX_PARAGRAPH_CHARS);
     if line.contains("``") || !line.matches('`').count().is_multiple_of(2) {
-        return escape(&line);
+        return paragraph(&line);
     }
     let parts = line.split('`').enumerate();
     let part = |(index, part): (usize, &str)| match index % 2 {
+        0 if index == 0 => paragraph(part),
         0 => escape(part),
         _ => format!("`{part}`"),
     };
@@ -35,6 +38,8 @@ fn with_code(line: &str) -> String {
 #[derive(Debug, Clone, Default, Serialize)]
 #[non_exhaustive]
 pub struct TriageContext {
+    /// The names of the servers.
+    pub system: String,
     /// What the failed property demands, unless its name says so.
     pub promise: Option<String>,
     /// What the scenario does, apart from its faults.
@@ -114,9 +119,17 @@ impl<'a> TriageReport<'a> {
     /// Renders the bug report as Markdown.
     #[must_use]
     pub fn markdown_with(&self, context: &TriageContext) -> String {
-        let mut out = format!("# {}\n\n", with_code(&self.title()));
+        let title = match &*context.system {
+            "" => self.title(),
+            system => format!(
+                "{}: {}",
+                text::line(system, 60),
+                self.title().replacen("After ", "after ", 1)
+            ),
+        };
+        let mut out = format!("# {}\n\n", with_code(&title));
         if let Some(description) = &self.run.description {
-            let _ = write!(out, "{}\n\n", paragraph(description));
+            let _ = write!(out, "{}\n\n", with_code(description));
         }
         let name = code(&self.property.name);
         let _ = match &context.promise {
@@ -144,7 +157,13 @@ impl<'a> TriageReport<'a> {
 
     /// What happened, and after which kinds of faults if all of them are needed.
     fn title(&self) -> String {
-        let summary = text::line(&self.finding.summary, 140);
+        let summary = &self.finding.summary;
+        let summary = text::line(
+            summary
+                .split_once(" without faults, ")
+                .map_or(summary, |it| it.1),
+            140,
+        );
         let (faults, kinds) = (
             &self.finding.faults,
             Vec::from_iter(self.finding.observed().faults),
@@ -270,7 +289,15 @@ impl<'a> TriageReport<'a> {
         }
         out += "| | |\n|---|---|\n";
         let rows = [
-            ("scenario", &run.scenario_file),
+            // Its directories are the reporter's own.
+            (
+                "scenario",
+                &run.scenario_file
+                    .rsplit('/')
+                    .next()
+                    .unwrap_or_default()
+                    .to_owned(),
+            ),
             ("property", &finding.property),
             ("seed", &finding.seed),
             ("plan", &run.plan_hash),

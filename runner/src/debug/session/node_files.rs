@@ -15,7 +15,7 @@ use super::disks::DiskReader;
 use super::guest_calls::GuestCaller;
 use super::threads::QUERY_TIMEOUT_NS;
 use super::{DebugError, DebugOutput, DebugSession};
-use crate::outcome::event::NodeLifecycle;
+use crate::outcome::event::{NodeLifecycle, RunEventKind};
 use crate::outcome::text;
 use crate::plan::model::DiskSpec;
 
@@ -295,7 +295,7 @@ impl DebugSession<'_> {
         &mut self,
         node: &str,
         path: &Path,
-        work: fn(&mut dyn NodeFileSystem, &Path) -> io::Result<T>,
+        work: impl Fn(&mut dyn NodeFileSystem, &Path) -> io::Result<T>,
     ) -> Result<T, DebugError> {
         let (index, path) = (self.node(node)?, &Path::new("/").join(path));
         let specs = &self.plan.nodes[index].disks;
@@ -305,7 +305,15 @@ impl DebugSession<'_> {
             now_ns.saturating_sub(QUERY_TIMEOUT_NS),
             NodeLifecycle::Restarted,
         );
-        let may_be_booting = restart_ns.is_some_and(|restart_ns| restart_ns <= now_ns);
+        let has_started = |restart_ns: u64| {
+            self.outcome.events.iter().any(|event| {
+                (restart_ns..=now_ns).contains(&event.vtime_ns)
+                    && event.node.as_deref() == Some(node)
+                    && matches!(&event.kind, RunEventKind::Guest { name, .. } if name == "process started")
+            })
+        };
+        let may_be_booting =
+            restart_ns.is_some_and(|restart_ns| restart_ns <= now_ns && !has_started(restart_ns));
         let result = self.timeline.with_scratch_world(|world| {
             let disks = world.copy_disks(index);
             if world.status(index) != Some(PowerState::Down) {
@@ -335,6 +343,17 @@ impl DebugSession<'_> {
         path: &Path,
     ) -> Result<DebugOutput, DebugError> {
         self.with_files(node, path, list)
+    }
+
+    /// The content of a text file of at most `max_bytes`.
+    pub(crate) fn read_text(&mut self, node: &str, path: &Path, max_bytes: u64) -> Option<String> {
+        let read = |files: &mut dyn NodeFileSystem, path: &Path| match files.status(path, true)? {
+            (mode, bytes) if mode & libc::S_IFMT == libc::S_IFREG && bytes <= max_bytes => {
+                files.read(path).map(Some)
+            }
+            _ => Ok(None),
+        };
+        String::from_utf8(self.with_files(node, path, read).ok()??).ok()
     }
 
     /// A file's content or a directory's tar archive, and whether it is the latter.

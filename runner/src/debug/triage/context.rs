@@ -1,24 +1,38 @@
 //! Describes a plan to someone who does not know chaosrun: the promise, the steps and the versions.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use serde_json::Value;
 
+use crate::debug::session::DebugSession;
 use crate::outcome::text::shell_line;
+use crate::outcome::time::counted;
 use crate::plan::Plan;
 use crate::plan::history::{CheckedModel, HistoryCheck};
 use crate::plan::model::{FileContent, GuestSource, NodeSpec, ProcessSpec};
+use crate::plan::placeholder::PlaceholderExpander;
 use crate::plan::property::PropertyCheck;
-use crate::plan::workload::RecoveryGoal;
+use crate::plan::workload::{RecoveryGoal, WorkloadGenerator, WorkloadSpec};
 use crate::recording::Recording;
 use crate::report::triage::{TriageContext, TriageStep};
 
-pub(crate) fn describe(recording: &Recording, property: &str) -> TriageContext {
+/// The limits on the files that a report quotes for each kind of node.
+const MAX_FILES: usize = 6;
+const MAX_FILE_BYTES: u64 = 6_000;
+
+pub(crate) fn describe(
+    recording: &Recording,
+    property: &str,
+    session: &mut DebugSession<'_>,
+) -> TriageContext {
     let plan = &recording.plan;
     let spec = plan.properties.iter().find(|spec| spec.name == property);
     let mut context = TriageContext::default();
     context.promise = spec.and_then(|spec| promise(plan, &spec.check));
-    context.steps = steps(plan);
+    context.steps = steps(plan, session);
+    let is_server = |name: &&String| plan.guests[*name].ready.is_some();
+    context.system = Vec::from_iter(plan.guests.keys().filter(is_server).cloned()).join(", ");
     context.versions = recording.package_versions();
     context
         .versions
@@ -107,7 +121,7 @@ fn history_promise(check: &HistoryCheck) -> String {
 }
 
 /// How to start each kind of node, and then each client.
-fn steps(plan: &Plan) -> Vec<TriageStep> {
+fn steps(plan: &Plan, session: &mut DebugSession<'_>) -> Vec<TriageStep> {
     let guests = |node: &NodeSpec| Vec::from_iter(node.workloads.iter().map(|it| it.guest.clone()));
     let (mut steps, mut clients) = (Vec::new(), Vec::new());
     for nodes in plan
@@ -116,21 +130,105 @@ fn steps(plan: &Plan) -> Vec<TriageStep> {
     {
         for process in &nodes[0].workloads {
             match plan.guests.get(&process.guest).map(|guest| &guest.program) {
-                Some(GuestSource::Workload { spec }) => clients.push(TriageStep::new(
-                    format!(
-                        "Send operations of the {} workload from {} {} clients.",
-                        word(spec.generator),
-                        spec.concurrency,
-                        spec.client.name()
-                    ),
-                    "",
-                )),
-                _ => steps.extend(process_steps(plan, nodes, process)),
+                Some(GuestSource::Workload { spec }) => clients.push(client_step(spec)),
+                _ => {
+                    steps.extend(file_steps(plan, &nodes[0], process, session));
+                    steps.extend(process_steps(plan, nodes, process));
+                }
             }
         }
     }
     steps.extend(clients);
     steps
+}
+
+fn client_step(spec: &WorkloadSpec) -> TriageStep {
+    let operations = match spec.generator {
+        WorkloadGenerator::Register | WorkloadGenerator::CasRegister => {
+            "read and write numbered keys"
+        }
+        WorkloadGenerator::Set => "add to numbered sets, and read them whole",
+        WorkloadGenerator::Counter => "increment numbered counters, and read them",
+        WorkloadGenerator::Bank => "transfer amounts between accounts, and read all balances",
+        WorkloadGenerator::ListAppend => {
+            "run transactions that append to numbered lists and read them"
+        }
+        WorkloadGenerator::RwRegister => "run transactions that read and write numbered keys",
+        WorkloadGenerator::Queue => "send messages to numbered queues, and receive them",
+        WorkloadGenerator::Log => "append to numbered logs, and read them from an offset",
+        WorkloadGenerator::UniqueIds => "ask for new IDs",
+        WorkloadGenerator::Lock => "acquire and release numbered locks",
+    };
+    let connections = counted(spec.concurrency, "connection", "connections");
+    let text = format!(
+        "Over {connections} of the {} client, {operations}. A key is such a number, and no value is written twice.",
+        spec.client.name()
+    );
+    let requests = spec
+        .requests
+        .iter()
+        .map(|(name, it)| format!("{name}: {} {} {}\n", it.method, it.path, it.body));
+    TriageStep::new(text, String::from_iter(requests))
+}
+
+/// The short text files that the scenario adds for a server, as its first node has them.
+fn file_steps(
+    plan: &Plan,
+    node: &NodeSpec,
+    process: &ProcessSpec,
+    session: &mut DebugSession<'_>,
+) -> Vec<TriageStep> {
+    let files = plan
+        .guests
+        .get(&process.guest)
+        .into_iter()
+        .flat_map(|guest| &guest.files)
+        .chain(&node.files);
+    let mut files = files
+        .filter(|file| {
+            matches!(
+                file.content,
+                FileContent::Text(_) | FileContent::Artifact(_)
+            )
+        })
+        .peekable();
+    let ready_ns = session.outcome().ready_ns.unwrap_or(0);
+    if store_settings(plan, &process.guest).is_some()
+        || files.peek().is_none()
+        || session.seek_to(ready_ns).is_err()
+    {
+        return Vec::new();
+    }
+    let steps = files.take(MAX_FILES).filter_map(|file| {
+        let text = session.read_text(&node.name, Path::new(&file.path), MAX_FILE_BYTES)?;
+        Some(TriageStep::new(
+            format!("Create {}, here as on {}.", file.path, node.name),
+            text,
+        ))
+    });
+    steps.collect()
+}
+
+/// The command line of a server on one node, with its variables.
+fn command_line(plan: &Plan, node: &NodeSpec, guest: &str) -> Option<String> {
+    let (spec, process) = (
+        plan.guests.get(guest)?,
+        node.workloads.iter().find(|it| it.guest == guest)?,
+    );
+    let (index, expander) = (
+        plan.nodes.iter().position(|it| it.name == node.name)?,
+        PlaceholderExpander::new(&plan.nodes),
+    );
+    let word = |text: &String| {
+        let expanded = (!spec.literal).then(|| expander.expand(text, index, Some(guest)).ok());
+        shell_line(&[&expanded.flatten().unwrap_or_else(|| text.clone())])
+    };
+    let variables = process
+        .env
+        .iter()
+        .map(|(name, value)| format!("{name}={}", word(value)));
+    let words = variables.chain(spec.command.iter().chain(&process.args).map(word));
+    Some(Vec::from_iter(words).join(" "))
 }
 
 fn process_steps(plan: &Plan, nodes: &[NodeSpec], process: &ProcessSpec) -> Vec<TriageStep> {
@@ -147,15 +245,15 @@ fn process_steps(plan: &Plan, nodes: &[NodeSpec], process: &ProcessSpec) -> Vec<
     });
     let disks = String::from_iter(disks);
     let Some(settings) = store_settings(plan, &process.guest) else {
-        let command = plan
-            .guests
-            .get(&process.guest)
-            .into_iter()
-            .flat_map(|guest| &guest.command);
-        let words = Vec::from_iter(command.chain(&process.args).map(String::as_str));
+        let mut lines = Vec::from_iter(
+            nodes
+                .iter()
+                .filter_map(|node| command_line(plan, node, &process.guest)),
+        );
+        lines.dedup();
         let names = Vec::from_iter(nodes.iter().map(|node| &*node.name)).join(", ");
         let text = format!("Start {} on {names}{disks}.", process.guest);
-        return vec![TriageStep::new(text, shell_line(&words))];
+        return vec![TriageStep::new(text, lines.join("\n"))];
     };
     let adapter = settings["adapter"].as_array().into_iter().flatten();
     let adapter = Vec::from_iter(adapter.filter_map(Value::as_str));
