@@ -31,7 +31,7 @@ pub(super) fn utc_date() -> String {
 }
 
 /// The CPU time that all threads of this process have used.
-fn cpu_time() -> Duration {
+pub(super) fn cpu_time() -> Duration {
     Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap_or_default()
 }
 
@@ -66,6 +66,16 @@ impl Deadline {
     pub fn has_passed(self) -> bool {
         self.wall.is_some_and(|end| now() >= end)
             || self.cpu.is_some_and(|end| recent_cpu_time() >= end)
+    }
+
+    /// The deadline that leaves `reserve` of each budget.
+    pub fn sooner(self, reserve: Duration) -> Self {
+        Self {
+            wall: self
+                .wall
+                .map(|end| end.checked_sub(reserve).unwrap_or_else(now)),
+            cpu: self.cpu.map(|end| end.saturating_sub(reserve)),
+        }
     }
 
     /// The deadline that grants `parts` in `of` of what is left.

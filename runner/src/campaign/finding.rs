@@ -131,6 +131,8 @@ impl FindingCandidate<'_> {
             .replace(self.number, &text)
             .classify(ErrorClass::Host)?;
         let report = self.run_in(&out_dir, (&text, seed), minimized, false)?;
+        dirs.remove_early_reports(self.number)
+            .classify(ErrorClass::Host)?;
         // Reopening sorts the manifest, whose order would otherwise show whether the search was resumed.
         let _ = dirs.create(self.number);
         Ok(report)
@@ -183,7 +185,11 @@ impl FindingCandidate<'_> {
                 .run_derived_with(out_dir, scenario, quiet, |sweep, report| {
                     // With more faults than it needs, the last crash may have nothing to do with the failure.
                     if !quiet
-                        && (minimized.is_some()
+                        && (minimized.is_some_and(|minimized| minimized.complete)
+                            || report
+                                .findings
+                                .first()
+                                .is_some_and(|it| it.faults.steps.len() == 1)
                             || !self.sweep.selected.plan().faults.exhaustive.is_empty())
                     {
                         sweep

@@ -4,6 +4,7 @@
 //! The algorithm itself is in [`crate::explore`]. This module adds everything that touches the host: stop
 //! rules, the checkpoint, the output directory and progress events.
 
+mod budget;
 mod inconclusive;
 mod islands;
 mod reporter;
@@ -17,6 +18,7 @@ use chaosrun_simulator::internal::{MAX_ISLANDS, is_shortage};
 use miette::Diagnostic;
 use thiserror::Error;
 
+use self::budget::SearchBudget;
 use self::reporter::FindingReporter;
 use self::session::SearchSession;
 use super::context::Campaign;
@@ -229,11 +231,20 @@ pub(super) fn run(
     out_dir
         .claim(checkpoint::FILE_NAME)
         .classify(ErrorClass::Host)?;
-    let (search, reason) = SearchSession::new(sweep, explore, resumed, &dirs).run(strategies)?;
+    let budget = SearchBudget::new(sweep.deadline);
+    let (search, reason) =
+        SearchSession::new(sweep, explore, resumed, &dirs, &budget).run(strategies)?;
     // Read before minimizing, whose cancellation does not make the search itself incomplete.
     let was_cancelled = campaign.is_cancelled();
+    if was_cancelled
+        && search
+            .as_ref()
+            .is_some_and(|search| !search.found.is_empty())
+    {
+        campaign.note("running each finding once more for the reports; a second Ctrl-C leaves them in findings/");
+    }
     let mut reports = match &search {
-        Some(search) => FindingReporter::new(sweep, &dirs).report_all(search, explore)?,
+        Some(search) => FindingReporter::new(sweep, &dirs).report_all(search, explore, &budget)?,
         None => Vec::new(),
     };
     // Suppressed findings must not stand in for the scenario's own run, or excuse an incomplete search.

@@ -25,6 +25,11 @@ pub enum SearchEvent<'a> {
         /// The state of the search.
         search: &'a Search,
     },
+    /// A branch has ended within a round.
+    Branch {
+        /// The state of the search.
+        search: &'a Search,
+    },
     /// A property failed, and the unminimized finding has been written.
     Found {
         /// The name of the property.

@@ -45,7 +45,9 @@ impl SearchDisplay {
             } => {
                 *progress = Some(SearchProgress::new(plan, max_rounds, search));
             }
-            SearchEvent::Round { search } => progress.iter_mut().for_each(|it| it.update(search)),
+            SearchEvent::Round { search } | SearchEvent::Branch { search } => {
+                progress.iter_mut().for_each(|it| it.update(search))
+            }
             SearchEvent::Found {
                 property,
                 round,
@@ -147,14 +149,19 @@ impl SearchProgress {
         let millis = u64::try_from(self.started.elapsed().as_millis())
             .unwrap_or(u64::MAX)
             .max(1);
-        let tenths_per_second =
-            (search.branches - self.resumed_branches).saturating_mul(10_000) / millis;
+        let tenths_per = |unit_ms: u64| {
+            (search.branches - self.resumed_branches).saturating_mul(10 * unit_ms) / millis
+        };
+        let (tenths, unit) = match tenths_per(1_000) {
+            ..10 => (tenths_per(60_000), "min"),
+            tenths => (tenths, "s"),
+        };
         let progress = SiteProgress::of(search).describe(self.resumed, self.started.elapsed());
         format!(
-            "{} ({}.{}/s), {}; {}",
+            "{} ({}.{}/{unit}), {}; {}",
             counted(search.branches, "branch", "branches"),
-            tenths_per_second / 10,
-            tenths_per_second % 10,
+            tenths / 10,
+            tenths % 10,
             counted(
                 search.distinct_failures(|failure| failure.behind.is_none()),
                 "finding",

@@ -126,9 +126,12 @@ impl<'a> FindingDirs<'a> {
         if self.untouched.borrow_mut().remove(&number) && self.earlier[&number].text != text {
             self.move_aside(&[number])?;
         }
-        let out_dir = self.out_dir.subdirectory(&name(number))?;
-        out_dir.remove(DOCUMENTS)?;
-        Ok(out_dir)
+        self.out_dir.subdirectory(&name(number))
+    }
+
+    /// Removes the reports that a finding had during the search.
+    pub fn remove_early_reports(&self, number: usize) -> Result<(), OutputError> {
+        self.out_dir.subdirectory(&name(number))?.remove(DOCUMENTS)
     }
 
     /// Keeps the first `count` findings. Of the rest, those from earlier invocations are archived.

@@ -3,6 +3,7 @@
 
 use chaosrun_simulator::internal::FailureCandidate;
 
+use super::budget::SearchBudget;
 use crate::campaign::error::Classify;
 use crate::campaign::finding::FindingCandidate;
 use crate::campaign::known::violations;
@@ -147,7 +148,12 @@ impl<'a> FindingReporter<'a> {
             self.handled
                 .push((finding.property.clone(), failure.witness.clone()));
             self.count += 1;
-            if let Ok(mut report) = finding.report_early(self.dirs) {
+            let write = || finding.report_early(self.dirs);
+            if let Ok(mut report) = self
+                .sweep
+                .campaign
+                .waiting_for("recording a finding", write)
+            {
                 self.add(&mut report);
                 self.sweep
                     .campaign
@@ -167,6 +173,7 @@ impl<'a> FindingReporter<'a> {
         mut self,
         search: &Search,
         explore: &ExploreSpec,
+        budget: &SearchBudget,
     ) -> Result<Vec<RunReport>, CampaignError> {
         let (failures, mut reports) = (search.failure_candidates(), Vec::new());
         for (index, failure) in failures.iter().enumerate() {
@@ -189,7 +196,7 @@ impl<'a> FindingReporter<'a> {
                 .iter()
                 .filter(|later| !later.is_spare && self.is_pending(later));
             let finding = FindingCandidate {
-                deadline: self.sweep.deadline.share(1, waiting.count() as u32 + 1),
+                deadline: budget.for_minimizing(waiting.count() as u32 + 1),
                 ..self.finding(failure)
             };
             // Only `merge` knows which of the shards' findings remain.

@@ -1,15 +1,15 @@
 //! One invocation of a search: starts the executor, runs rounds until a stop rule applies, and keeps
 //! `checkpoint.json` up to date so that the search survives any interruption.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use chaosrun_protocol::port::COVERAGE_KERNEL;
-use chaosrun_simulator::internal::{EpochExecutor, IslandProgress, Portfolio};
+use chaosrun_simulator::internal::{EpochExecutor, IslandProgress, Portfolio, drive_observed};
 use chaosrun_vmm::engine::{CoverageScope, EngineOptions};
 use chaosrun_vmm::tape::Tape;
 
+use super::budget::SearchBudget;
 use super::failed;
 use super::islands::IslandCoordinator;
 use super::reporter::{FindingReporter, is_exposed};
@@ -20,7 +20,7 @@ use crate::campaign::sweep::Sweep;
 use crate::campaign::{CampaignError, CampaignEvent, SearchEvent, clock};
 use crate::executor::{BranchExecutor, ClusterSpec, ExecutorError, RootState, StopCheck};
 use crate::explore::checkpoint::{self, SearchCheckpoint, plan_hash};
-use crate::explore::driver::{RoundCallback, drive_search};
+use crate::explore::driver::RoundCallback;
 use crate::explore::search::{Search, SearchSettings};
 use crate::explore::strategy::Strategy;
 use crate::host_memory::snapshot_budget;
@@ -31,8 +31,6 @@ use crate::run::RunEndReason;
 
 /// The minimum host time between two writes of the checkpoint.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(2);
-/// The quarters of a time budget that a search with findings uses. The minimizer gets the rest.
-const SEARCH_QUARTERS: u32 = 3;
 
 /// A search that starts or resumes in this process.
 pub(super) struct SearchSession<'a> {
@@ -40,8 +38,7 @@ pub(super) struct SearchSession<'a> {
     explore: &'a ExploreSpec,
     dirs: &'a FindingDirs<'a>,
     checkpoint: SearchCheckpoint,
-    /// Whether there is a finding for which the time budget must leave room.
-    must_minimize: Arc<AtomicBool>,
+    budget: &'a SearchBudget,
 }
 
 impl<'a> SearchSession<'a> {
@@ -50,6 +47,7 @@ impl<'a> SearchSession<'a> {
         explore: &'a ExploreSpec,
         resumed: Option<&SearchCheckpoint>,
         dirs: &'a FindingDirs<'a>,
+        budget: &'a SearchBudget,
     ) -> Self {
         let compiled = &sweep.selected.compiled;
         let checkpoint = SearchCheckpoint {
@@ -68,7 +66,7 @@ impl<'a> SearchSession<'a> {
             explore,
             dirs,
             checkpoint,
-            must_minimize: Arc::default(),
+            budget,
         }
     }
 
@@ -80,7 +78,7 @@ impl<'a> SearchSession<'a> {
     ) -> Result<(Option<Search>, String), CampaignError> {
         let (sweep, explore) = (self.sweep, self.explore);
         let plan = &sweep.selected.compiled.plan;
-        let stop = stop_check(sweep, explore, Arc::clone(&self.must_minimize));
+        let stop = stop_check(sweep, explore, self.budget);
         let tape = crate::run::tape(plan, sweep.seeds[0]);
         let mut spec = sweep.cluster(&tape);
         // From here on, the search can be resumed however it ends.
@@ -110,6 +108,15 @@ impl<'a> SearchSession<'a> {
             .map(|_| IslandCoordinator::open(sweep))
             .transpose()?;
         let fleet = sweep.site.fleet();
+        let end_timing = self.budget.time_first_branch();
+        let on_branch = |search: &Search| {
+            end_timing();
+            if !search.is_between_rounds() {
+                sweep
+                    .campaign
+                    .emit(CampaignEvent::Search(SearchEvent::Branch { search }));
+            }
+        };
         let (reason, cache_misses) = if let Some(islands) = &islands {
             let (root, count) = (executor.root().clone(), progress.islands_from(0).count());
             let mut local = EpochExecutor::new(executor, count);
@@ -127,7 +134,7 @@ impl<'a> SearchSession<'a> {
         } else {
             let reason = self.run_rounds(&mut search, None, |search, on_round| {
                 let mut executor = Dispatcher::new(fleet, spec, &mut executor);
-                drive_search(search, &mut executor, on_round, &stop)
+                drive_observed(search, &mut executor, on_round, &on_branch, &stop)
                     .map_err(|error| failed(sweep, error))
             })?;
             (reason, executor.cache_misses())
@@ -240,10 +247,8 @@ impl<'a> SearchSession<'a> {
                 self.save(search, islands);
                 persisted = clock::now();
             }
-            self.must_minimize.store(
-                explore.minimize && new_failures(search, sweep) > 0,
-                Ordering::Relaxed,
-            );
+            self.budget
+                .set_must_minimize(explore.minimize && new_failures(search, sweep) > 0);
             let reason = stop_reason(search, explore, sweep);
             if reason.is_none() {
                 reporter.report_new(search);
@@ -333,24 +338,15 @@ fn new_failures(search: &Search, sweep: &Sweep<'_>) -> u64 {
 fn stop_check(
     sweep: &Sweep<'_>,
     explore: &ExploreSpec,
-    must_minimize: Arc<AtomicBool>,
+    budget: &SearchBudget,
 ) -> impl Fn() -> Option<String> + Sync {
     let (started, wall_limit) = (clock::now(), Duration::from_nanos(explore.wall_limit_ns));
     let cancelled = sweep.campaign.start_running();
-    let all = sweep.deadline;
-    let own_share = all.share(SEARCH_QUARTERS, 4);
-    move || {
-        let deadline = if must_minimize.load(Ordering::Relaxed) {
-            own_share
-        } else {
-            all
-        };
-        match cancelled.load(Ordering::Relaxed) {
-            true => Some("the search was interrupted".to_owned()),
-            false if deadline.has_passed() => Some("its time was up".to_owned()),
-            false => {
-                (started.elapsed() > wall_limit).then(|| "the `wall-limit` was reached".to_owned())
-            }
+    move || match cancelled.load(Ordering::Relaxed) {
+        true => Some("the search was interrupted".to_owned()),
+        false if budget.is_up() => Some("its time was up".to_owned()),
+        false => {
+            (started.elapsed() > wall_limit).then(|| "the `wall-limit` was reached".to_owned())
         }
     }
 }

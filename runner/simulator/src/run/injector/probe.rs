@@ -24,6 +24,9 @@ const MS: u64 = 1_000_000;
 /// A busy scheduler delays a thread this long, so it needs no permit.
 const FREE_HOLD_NS: u64 = 32 * MS;
 const MAX_HOLD_REPEATS: u32 = 15;
+/// A large flush has thousands of crash states. They are all tried in turn, but only so many count as faults
+/// that a search has yet to try.
+const MAX_COUNTED_STATES: u64 = 64;
 /// The timeouts that systems commonly use, in milliseconds.
 const TIMEOUTS_MS: [u64; 8] = [100, 200, 500, 1_000, 2_000, 3_000, 5_000, 10_000];
 
@@ -104,6 +107,9 @@ impl<'p> FaultInjector<'p> {
             return self.exhaustive_faults(at, event).len() as u64;
         }
         let each = match event.phase {
+            CallPhase::Flush(_) if self.scatters_crash_states() => {
+                self.crash_state_count(event).min(MAX_COUNTED_STATES)
+            }
             CallPhase::Flush(_) => self.crash_state_count(event),
             _ => 1,
         };
