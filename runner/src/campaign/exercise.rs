@@ -14,7 +14,7 @@ use crate::outcome::time::{counted, thousands};
 use crate::plan::fault::{FaultGenerator, FaultTrigger, ScheduledFaults};
 use crate::plan::model::GuestSource;
 use crate::plan::property::{ConsistencyLevel, PropertyCheck};
-use crate::plan::workload::{WorkloadClient, WorkloadSpec};
+use crate::plan::workload::{WORKLOAD_NODE, WorkloadClient, WorkloadSpec};
 use crate::plan::{Plan, PlanOrigins, ScenarioLocation};
 use crate::run::injector::FaultInjector;
 use crate::scenario::vocab::Family;
@@ -187,6 +187,12 @@ impl<'a> ExerciseAudit<'a> {
         };
         let text = match self.account.fired.contains_key(&trigger.name) {
             true => format!("`{name}` {}", failure_to_act(counts)),
+            false if matches!(&trigger.trigger, FaultTrigger::Call(call) if call.file.is_some()) => {
+                format!(
+                    "the trigger never fired, so `{name}` was never injected (`file` is the path with which a file \
+                 was opened; `chaosrun strace` lists the calls)"
+                )
+            }
             false => format!("the trigger never fired, so `{name}` was never injected"),
         };
         self.add(weight, &trigger.name, text);
@@ -285,7 +291,32 @@ impl<'a> ExerciseAudit<'a> {
         let silent = servers.filter(|(_, has_answered)| !**has_answered);
         problems.extend(silent.map(|(node, _)| format!("the workload never reached {node}")));
         if !problems.is_empty() {
-            self.add(ShortfallWeight::Gap, &block, problems.join("; "));
+            let text = format!(
+                "{} (the console of `{WORKLOAD_NODE}` has the errors)",
+                problems.join("; ")
+            );
+            return self.add(ShortfallWeight::Gap, &block, text);
+        }
+        let all = account.operations.get(&workload.name).into_iter().flatten();
+        let (invoked, unknown) = all.fold((0_u64, 0_u64), |(invoked, unknown), (_, counts)| {
+            let own = counts
+                .invoked
+                .saturating_sub(counts.ok)
+                .saturating_sub(counts.failed);
+            (
+                invoked.saturating_add(counts.invoked),
+                unknown.saturating_add(own),
+            )
+        });
+        // Each connection may have an operation in flight at the end.
+        let is_stalled = unknown > workload.concurrency.saturating_mul(account.timelines)
+            && unknown > invoked / INVOCATIONS_PER_SUCCESS;
+        if is_stalled && account.faults.is_empty() {
+            let (unknown, invoked) = (thousands(unknown), thousands(invoked));
+            let text = format!(
+                "without any fault, {unknown} of {invoked} operations timed out or had an error"
+            );
+            self.add(ShortfallWeight::Remark, &block, text);
         }
     }
 

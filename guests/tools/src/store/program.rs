@@ -218,7 +218,9 @@ impl ChildProgram {
                 None => {
                     let used = self.cpu_time();
                     if used.saturating_sub(*first_cpu_time.get_or_insert(used)) > busy_limit {
-                        return Err(format!("printed no line within {busy_limit:?} of CPU time"));
+                        return Err(format!(
+                            "printed no line within {busy_limit:?} of CPU time, which is a fifth of its timeout"
+                        ));
                     }
                     next_check = deadline.min(now() + BUSY_CHECK_INTERVAL);
                 }

@@ -24,6 +24,8 @@ pub fn may_explain_failure(event: &RunEvent) -> bool {
     match &event.kind {
         RunEventKind::Console { line } => !is_boot_noise(line),
         RunEventKind::Fault(record) => record.fault.details.stage != Some(FaultStage::LeftOut),
+        // The properties say in words what this status means.
+        RunEventKind::Guest { name, .. } => name != "chaosrun.workload",
         _ => event.is_notable(),
     }
 }

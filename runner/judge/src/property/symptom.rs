@@ -49,6 +49,8 @@ pub fn is_error_line(line: &str) -> bool {
 struct ConsoleEnd {
     /// The first error line of the last burst of output, with its time.
     error: Option<(u64, String)>,
+    /// The next error line of that burst, which often names the exception.
+    next_error: Option<String>,
     last: String,
 }
 
@@ -79,7 +81,9 @@ impl LastWords {
         end.error
             .take_if(|(time_ns, _)| line.time_ns.saturating_sub(*time_ns) > BURST_NS);
         if end.error.is_none() && is_error(&text) {
-            end.error = Some((line.time_ns, text.clone()));
+            (end.error, end.next_error) = (Some((line.time_ns, text.clone())), None);
+        } else if end.next_error.is_none() && is_error(&text) {
+            end.next_error = Some(text.clone());
         }
         end.last = text;
     }
@@ -95,7 +99,12 @@ impl LastWords {
             return result;
         };
         match &end.error {
-            Some((_, error)) => result.evidence(LAST_WORDS, error),
+            Some((_, error)) => end
+                .next_error
+                .iter()
+                .fold(result.evidence(LAST_WORDS, error), |result, next| {
+                    result.evidence("next error", next)
+                }),
             // A program that is killed or stuck did not choose its last line.
             None if result.reason.contains(" ended with exit code") => {
                 result.evidence(LAST_WORDS, &end.last)

@@ -190,6 +190,7 @@ pub static INCLUDE: SectionDef = SectionDef {
                 "run",
                 "shard",
                 "tag",
+                "workload",
             ]),
             "Blocks of the included file to ignore.",
         ),
