@@ -34,11 +34,16 @@ def locations(name: str) -> list[Path]:
     return [Path(path) for path in found if os.path.isabs(path)]
 
 
-def versions(names: set[str]) -> list[str]:
+def distributions(names: set[str]) -> list[str]:
     # Python 3.10 added this function.
     owners: dict[str, list[str]] = getattr(importlib.metadata, "packages_distributions", dict)()
-    distributions = {distribution for name in names for distribution in owners.get(name, [])}
-    return sorted(f"{name} {importlib.metadata.version(name)}" for name in distributions)
+    return sorted({distribution for name in names for distribution in owners.get(name, [])})
+
+
+def metadata(distribution: str) -> set[Path]:
+    """The directory from which a package reads its own version and entry points."""
+    files = importlib.metadata.files(distribution) or []
+    return {Path(file.locate()).parent for file in files if file.name in ("METADATA", "PKG-INFO")}
 
 
 def main() -> None:
@@ -56,10 +61,11 @@ def main() -> None:
                 if path.parent != library and str(path.parent) not in extensions:
                     modules.add(path)
                     sources += path.rglob("*.py") if path.is_dir() else [path]
+    modules.update(path for name in distributions(seen) for path in metadata(name))
     found = {
         "executable": os.path.realpath(sys.executable),
         "library": [str(library), *extensions],
-        "versions": versions(direct),
+        "versions": [f"{name} {importlib.metadata.version(name)}" for name in distributions(direct)],
         "modules": sorted(map(str, modules)),
         "path": [path for path in sys.path if any(str(module.parent) == path for module in modules)],
     }
