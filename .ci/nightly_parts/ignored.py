@@ -20,6 +20,8 @@ HASHICORP_RAFT = {"go": "golang-go"} | {
 PROGRAMS = {
     "test/nix/": {"nix": "nix-bin", "cpio": "cpio"},
     "test/outside/compose": {name: name for name in ["docker-registry", "skopeo", "umoci"]},
+    "same_under_podman": {name: name for name in ["podman", "runc", "iptables"]}
+    | {f"/usr/lib/podman/{name}": name for name in ["netavark", "aardvark-dns"]},
     "bugs_and_puzzles": {"go": "golang-go"},
     "templates_of_adapters": {"go": "golang-go"},
     "sqlite_and_lmdb": {"/usr/include/sqlite3.h": "libsqlite3-dev", "/usr/include/lmdb.h": "liblmdb-dev"},
@@ -40,6 +42,8 @@ def check(part: str, test: IgnoredTest) -> None:
         skip("micromamba is not installed")
     if "as_in_docker_compose" in part and not shutil.which("docker-compose"):
         skip("docker-compose from conda-forge is not installed")
+    if "same_under_podman" in part and (os.geteuid() != 0 or not shutil.which("podman-compose")):
+        skip("it needs root, and podman-compose 1.6 from PyPI")
     for key, programs in PROGRAMS.items():
         for program, package in programs.items() if key in part else []:
             install(program, package)

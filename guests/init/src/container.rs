@@ -1,7 +1,8 @@
 //! The environment that Docker gives a container: PID, mount and cgroup namespaces, and groups.
 //!
-//! The node has only one container, so it shares the root file system and the network with init.
+//! The node's first container shares the root file system with init, and all share its network.
 
+use std::collections::BTreeMap;
 use std::ffi::CString;
 use std::fs::{self, File};
 use std::io;
@@ -11,7 +12,7 @@ use std::path::Path;
 use std::process::Command;
 
 use chaosrun_protocol::node::Workload;
-use chaosrun_protocol::setup::ContainerSetup;
+use chaosrun_protocol::setup::{ContainerSetup, NodeSetup};
 
 use crate::report;
 use crate::sys::{self, ExitReason, check};
@@ -29,15 +30,31 @@ pub enum ContainerRole {
     Exec(Option<libc::pid_t>),
 }
 
+/// The container of a service, or of the one that lists its test commands.
+pub fn of_service<'a>(setup: &'a NodeSetup, name: &str) -> Option<&'a ContainerSetup> {
+    let all = || {
+        setup
+            .container
+            .iter()
+            .chain(setup.sidecars.iter().map(|(_, sidecar)| sidecar))
+    };
+    let named = |name: &str| all().find(|container| container.process == name);
+    named(name).or_else(|| named(name.strip_suffix("-tests")?))
+}
+
 /// Applies the settings that Docker has for every container. Kernels without cgroups run without.
 pub fn prepare_node(hostname: &str) {
-    for (name, value) in [
-        ("ip_unprivileged_port_start", "0"),
-        ("ping_group_range", "0 2147483647"),
-    ] {
-        let written = fs::write(format!("/proc/sys/net/ipv4/{name}"), value);
-        report::attempt(format_args!("set {name}"), written);
-    }
+    let parameters = [
+        ("net.ipv4.ip_unprivileged_port_start", "0"),
+        ("net.ipv4.ping_group_range", "0 2147483647"),
+        // A container cannot set it. This is the value of current distributions.
+        ("vm.max_map_count", "1048576"),
+    ];
+    set_parameters(
+        &parameters
+            .map(|(name, value)| (name.to_owned(), value.to_owned()))
+            .into(),
+    );
     // It may be a dangling link.
     let _ = fs::remove_file("/etc/hostname");
     report::attempt(
@@ -48,6 +65,14 @@ pub fn prepare_node(hostname: &str) {
     let mount = |options| sys::mount("cgroup2", CGROUPS, options);
     if mount("favordynmods").or_else(|_| mount("")).is_ok() {
         report::attempt("create the container's cgroup", create_cgroup());
+    }
+}
+
+/// Sets kernel parameters, which have the names of sysctl(8).
+pub fn set_parameters(parameters: &BTreeMap<String, String>) {
+    for (name, value) in parameters {
+        let written = fs::write(format!("/proc/sys/{}", name.replace('.', "/")), value);
+        report::attempt(format_args!("set {name}"), written);
     }
 }
 
@@ -85,8 +110,16 @@ pub fn spawn(
     let directory = CString::new(workload.directory.as_deref().unwrap_or("/"))?;
     let ((user, group), groups) = (workload.user.unwrap_or_default(), setup.groups.clone());
     let has_reaper = setup.init && role == ContainerRole::EntryPoint;
+    let (root, mut limits) = (setup.root.clone(), setup.limits.clone());
+    // The kernel's default depends on the node's memory, whereas Docker sets no limit.
+    limits
+        .entry(libc::RLIMIT_NPROC as _)
+        .or_insert((libc::RLIM_INFINITY, libc::RLIM_INFINITY));
     let in_child = move || {
-        enter(role)?;
+        enter(role, root.as_deref())?;
+        limits
+            .iter()
+            .try_for_each(|(resource, (soft, hard))| sys::set_limit(*resource, *soft, *hard))?;
         // SAFETY: the directory and the groups outlive the calls, and the rest are integers.
         unsafe {
             check(libc::chdir(directory.as_ptr()))?;
@@ -111,18 +144,23 @@ pub fn spawn(
     Ok(child?.id() as libc::pid_t)
 }
 
-/// Moves the calling process into the container's cgroup and remaining namespaces.
-fn enter(role: ContainerRole) -> io::Result<()> {
+/// Moves the calling process into the container's cgroup and remaining namespaces, and below `root`.
+fn enter(role: ContainerRole, root: Option<&str>) -> io::Result<()> {
+    let change_root = || root.map_or(Ok(()), std::os::unix::fs::chroot);
     // This also fails once the container has created cgroups of its own.
     let has_cgroup = fs::write(format!("{CGROUP}/cgroup.procs"), "0").is_ok();
     match role {
         ContainerRole::EntryPoint => {
             unshare(libc::CLONE_NEWNS)?;
+            change_root()?;
             sys::mount("proc", "/proc", "")?;
             if has_cgroup {
                 unshare(libc::CLONE_NEWCGROUP)?;
-                // SAFETY: the path is a static NUL-terminated string.
-                check(unsafe { libc::umount2(c"/sys/fs/cgroup".as_ptr(), libc::MNT_DETACH) })?;
+                // A sidecar's `/sys` was bound before the node mounted its cgroups.
+                if root.is_none() {
+                    // SAFETY: the path is a static NUL-terminated string.
+                    check(unsafe { libc::umount2(c"/sys/fs/cgroup".as_ptr(), libc::MNT_DETACH) })?;
+                }
                 sys::mount("cgroup2", CGROUPS, "")?;
             }
         }
@@ -131,8 +169,9 @@ fn enter(role: ContainerRole) -> io::Result<()> {
                 join(&format!("/proc/{pid}/ns/cgroup"))?;
             }
             join(&format!("/proc/{pid}/ns/mnt"))?;
+            change_root()?;
         }
-        ContainerRole::Exec(None) => {}
+        ContainerRole::Exec(None) => change_root()?,
     }
     Ok(())
 }

@@ -151,7 +151,7 @@ impl InodeHolder {
             // The OOM killer must choose other processes.
             let _ = fs::write("/proc/self/oom_score_adj", "-1000");
             let limit = count.saturating_add(64);
-            let _ = sys::set_open_files_limit(limit, limit);
+            let _ = sys::set_limit(libc::RLIMIT_NOFILE as _, limit, limit);
             let mut held = Vec::new();
             while let Ok(file) = sys::unnamed_file(path) {
                 held.push(file);

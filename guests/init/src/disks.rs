@@ -12,7 +12,7 @@ use chaosrun_protocol::node::{Mount, NodeConfig, Workload};
 use chaosrun_protocol::setup::NodeSetup;
 
 use crate::service::ENVIRONMENT;
-use crate::{journal, mounts, report, superblock, sys, volumes};
+use crate::{journal, mounts, report, sidecars, superblock, sys, volumes};
 
 const DIRECTORY: &str = "/dev/disk/by-id";
 
@@ -39,15 +39,17 @@ enum MountSource<'a> {
     Disk(&'a Mount),
     Tmpfs(&'a str),
     Volume(&'a (String, bool)),
+    /// A path, as it is once the earlier mounts exist.
+    Path(&'a str),
+    /// What was at the mount point before any of them.
+    Original(io::Result<fs::File>),
 }
 
-/// Mounts the disks, shared volumes and tmpfs, outermost first, and returns whether all succeeded.
-pub fn mount_all(config: &NodeConfig, setup: &NodeSetup) -> bool {
-    if let Some(nic) = config.nics.last().filter(|_| !setup.volumes.is_empty())
-        && report::attempt("reach the shared volumes", volumes::connect(nic.address)).is_none()
-    {
-        return false;
-    }
+/// All mount points with their sources: the node's own before those of each sidecar, and outermost first.
+fn mounts_in_order<'a>(
+    config: &'a NodeConfig,
+    setup: &'a NodeSetup,
+) -> Vec<(&'a String, MountSource<'a>)> {
     let mut all = Vec::from_iter(
         config
             .mounts
@@ -66,7 +68,40 @@ pub fn mount_all(config: &NodeConfig, setup: &NodeSetup) -> bool {
             .iter()
             .map(|(path, volume)| (path, MountSource::Volume(volume))),
     );
-    all.sort_by_key(|(path, _)| Path::new(path).components().count());
+    all.extend(
+        setup
+            .binds
+            .iter()
+            .map(|(path, (source, _))| match source == path {
+                true => {
+                    let mut options = fs::OpenOptions::new();
+                    let opened = options
+                        .read(true)
+                        .custom_flags(libc::O_PATH)
+                        .open(sidecars::locate(setup, path).1);
+                    (path, MountSource::Original(opened))
+                }
+                false => (path, MountSource::Path(source)),
+            }),
+    );
+    all.sort_by_cached_key(|(path, source)| {
+        let depth = Path::new(path).components().count();
+        (
+            sidecars::locate(setup, path).0,
+            depth,
+            matches!(source, MountSource::Path(_)),
+        )
+    });
+    all
+}
+
+/// Mounts the disks, shared volumes, tmpfs and binds, and returns whether all succeeded.
+pub fn mount_all(config: &NodeConfig, setup: &NodeSetup) -> bool {
+    if let Some(nic) = config.nics.last().filter(|_| !setup.volumes.is_empty())
+        && report::attempt("reach the shared volumes", volumes::connect(nic.address)).is_none()
+    {
+        return false;
+    }
     let owner = owner(&config.workloads);
     let mut good = true;
     let options = |disk: &Mount| {
@@ -75,11 +110,19 @@ pub fn mount_all(config: &NodeConfig, setup: &NodeSetup) -> bool {
             .get(&disk.disk)
             .map_or("", String::as_str)
     };
-    for (path, source) in all {
+    for (path, source) in mounts_in_order(config, setup) {
+        let path = &sidecars::locate(setup, path).1;
         let (what, result) = match source {
             MountSource::Disk(disk) if setup.container.is_some() => (
                 format!("the disk {}", disk.disk),
-                mount_as_volume(disk, owner, options(disk)),
+                mount_as_volume(
+                    &Mount {
+                        path: path.clone(),
+                        ..disk.clone()
+                    },
+                    owner,
+                    options(disk),
+                ),
             ),
             MountSource::Disk(disk) => {
                 let what = format!("the disk {}", disk.disk);
@@ -95,8 +138,29 @@ pub fn mount_all(config: &NodeConfig, setup: &NodeSetup) -> bool {
                 format!("the volume {name}"),
                 volumes::mount(name, path, *read_only, &config.hostname),
             ),
+            MountSource::Path(from) => (
+                from.to_owned(),
+                mounts::bind(&sidecars::locate(setup, from).1, path),
+            ),
+            MountSource::Original(file) => (
+                "the host's files".to_owned(),
+                file.and_then(|file| {
+                    mounts::bind(&format!("/proc/self/fd/{}", file.as_raw_fd()), path)
+                }),
+            ),
         };
         good &= report::attempt(format_args!("mount {what} at {path}"), result).is_some();
+    }
+    // Until now, nested mount points had to be created in them.
+    for (path, _) in setup
+        .binds
+        .iter()
+        .filter(|(_, (_, read_only))| good && *read_only)
+    {
+        report::attempt(
+            format_args!("make {path} read-only"),
+            mounts::protect(&sidecars::locate(setup, path).1),
+        );
     }
     good
 }

@@ -29,12 +29,14 @@ mod mounts;
 mod network;
 mod notify;
 mod output;
+mod ports;
 mod probe;
 mod process_tree;
 mod report;
 mod root;
 mod service;
 mod setup;
+mod sidecars;
 mod subreaper;
 mod superblock;
 mod supervisor;
@@ -93,6 +95,7 @@ fn boot() -> ! {
         upgrade: upgrade.as_deref(),
         persistent: overlay.as_ref(),
         scratch: setup.scratch.as_ref(),
+        sidecars: &setup.sidecars,
     };
     let has_root = report::attempt("mount the root file system", layers.enter()).is_some();
     report::stage("disks");
@@ -123,6 +126,7 @@ fn boot() -> ! {
     if setup.container.is_some() {
         container::prepare_node(setup.hostname.as_ref().unwrap_or(&config.hostname));
     }
+    container::set_parameters(&setup.sysctls);
     tmpfiles::create_all();
     files::write_all(
         &config.files,
@@ -130,6 +134,7 @@ fn boot() -> ! {
         upgrade.as_deref().unwrap_or_default(),
     );
     let names = report::attempt("start the DNS server", dns::DnsServer::open(config.hosts));
+    sidecars::roots(&setup).for_each(sidecars::copy_names);
     json_lines::report_catalog(&workloads, upgrade.as_deref().unwrap_or_default());
     report::stage("mounted");
     // Set the clock as late as possible, so that the earlier steps do not depend on the date.

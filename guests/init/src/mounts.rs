@@ -98,7 +98,7 @@ pub fn mount_all() {
     if has_tmp && let Err(error) = share_tmp() {
         eprintln!("init: can't make {TMP} writable: {error}");
     }
-    let _ = sys::set_open_files_limit(65_536, 524_288);
+    let _ = sys::set_limit(libc::RLIMIT_NOFILE as _, 65_536, 524_288);
 }
 
 /// Whether a path is a directory that is not empty, and not a symbolic link to one.
@@ -109,12 +109,17 @@ pub fn has_entries(path: impl AsRef<Path>) -> bool {
 
 /// Lets every user write to a `/tmp` that is part of the root file system.
 pub fn share_tmp() -> io::Result<()> {
+    share_directory(Path::new(TMP))
+}
+
+/// Creates a directory in which every user may have files.
+pub fn share_directory(path: &Path) -> io::Result<()> {
     const MODE: u32 = 0o1777;
-    fs::create_dir_all(TMP)?;
-    if fs::metadata(TMP)?.mode() & 0o7777 == MODE {
+    fs::create_dir_all(path)?;
+    if fs::metadata(path)?.mode() & 0o7777 == MODE {
         return Ok(());
     }
-    fs::set_permissions(TMP, fs::Permissions::from_mode(MODE))
+    fs::set_permissions(path, fs::Permissions::from_mode(MODE))
 }
 
 /// Mounts a tmpfs with Docker's options, which mix mount flags with those of the file system.
@@ -137,6 +142,29 @@ pub fn mount_tmpfs(at: &str, options: &str) -> io::Result<()> {
         return fs::set_permissions(RUN, fs::Permissions::from_mode(0o1777));
     }
     sys::mount_with("tmpfs", at, "tmpfs", flags, &data.join(","))
+}
+
+/// Makes the file or directory `from` appear at `at`.
+pub fn bind(from: &str, at: &str) -> io::Result<()> {
+    let path = Path::new(at);
+    if Path::new(from).is_dir() {
+        fs::create_dir_all(path)?;
+    } else if !path.exists() {
+        fs::create_dir_all(path.parent().unwrap_or(path))?;
+        fs::write(path, "")?;
+    }
+    sys::mount_with(from, at, "", libc::MS_BIND, "")
+}
+
+/// Makes a bind mount read-only.
+pub fn protect(at: &str) -> io::Result<()> {
+    sys::mount_with(
+        "",
+        at,
+        "",
+        libc::MS_BIND | libc::MS_REMOUNT | libc::MS_RDONLY,
+        "",
+    )
 }
 
 /// Gives `to` the content and mode of the directory `from`, and its owner unless that is root.

@@ -17,6 +17,9 @@ const READ_BYTES: usize = 4096;
 /// newline must still appear.
 const IDLE_FLUSH_NS: u64 = 20_000_000;
 
+/// So many bytes from the end of the output are kept, for the report of a command that fails.
+const TAIL_BYTES: usize = 4096;
+
 /// The number of the output whose incomplete line is on the console, or 0 for none.
 static OPEN_LINE_OWNER: AtomicU32 = AtomicU32::new(0);
 /// The number of outputs created so far.
@@ -31,6 +34,7 @@ pub struct ConsoleOutput {
     lines: LinePrefixer,
     /// When the last byte arrived.
     since_ns: u64,
+    tail: Vec<u8>,
 }
 
 impl ConsoleOutput {
@@ -49,6 +53,7 @@ impl ConsoleOutput {
             number: OUTPUTS.fetch_add(1, Ordering::Relaxed) + 1,
             lines: LinePrefixer::new(name),
             since_ns: 0,
+            tail: Vec::new(),
         };
         Ok((output, writer))
     }
@@ -56,6 +61,11 @@ impl ConsoleOutput {
     /// The descriptor to poll for output.
     pub fn fd(&self) -> RawFd {
         self.pipe.as_raw_fd()
+    }
+
+    /// The end of all that has been read.
+    pub fn tail(&self) -> &[u8] {
+        &self.tail
     }
 
     /// Forwards one read to the console. Returns false once all writers have closed the pipe.
@@ -84,6 +94,9 @@ impl ConsoleOutput {
                 self.write(&rest);
                 return false;
             }
+            self.tail.extend(&buffer[..length]);
+            self.tail
+                .drain(..self.tail.len().saturating_sub(TAIL_BYTES));
             let lines = self.lines.push(&buffer[..length]);
             self.write(&lines);
             self.since_ns = sys::now_ns();

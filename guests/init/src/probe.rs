@@ -1,7 +1,7 @@
 //! Readiness probes, which poll a TCP port or a command for services that do not report readiness
 //! themselves.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 
@@ -10,6 +10,7 @@ use chaosrun_protocol::node::Ready;
 use chaosrun_protocol::setup::PROBE_EVENT;
 use chaosrun_sdk::serde_json::json;
 
+use crate::ports::listeners;
 use crate::report;
 use crate::sys::{self, ExitReason};
 
@@ -80,7 +81,7 @@ impl ReadinessPoller {
             Ready::PortThenCommand(port, words) => (Some(*port), Some(words)),
             Ready::Notify => return false,
         };
-        if port.is_some_and(|port| !listens(port)) {
+        if port.is_some_and(|port| !listeners().contains(&port)) {
             self.next_ns = now_ns.saturating_add(PORT_INTERVAL_NS);
             return false;
         }
@@ -174,27 +175,13 @@ impl Drop for ReadinessPoller {
     }
 }
 
-/// Whether a socket listens on this TCP port, on any address.
-fn listens(port: u16) -> bool {
-    let tables = ["/proc/net/tcp", "/proc/net/tcp6"];
-    let mut texts = tables.iter().flat_map(fs::read_to_string);
-    texts.any(|table| has_listener(&table, port))
-}
-
-/// Whether a table in the format of `/proc/net/tcp` has a listener on the port.
-fn has_listener(table: &str, port: u16) -> bool {
-    const LISTENS: &str = "0A";
-    let end = format!(":{port:04X}");
-    table.lines().any(|line| {
-        let mut fields = line.split_whitespace().skip(1);
-        let (local, state) = (fields.next(), fields.nth(1));
-        state == Some(LISTENS) && local.is_some_and(|local| local.ends_with(&end))
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn has_listener(table: &str, port: u16) -> bool {
+        crate::ports::listeners_in(table).any(|own| own == port)
+    }
 
     #[test]
     fn a_command_waits_for_its_port() {

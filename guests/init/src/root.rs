@@ -8,9 +8,9 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use chaosrun_protocol::node::{ADDED, Mount};
-use chaosrun_protocol::setup::UPGRADES;
+use chaosrun_protocol::setup::{ContainerSetup, SIDECAR_FILES, UPGRADES};
 
-use crate::{disks, mounts, report, sys};
+use crate::{disks, mounts, report, sidecars, sys};
 
 const DISK: &str = "/.chaosrun/disk";
 /// The mount point of the overlay's writable layer. It stays visible in the new root only if it is
@@ -39,6 +39,8 @@ pub struct RootLayers<'a> {
     pub persistent: Option<&'a Mount>,
     /// The disk for writes otherwise. Without either, they go to memory.
     pub scratch: Option<&'a Mount>,
+    /// The further containers, each with the disk of its image.
+    pub sidecars: &'a [(String, ContainerSetup)],
 }
 
 impl RootLayers<'_> {
@@ -55,8 +57,27 @@ impl RootLayers<'_> {
             fs::create_dir_all(path)?;
         }
         match self.disk {
-            Some(disk) => self.mount_overlay(disk, &added)?,
+            Some(disk) => {
+                self.mount_written()?;
+                self.mount_overlay((disk, DISK), &added, WRITTEN, NEW_ROOT)?;
+            }
             None => sys::mount_with(&added, NEW_ROOT, "", libc::MS_BIND, "")?,
+        }
+        for (disk, sidecar) in self.sidecars {
+            let (name, root) = (
+                &sidecar.process,
+                sidecar.root.as_deref().unwrap_or_default(),
+            );
+            let (files, written) = (
+                format!("{added}{SIDECAR_FILES}/{name}"),
+                format!("{WRITTEN}/sidecars/{name}"),
+            );
+            self.mount_overlay(
+                (disk, &format!("{DISK}-{name}")),
+                &files,
+                &written,
+                &format!("{NEW_ROOT}{root}"),
+            )?;
         }
         let run = format!("{NEW_ROOT}{}", mounts::RUN);
         if fs::symlink_metadata(&run).is_ok_and(|run| run.is_dir()) {
@@ -76,19 +97,14 @@ impl RootLayers<'_> {
         }
         sys::change_root(NEW_ROOT)?;
         report::attempt("make /tmp writable", mounts::share_tmp());
-        Ok(())
+        let mut roots = self
+            .sidecars
+            .iter()
+            .filter_map(|(_, sidecar)| sidecar.root.as_deref());
+        roots.try_for_each(sidecars::mount_system)
     }
 
-    fn mount_overlay(&self, disk: &str, added: &str) -> io::Result<()> {
-        let device = disks::device(disk).ok_or(io::ErrorKind::InvalidInput)?;
-        let mut magic = [0; 4];
-        fs::File::open(&device)?.read_exact(&mut magic)?;
-        let kind = if magic == *b"hsqs" {
-            "squashfs"
-        } else {
-            "erofs"
-        };
-        sys::mount_disk(&device, DISK, kind, true, "")?;
+    fn mount_written(&self) -> io::Result<()> {
         match self.persistent.or(self.scratch) {
             Some(mount) => disks::mount(
                 &Mount {
@@ -97,10 +113,31 @@ impl RootLayers<'_> {
                 },
                 None,
                 "",
-            )?,
-            None => sys::mount("tmpfs", WRITTEN, "mode=755")?,
+            ),
+            None => sys::mount("tmpfs", WRITTEN, "mode=755"),
         }
-        let (upper, work) = (format!("{WRITTEN}/upper"), format!("{WRITTEN}/work"));
+    }
+
+    /// Mounts `disk` at `lower`, and at `root` an overlay of it with the `added` files and a layer in
+    /// `written`.
+    fn mount_overlay(
+        &self,
+        (disk, lower): (&str, &str),
+        added: &str,
+        written: &str,
+        root: &str,
+    ) -> io::Result<()> {
+        let device = disks::device(disk).ok_or(io::ErrorKind::InvalidInput)?;
+        let mut magic = [0; 4];
+        fs::File::open(&device)?.read_exact(&mut magic)?;
+        let kind = if magic == *b"hsqs" {
+            "squashfs"
+        } else {
+            "erofs"
+        };
+        [lower, root].into_iter().try_for_each(fs::create_dir_all)?;
+        sys::mount_disk(&device, lower, kind, true, "")?;
+        let (upper, work) = (format!("{written}/upper"), format!("{written}/work"));
         for path in [&upper, &work] {
             if self.persistent.is_none() && Path::new(path).exists() {
                 fs::remove_dir_all(path)?;
@@ -108,7 +145,7 @@ impl RootLayers<'_> {
             fs::create_dir_all(path)?;
             fs::set_permissions(path, fs::Permissions::from_mode(0o755))?;
         }
-        let layers = format!("lowerdir={added}:{DISK},upperdir={upper},workdir={work}");
-        sys::mount("overlay", NEW_ROOT, &layers)
+        let layers = format!("lowerdir={added}:{lower},upperdir={upper},workdir={work}");
+        sys::mount("overlay", root, &layers)
     }
 }

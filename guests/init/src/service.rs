@@ -1,16 +1,20 @@
 //! A supervised program: starting it, restarting it by its policy, and applying process faults to
 //! it. The protocol calls its configuration a `Workload`.
 
+mod restart;
 mod spawn;
 
 use std::collections::BTreeSet;
+use std::fs;
 use std::os::fd::RawFd;
 use std::rc::Rc;
 
-use chaosrun_protocol::node::{self, Restart};
-use chaosrun_protocol::setup::{BY_PROBE, NodeSetup};
+use chaosrun_protocol::node;
+use chaosrun_protocol::setup::{BY_PROBE, ContainerSetup, NodeSetup, OUTPUT_EVENT};
 use chaosrun_protocol::{InitReport, Message};
+use chaosrun_sdk::serde_json::json;
 
+use self::restart::restart_delay;
 use crate::container::{self, ContainerRole};
 use crate::health::HealthWatch;
 use crate::json_lines::JsonLinesPipe;
@@ -23,13 +27,13 @@ use crate::report;
 use crate::subreaper::{Subreaper, SubreaperEvent};
 use crate::sys::{self, ExitReason};
 
-/// The delay before a restart by policy. It doubles after each run shorter than a second, so that a
-/// crash loop does not flood the console.
-const FIRST_DELAY_NS: u64 = 100_000_000;
-const MAX_DOUBLINGS: u32 = 6;
+/// Restarts after runs shorter than this are delayed more and more.
 const SHORT_RUN_NS: u64 = 1_000_000_000;
 /// The interval for retrying a kill or pause that has not reached the whole process tree.
 const RETRY_NS: u64 = 10_000_000;
+/// Docker takes about this long to start a container, and Compose files rely on the head start of earlier
+/// ones.
+const SIDECAR_INTERVAL_NS: u64 = 500_000_000;
 
 /// The default environment of every program.
 pub const ENVIRONMENT: [(&str, &str); 3] = [
@@ -81,7 +85,11 @@ struct PauseState {
 pub struct Service {
     config: node::Workload,
     setup: Rc<NodeSetup>,
-    role: Option<ContainerRole>,
+    container: Option<(ContainerSetup, ContainerRole)>,
+    /// Whether it is a job that has done its work.
+    has_completed: bool,
+    /// The end of the output that has been forwarded and closed.
+    last_output: Vec<u8>,
     has_failed: bool,
     state: ServiceState,
     attempt: u32,
@@ -115,22 +123,35 @@ pub struct Service {
 impl Service {
     /// Creates a service that starts as soon as its dependencies are ready.
     pub fn new(config: node::Workload, shares_console: bool, setup: &Rc<NodeSetup>) -> Self {
-        let container = setup
-            .container
-            .as_ref()
-            .filter(|container| container.process == config.name);
+        let container = container::of_service(setup, &config.name).and_then(|container| {
+            // The program that lists test commands must see the files of a sidecar.
+            let role = match container.process == config.name {
+                true => ContainerRole::EntryPoint,
+                false => container.root.as_ref().map(|_| ContainerRole::Exec(None))?,
+            };
+            Some((container.clone(), role))
+        });
+        let has_completed = completion_marker(container.as_ref())
+            .is_some_and(|path| fs::exists(path).unwrap_or(false));
         Self {
-            role: container.map(|_| ContainerRole::EntryPoint),
+            container,
+            has_completed,
+            last_output: Vec::new(),
             setup: Rc::clone(setup),
             has_failed: false,
             lines: None,
             probe: None,
             health: None,
             notify: None,
-            was_ready: false,
-            awaits_dependencies: setup.awaits_start || !config.needs.is_empty(),
+            was_ready: has_completed,
+            awaits_dependencies: setup.awaits_start
+                || !config.needs.is_empty()
+                || !setup.sidecars.is_empty(),
             config,
-            state: ServiceState::Waiting { at_ns: 0 },
+            state: match has_completed {
+                true => ServiceState::Ended,
+                false => ServiceState::Waiting { at_ns: 0 },
+            },
             attempt: 0,
             short_runs: 0,
             kill_request: KillRequest::None,
@@ -149,11 +170,11 @@ impl Service {
         config: node::Workload,
         number: u64,
         setup: &Rc<NodeSetup>,
-        role: Option<ContainerRole>,
+        container: Option<(ContainerSetup, ContainerRole)>,
     ) -> Self {
         Self {
             command_id: Some(number),
-            role,
+            container,
             awaits_dependencies: false,
             ..Self::new(config, true, setup)
         }
@@ -165,8 +186,16 @@ impl Service {
     }
 
     /// Unblocks the first start if all of the service's dependencies are in `ready`.
-    pub fn update_dependencies(&mut self, ready: &BTreeSet<String>) {
-        self.awaits_dependencies &= !self.config.needs.iter().all(|name| ready.contains(name));
+    pub fn update_dependencies(&mut self, ready: &BTreeSet<String>, now_ns: u64) {
+        if !self.awaits_dependencies || !self.config.needs.iter().all(|name| ready.contains(name)) {
+            return;
+        }
+        self.awaits_dependencies = false;
+        let mut sidecars = self.setup.sidecars.iter();
+        let number = sidecars.position(|(_, sidecar)| sidecar.process == self.config.name);
+        if let (Some(number), ServiceState::Waiting { at_ns }) = (number, &mut self.state) {
+            *at_ns = now_ns + (number as u64 + 1) * SIDECAR_INTERVAL_NS;
+        }
     }
 
     /// The service's configuration.
@@ -213,6 +242,13 @@ impl Service {
     /// The output pipes. Empty if the service writes directly to the console.
     pub fn outputs(&mut self) -> &mut Vec<ConsoleOutput> {
         &mut self.outputs
+    }
+
+    /// Forwards the outputs for which `read` does that, and drops those for which it returns false.
+    pub fn read_outputs(&mut self, mut read: impl FnMut(&mut ConsoleOutput) -> bool) {
+        for closed in self.outputs.extract_if(.., |output| !read(output)) {
+            self.last_output = closed.tail().to_vec();
+        }
     }
 
     /// The descriptor to poll for its subreaper's events.
@@ -416,13 +452,18 @@ impl Service {
             return;
         };
         if end == ExitReason::Signal(libc::SIGKILL)
-            && matches!(self.role, Some(ContainerRole::Exec(Some(pid))) if container::has_stopped(pid))
+            && matches!(self.container, Some((_, ContainerRole::Exec(Some(pid))))
+                if container::has_stopped(pid))
         {
             self.kill_request = KillRequest::Kill;
         }
         let asked = self.kill_request != KillRequest::None;
         let is_job = self.setup.ready_when_completed.contains(&self.config.name);
-        self.report_if_ready(is_job && !asked && end == ExitReason::Code(0));
+        if is_job && !asked && end == ExitReason::Code(0) {
+            self.complete();
+        } else if self.command_id.is_some() && !asked && end != ExitReason::Code(0) {
+            self.report_output(pid);
+        }
         self.schedule_restart(end, now_ns.saturating_sub(since_ns), now_ns);
         if self.state != ServiceState::Ended {
             // Kill the descendants before a restart, or the new process would find its ports in
@@ -441,6 +482,34 @@ impl Service {
             asked,
             restarts: self.state != ServiceState::Ended,
         });
+    }
+
+    /// Records that a job has done its work. The host knows that of a whole node, but not of a sidecar.
+    fn complete(&mut self) {
+        self.has_completed = true;
+        if let Some(path) = completion_marker(self.container.as_ref()) {
+            report::attempt("record the end of a job", fs::write(path, ""));
+            sys::sync();
+        }
+        self.report_if_ready(true);
+    }
+
+    fn report_output(&self, pid: libc::pid_t) {
+        let tail = self
+            .outputs
+            .last()
+            .map_or(&*self.last_output, ConsoleOutput::tail);
+        if !tail.is_empty() {
+            let details =
+                json!({ "pid": pid, "output": String::from_utf8_lossy(tail) }).to_string();
+            report::send_for(
+                sys::pid(),
+                Message::Event {
+                    name: OUTPUT_EVENT.to_owned(),
+                    details,
+                },
+            );
+        }
     }
 
     fn schedule_restart(&mut self, end: ExitReason, uptime_ns: u64, now_ns: u64) {
@@ -531,17 +600,12 @@ impl Service {
     /// Kills the process tree, if it is alive, and schedules a restart. `grace` is a signal to send
     /// to the main process first, and the time in nanoseconds that it gets to exit by itself.
     pub fn restart(&mut self, asked: KillRequest, grace: Option<(i32, u64)>, now_ns: u64) {
-        let container = self
-            .setup
-            .container
-            .as_ref()
-            .filter(|_| self.role.is_some());
+        let container = self.container.as_ref();
         let default = container
-            .and_then(|container| container.stop_signal)
+            .and_then(|(container, _)| container.stop_signal)
             .unwrap_or(libc::SIGTERM);
         // Restarting a job that has done its work would repeat that work.
-        let is_job = self.setup.ready_when_completed.contains(&self.config.name);
-        if self.command_id.is_some() || is_job && self.was_ready {
+        if self.command_id.is_some() || self.has_completed {
             let _ = self.kill(asked, now_ns);
             return;
         }
@@ -581,58 +645,8 @@ impl Service {
     }
 }
 
-/// The delay before an exited service restarts, or `None` if it does not.
-fn restart_delay(
-    policy: Restart,
-    end: ExitReason,
-    asked: KillRequest,
-    short_runs: u32,
-) -> Option<u64> {
-    if let KillRequest::Restart { after_ns, .. } = asked {
-        return Some(after_ns);
-    }
-    let again = match policy {
-        Restart::Never => false,
-        Restart::OnFailure => end != ExitReason::Code(0),
-        Restart::Always => true,
-    };
-    again.then(|| FIRST_DELAY_NS << short_runs.saturating_sub(1).min(MAX_DOUBLINGS))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    const KILLED: ExitReason = ExitReason::Signal(9);
-
-    #[test]
-    fn policy_decides_about_restarts() {
-        let restarts = |policy, end| restart_delay(policy, end, KillRequest::None, 0).is_some();
-        assert!(!restarts(Restart::Never, KILLED));
-        assert!(!restarts(Restart::OnFailure, ExitReason::Code(0)));
-        assert!(restarts(Restart::OnFailure, ExitReason::Code(1)));
-        assert!(restarts(Restart::OnFailure, KILLED));
-        assert!(restarts(Restart::Always, ExitReason::Code(0)));
-    }
-
-    #[test]
-    fn commands_overrule_the_policy() {
-        let asked = KillRequest::Restart { after_ns: 7, by: 1 };
-        assert_eq!(restart_delay(Restart::Never, KILLED, asked, 3), Some(7));
-        assert_eq!(
-            restart_delay(Restart::Never, KILLED, KillRequest::Kill, 0),
-            None
-        );
-        assert!(restart_delay(Restart::Always, KILLED, KillRequest::Kill, 0).is_some());
-    }
-
-    #[test]
-    fn short_runs_delay_the_restart() {
-        let delay =
-            |lives| restart_delay(Restart::Always, KILLED, KillRequest::None, lives).unwrap();
-        assert_eq!(delay(0), FIRST_DELAY_NS);
-        assert_eq!(delay(1), FIRST_DELAY_NS);
-        assert_eq!(delay(3), 4 * FIRST_DELAY_NS);
-        assert_eq!(delay(u32::MAX), FIRST_DELAY_NS << MAX_DOUBLINGS);
-    }
+/// The file whose existence says that a sidecar has completed.
+fn completion_marker(container: Option<&(ContainerSetup, ContainerRole)>) -> Option<String> {
+    let (container, _) = container.filter(|(_, role)| *role == ContainerRole::EntryPoint)?;
+    Some(format!("{}.completed", container.root.as_ref()?))
 }

@@ -11,17 +11,19 @@ use chaosrun_protocol::InitReport;
 use chaosrun_protocol::control::{Action, Command};
 use chaosrun_protocol::node;
 use chaosrun_protocol::setup::{
-    CHECK_DISKS, NodeSetup, START_PROGRAMS, SYNC_DISKS, WATCH_HEALTH, WRITE_BACK,
+    CHECK_DISKS, ContainerSetup, NodeSetup, START_PROGRAMS, SYNC_DISKS, WATCH_HEALTH, WATCH_PORTS,
+    WRITE_BACK,
 };
 
 use crate::clock::RealtimeClock;
-use crate::container::ContainerRole;
+use crate::container::{self, ContainerRole};
 use crate::control::ControlChannel;
 use crate::disk_full::DiskFiller;
 use crate::dns::DnsServer;
 use crate::json_lines::OutputFiles;
 use crate::memory::MemoryHolder;
 use crate::output::ConsoleOutput;
+use crate::ports::PortWatch;
 use crate::service::{KillRequest, Service};
 use crate::{disks, file_damage, report, sys, write_back};
 
@@ -44,11 +46,22 @@ pub struct Supervisor {
     awaits_start: bool,
     /// Whether services that are ready are probed again.
     watches_health: bool,
+    ports: Option<PortWatch>,
     /// The mount points that must accept writes, or `None` if a disk could not be mounted.
     writable: Option<Vec<String>>,
     /// The container's entry point, and how many `post_start` commands have been started for it.
     hooks: (Option<libc::pid_t>, usize),
 }
+
+/// The programs that init runs itself.
+const BUILT_IN: [&str; 6] = [
+    START_PROGRAMS,
+    WATCH_HEALTH,
+    WATCH_PORTS,
+    CHECK_DISKS,
+    WRITE_BACK,
+    SYNC_DISKS,
+];
 
 /// The polling interval for exited children if the SIGCHLD signalfd is unavailable.
 const REAP_INTERVAL_NS: u64 = 100_000_000;
@@ -83,6 +96,7 @@ impl Supervisor {
             output_files: None,
             awaits_start: setup.awaits_start,
             watches_health: false,
+            ports: None,
             writable: None,
             hooks: (None, 0),
             setup,
@@ -138,11 +152,14 @@ impl Supervisor {
     }
 
     fn run_due(&mut self) {
+        self.ports
+            .iter_mut()
+            .for_each(|ports| ports.poll(sys::now_ns()));
         loop {
             let ready = self.ready();
             for workload in &mut self.services {
                 if !self.awaits_start {
-                    workload.update_dependencies(&ready);
+                    workload.update_dependencies(&ready, sys::now_ns());
                 }
                 workload.run_due(sys::now_ns());
                 if self.watches_health {
@@ -156,12 +173,11 @@ impl Supervisor {
         }
     }
 
-    /// The PID of the container's entry point, while it is running.
-    fn entry_point(&self) -> Option<libc::pid_t> {
-        let name = &self.setup.container.as_ref()?.process;
+    /// The PID of a container's entry point, while it is running.
+    fn entry_point(&self, container: &ContainerSetup) -> Option<libc::pid_t> {
         self.services
             .iter()
-            .find(|service| service.name() == name)?
+            .find(|service| service.name() == container.process)?
             .pid()
     }
 
@@ -170,7 +186,7 @@ impl Supervisor {
         let Some(container) = &self.setup.container else {
             return false;
         };
-        let (pid, hooks) = (self.entry_point(), &container.post_start);
+        let (pid, hooks) = (self.entry_point(container), &container.post_start);
         if self.hooks.0 != pid {
             self.hooks = (pid, 0);
         }
@@ -198,7 +214,7 @@ impl Supervisor {
             return false;
         };
         self.hooks.1 += 1;
-        let role = Some(ContainerRole::Exec(pid));
+        let role = Some((container.clone(), ContainerRole::Exec(pid)));
         self.services.push(Service::one_shot(
             hook.clone(),
             number as u64,
@@ -239,7 +255,8 @@ impl Supervisor {
         let due = self
             .services
             .iter()
-            .filter_map(|workload| workload.due(now));
+            .filter_map(|workload| workload.due(now))
+            .chain(self.ports.as_ref().map(|ports| ports.due_ns));
         let mut timeout = due.min().map(|at| at.saturating_sub(now));
         if self.children.is_none() {
             timeout = Some(timeout.unwrap_or(u64::MAX).min(REAP_INTERVAL_NS));
@@ -282,7 +299,7 @@ impl Supervisor {
         for workload in &mut self.services {
             // Forward a service's output before reporting its exit.
             let has_event = workload.subreaper_fd().is_some_and(is_ready);
-            workload.outputs().retain_mut(|output| match has_event {
+            workload.read_outputs(|output| match has_event {
                 true => output.drain(),
                 false => !is_ready(output.fd()) || output.forward(),
             });
@@ -418,22 +435,8 @@ impl Supervisor {
             Action::Run { args, .. } if file_damage::is_requested(command) => {
                 file_damage::apply(args).map(|()| true)
             }
-            Action::Run { program, .. } if program == START_PROGRAMS => {
-                self.awaits_start = false;
-                Ok(true)
-            }
-            Action::Run { program, .. } if program == WATCH_HEALTH => {
-                self.watches_health = true;
-                Ok(true)
-            }
-            Action::Run { program, .. } if program == CHECK_DISKS => self.check_disks(),
-            Action::Run { program, args, .. } if program == WRITE_BACK => {
-                write_back::apply(self.writable.as_deref().unwrap_or_default(), &args.concat())
-                    .map(|()| true)
-            }
-            Action::Run { program, .. } if program == SYNC_DISKS => {
-                sys::sync();
-                Ok(true)
+            Action::Run { program, args, .. } if BUILT_IN.contains(&program.as_str()) => {
+                self.run_built_in(program, args)
             }
             Action::Run {
                 process,
@@ -445,6 +448,20 @@ impl Supervisor {
                 .map(|()| true),
             Action::DisksFull { disks } => self.disks.fill(disks).map(|()| true),
         }
+    }
+
+    fn run_built_in(&mut self, program: &str, args: &[String]) -> Result<bool, String> {
+        match program {
+            START_PROGRAMS => self.awaits_start = false,
+            WATCH_HEALTH => self.watches_health = true,
+            WATCH_PORTS => _ = self.ports.get_or_insert_default(),
+            CHECK_DISKS => return self.check_disks(),
+            WRITE_BACK => {
+                write_back::apply(self.writable.as_deref().unwrap_or_default(), &args.concat())?
+            }
+            _ => sys::sync(),
+        }
+        Ok(true)
     }
 
     /// Kills the named service, or all of them so that none sees another die.
@@ -480,10 +497,8 @@ impl Supervisor {
         args: &[String],
         like: Option<&str>,
     ) -> Result<(), String> {
-        let container = self.setup.container.as_ref();
-        let suffix = container.and_then(|container| like?.strip_prefix(&container.process));
-        let role =
-            matches!(suffix, Some("" | "-tests")).then(|| ContainerRole::Exec(self.entry_point()));
+        let container = like.and_then(|name| container::of_service(&self.setup, name));
+        let role = container.map(|it| (it.clone(), ContainerRole::Exec(self.entry_point(it))));
         let like = like.map(|name| {
             let found = self
                 .services

@@ -174,14 +174,14 @@ pub fn take_console() -> io::Result<()> {
     Ok(())
 }
 
-/// Sets the soft and hard `RLIMIT_NOFILE`.
-pub fn set_open_files_limit(soft: u64, hard: u64) -> io::Result<()> {
+/// Calls setrlimit(2).
+pub fn set_limit(resource: u32, soft: u64, hard: u64) -> io::Result<()> {
     let limit = libc::rlimit {
         rlim_cur: soft,
         rlim_max: hard,
     };
     // SAFETY: the limit outlives the call.
-    check(unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &raw const limit) })?;
+    check(unsafe { libc::setrlimit(resource as _, &raw const limit) })?;
     Ok(())
 }
 

@@ -79,16 +79,10 @@ pub fn mount(source: &str, at: &str, read_only: bool, node: &str) -> io::Result<
         }
         fs::create_dir_all(marker)?;
     }
-    fs::create_dir_all(at)?;
-    sys::mount_with(&path, at, "", libc::MS_BIND, "")?;
-    match read_only {
-        true => sys::mount_with(
-            "",
-            at,
-            "",
-            libc::MS_BIND | libc::MS_REMOUNT | libc::MS_RDONLY,
-            "",
-        ),
-        false => Ok(()),
+    mounts::bind(&path, at)?;
+    if read_only {
+        mounts::protect(at)
+    } else {
+        Ok(())
     }
 }

@@ -19,6 +19,7 @@ mod catalog;
 mod compose;
 mod maelstrom;
 mod store;
+mod suite;
 mod sys;
 mod systemd;
 
@@ -99,6 +100,14 @@ fn dispatch(words: &[&str]) -> Option<i32> {
             loop {
                 std::thread::park();
             }
+        }
+        ["idle"] => loop {
+            std::thread::park();
+        },
+        ["load", number, command] => return Some(suite::run(number.parse().ok()?, None, command)),
+        ["check", number, timeout_ns, command] => {
+            let timeout = Duration::from_nanos(timeout_ns.parse().ok()?);
+            return Some(suite::run(number.parse().ok()?, Some(timeout), command));
         }
         ["catalog"] => catalog::report(catalog::DIRECTORY),
         ["catalog", directory] => catalog::report(directory),

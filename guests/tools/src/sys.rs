@@ -5,6 +5,7 @@ use std::io;
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
 use std::ptr::null;
+use std::time::Duration;
 
 pub fn check(result: libc::c_int) -> io::Result<libc::c_int> {
     match result {
@@ -69,4 +70,19 @@ pub fn wait_for(child: libc::pid_t) -> i32 {
     let status = ExitStatus::from_raw(status);
     let killed = status.signal().map(|signal| 128 + signal);
     status.code().or(killed).unwrap_or(1)
+}
+
+pub fn now() -> Duration {
+    time_of(libc::CLOCK_MONOTONIC)
+}
+
+/// The time of a clock, or zero if it does not exist.
+pub fn time_of(clock: libc::clockid_t) -> Duration {
+    let mut time = libc::timespec {
+        tv_sec: 0,
+        tv_nsec: 0,
+    };
+    // SAFETY: the result outlives the call.
+    unsafe { libc::clock_gettime(clock, &raw mut time) };
+    Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }

@@ -2,6 +2,7 @@
 //!
 //! Values of the wrong type are left as they are for `keys` to report.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use crate::ComposeSpan;
@@ -31,11 +32,18 @@ fn visit(cx: &mut ComposeContext, node: &mut Yaml, path: &[&str], directory: &Pa
 fn service_value(cx: &mut ComposeContext, node: &mut Yaml, path: &[&str], directory: &Path) {
     let span = node.span;
     match (path, node.text()) {
-        (["environment"] | ["build", "args"] | ["post_start", "[]", "environment"], _) => {
+        (
+            ["environment" | "sysctls"] | ["build", "args"] | ["post_start", "[]", "environment"],
+            _,
+        ) => {
             list_to_map(node, |item, _| match item.split_once('=') {
                 Some((name, value)) => (name, YamlValue::Text(value.to_owned())),
                 None => (item, YamlValue::Null),
             });
+        }
+        (["extra_hosts"], _) => hosts_to_map(node),
+        (["ulimits", _], Some(text)) => {
+            node.value = mapping(span, &[("soft", text), ("hard", text)])
         }
         (["networks"], _) => list_to_map(node, |name, _| (name, YamlValue::Null)),
         (["depends_on"], _) => list_to_map(node, |name, span| {
@@ -100,6 +108,27 @@ fn list_to_map(node: &mut Yaml, entry: impl Fn(&str, ComposeSpan) -> (&str, Yaml
     });
     if let Some(map) = entries.collect() {
         node.value = YamlValue::Map(map);
+    }
+}
+
+/// Rewrites a list of `NAME=ADDRESS` or `NAME:ADDRESS`, in which a name may have several addresses.
+fn hosts_to_map(node: &mut Yaml) {
+    let mut hosts: BTreeMap<String, Yaml> = BTreeMap::new();
+    for item in node.items() {
+        let text = item.text().unwrap_or_default();
+        let (name, address) = text
+            .split_once('=')
+            .or(text.split_once(':'))
+            .unwrap_or((text, ""));
+        let addresses = hosts
+            .entry(name.to_owned())
+            .or_insert_with(|| Yaml::new(item.span, list(item.span, &[])));
+        if let YamlValue::List(addresses) = &mut addresses.value {
+            addresses.push(string(item.span, address));
+        }
+    }
+    if matches!(node.value, YamlValue::List(_)) {
+        node.value = YamlValue::Map(hosts);
     }
 }
 

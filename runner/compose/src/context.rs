@@ -20,13 +20,19 @@ pub(crate) struct ComposeContext<'a> {
     pub dotenv: BTreeMap<String, String>,
     pub project_name: String,
     pub project_directory: PathBuf,
+    /// Whether the machine model is 3 or later.
+    pub has_model_3: bool,
+    /// The files whose `include` is being read.
+    pub including: Vec<PathBuf>,
     /// A set, so that a problem in an anchor is reported once.
     pub problems: BTreeSet<ComposeProblem>,
 }
 
 impl<'a> ComposeContext<'a> {
-    pub fn new(host: &'a mut dyn ComposeHost) -> Self {
+    pub fn new(host: &'a mut dyn ComposeHost, model: u32) -> Self {
         Self {
+            has_model_3: model >= 3,
+            including: Vec::new(),
             host,
             directories: BTreeMap::new(),
             expanded_bytes: 0,

@@ -20,6 +20,7 @@ pub(crate) fn settings(cx: &mut ComposeContext, name: &str, services: &Yaml) -> 
     if service["init"].flag() == Some(true) {
         out.push(Declaration::flag("init", service["init"].span, true));
     }
+    out.extend(limits(cx, &service["ulimits"]));
     out.push(Declaration::flag("placeholders", service.span, false));
     out.push(Declaration::text("image-volumes", service.span, DISK_SIZE));
     for hook in service["post_start"].items() {
@@ -222,6 +223,34 @@ fn assignments(
         .iter()
         .map(|(name, text)| Declaration::text(name, span_of(name), text));
     (!defaults.is_empty()).then(|| Declaration::bare(key, span).with(entries))
+}
+
+fn limits(cx: &mut ComposeContext, node: &Yaml) -> Vec<Declaration> {
+    let mut out = Vec::new();
+    for (name, limit) in node
+        .entries()
+        .filter(|_| cx.has_model_3)
+        .collect::<Vec<_>>()
+    {
+        let values = ["soft", "hard"].map(|key| {
+            Some(Declaration::int(
+                key,
+                limit.span,
+                limit[key].text()?.parse().ok()?,
+            ))
+        });
+        match values {
+            [Some(soft), Some(hard)] => {
+                out.push(Declaration::text("ulimit", limit.key_span, name).with([soft, hard]))
+            }
+            _ => cx.invalid(
+                limit.span,
+                name,
+                "a number, or a mapping with the numbers `soft` and `hard`",
+            ),
+        }
+    }
+    out
 }
 
 fn restart(cx: &mut ComposeContext, node: &Yaml) -> Option<Declaration> {

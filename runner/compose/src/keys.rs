@@ -5,8 +5,8 @@ use crate::scalars;
 use crate::yaml::{Yaml, YamlValue};
 
 use KeyRule::{
-    Any, Block, Choice, Command, Duration, Flag, Ignored, List, Named, Only, Refused, Required,
-    Size, Text,
+    Any, Block, Choice, Command, Duration, Flag, Ignored, List, Named, Newer, Only, Prefixed,
+    Refused, Required, Size, Text,
 };
 
 enum KeyRule {
@@ -26,6 +26,10 @@ enum KeyRule {
     Required(&'static KeyRule),
     /// These values are supported, and the rule applies to all others.
     Only(&'static [&'static str], &'static KeyRule),
+    /// Values with this prefix are supported, and the rule applies to all others.
+    Prefixed(&'static str, &'static KeyRule),
+    /// The rule of machine model 3, and that of the older ones.
+    Newer(&'static KeyRule, &'static KeyRule),
     /// A warning with its consequence.
     Ignored(&'static str),
     /// An error with its reason.
@@ -42,10 +46,7 @@ const PROJECT: KeyTable = &[
     ("networks", Named(&Block(NETWORK))),
     ("volumes", Named(&Block(VOLUME))),
     ("secrets configs", Named(&Block(SECRET))),
-    (
-        "include",
-        Refused("its services would be missing; flatten the project with `docker compose config`"),
-    ),
+    ("include", List(&Any)),
     ("models", Ignored("no model runner is started")),
 ];
 
@@ -58,9 +59,13 @@ const AMD64: &[&str] = &[
     "linux/amd64/v2",
     "linux/amd64/v3",
 ];
-const REPLICAS: KeyRule = Only(
-    &["1"],
-    &Ignored("one instance runs; define a service for each replica, e.g. with `extends`"),
+const OLD_MODEL: KeyRule = Ignored("it needs machine model 3");
+const REPLICAS: KeyRule = Newer(&Text, &Only(&["1"], &OLD_MODEL));
+const NETWORK_MODE: KeyRule = Only(
+    &["", "none", "bridge", "default"],
+    &Refused(
+        "a node can't share the network stack of the host or of another project; use `networks`",
+    ),
 );
 const CPU: KeyRule = Ignored("the node has one vCPU to itself, without a quota");
 const PIDS: KeyRule = Ignored("only the node's memory limits the number of processes");
@@ -99,12 +104,7 @@ const SERVICE: KeyTable = &[
     ),
     (
         "network_mode",
-        Only(
-            &["", "none", "bridge", "default"],
-            &Refused(
-                "a node can't share the network stack of the host or of a service; use `networks`",
-            ),
-        ),
+        Newer(&Prefixed("service:", &NETWORK_MODE), &NETWORK_MODE),
     ),
     (
         "pid ipc",
@@ -170,10 +170,7 @@ const SERVICE: KeyTable = &[
         "domainname",
         Ignored("the node has no domain; put the full name in `hostname`"),
     ),
-    (
-        "extra_hosts",
-        Ignored("these names don't resolve; use network `aliases` to name services"),
-    ),
+    ("extra_hosts", Newer(&Named(&Command), &OLD_MODEL)),
     ("mac_address", MAC),
     (
         "mem_reservation mem_swappiness memswap_limit",
@@ -192,10 +189,7 @@ const SERVICE: KeyTable = &[
         "read_only",
         Only(&["false"], &Ignored("the root file system is writable")),
     ),
-    (
-        "shm_size",
-        Ignored("`/dev/shm` has the node's default size"),
-    ),
+    ("shm_size", Newer(&Size, &OLD_MODEL)),
     (
         "stdin_open tty",
         Only(
@@ -211,13 +205,10 @@ const SERVICE: KeyTable = &[
         "storage_opt",
         Ignored("the root file system has 4 GiB for writes"),
     ),
-    (
-        "sysctls",
-        Ignored("the node's kernel parameters have their default values"),
-    ),
+    ("sysctls", Newer(&Named(&Text), &OLD_MODEL)),
     (
         "ulimits",
-        Ignored("the service has the node's default resource limits"),
+        Newer(&Named(&Block(&[("soft hard", Text)])), &OLD_MODEL),
     ),
 ];
 
@@ -361,7 +352,7 @@ const DEPLOY: KeyTable = &[
     ),
     (
         "mode endpoint_mode placement",
-        Ignored("the service runs on one node of its own"),
+        Ignored("each replica runs on a node of its own"),
     ),
     (
         "rollback_config update_config",
@@ -518,7 +509,9 @@ fn check_value(cx: &mut ComposeContext, node: &Yaml, key: &str, rule: &KeyRule) 
     match (rule, &node.value) {
         (Any, _) | (_, YamlValue::Null) => {}
         (Only(values, _), _) if is_one_of(values) => {}
-        (Only(_, rule) | Required(rule), _) => check_value(cx, node, key, rule),
+        (Prefixed(prefix, _), _) if text.is_some_and(|text| text.starts_with(prefix)) => {}
+        (Newer(new, old), _) => check_value(cx, node, key, if cx.has_model_3 { new } else { old }),
+        (Only(_, rule) | Prefixed(_, rule) | Required(rule), _) => check_value(cx, node, key, rule),
         (Ignored(help), _) => cx.warn(
             node.key_span,
             &format!("`{key}` is ignored"),

@@ -1,17 +1,22 @@
 //! Reads Compose files and translates them to scenario declarations.
 //!
 //! Each file is parsed (`yaml`), interpolated (`variables`) and rewritten to the long syntax (`canonical`).
-//! The files are then merged (`project`), their keys are checked (`keys`), and each service becomes a guest
-//! and a node (`stack`, `guest`, `storage`). The scenario loader validates the result.
+//! The files are then merged (`project`, `include`), and their keys are checked (`keys`). Each service
+//! becomes a guest (`guest`) on one or more nodes (`placement`, `stack`, `names`, `storage`). The scenario
+//! loader validates the result.
 
 mod canonical;
 mod context;
 mod guest;
+mod include;
 mod keys;
+mod names;
+mod placement;
 mod project;
 mod scalars;
 mod stack;
 mod storage;
+mod suite;
 mod variables;
 mod yaml;
 
@@ -46,6 +51,16 @@ pub struct ComposeOptions {
     pub profiles: Vec<String>,
     /// Files with variables for interpolation. The default is `.env` next to the first file.
     pub env_files: Vec<PathBuf>,
+}
+
+/// What the scenario around a Compose project says about it.
+#[doc(hidden)]
+#[derive(Clone, Debug)]
+pub struct ComposeScope {
+    /// The machine model. Older ones keep the translation of their release.
+    pub model: u32,
+    /// The service and text of each `load` and `check` command.
+    pub commands: Vec<(String, String)>,
 }
 
 /// An argument of a declaration.
@@ -105,6 +120,13 @@ impl Declaration {
         }
     }
 
+    fn int(key: &str, span: ComposeSpan, value: i64) -> Self {
+        Self {
+            args: vec![DeclarationValue::Int(value)],
+            ..Self::bare(key, span)
+        }
+    }
+
     fn with(mut self, children: impl IntoIterator<Item = Self>) -> Self {
         self.children.extend(children);
         self
@@ -131,7 +153,7 @@ pub struct ComposeProblem {
 pub struct ComposeTranslation {
     /// The project's name, valid as a scenario name.
     pub name: String,
-    /// The `guest`, `network` and `node` declarations. There are none if a problem is an error.
+    /// The declarations, such as `guest`, `network` and `node`. There are none if a problem is an error.
     pub declarations: Vec<Declaration>,
     /// The problems, in the order of their locations.
     pub problems: Vec<ComposeProblem>,
@@ -139,10 +161,24 @@ pub struct ComposeTranslation {
 
 /// Translates a Compose project.
 pub fn translate(options: &ComposeOptions, host: &mut dyn ComposeHost) -> ComposeTranslation {
-    let mut cx = context::ComposeContext::new(host);
+    let scope = ComposeScope {
+        model: u32::MAX,
+        commands: Vec::new(),
+    };
+    translate_in(options, &scope, host)
+}
+
+/// Like [`translate`], for a project that is part of a scenario.
+#[doc(hidden)]
+pub fn translate_in(
+    options: &ComposeOptions,
+    scope: &ComposeScope,
+    host: &mut dyn ComposeHost,
+) -> ComposeTranslation {
+    let mut cx = context::ComposeContext::new(host, scope.model);
     let mut declarations = Vec::new();
-    if let Some(project) = project::load(&mut cx, options) {
-        declarations = stack::declare(&mut cx, &project);
+    if let Some((project, suite)) = project::load(&mut cx, options, &scope.commands) {
+        declarations = stack::declare(&mut cx, &project, &suite);
     }
     if cx.has_errors() {
         declarations.clear();

@@ -5,15 +5,21 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use crate::context::{ComposeContext, MAX_DEPTH, clip, directory_of};
+use crate::suite::TestSuite;
 use crate::yaml::{self, MergeTag, Yaml, YamlValue};
-use crate::{ComposeOptions, ComposeSpan, canonical, keys, variables};
+use crate::{ComposeOptions, ComposeSpan, canonical, include, keys, variables};
 
 /// The limit on services, and on networks.
 const MAX_DEFINITIONS: usize = 255;
 const PROJECT_NAME: &str = "COMPOSE_PROJECT_NAME";
 
-/// Returns the merged project with only its active services, or `None` after an error.
-pub(crate) fn load(cx: &mut ComposeContext, options: &ComposeOptions) -> Option<Yaml> {
+/// Returns the merged project with only its active services, or `None` after an error. `commands` are the
+/// `load` and `check` commands of the scenario around it.
+pub(crate) fn load(
+    cx: &mut ComposeContext,
+    options: &ComposeOptions,
+    commands: &[(String, String)],
+) -> Option<(Yaml, TestSuite)> {
     let Some(first) = options.files.first() else {
         cx.error(
             None,
@@ -25,32 +31,15 @@ pub(crate) fn load(cx: &mut ComposeContext, options: &ComposeOptions) -> Option<
     };
     let directory = directory_of(first);
     cx.project_directory.clone_from(&directory);
-    let default = Some(first.with_file_name(".env"))
-        .filter(|path| options.env_files.is_empty() && path.is_file());
-    let mut dotenv = BTreeMap::new();
-    for path in options.env_files.iter().chain(&default) {
-        variables::read_env_file(cx, path, None, false, &mut dotenv)?;
-    }
-    cx.dotenv = dotenv;
-
+    cx.dotenv = read_variables(cx, &options.env_files, &first.with_file_name(".env"))?;
     let mut documents = Vec::new();
     for path in options.files.iter().chain(&override_file(&options.files)) {
         documents.extend(read_documents(cx, path, None)?);
     }
     name_project(cx, &documents);
-    let mut project = Yaml::new(ComposeSpan::default(), YamlValue::Null);
-    let mut extended_files = BTreeMap::new();
-    for mut document in documents {
-        prepare(cx, &mut document, &directory)?;
-        let services = document["services"].clone();
-        for (name, service) in services.entries() {
-            *document.entry_mut("services")?.entry_mut(name)? =
-                extend(cx, service, &services, &mut extended_files, 0)?;
-        }
-        merge(&mut project, document, &[]);
-        apply_tags(&mut project);
-    }
-    select_services(cx, &mut project, &options.profiles);
+    let mut project = merge_documents(cx, documents, &directory)?;
+    let mut suite = TestSuite::read(cx, &project, commands);
+    select_services(cx, &mut project, &options.profiles, &mut suite);
     keys::check_project(cx, &project);
     for key in ["services", "networks"] {
         if project[key].keys().count() > MAX_DEFINITIONS {
@@ -73,7 +62,45 @@ pub(crate) fn load(cx: &mut ComposeContext, options: &ComposeOptions) -> Option<
             "define one under `services`, or activate a profile",
         );
     }
-    (!cx.has_errors()).then_some(project)
+    (!cx.has_errors()).then_some((project, suite))
+}
+
+/// Reads the variables of `files`, or of `default` if there are none and it exists.
+pub(crate) fn read_variables(
+    cx: &mut ComposeContext,
+    files: &[PathBuf],
+    default: &Path,
+) -> Option<BTreeMap<String, String>> {
+    let default = Some(default).filter(|path| files.is_empty() && path.is_file());
+    let mut values = BTreeMap::new();
+    for path in files.iter().map(PathBuf::as_path).chain(default) {
+        variables::read_env_file(cx, path, None, false, &mut values)?;
+    }
+    Some(values)
+}
+
+/// Merges the documents of one project, whose relative paths start at `directory`, and those that they
+/// include.
+pub(crate) fn merge_documents(
+    cx: &mut ComposeContext,
+    documents: Vec<Yaml>,
+    directory: &Path,
+) -> Option<Yaml> {
+    let mut project = Yaml::new(ComposeSpan::default(), YamlValue::Null);
+    let mut extended_files = BTreeMap::new();
+    for mut document in documents {
+        prepare(cx, &mut document, directory)?;
+        let included = include::load_all(cx, &document["include"], directory)?;
+        merge(&mut project, included, &[]);
+        let services = document["services"].clone();
+        for (name, service) in services.entries() {
+            *document.entry_mut("services")?.entry_mut(name)? =
+                extend(cx, service, &services, &mut extended_files, 0)?;
+        }
+        merge(&mut project, document, &[]);
+        apply_tags(&mut project);
+    }
+    Some(project)
 }
 
 fn override_file(files: &[PathBuf]) -> Option<PathBuf> {
@@ -90,7 +117,7 @@ fn override_file(files: &[PathBuf]) -> Option<PathBuf> {
         .find(|path| path.is_file())
 }
 
-fn read_documents(
+pub(crate) fn read_documents(
     cx: &mut ComposeContext,
     path: &Path,
     span: Option<ComposeSpan>,
@@ -252,7 +279,13 @@ fn apply_tags(node: &mut Yaml) {
 }
 
 /// Removes services that have no active profile or no replicas, and optional dependencies on them.
-fn select_services(cx: &mut ComposeContext, project: &mut Yaml, requested: &[String]) {
+/// Those that the suite runs in stay, with their dependencies, as for `docker compose run`.
+fn select_services(
+    cx: &mut ComposeContext,
+    project: &mut Yaml,
+    requested: &[String],
+    suite: &mut TestSuite,
+) {
     let Some(services) = project.entry_mut("services").and_then(Yaml::map_mut) else {
         return;
     };
@@ -288,11 +321,16 @@ fn select_services(cx: &mut ComposeContext, project: &mut Yaml, requested: &[Str
         ]
         .contains(&Some("0"))
     };
+    let is_active = |service: &Yaml| has_profile(service) && !is_scaled_down(service);
+    let needed = suite.needed_services(services);
     let inactive: BTreeMap<_, _> = services
-        .extract_if(.., |_, service| {
-            !has_profile(service) || is_scaled_down(service)
+        .extract_if(.., |name, service| {
+            !(is_active(service)
+                || suite.runs_in(name)
+                || needed.contains(name) && !is_scaled_down(service))
         })
         .collect();
+    suite.choose_unstarted(services, is_active);
     for dependencies in services
         .values_mut()
         .filter_map(|service| service.entry_mut("depends_on")?.map_mut())

@@ -161,7 +161,7 @@ impl NameAllocator {
 
     /// Assigns several names. Those that are already valid go first, so that they don't change.
     pub fn assign_all<'a>(
-        mut self,
+        &mut self,
         wanted: impl Iterator<Item = &'a str>,
     ) -> BTreeMap<&'a str, String> {
         let mut wanted: Vec<_> = wanted.collect();

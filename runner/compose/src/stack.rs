@@ -1,120 +1,152 @@
-//! Declares guests, networks and nodes, with the names and dependencies that connect them.
+//! Declares guests, networks and nodes, with the dependencies that connect them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::context::ComposeContext;
+use crate::placement::{ServicePlacement, condition, dependencies, network_owner};
 use crate::scalars::{self, MAX_NAME, NameAllocator};
 use crate::storage::ProjectStorage;
+use crate::suite::TestSuite;
 use crate::yaml::Yaml;
-use crate::{ComposeSpan, Declaration, guest};
+use crate::{ComposeSpan, Declaration, guest, names};
 
-/// Node selectors, and the nodes that chaosrun adds.
-const RESERVED: &[&str] = &[
-    "all",
-    "any",
-    "minority",
-    "majority",
-    "workload",
-    "shared-volumes",
-];
 /// A node's memory also holds its kernel, which a container's limit does not count.
 const MIN_MEMORY_MIB: u64 = 256;
+const DEFAULT_MEMORY_MIB: u64 = 2048;
 
 struct ComposeStack<'a> {
-    project: &'a Yaml,
-    node_names: BTreeMap<&'a str, String>,
+    services: &'a Yaml,
+    networks: &'a Yaml,
+    placement: &'a ServicePlacement<'a>,
     network_names: BTreeMap<&'a str, String>,
     /// The networks that have a node, with their first use.
     used_networks: BTreeMap<&'a str, ComposeSpan>,
 }
 
 /// Translates a checked project.
-pub(crate) fn declare(cx: &mut ComposeContext, project: &Yaml) -> Vec<Declaration> {
+pub(crate) fn declare(
+    cx: &mut ComposeContext,
+    project: &Yaml,
+    suite: &TestSuite,
+) -> Vec<Declaration> {
     let services = &project["services"];
     let networks: BTreeSet<_> = project["networks"].keys().chain(["default"]).collect();
+    let placement = &ServicePlacement::new(cx, services, suite);
     let mut stack = ComposeStack {
-        project,
-        node_names: NameAllocator::new(RESERVED, MAX_NAME).assign_all(services.keys()),
+        services,
+        networks: &project["networks"],
+        placement,
         network_names: NameAllocator::new(&[], MAX_NAME).assign_all(networks.into_iter()),
         used_networks: BTreeMap::new(),
     };
-    let storage = ProjectStorage::new(cx, project);
+    let storage = ProjectStorage::new(cx, project, placement);
     let (mut out, mut nodes) = (Vec::new(), Vec::new());
     for (name, service) in services.entries() {
-        let span = service.key_span;
-        let is_awaited = |state| {
-            services
-                .entries()
-                .any(|(_, other)| condition(&other["depends_on"][name]) == state)
-        };
-        let is_job = is_awaited("completed");
-        let mut probe = guest::probe(cx, service);
-        if is_job && !is_awaited("healthy") {
-            probe = vec![Declaration::text("state", span, "completed")];
+        out.push(stack.guest(cx, name).with(storage.files(cx, name)));
+        if placement.owner(name) == name {
+            let mounts = storage.mounts(cx, name);
+            nodes.extend(
+                stack
+                    .nodes(cx, name)
+                    .into_iter()
+                    .map(|node| node.with(mounts.clone())),
+            );
         }
-        let (files, mounts) = storage.declare(cx, name);
-        let guest = Declaration::text("guest", span, &stack.node_names[name]);
-        let role = Declaration::text("role", span, if is_job { "job" } else { "service" });
-        let node = Declaration::text("node", span, &stack.node_names[name])
-            .with([guest.clone(), memory(service), role])
-            .with(service["hostname"].declare("hostname"))
-            .with(stack.aliases(name, service))
-            .with(stack.attachments(cx, service))
-            .with(stack.dependencies(cx, service));
-        nodes.push(node.with(mounts));
-        let ready = Declaration::bare("ready", span).with(probe);
-        out.push(
-            guest
-                .with(guest::settings(cx, name, services))
-                .with([ready])
-                .with(files),
-        );
+        if suite.unstarted.contains(name) {
+            nodes.push(Declaration::texts(
+                "leave-out",
+                service.key_span,
+                placement.nodes(name),
+            ));
+        }
     }
     for (name, first_use) in stack.used_networks {
         let span = project["networks"]
             .entry(name)
             .map_or(first_use, |network| network.key_span);
         let network = Declaration::text("network", span, &stack.network_names[name]);
-        out.push(network.with(subnet(cx, &project["networks"][name])));
+        out.push(network.with(
+            subnet(cx, &project["networks"][name]).or_else(|| implied_subnet(project, name)),
+        ));
     }
-    out.extend(nodes);
-    out
+    [out, nodes, suite.declarations.clone()].concat()
 }
 
 impl<'a> ComposeStack<'a> {
-    /// Declares the other names under which Docker's DNS knows a service.
-    fn aliases(&self, name: &str, service: &Yaml) -> Option<Declaration> {
-        let mut names = BTreeSet::from([name]);
-        names.extend(service["container_name"].non_empty());
-        names.extend(service["hostname"].non_empty());
-        names.extend(
-            service["networks"]
-                .entries()
-                .flat_map(|(_, network)| network["aliases"].texts()),
-        );
-        let links = self.project["services"]
+    fn is_awaited(&self, name: &str, state: &str) -> bool {
+        self.services
             .entries()
-            .flat_map(|(_, other)| other["links"].texts());
-        names.extend(links.filter_map(|link| link.strip_prefix(name)?.strip_prefix(':')));
-        names.remove(self.node_names[name].as_str());
-        (!names.is_empty()).then(|| Declaration::texts("alias", service.key_span, names))
+            .any(|(_, other)| condition(&other["depends_on"][name]) == state)
     }
 
-    fn attachments(&mut self, cx: &mut ComposeContext, service: &'a Yaml) -> Vec<Declaration> {
+    fn guest_use(&self, name: &str) -> Declaration {
+        Declaration::texts(
+            "guest",
+            self.services[name].key_span,
+            self.placement.guest(name),
+        )
+    }
+
+    fn guest(&self, cx: &mut ComposeContext, name: &str) -> Declaration {
+        let (service, placement) = (&self.services[name], self.placement);
+        let span = service.key_span;
+        let mut probe = guest::probe(cx, service);
+        if self.is_awaited(name, "completed") && !self.is_awaited(name, "healthy") {
+            probe = vec![Declaration::text("state", span, "completed")];
+        }
+        // The programs of a node start in order, unless they wait for more than that.
+        let needs = service["depends_on"].entries().filter(|(other, entry)| {
+            *other != name
+                && placement.owner(other) == placement.owner(name)
+                && condition(entry) != "started"
+        });
+        let needs = Vec::from_iter(needs.filter_map(|(other, _)| placement.guest(other)));
+        self.guest_use(name)
+            .with(guest::settings(cx, name, self.services))
+            .with((!needs.is_empty()).then(|| Declaration::texts("needs", span, needs)))
+            .with([Declaration::bare("ready", span).with(probe)])
+    }
+
+    /// The nodes of a service that is not a sidecar, without their mounts.
+    fn nodes(&mut self, cx: &mut ComposeContext, name: &'a str) -> Vec<Declaration> {
+        let (services, placement) = (self.services, self.placement);
+        let (service, members) = (&services[name], placement.members(name));
+        let (span, replicas) = (service.key_span, placement.nodes(name));
+        let role = if self.is_awaited(name, "completed") {
+            "job"
+        } else {
+            "service"
+        };
+        let mut first = Vec::from_iter(members.iter().map(|member| self.guest_use(member)));
+        first.extend([self.memory(&members), Declaration::text("role", span, role)]);
+        first.extend(
+            (replicas.len() > 1).then(|| Declaration::texts("tag", span, placement.guest(name))),
+        );
+        first.extend(service["hostname"].declare("hostname"));
+        let mut rest = self.attachments(cx, name);
+        for member in members {
+            rest.extend(self.dependencies(cx, member));
+            rest.extend(names::own_hosts(cx, &services[member], placement));
+            rest.extend(sysctls(cx, &services[member]["sysctls"]));
+        }
+        let nodes = (1..).zip(replicas).map(|(number, node)| {
+            let aliases = names::aliases(cx, services, name, (number, node));
+            Declaration::text("node", span, node)
+                .with(first.clone())
+                .with(aliases)
+                .with(rest.clone())
+        });
+        nodes.collect()
+    }
+
+    fn attachments(&mut self, cx: &mut ComposeContext, own_name: &str) -> Vec<Declaration> {
+        let service = &self.services[own_name];
         let (networks, mode) = (&service["networks"], &service["network_mode"]);
         let mut wanted: Vec<_> = networks
             .entries()
             .map(|(name, entry)| (name, entry.key_span))
             .collect();
-        if !wanted.is_empty() && mode.non_empty().is_some() {
-            let message = "a service can't have both `network_mode` and `networks`";
-            cx.error(
-                mode.key_span,
-                message,
-                "conflicts with `networks`",
-                "remove one of them",
-            );
-        } else if wanted.is_empty() && mode.text() != Some("none") {
+        if wanted.is_empty() && mode.text() != Some("none") {
             wanted.push(("default", service.key_span));
         }
         let mut out = Vec::new();
@@ -125,55 +157,157 @@ impl<'a> ComposeStack<'a> {
             };
             self.used_networks.entry(name).or_insert(span);
             let address = networks[name]["ipv4_address"].declare("address");
-            out.push(Declaration::text("network", span, valid).with(address));
-        }
-        out
-    }
-
-    fn dependencies(&self, cx: &mut ComposeContext, service: &Yaml) -> Vec<Declaration> {
-        let links = service["links"].items().iter();
-        let links = links.filter_map(|link| Some((link.text()?.split(':').next()?, link)));
-        let mut out = Vec::new();
-        for (name, entry) in BTreeMap::from_iter(links.chain(service["depends_on"].entries())) {
-            let span = entry.key_span;
-            let Some(node) = self.node_names.get(name) else {
-                cx.undefined(span, "service", name, self.node_names.keys().copied());
-                continue;
-            };
-            // Docker checks health at intervals, and so usually misses a server that an entry point runs
-            // briefly during its set-up, as PostgreSQL's does. chaosrun sees that one at once.
-            let delay =
-                (condition(entry) == "healthy").then(|| Declaration::text("delay", span, "5s"));
-            let condition = Declaration::text("condition", span, condition(entry));
+            let aliases = networks[name]["aliases"]
+                .declare("alias")
+                .filter(|_| cx.has_model_3);
             out.push(
-                Declaration::text("depends-on", span, node)
-                    .with([condition])
-                    .with(delay),
+                Declaration::text("network", span, valid)
+                    .with(address)
+                    .with(aliases)
+                    .with(names::qualified(
+                        cx,
+                        &self.networks[name],
+                        name,
+                        (own_name, service),
+                    )),
             );
         }
         out
     }
-}
 
-fn condition(dependency: &Yaml) -> &'static str {
-    match dependency["condition"].text() {
-        Some("service_healthy") => "healthy",
-        Some("service_completed_successfully") => "completed",
-        _ => "started",
-    }
-}
-
-fn memory(service: &Yaml) -> Declaration {
-    for limit in [
-        &service["deploy"]["resources"]["limits"]["memory"],
-        &service["mem_limit"],
-    ] {
-        if let Some(bytes @ 1..) = limit.text().and_then(scalars::size_bytes) {
-            let mib = bytes.div_ceil(1 << 20).max(MIN_MEMORY_MIB);
-            return Declaration::text("memory", limit.span, format!("{mib}MiB"));
+    /// What the service's node waits for on its behalf.
+    fn dependencies(&self, cx: &mut ComposeContext, name: &'a str) -> Vec<Declaration> {
+        let (placement, mut out) = (self.placement, Vec::new());
+        let (service, owner) = (&self.services[name], placement.owner(name));
+        if service["networks"].keys().next().is_some()
+            && service["network_mode"].non_empty().is_some()
+        {
+            let message = "a service can't have both `network_mode` and `networks`";
+            cx.error(
+                service["network_mode"].key_span,
+                message,
+                "conflicts with `networks`",
+                "remove one of them",
+            );
         }
+        for (other, entry) in dependencies(service) {
+            let span = entry.key_span;
+            if placement.guest(other).is_none() {
+                cx.undefined(span, "service", other, self.services.keys());
+            } else if other != name && placement.owner(other) == owner {
+                // The guest's `needs`, or the order of the node's guests, says so.
+            } else if network_owner(service).is_some() && placement.waits_for(other, owner) {
+                let help = "the service starts with the one whose network it shares, which this one waits \
+                     for";
+                cx.warn(span, "this dependency is ignored", "has no effect", help);
+            } else {
+                out.extend(
+                    placement
+                        .nodes(other)
+                        .iter()
+                        .map(|node| self.dependency(cx, node, other, entry)),
+                );
+            }
+        }
+        out
     }
-    Declaration::text("memory", service.key_span, "2GiB")
+
+    fn dependency(
+        &self,
+        cx: &ComposeContext,
+        node: &str,
+        service: &str,
+        entry: &Yaml,
+    ) -> Declaration {
+        let (span, members) = (
+            entry.key_span,
+            self.placement.members(self.placement.owner(service)),
+        );
+        // A node is ready once its jobs have completed, and its other programs never do.
+        let is_job = |member: &&str| self.is_awaited(member, "completed");
+        let state = match condition(entry) {
+            "completed" if !members.iter().all(is_job) => "healthy",
+            // The node has started with its first program, which may be another one.
+            "started"
+                if members.len() > 1 && (members[0] != service || members.iter().any(is_job)) =>
+            {
+                "healthy"
+            }
+            state => state,
+        };
+        // Docker checks health at intervals, and so usually misses a server that an entry point runs
+        // briefly during its set-up, as PostgreSQL's does. chaosrun sees that one at once.
+        // It also takes a while to start a container, which gives the dependency a head start.
+        let delay = match state {
+            "healthy" => Some("5s"),
+            "started" if cx.has_model_3 => Some("500ms"),
+            _ => None,
+        };
+        let delay = delay.map(|delay| Declaration::text("delay", span, delay));
+        let state = Declaration::text("condition", span, state);
+        Declaration::text("depends-on", span, node)
+            .with([state])
+            .with(delay)
+    }
+
+    /// The memory for the services of one node. Set-up jobs end before the others start.
+    fn memory(&self, members: &[&str]) -> Declaration {
+        let limit = |name: &&str| {
+            let service = &self.services[name];
+            let limits = [
+                &service["deploy"]["resources"]["limits"]["memory"],
+                &service["mem_limit"],
+            ];
+            limits.into_iter().find_map(|limit| {
+                let bytes = limit
+                    .text()
+                    .and_then(scalars::size_bytes)
+                    .filter(|bytes| *bytes > 0)?;
+                Some((bytes.div_ceil(1 << 20), limit.span))
+            })
+        };
+        let (own, span) =
+            limit(&members[0]).unwrap_or((DEFAULT_MEMORY_MIB, self.services[members[0]].key_span));
+        let (mut together, mut alone) = (own.max(MIN_MEMORY_MIB), 0);
+        for sidecar in &members[1..] {
+            let mib = limit(sidecar).map_or(MIN_MEMORY_MIB, |(mib, _)| mib);
+            match network_owner(&self.services[sidecar]) {
+                Some(_) => together = together.saturating_add(mib),
+                None => alone = alone.max(mib),
+            }
+        }
+        let text = match together.max(alone) {
+            DEFAULT_MEMORY_MIB if limit(&members[0]).is_none() => "2GiB".to_owned(),
+            mib => format!("{mib}MiB"),
+        };
+        Declaration::text("memory", span, text)
+    }
+}
+
+fn sysctls(cx: &ComposeContext, node: &Yaml) -> Option<Declaration> {
+    let entries = node
+        .entries()
+        .filter_map(|(name, value)| Some(Declaration::text(name, value.key_span, value.text()?)));
+    let all = Declaration::bare("sysctl", node.span).with(entries);
+    Some(all).filter(|all| cx.has_model_3 && !all.children.is_empty())
+}
+
+/// The subnet of a network that was created outside the project, as far as its static addresses tell.
+fn implied_subnet(project: &Yaml, network: &str) -> Option<Declaration> {
+    project["networks"][network]
+        .entry("external")
+        .filter(|it| it.flag() != Some(false))?;
+    let mut addresses = project["services"]
+        .entries()
+        .map(|(_, it)| &it["networks"][network]["ipv4_address"]);
+    addresses.find_map(|address| {
+        let [first, second, ..] = address.text()?.parse::<std::net::Ipv4Addr>().ok()?.octets();
+        Some(Declaration::text(
+            "subnet",
+            address.span,
+            format!("{first}.{second}.0.0/16"),
+        ))
+    })
 }
 
 fn subnet(cx: &mut ComposeContext, network: &Yaml) -> Option<Declaration> {

@@ -1,11 +1,15 @@
 //! Decides whether each mount becomes a copied file, a disk, a shared volume or a tmpfs.
 
+mod origin;
+
 use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
 
-use crate::context::{ComposeContext, clean, clip};
+use self::origin::{MountOrigin, mount_entries, service_mounts};
+use crate::context::{ComposeContext, clip};
+use crate::placement::ServicePlacement;
 use crate::scalars::{self, MAX_NAME, NameAllocator};
-use crate::yaml::{Yaml, YamlValue};
+use crate::yaml::Yaml;
 use crate::{ComposeSpan, Declaration};
 
 pub(crate) const DISK_SIZE: &str = "4GiB";
@@ -13,26 +17,9 @@ pub(crate) const DISK_SIZE: &str = "4GiB";
 const MAX_DISK_NAME: usize = 20;
 /// Mounts are compared in pairs.
 const MAX_MOUNTS: usize = 2048;
-/// Host paths that describe the running system, with everything below them.
-const SYSTEM_TREES: &[&str] = &[
-    "/dev",
-    "/proc",
-    "/sys",
-    "/etc/localtime",
-    "/etc/timezone",
-    "/lib/modules",
-    "/var/lib/docker",
-];
-
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-enum MountOrigin<'a> {
-    Anonymous,
-    Volume(&'a str),
-    Directory { path: &'a Path, exists: bool },
-    File(&'a Path),
-    Content(String),
-    Tmpfs { options: String },
-}
+/// Where a node has the root directories of its sidecars.
+const SIDECARS: &str = "/.chaosrun/sidecars";
+const SHARED_MEMORY: &str = "/dev/shm";
 
 struct ServiceMount<'a> {
     service: &'a str,
@@ -57,11 +44,8 @@ impl ServiceMount<'_> {
         }
     }
 
-    /// Whether two different mounts must see each other's writes.
-    fn shares_with(&self, other: &Self) -> bool {
-        if !self.contains(other) && !other.contains(self) {
-            return false;
-        }
+    /// Whether two overlapping mounts must see each other's writes.
+    fn shares_with(&self, other: &Self, is_other_container: bool) -> bool {
         let MountOrigin::Directory { exists, .. } = self.source else {
             return true;
         };
@@ -71,7 +55,7 @@ impl ServiceMount<'_> {
             .any(|mount| mount.target.starts_with("/opt/antithesis"));
         let is_written = !self.is_read_only() || !other.is_read_only();
         let is_same_empty = !exists && self.source == other.source;
-        !holds_tests && is_written && (self.service != other.service || is_same_empty)
+        !holds_tests && is_written && (is_other_container || is_same_empty)
     }
 
     fn preferred_name(&self) -> &str {
@@ -86,7 +70,7 @@ impl ServiceMount<'_> {
     }
 
     /// Declares this mount as a part of the shared volume `name`, whose top directory is that of `root`.
-    fn volume(&self, name: &str, root: &Self) -> Declaration {
+    fn volume(&self, name: &str, root: &Self, at: &str) -> Declaration {
         let span = self.entry.span;
         let subpath = match (&self.source, &root.source) {
             (MountOrigin::Directory { path, .. }, MountOrigin::Directory { path: top, .. }) => {
@@ -98,11 +82,7 @@ impl ServiceMount<'_> {
         let subpath: PathBuf = parts.filter(|part| *part != Component::CurDir).collect();
         let subpath = subpath.to_string_lossy();
         Declaration::text("volume", span, name)
-            .with([Declaration::text(
-                "mount",
-                span,
-                self.target.to_string_lossy(),
-            )])
+            .with([Declaration::text("mount", span, at)])
             .with(
                 self.is_read_only()
                     .then(|| Declaration::flag("read-only", span, true)),
@@ -114,15 +94,30 @@ impl ServiceMount<'_> {
 /// The mounts of all services.
 pub(crate) struct ProjectStorage<'a> {
     project: &'a Yaml,
+    placement: &'a ServicePlacement<'a>,
     mounts: Vec<ServiceMount<'a>>,
     /// The `volume` declarations, by index into `mounts`.
     shared: BTreeMap<usize, Declaration>,
+    /// The mounts that repeat an earlier one of their node, with the index of that.
+    repeats: BTreeMap<usize, usize>,
 }
 
 impl<'a> ProjectStorage<'a> {
-    pub fn new(cx: &mut ComposeContext, project: &'a Yaml) -> Self {
-        let mut mounts = Vec::new();
-        let mut entries = project["services"]
+    pub fn new(
+        cx: &mut ComposeContext,
+        project: &'a Yaml,
+        placement: &'a ServicePlacement<'a>,
+    ) -> Self {
+        let (shared, repeats) = Default::default();
+        let mut storage = Self {
+            project,
+            placement,
+            mounts: Vec::new(),
+            shared,
+            repeats,
+        };
+        let services = &project["services"];
+        let mut entries = services
             .entries()
             .flat_map(|(_, service)| mount_entries(service));
         if let Some((_, entry)) = entries.nth(MAX_MOUNTS) {
@@ -133,70 +128,168 @@ impl<'a> ProjectStorage<'a> {
                 "limit reached here",
                 "mount a common parent directory",
             );
-        } else {
-            mounts.extend(
-                project["services"]
-                    .keys()
-                    .flat_map(|name| service_mounts(cx, project, name)),
+            return storage;
+        }
+        storage.mounts.extend(
+            services
+                .keys()
+                .flat_map(|name| service_mounts(cx, project, name)),
+        );
+        storage.find_sharing(cx);
+        storage
+    }
+
+    /// Finds the mounts that must see each other's writes, and decides how they do.
+    fn find_sharing(&mut self, cx: &mut ComposeContext) {
+        let numbered = || self.mounts.iter().enumerate();
+        let mut remote = Vec::new();
+        for (index, mount) in numbered() {
+            let has_replicas = self.placement.nodes(mount.service).len() > 1;
+            let overlapping =
+                || numbered().filter(|(_, other)| mount.contains(other) || other.contains(mount));
+            let is_shared =
+                |(other_index, other): (usize, &ServiceMount)| match index == other_index {
+                    true => has_replicas && mount.shares_with(other, true),
+                    false => mount.shares_with(other, mount.service != other.service),
+                };
+            if !overlapping().any(is_shared) {
+                continue;
+            }
+            let is_local = |(_, other): (usize, &ServiceMount)| {
+                self.placement.owner(other.service) == self.placement.owner(mount.service)
+                    && other.source == mount.source
+                    && other.entry["volume"]["subpath"].is_null()
+            };
+            if !cx.has_model_3 || has_replicas || !overlapping().all(is_local) {
+                remote.push((index, mount));
+                continue;
+            }
+            // This is the order in which init mounts them.
+            let members = self.placement.members(self.placement.owner(mount.service));
+            let order = |(_, it): &(usize, &ServiceMount<'a>)| {
+                (
+                    members.iter().position(|member| *member == it.service),
+                    it.target.components().count(),
+                )
+            };
+            let first = overlapping().min_by_key(order).map(|(first, _)| first);
+            self.repeats.extend(
+                first
+                    .filter(|first| *first != index)
+                    .map(|first| (index, first)),
             );
         }
-        let numbered = || mounts.iter().enumerate();
-        let mut sharing: Vec<_> = numbered()
-            .filter(|(i, mount)| numbered().any(|(j, other)| *i != j && mount.shares_with(other)))
-            .collect();
         // A directory sorts directly before everything in it.
-        sharing.sort_by_key(|(_, mount)| &mount.source);
+        remote.sort_by_key(|(_, mount)| &mount.source);
         let mut names = NameAllocator::new(&[], MAX_NAME);
-        let mut shared = BTreeMap::new();
         let mut current: Option<(&ServiceMount, String)> = None;
-        for (index, mount) in sharing {
+        for (index, mount) in remote {
             current.take_if(|(root, _)| !root.contains(mount));
+            if current.is_none() && cx.has_model_3 && matches!(mount.source, MountOrigin::Volume(_))
+            {
+                let message = format!(
+                    "the volume `{}` can't lose data",
+                    clip(mount.preferred_name())
+                );
+                let help =
+                    "several nodes mount it, so it is on a file server that no fault affects";
+                cx.warn(mount.entry.span, &message, "shared", help);
+            }
             let (root, name) =
                 current.get_or_insert_with(|| (mount, names.assign(mount.preferred_name())));
-            shared.insert(index, mount.volume(name, root));
-        }
-        Self {
-            project,
-            mounts,
-            shared,
+            self.shared
+                .insert(index, mount.volume(name, root, &self.path(mount)));
         }
     }
 
-    /// Returns a service's declarations for its guest and for its node, with outer mounts first.
-    pub fn declare(
-        &self,
-        cx: &mut ComposeContext,
-        service: &str,
-    ) -> (Vec<Declaration>, Vec<Declaration>) {
-        let (mut guest, mut node) = (Vec::new(), Vec::new());
-        let mut names = NameAllocator::new(&["root"], MAX_DISK_NAME);
-        for (index, mount) in self
-            .mounts
+    /// The path of a mount point on its node.
+    fn path(&self, mount: &ServiceMount) -> String {
+        format!(
+            "{}{}",
+            self.root(mount.service),
+            mount.target.to_string_lossy()
+        )
+    }
+
+    /// The path of a service's root directory on its node, without a final slash.
+    fn root(&self, service: &str) -> String {
+        let guest = self
+            .placement
+            .guest(service)
+            .filter(|_| self.placement.owner(service) != service);
+        guest.map_or(String::new(), |guest| format!("{SIDECARS}/{guest}"))
+    }
+
+    fn of_service(&self, service: &str) -> impl Iterator<Item = (usize, &ServiceMount<'a>)> {
+        self.mounts
             .iter()
             .enumerate()
-            .filter(|(_, mount)| mount.service == service)
-        {
+            .filter(move |(_, mount)| mount.service == service)
+    }
+
+    /// The `file` declarations of a service's guest, with outer mounts first.
+    pub fn files(&self, cx: &ComposeContext, service: &str) -> Vec<Declaration> {
+        let own = self
+            .of_service(service)
+            .filter(|(index, _)| !self.repeats.contains_key(index));
+        let files = own.filter_map(|(index, mount)| {
             let span = mount.entry.span;
-            let target = &*mount.target.to_string_lossy();
-            let file = Declaration::text("file", span, target);
-            node.extend(self.shared.get(&index).cloned());
-            match &mount.source {
-                MountOrigin::File(path) | MountOrigin::Directory { path, exists: true } => {
-                    guest.push(file.with([
-                        cx.host_path("from", span, path),
-                        Declaration::flag("replace", span, true),
-                    ]));
-                }
+            let file = Declaration::text("file", span, mount.target.to_string_lossy());
+            let path = match &mount.source {
+                MountOrigin::File(path) | MountOrigin::Directory { path, exists: true } => path,
                 MountOrigin::Content(text) => {
-                    guest.push(file.with([Declaration::text("content", span, text)]))
+                    return Some(file.with([Declaration::text("content", span, text)]));
                 }
-                MountOrigin::Tmpfs { options } => {
-                    let options =
-                        (!options.is_empty()).then(|| Declaration::text("options", span, options));
-                    node.push(Declaration::text("tmpfs", span, target).with(options));
+                _ => return None,
+            };
+            let is_bind = cx.has_model_3 && mount.entry["type"].text() == Some("bind");
+            let how = match is_bind && !self.shared.contains_key(&index) {
+                true => Declaration::text(
+                    "bind",
+                    span,
+                    if mount.is_read_only() {
+                        "read-only"
+                    } else {
+                        "writable"
+                    },
+                ),
+                false => Declaration::flag("replace", span, true),
+            };
+            Some(file.with([cx.host_path("from", span, path), how]))
+        });
+        files.collect()
+    }
+
+    /// The mounts of the node of `owner`, with outer ones first.
+    pub fn mounts(&self, cx: &mut ComposeContext, owner: &'a str) -> Vec<Declaration> {
+        let (mut out, members) = (Vec::new(), self.placement.members(owner));
+        let mut names = NameAllocator::new(&["root"], MAX_DISK_NAME);
+        for (index, mount) in members.iter().flat_map(|member| self.of_service(member)) {
+            let (span, target) = (mount.entry.span, self.path(mount));
+            let first = self
+                .repeats
+                .get(&index)
+                .map(|first| self.path(&self.mounts[*first]));
+            out.extend(match (&mount.source, first) {
+                _ if self.shared.contains_key(&index) => self.shared.get(&index).cloned(),
+                (_, Some(first)) => {
+                    let read_only = mount
+                        .is_read_only()
+                        .then(|| Declaration::flag("read-only", span, true));
+                    let bind = Declaration::text("bind", span, target);
+                    Some(
+                        bind.with([Declaration::text("from", span, first)])
+                            .with(read_only),
+                    )
                 }
-                _ if self.shared.contains_key(&index) => {}
-                source => {
+                (
+                    MountOrigin::File(_)
+                    | MountOrigin::Directory { exists: true, .. }
+                    | MountOrigin::Content(_),
+                    _,
+                ) => None,
+                (MountOrigin::Tmpfs { options }, _) => Some(tmpfs(span, &target, options)),
+                (source, _) => {
                     if let MountOrigin::Directory { path, .. } = source
                         && (mount.is_read_only() || path.extension().is_some())
                     {
@@ -208,17 +301,32 @@ impl<'a> ProjectStorage<'a> {
                             help,
                         );
                     }
-                    node.push(disk(&names.assign(mount.preferred_name()), span, target));
+                    Some(disk(&names.assign(mount.preferred_name()), span, &target))
                 }
+            });
+        }
+        for member in members.iter().filter(|_| cx.has_model_3) {
+            let size = &self.project["services"][member]["shm_size"];
+            let is_taken = self
+                .of_service(member)
+                .any(|(_, mount)| mount.target == Path::new(SHARED_MEMORY));
+            if let Some(bytes @ 1..) = size
+                .text()
+                .and_then(scalars::size_bytes)
+                .filter(|_| !is_taken)
+            {
+                let target = self.root(member) + SHARED_MEMORY;
+                out.push(tmpfs(size.span, &target, &format!("size={bytes}")));
             }
         }
-        node.push(disk(
-            "root",
-            self.project["services"][service].key_span,
-            "/",
-        ));
-        (guest, node)
+        out.push(disk("root", self.project["services"][owner].key_span, "/"));
+        out
     }
+}
+
+fn tmpfs(span: ComposeSpan, target: &str, options: &str) -> Declaration {
+    let options = (!options.is_empty()).then(|| Declaration::text("options", span, options));
+    Declaration::text("tmpfs", span, target).with(options)
 }
 
 fn disk(name: &str, span: ComposeSpan, target: &str) -> Declaration {
@@ -229,182 +337,4 @@ fn disk(name: &str, span: ComposeSpan, target: &str) -> Declaration {
     ];
     Declaration::text("disk", span, name)
         .with(settings.map(|(key, text)| Declaration::text(key, span, text)))
-}
-
-fn mount_entries(service: &Yaml) -> impl Iterator<Item = (&'static str, &Yaml)> {
-    let keys = ["configs", "secrets", "tmpfs", "volumes"].into_iter();
-    keys.flat_map(|key| service[key].items().iter().map(move |entry| (key, entry)))
-}
-
-fn service_mounts<'a>(
-    cx: &mut ComposeContext,
-    project: &'a Yaml,
-    service: &'a str,
-) -> Vec<ServiceMount<'a>> {
-    let split_tmpfs = |entry: &'a Yaml| {
-        let text = entry.text().unwrap_or_default();
-        text.split_once(':').unwrap_or((text, ""))
-    };
-    let mut by_target = BTreeMap::new();
-    for (key, entry) in mount_entries(&project["services"][service]) {
-        let target = entry["target"].non_empty();
-        let name = target.or(entry["source"].text()).unwrap_or_default();
-        let target = clean(&match key {
-            "configs" => Path::new("/").join(name),
-            "secrets" => Path::new("/run/secrets").join(name),
-            "tmpfs" => split_tmpfs(entry).0.into(),
-            _ => target.unwrap_or_default().into(),
-        });
-        if target.is_relative() || target.parent().is_none() {
-            cx.invalid(
-                entry.span,
-                key,
-                "a target that is an absolute path other than `/`",
-            );
-        } else {
-            by_target.insert(target, (key, entry));
-        }
-    }
-    let mounts = by_target.into_iter().filter_map(|(target, (key, entry))| {
-        let source = match (key, entry["type"].text()) {
-            ("configs" | "secrets", _) => secret_source(cx, project, key, entry)?,
-            ("tmpfs", _) => MountOrigin::Tmpfs {
-                options: split_tmpfs(entry).1.to_owned(),
-            },
-            (_, Some("tmpfs")) => MountOrigin::Tmpfs {
-                options: tmpfs_options(cx, entry),
-            },
-            (_, Some("bind")) => bind_source(cx, entry)?,
-            _ => volume_source(cx, &project["volumes"], &entry["source"])?,
-        };
-        Some(ServiceMount {
-            service,
-            target,
-            source,
-            entry,
-        })
-    });
-    mounts.collect()
-}
-
-fn volume_source<'a>(
-    cx: &mut ComposeContext,
-    volumes: &'a Yaml,
-    source: &'a Yaml,
-) -> Option<MountOrigin<'a>> {
-    let Some(key) = source.non_empty() else {
-        return Some(MountOrigin::Anonymous);
-    };
-    let Some(volume) = volumes.entry(key) else {
-        cx.undefined(source.span, "volume", key, volumes.keys());
-        return None;
-    };
-    // Definitions with the same `name` are one volume.
-    let first = volume["name"].non_empty().and_then(|name| {
-        volumes
-            .entries()
-            .find(|(_, other)| other["name"].text() == Some(name))
-    });
-    Some(MountOrigin::Volume(first.map_or(key, |(key, _)| key)))
-}
-
-fn bind_source<'a>(cx: &mut ComposeContext, entry: &'a Yaml) -> Option<MountOrigin<'a>> {
-    let Some(source) = entry["source"].non_empty() else {
-        cx.invalid(entry.span, "volumes", "a `source` for a bind mount");
-        return None;
-    };
-    let path = Path::new(source);
-    // A project may itself be in a place such as /dev/shm.
-    let is_own = path.starts_with(&cx.project_directory) && cx.project_directory.parent().is_some();
-    let is_system = matches!(source, "/" | "/run" | "/var/run")
-        || source.ends_with(".sock")
-        || (!is_own && SYSTEM_TREES.iter().any(|tree| path.starts_with(tree)));
-    let may_create =
-        !entry["bind"].is_null() && entry["bind"]["create_host_path"].flag() != Some(false);
-    match (!is_system).then(|| path.metadata()) {
-        Some(Ok(found)) if found.is_dir() => {
-            return Some(MountOrigin::Directory { path, exists: true });
-        }
-        Some(Ok(found)) if found.is_file() => return Some(MountOrigin::File(path)),
-        Some(Err(error)) if error.kind() == std::io::ErrorKind::NotFound && may_create => {
-            return Some(MountOrigin::Directory {
-                path,
-                exists: false,
-            });
-        }
-        Some(Err(error)) => {
-            let help = "the source must exist, unless `bind` has `create_host_path: true`";
-            cx.error(
-                entry["source"].span,
-                &format!("can't mount `{}`: {error}", clip(source)),
-                "bind source",
-                help,
-            );
-        }
-        _ => {
-            let help =
-                "a node can't reach the host's system; the service sees its own files at this path";
-            cx.warn(
-                entry["source"].span,
-                &format!("the mount of `{}` is skipped", clip(source)),
-                "not mounted",
-                help,
-            );
-        }
-    }
-    None
-}
-
-fn secret_source<'a>(
-    cx: &mut ComposeContext,
-    project: &'a Yaml,
-    key: &str,
-    entry: &Yaml,
-) -> Option<MountOrigin<'a>> {
-    let (kind, name) = (key.trim_end_matches('s'), entry["source"].text()?);
-    let Some(definition) = project[key].entry(name) else {
-        cx.undefined(entry["source"].span, kind, name, project[key].keys());
-        return None;
-    };
-    if let Some(path) = definition["file"].non_empty() {
-        return Some(MountOrigin::File(Path::new(path)));
-    }
-    let content = definition["content"].text().map(str::to_owned);
-    let Some(content) = content.or_else(|| cx.variable(definition["environment"].non_empty()?))
-    else {
-        let help = "give it a `file`, or an `environment` variable that is set";
-        cx.error(
-            definition.span,
-            &format!("{kind} `{}` has no value", clip(name)),
-            "defined here",
-            help,
-        );
-        return None;
-    };
-    cx.charge(content.len(), Some(entry.span))?;
-    Some(MountOrigin::Content(content))
-}
-
-fn tmpfs_options(cx: &mut ComposeContext, entry: &Yaml) -> String {
-    let size = entry["tmpfs"]["size"].text().and_then(scalars::size_bytes);
-    let mut options = Vec::from_iter(
-        size.filter(|size| *size > 0)
-            .map(|size| format!("size={size}")),
-    );
-    let mode = &entry["tmpfs"]["mode"];
-    let radix = if matches!(mode.value, YamlValue::Number(_)) {
-        10
-    } else {
-        8
-    };
-    match mode
-        .non_empty()
-        .map(|text| u32::from_str_radix(text, radix))
-    {
-        None => {}
-        Some(Ok(bits @ ..=0o7777)) => options.push(format!("mode={bits:o}")),
-        Some(_) => cx.invalid(mode.span, "mode", "permissions in octal, such as `01777`"),
-    }
-    options.extend((entry["read_only"].flag() == Some(true)).then(|| "ro".to_owned()));
-    options.join(",")
 }

@@ -97,7 +97,7 @@ impl<'a> ImageFetcher<'a> {
         let digest = self.pull(&image, None)?;
         let pinned = add_pin(lock_file, &image.whole(), &digest);
         (self.note)(&match &pinned {
-            Ok(_) => format!("pinned {image} in {}", lock_file.display()),
+            Ok(_) => format!("pinned {image} in {}", without_detours(lock_file).display()),
             Err(error) => format!(
                 "{image} is not pinned: cannot write {}: {error}",
                 lock_file.display()
@@ -246,4 +246,16 @@ fn find_local<'a>(
         }
     }
     None
+}
+
+/// A path for display, without the directories that it enters and leaves again.
+fn without_detours(path: &Path) -> std::path::PathBuf {
+    let mut short = std::path::PathBuf::new();
+    for part in path.components() {
+        match part {
+            std::path::Component::ParentDir if short.file_name().is_some() => _ = short.pop(),
+            part => short.push(part),
+        }
+    }
+    short
 }

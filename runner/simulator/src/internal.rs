@@ -9,6 +9,7 @@ pub use crate::explore::driver::drive_observed;
 pub use crate::explore::islands::MAX_ISLANDS;
 pub use crate::explore::islands::epoch::{EpochExecutor, EpochRequest, EpochResult, IslandState};
 pub use crate::explore::islands::schedule::{EXCHANGE_LAG, EpochId, EpochSchedule, IslandProgress};
+pub use crate::explore::reproducer::relative_path;
 pub use crate::explore::search::exchange::EpochReport;
 pub use crate::explore::search::failures::FailureCandidate;
 pub use crate::explore::search::portfolio::Portfolio;
@@ -21,6 +22,7 @@ pub use crate::replay::timeline::transitions::{ThreadTransition, in_user_mode};
 pub use crate::run::hash_chain::{push_link, same_link};
 pub use crate::run::injector::permits::is_search_source;
 pub use crate::run::logs::captures::MAX_CAPTURE_BYTES;
+pub use crate::run::logs::new_errors::new_errors;
 pub use crate::run::logs::notes::{
     CONSOLE_TAIL, console_tail, notes, probe_failure, program_ended, with_startup_details,
 };

@@ -52,6 +52,7 @@ fn servers(plan: &Plan, clients: &BTreeSet<String>) -> Vec<usize> {
     };
     let is_client = |node: &NodeSpec| {
         node.name == WORKLOAD_NODE
+            || node.runs_suite
             || clients.contains(&node.name)
             || node.roles.iter().any(|role| role == "client")
             || node.workloads.iter().any(has_tests)

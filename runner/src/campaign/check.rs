@@ -89,15 +89,6 @@ pub(crate) fn check_files(files: &[ScenarioFile], options: CheckOptions) -> Vec<
     all
 }
 
-/// Parses a scenario file and its includes.
-fn load_file(file: &ScenarioFile, no_build: bool) -> LoadedFile {
-    match (no_build, file.in_directory) {
-        (true, in_directory) => scenario::load_confined(&file.path, in_directory),
-        (false, true) => scenario::load_found(&file.path),
-        (false, false) => scenario::load(&file.path),
-    }
-}
-
 fn canonical(path: &Path) -> PathBuf {
     path.canonicalize().unwrap_or_else(|_| path.to_owned())
 }
@@ -108,7 +99,7 @@ fn check(file: &ScenarioFile, options: CheckOptions) -> CheckedFile {
         model,
         no_build,
     } = options;
-    let mut loaded = load_file(file, no_build);
+    let mut loaded = scenario::load_with_model(&file.path, file.in_directory, no_build, model);
     let files = MemoizedFiles::new(HostFiles {
         kernels: if presence_only {
             BTreeMap::new()

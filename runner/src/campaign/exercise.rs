@@ -189,7 +189,8 @@ impl<'a> ExerciseAudit<'a> {
             true => format!("`{name}` {}", failure_to_act(counts)),
             false if matches!(&trigger.trigger, FaultTrigger::Call(call) if call.file.is_some()) => {
                 format!(
-                    "the trigger never fired, so `{name}` was never injected (`file` is the path with which a file \
+                    "the trigger never fired, so `{name}` was never injected (`file` is the path with \
+                     which a file \
                  was opened; `chaosrun strace` lists the calls)"
                 )
             }

@@ -13,7 +13,7 @@ use super::output::{OutputDir, SCENARIO, writing};
 use super::recompile::compile_derived;
 use super::scenario::SelectedScenario;
 use super::site::JobSite;
-use super::sweep::{ReplayMode, Sweep};
+use super::sweep::{ReplayMode, Sweep, mark_interrupted};
 use crate::explore::minimize::{Minimized, claims_minimality};
 use crate::explore::reproducer::{Reproducer, scenario_text};
 use crate::export::ExportKind;
@@ -59,6 +59,16 @@ pub(super) struct FindingCandidate<'a> {
     pub from_search: bool,
     /// A further copy of the scenario to write, for use as a regression test.
     pub keep: Option<KeptScenario<'a>>,
+}
+
+/// Why a scenario that includes the user's is run.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum DerivedRun {
+    Finding {
+        quiet: bool,
+    },
+    /// To see whether the tests pass without faults.
+    Control,
 }
 
 /// Where `minimize --keep` writes a finding's scenario.
@@ -180,23 +190,26 @@ impl FindingCandidate<'_> {
         minimized: Option<&Minimized>,
         quiet: bool,
     ) -> Result<RunReport, CampaignError> {
-        let mut report =
-            self.sweep
-                .run_derived_with(out_dir, scenario, quiet, |sweep, report| {
-                    // With more faults than it needs, the last crash may have nothing to do with the failure.
-                    if !quiet
-                        && (minimized.is_some_and(|minimized| minimized.complete)
-                            || report
-                                .findings
-                                .first()
-                                .is_some_and(|it| it.faults.steps.len() == 1)
-                            || !self.sweep.selected.plan().faults.exhaustive.is_empty())
-                    {
-                        sweep
-                            .campaign
-                            .waiting_for("explaining the failure", || sweep.explain_crash(report));
-                    }
-                })?;
+        let mut report = self.sweep.run_derived_with(
+            out_dir,
+            scenario,
+            DerivedRun::Finding { quiet },
+            |sweep, report| {
+                // With more faults than it needs, the last crash may have nothing to do with the failure.
+                if !quiet
+                    && (minimized.is_some_and(|minimized| minimized.complete)
+                        || report
+                            .findings
+                            .first()
+                            .is_some_and(|it| it.faults.steps.len() == 1)
+                        || !self.sweep.selected.plan().faults.exhaustive.is_empty())
+                {
+                    sweep
+                        .campaign
+                        .waiting_for("explaining the failure", || sweep.explain_crash(report));
+                }
+            },
+        )?;
         self.annotate(&mut report, minimized);
         Ok(report)
     }
@@ -319,15 +332,15 @@ impl Sweep<'_> {
         scenario: (&str, u64),
         quiet: bool,
     ) -> Result<RunReport, CampaignError> {
-        self.run_derived_with(out_dir, scenario, quiet, |_, _| {})
+        self.run_derived_with(out_dir, scenario, DerivedRun::Finding { quiet }, |_, _| {})
     }
 
     /// Like [`Self::run_derived`], but lets `complete` add to the report with the sweep of that scenario.
-    fn run_derived_with(
+    pub fn run_derived_with(
         &self,
         out_dir: &OutputDir,
         (text, seed): (&str, u64),
-        quiet: bool,
+        purpose: DerivedRun,
         complete: impl FnOnce(&Sweep<'_>, &mut RunReport),
     ) -> Result<RunReport, CampaignError> {
         let file = out_dir
@@ -362,17 +375,21 @@ impl Sweep<'_> {
             out_dir,
             seeds: vec![seed],
             other_runs: ReachabilityTally::default(),
-            record: true,
+            record: purpose != DerivedRun::Control,
             replays: ReplayMode::None,
-            quiet,
+            quiet: purpose == DerivedRun::Finding { quiet: true },
             // Otherwise Ctrl-C would turn the failure into an inconclusive run without a recording.
-            interruptible: false,
+            interruptible: purpose == DerivedRun::Control,
             site: JobSite::Local,
             from: None,
             known: None,
             ..*self
         };
-        let mut report = sweep.reports()?.pop().expect("a run has a report");
+        let mut report = sweep.reports()?.pop().unwrap_or_else(|| {
+            let mut report = sweep.empty_report(seed);
+            mark_interrupted(&mut report, "the seeds");
+            report
+        });
         complete(&sweep, &mut report);
         Ok(report)
     }

@@ -10,14 +10,13 @@ use chaosrun_simulator::internal::{
 };
 
 use crate::replay::compare::{HashDivergence, ReplayResult};
-use crate::run::injector::fault_to_kdl;
 use crate::run::{RunEndReason, RunOutcome};
 use chaosrun_vmm::engine::EngineError;
 
+use super::fault_steps::{fault_schedule, first_errors};
 use crate::executor::TaskError;
 use crate::outcome::event::{RunEvent, RunEventKind};
 use crate::outcome::excerpt::{lead_up, may_explain_failure};
-use crate::outcome::finding::{FaultSchedule, FaultStep};
 use crate::outcome::model::{
     ErrorCause, EvaluationCounts, Evidence, FileLocation, HostTiming, PropertyKind, PropertyResult,
     RunInfo, RunReport, SkippedProperty, TimelinePoint, ToolError, Verdict,
@@ -59,7 +58,13 @@ pub fn build_report(
         let declared = origins.properties.get(&result.name).map(location);
         report.properties.push(result.to_property(declared));
         let number = report.findings.len() as u32 + 1;
-        let (faults, mut later_faults) = fault_schedule(outcome, result);
+        let (faults, mut later_faults) = match result.verdict {
+            Verdict::Fail => fault_schedule(
+                &outcome.events,
+                result.moment.as_ref().map_or(u64::MAX, |at| at.vtime_ns),
+            ),
+            _ => Default::default(),
+        };
         later_faults.retain(|_| result.other_symptoms().next().is_some());
         let finding = result.to_finding(
             number,
@@ -206,6 +211,9 @@ pub fn trim_outcome(outcome: &mut RunOutcome) {
             );
         }
     }
+    if !needed.is_empty() {
+        needed.extend(first_errors(&outcome.events).map(|(seq, _)| seq));
+    }
     outcome.events.retain(|event| {
         let is_kept = match &event.kind {
             RunEventKind::Guest { name, .. } => name == PROBE_EVENT,
@@ -285,28 +293,6 @@ fn is_continuation_line<'a>(
     indented.remove(&(node, program));
     indented.remove(&(node, ""));
     false
-}
-
-/// The faults injected before a failure, and those after it.
-fn fault_schedule(outcome: &RunOutcome, result: &CheckResult) -> (FaultSchedule, Vec<FaultStep>) {
-    let time_ns = result
-        .moment
-        .as_ref()
-        .map_or(u64::MAX, |time_ns| time_ns.vtime_ns);
-    let injected = outcome.events.iter().filter_map(|event| match &event.kind {
-        RunEventKind::Fault(record) => record.fault.is_start().then(|| FaultStep {
-            at_ns: event.vtime_ns,
-            fault: fault_to_kdl(&record.fault),
-        }),
-        _ => None,
-    });
-    let (steps, later): (Vec<_>, _) = injected.partition(|step| step.at_ns <= time_ns);
-    let before = FaultSchedule {
-        minimal: false,
-        original_count: steps.len() as u64,
-        steps,
-    };
-    (before, later)
 }
 
 /// Adds the built-in `replay-is-identical` property.

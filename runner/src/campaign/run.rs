@@ -319,6 +319,13 @@ impl Campaign {
             seeds,
             is_search,
         });
+        if let StartPoint::PowerOn = start
+            && let Some(report) = sweep.failed_control()?
+        {
+            let mut result = SweepResult::default();
+            result.reports.push(report);
+            return Ok(conclude(&sweep, result));
+        }
         let known = options
             .findings
             .as_ref()

@@ -241,7 +241,10 @@ pub(super) fn run(
             .as_ref()
             .is_some_and(|search| !search.found.is_empty())
     {
-        campaign.note("running each finding once more for the reports; a second Ctrl-C leaves them in findings/");
+        campaign.note(
+            "running each finding once more for the reports; a second Ctrl-C leaves them in \
+             findings/",
+        );
     }
     let mut reports = match &search {
         Some(search) => FindingReporter::new(sweep, &dirs).report_all(search, explore, &budget)?,

@@ -8,6 +8,7 @@ use chaosrun_simulator::internal::MAX_ISLANDS;
 use clap::builder::PossibleValuesParser;
 
 use super::run::CommonRunArgs;
+use super::suite::SuiteArgs;
 use super::{Exit, Failure, units};
 use crate::campaign::{ResumeOptions, RunOptions, SearchOptions};
 use crate::explore::UNLIMITED_ROUNDS;
@@ -48,12 +49,14 @@ impl BudgetArgs {
 /// The options override the scenario's `explore` block.
 #[derive(Debug, clap::Args)]
 pub(super) struct ExploreArgs {
-    /// Scenario files in KDL or TOML, or directories to search for them.
+    /// Scenario files in KDL or TOML, Compose files, or directories to search for them.
     #[arg(required = true)]
     files: Vec<PathBuf>,
     /// After a pass, show that the scenario can fail: inject faults that no system survives.
     #[arg(long, conflicts_with = "partition")]
     canaries: bool,
+    #[command(flatten)]
+    suite: SuiteArgs,
     #[command(flatten)]
     options: CommonRunArgs,
     /// Maximum number of rounds.
@@ -174,7 +177,10 @@ impl ExploreArgs {
             wall_limit_ns: self.wall_limit.or(limits.wall_limit_ns),
         };
         let campaign = self.options.campaign();
-        let scenarios = self.options.load(&campaign, &self.files)?;
+        let scenarios = self.options.load(
+            &campaign,
+            &self.suite.apply(&self.files, options.out.as_deref())?,
+        )?;
         options.canaries = self.canaries;
         let results = campaign.search(scenarios, &search, &options)?;
         self.options.publish_results(results)

@@ -25,6 +25,8 @@ Examples:
   chaosrun new demo                     Create a starter project
   chaosrun raft.kdl                     Run a scenario
   chaosrun scenarios --seeds 1..20      Run every scenario in a directory with 20 seeds
+  chaosrun compose.yaml --load 'api: python load.py' --check 'tests: pytest'
+                                        Run your own tests against a Compose stack, under faults
   chaosrun explore raft.kdl             Search for failures
   chaosrun minimize chaosrun-out/raft   Reduce a failure to the faults that it needs
   chaosrun debug chaosrun-out/raft      Step through a failure

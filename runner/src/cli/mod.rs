@@ -65,6 +65,7 @@ mod shell;
 mod site_progress;
 mod snapshot;
 mod stdio;
+mod suite;
 mod trace;
 mod triage;
 mod units;

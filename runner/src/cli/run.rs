@@ -11,6 +11,7 @@ use super::outputs::{ReportArgs, style};
 use super::progress::say;
 use super::remote::RemoteArgs;
 use super::seeds::SeedsArg;
+use super::suite::SuiteArgs;
 use super::{Exit, Failure, OrExit, print, stdio};
 use crate::campaign::{
     BootMode, Campaign, CampaignOptions, FindingsStore, ReplayMode, RunOptions, RunResults,
@@ -25,17 +26,19 @@ use crate::scenario::vocab::NEWEST_MODEL;
 /// Run scenarios, check their properties and write reports.
 #[derive(Debug, clap::Args)]
 pub(super) struct RunArgs {
-    /// Scenario files (KDL or TOML), or directories to search for them.
+    /// Scenario files (KDL or TOML), Compose files, or directories to search for them.
     #[arg(required_unless_present = "from")]
     files: Vec<PathBuf>,
     /// Resume a snapshot from `chaosrun snapshot take` instead of booting.
     #[arg(long, value_name = "SNAPSHOT",
-          conflicts_with_all = ["files", "seed", "seeds", "filtersets", "partition", "on", "findings"])]
+          conflicts_with_all = ["files", "seed", "seeds", "filtersets", "partition", "on", "findings",
+                                "load", "check"])]
     from: Option<PathBuf>,
     /// After a pass, show that the scenario can fail: inject faults that no system survives.
     #[arg(long, conflicts_with = "partition")]
     canaries: bool,
-
+    #[command(flatten)]
+    suite: SuiteArgs,
     #[command(flatten)]
     options: CommonRunArgs,
 }
@@ -97,7 +100,10 @@ impl RunArgs {
                 .options
                 .publish_results(campaign.run_snapshot(path, &options)?);
         }
-        let scenarios = self.options.load(&campaign, &self.files)?;
+        let scenarios = self.options.load(
+            &campaign,
+            &self.suite.apply(&self.files, options.out.as_deref())?,
+        )?;
         if let Some(hint) = self.options.seeds.and_then(SeedsArg::hint) {
             say(&hint);
         }

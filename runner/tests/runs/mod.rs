@@ -44,6 +44,7 @@ mod signatures;
 mod snapshot_cache;
 mod snapshots;
 mod soundness;
+mod stacks;
 mod starter;
 mod techniques;
 mod test_commands;

@@ -33,6 +33,24 @@ pub const WATCH_HEALTH: &str = "chaosrun:watch-health";
 /// selects the pages, like `keep` of a power loss.
 #[doc(hidden)]
 pub const WRITE_BACK: &str = "chaosrun:write-back";
+/// A built-in `program` that makes init report the node's TCP listeners whenever they change.
+#[doc(hidden)]
+pub const WATCH_PORTS: &str = "chaosrun:watch-ports";
+/// The event with which init reports those `ports`.
+#[doc(hidden)]
+pub const PORTS_EVENT: &str = "chaosrun.ports";
+/// The event with which init reports the end of the `output` of a command that has failed, with its `pid`.
+#[doc(hidden)]
+pub const OUTPUT_EVENT: &str = "chaosrun.output";
+/// The event with which `chaosrun-guest` reports on a `load` or `check` command.
+#[doc(hidden)]
+pub const SUITE_EVENT: &str = "chaosrun.suite";
+/// The guest directory with the root directory of each sidecar.
+#[doc(hidden)]
+pub const SIDECARS: &str = "/.chaosrun/sidecars";
+/// The guest directory with the files that init overlays on the image of each sidecar.
+#[doc(hidden)]
+pub const SIDECAR_FILES: &str = "/.chaosrun/sidecar-files";
 /// The event with which init reports that the service `process` has become `healthy` or not.
 #[doc(hidden)]
 pub const HEALTH_EVENT: &str = "chaosrun.health";
@@ -79,6 +97,19 @@ pub struct NodeSetup {
     pub volume_clients: Vec<Ipv4Addr>,
     /// The configuration that replaces this one for each guest in [`UPGRADES`].
     pub upgrades: BTreeMap<String, NodeConfig>,
+    /// The further containers, each with the serial number of the disk with their image.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[doc(hidden)]
+    pub sidecars: Vec<(String, ContainerSetup)>,
+    /// For each mount point, a path of the node and whether it is read-only. A path that is its own mount
+    /// point stays visible inside other mounts.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    #[doc(hidden)]
+    pub binds: BTreeMap<String, (String, bool)>,
+    /// Kernel parameters.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    #[doc(hidden)]
+    pub sysctls: BTreeMap<String, String>,
 }
 
 /// The settings of a workload that gets namespaces and a cgroup of its own.
@@ -96,4 +127,12 @@ pub struct ContainerSetup {
     pub stop_signal: Option<i32>,
     /// Commands that run in the container, one after the other, each time it has started.
     pub post_start: Vec<Workload>,
+    /// The soft and hard resource limits, by their numbers.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    #[doc(hidden)]
+    pub limits: BTreeMap<u32, (u64, u64)>,
+    /// The root directory of a sidecar.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[doc(hidden)]
+    pub root: Option<String>,
 }

@@ -190,6 +190,27 @@ impl World {
         Self::powered_on(config, NodeDispatcher::with_pool(pool.clone()))
     }
 
+    /// Like [`World::with_thread_pool`], but the nodes in `off` wait for a [`WorldCommand::Start`].
+    ///
+    /// # Errors
+    /// As [`World::new`].
+    #[doc(hidden)]
+    pub fn with_nodes_off(
+        config: WorldConfig,
+        pool: &ThreadPool,
+        off: &[usize],
+    ) -> Result<Self, WorldError> {
+        if off.is_empty() {
+            return Self::with_thread_pool(config, pool);
+        }
+        let code = config.lease_code(None);
+        let mut world = Self::powered_off(config, NodeDispatcher::with_pool(pool.clone()), code)?;
+        world.for_each_node(|node| node.factory.prepare(&node.disks));
+        let mut on = (0..world.nodes.len()).filter(|index| !off.contains(index));
+        on.try_for_each(|index| world.start(index))?;
+        Ok(world)
+    }
+
     fn powered_on(config: WorldConfig, dispatcher: NodeDispatcher) -> Result<Self, WorldError> {
         let code = config.lease_code(None);
         let mut world = Self::powered_off(config, dispatcher, code)?;

@@ -16,7 +16,7 @@ use crate::launch::Launcher;
 use crate::notify::{self, NotifySocket};
 use crate::output::ConsoleOutput;
 use crate::subreaper::Subreaper;
-use crate::{kcov, report, sys};
+use crate::{kcov, report, sidecars, sys};
 
 impl Service {
     pub(super) fn spawn(&mut self) -> io::Result<libc::pid_t> {
@@ -64,7 +64,7 @@ impl Service {
             {
                 eprintln!("init: can't trace the kernel: {error}");
             }
-            service.launch(&mut command, service.role)
+            service.launch(&mut command, None)
         })?;
         self.outputs.extend(output);
         self.subreaper = Some(subreaper);
@@ -84,10 +84,7 @@ impl Service {
                 .map_or_else(Stdio::null, Stdio::from)
         };
         command.args(args).stdout(output()).stderr(output());
-        self.launch(
-            &mut command,
-            self.role.map(|_| ContainerRole::Exec(self.pid())),
-        )
+        self.launch(&mut command, Some(ContainerRole::Exec(self.pid())))
     }
 
     /// A command with the service's environment, in a session of its own.
@@ -96,7 +93,7 @@ impl Service {
         let outputs = || self.lines.iter().flat_map(JsonLinesPipe::variables);
         command.env_clear().envs(ENVIRONMENT).envs(outputs());
         command.envs(&self.config.env).stdin(Stdio::null());
-        if self.role.is_some() {
+        if self.container.is_some() {
             // Images and Compose files set these for local runs, which would hide their assertions.
             command.envs(outputs());
         }
@@ -105,14 +102,14 @@ impl Service {
         command
     }
 
-    /// Starts a command with the service's user and working directory.
+    /// Starts a command with the service's user and working directory. `role` replaces that of a container.
     fn launch(
         &self,
         command: &mut Command,
         role: Option<ContainerRole>,
     ) -> io::Result<libc::pid_t> {
-        if let (Some(setup), Some(role)) = (&self.setup.container, role) {
-            return container::spawn(command, &self.config, setup, role);
+        if let Some((setup, own)) = &self.container {
+            return container::spawn(command, &self.config, setup, role.unwrap_or(*own));
         }
         command.current_dir(self.config.directory.as_deref().unwrap_or("/"));
         if let Some((user, group)) = self.config.user {
@@ -126,6 +123,13 @@ impl Service {
         let Some(path) = self.config.directory.as_deref().map(Path::new) else {
             return Ok(());
         };
+        let root = self
+            .container
+            .as_ref()
+            .and_then(|(container, _)| container.root.as_ref());
+        let path = &root.map_or(path.to_owned(), |root| {
+            sidecars::resolve(Path::new(root), path)
+        });
         if path.exists() {
             return Ok(());
         }

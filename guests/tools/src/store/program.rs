@@ -9,6 +9,8 @@ use std::time::Duration;
 
 use super::StoreProblem;
 
+use crate::sys::{now, time_of};
+
 /// So many bytes from the start of a log, and from its end, go into a report.
 const LOG_BYTES: usize = 1_500;
 /// The limit on a reply. All values together have less than half of it.
@@ -32,21 +34,6 @@ pub struct ChildProgram {
     scanned: usize,
     log: Vec<u8>,
     buffer: Vec<u8>,
-}
-
-fn now() -> Duration {
-    time_of(libc::CLOCK_MONOTONIC)
-}
-
-/// The time of a clock, or zero if it does not exist.
-fn time_of(clock: libc::clockid_t) -> Duration {
-    let mut time = libc::timespec {
-        tv_sec: 0,
-        tv_nsec: 0,
-    };
-    // SAFETY: the result outlives the call.
-    unsafe { libc::clock_gettime(clock, &raw mut time) };
-    Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }
 
 fn nonblocking(pipe: Option<impl Into<OwnedFd>>) -> Option<File> {
@@ -219,7 +206,8 @@ impl ChildProgram {
                     let used = self.cpu_time();
                     if used.saturating_sub(*first_cpu_time.get_or_insert(used)) > busy_limit {
                         return Err(format!(
-                            "printed no line within {busy_limit:?} of CPU time, which is a fifth of its timeout"
+                            "printed no line within {busy_limit:?} of CPU time, which is a fifth of its \
+                             timeout"
                         ));
                     }
                     next_check = deadline.min(now() + BUSY_CHECK_INTERVAL);

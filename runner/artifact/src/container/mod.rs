@@ -6,6 +6,7 @@
 //! order, and `.wh.` whiteouts delete files of lower layers ("Image Layer Filesystem Changeset").
 
 mod archive;
+mod ignore;
 pub(crate) mod layers;
 mod manifest;
 mod resolve;

@@ -10,6 +10,7 @@ use chaosrun_language::plan::container::ImageFacts;
 use chaosrun_language::plan::model::Artifact;
 use chaosrun_registry::{ImageFetcher, PullPolicy};
 
+use super::ignore::IgnoreRules;
 use crate::cache::ProducedArtifact;
 use crate::initrd::Initrd;
 use crate::{ArtifactError, ArtifactProgress, ArtifactStore, HostFiles};
@@ -77,8 +78,18 @@ fn locate(
         } => {
             // Neither a commit, a new pin nor a report changes the image. What git ignores may: a Dockerfile
             // often copies the output of a build.
+            let rules = IgnoreRules::of_build(&request.path, dockerfile.as_deref());
+            let is_ignored = |path: &Path| {
+                // The builder reads these even if they are ignored.
+                let is_recipe = ["Dockerfile", "Containerfile", ".dockerignore"]
+                    .iter()
+                    .any(|it| path.ends_with(it));
+                let inside = path.strip_prefix(&request.path).ok().filter(|_| !is_recipe);
+                inside.is_some_and(|inside| rules.excludes(inside, path.is_dir()))
+            };
             let is_input = |path: &Path| {
-                !crate::generated::is_output_dir(path)
+                !is_ignored(path)
+                    && !crate::generated::is_output_dir(path)
                     && !path.ends_with(".git")
                     && !path.ends_with("chaosrun.lock")
             };

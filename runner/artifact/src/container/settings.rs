@@ -89,6 +89,7 @@ pub(crate) fn facts(config: &[u8], root: &Initrd) -> ImageFacts {
                 .split('/')
                 .any(|name| Role::of(name).is_some())
         }),
+        has_only_added_tests: false,
         is_for_antithesis: ["/opt/antithesis", "/usr/lib/libvoidstar.so"]
             .iter()
             .any(|path| root.contains(root.resolve(path))),

@@ -47,6 +47,13 @@ impl Initrd {
         }
     }
 
+    /// Sets the user and group IDs of all entries.
+    pub(crate) fn set_all_owners(&mut self, owner: (u32, u32)) {
+        self.inodes
+            .values_mut()
+            .for_each(|inode| inode.owner = owner);
+    }
+
     /// The inode at `path`, for changing its attributes.
     pub(crate) fn get_mut(&mut self, path: &[u8]) -> Option<&mut Inode> {
         self.inodes

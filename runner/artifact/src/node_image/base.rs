@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::modules::ModuleIndex;
-use super::{ImageBuilder, NodeKernel};
+use super::{ImageBuilder, NodeKernel, binds};
 use crate::cache::ProducedArtifact;
 use crate::container::{self, ContainerSettings};
 use crate::disk_image::DiskFile;
@@ -89,6 +89,8 @@ pub(super) struct AddedTree<'a> {
     hash: String,
     bytes: u64,
     file: &'a AddedFile,
+    /// The user that the scenario gives the guest.
+    user: Option<&'a str>,
 }
 
 /// Whether an added file exceeds [`LARGE_FILE`].
@@ -111,6 +113,7 @@ impl ImageBuilder<'_> {
     pub(super) fn large_additions<'a>(
         &self,
         files: impl Iterator<Item = &'a AddedFile>,
+        user: Option<&'a str>,
     ) -> Result<Vec<AddedTree<'a>>, ArtifactError> {
         let mut found = Vec::new();
         for file in files {
@@ -135,11 +138,12 @@ impl ImageBuilder<'_> {
             };
             found.push(AddedTree {
                 at: &file.path,
-                hash: if file.replace {
-                    hash + " replacing"
-                } else {
-                    hash
+                hash: match (file.bind, file.replace) {
+                    (Some(_), _) => format!("{hash} bound {:o} {user:?}", file.mode),
+                    (None, true) => hash + " replacing",
+                    (None, false) => hash,
                 },
+                user,
                 bytes,
                 file,
             });
@@ -232,15 +236,21 @@ impl ImageBuilder<'_> {
     }
 
     fn add_trees(&self, tree: &mut Initrd, added: &[AddedTree<'_>]) -> Result<(), ArtifactError> {
-        for AddedTree { at, file, .. } in added {
-            let place = tree.resolve(at);
+        for AddedTree { at, file, user, .. } in added {
             if let FileContent::Artifact(artifact) = &file.content {
-                tree.file(&place, file.mode, self.contents.read(artifact, "a file")?)?;
+                tree.file(
+                    tree.resolve(at),
+                    file.mode,
+                    self.contents.read(artifact, "a file")?,
+                )?;
+                binds::set_file_owner(tree, file, *user);
             } else {
-                if file.replace {
-                    tree.remove_older(place.as_bytes(), tree.mark(), true);
-                }
-                tree.graft(&place, &self.directory(&file.content, Initrd::for_disk())?)?;
+                binds::add_directory(
+                    tree,
+                    file,
+                    self.directory(&file.content, Initrd::for_disk())?,
+                    *user,
+                )?;
             }
         }
         Ok(())

@@ -1,7 +1,6 @@
 //! A node's kernel command line, and the configuration that its init receives.
 
 use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
 
 use chaosrun_protocol::node as guest;
 use chaosrun_vmm::model::MachineModel;
@@ -41,7 +40,10 @@ pub(super) fn cmdline(plan: &Plan, node: &NodeSpec) -> String {
     if node.kernel.name == KernelName::Debian {
         words.extend(DEBIAN_PARAMETERS.map(str::to_owned));
         let model = MachineModel::try_from(plan.model);
-        if plan.has_service_checks() && model.is_ok_and(MachineModel::has_separate_guest_tool) {
+        if plan.has_service_checks()
+            && !node.runs_suite
+            && model.is_ok_and(MachineModel::has_separate_guest_tool)
+        {
             words.push(REPORT_CORE_DUMPS.to_owned());
         }
     }
@@ -76,7 +78,7 @@ pub(super) fn node_config(
     });
     guest::NodeConfig {
         hostname: node.name.clone(),
-        hosts: hosts(
+        hosts: super::hosts::hosts(
             plan,
             node,
             programs.values().any(|start| start.container.is_some()),
@@ -167,7 +169,11 @@ impl<'a> Placeholders<'a> {
     fn of(plan: &'a Plan, node: &NodeSpec) -> Self {
         let same = |other: &NodeSpec| other.name == node.name;
         Self {
-            cast: PlaceholderExpander::new(plan.selectable_nodes()),
+            cast: PlaceholderExpander::new(if node.runs_suite {
+                &plan.nodes
+            } else {
+                plan.selectable_nodes()
+            }),
             plan,
             node: plan.nodes.iter().position(same).unwrap_or(0),
         }
@@ -247,42 +253,6 @@ pub(super) fn mount(disk: &DiskSpec) -> Option<guest::Mount> {
         make: disk.filesystem().package().is_some(),
         read_only: disk.read_only,
     })
-}
-
-/// The host names of the cluster. A node's first address has the node's name, and each further
-/// address has the network's name appended, as in `n1.backup`.
-/// As under Docker, a container gets the address on a network that it shares with the node.
-fn hosts(plan: &Plan, viewer: &NodeSpec, is_container: bool) -> Vec<guest::Host> {
-    let mut hosts = Vec::new();
-    for node in plan.selectable_nodes() {
-        let nics = &node.nics[..node
-            .nics
-            .len()
-            .saturating_sub(usize::from(!node.volumes.is_empty()))];
-        let shared = nics.iter().position(|nic| {
-            is_container && viewer.nics.iter().any(|own| own.network == nic.network)
-        });
-        for (index, nic) in nics.iter().enumerate() {
-            let mut names = Vec::new();
-            if index == shared.unwrap_or(0) {
-                for name in node
-                    .hostname
-                    .iter()
-                    .chain([&node.name])
-                    .chain(&node.aliases)
-                {
-                    if !names.contains(name) {
-                        names.push(name.clone());
-                    }
-                }
-            }
-            names.extend((index > 0).then(|| format!("{}.{}", node.name, nic.network)));
-            if let Ok(address) = nic.address.parse::<Ipv4Addr>() {
-                hosts.extend(names.into_iter().map(|name| guest::Host { name, address }));
-            }
-        }
-    }
-    hosts
 }
 
 fn restart(policy: RestartPolicy) -> guest::Restart {

@@ -43,9 +43,11 @@ use chaosrun_language::plan::user::GuestUser;
 
 mod accounts;
 mod base;
+mod binds;
 mod boot_archive;
 mod config;
 mod content;
+mod hosts;
 mod image;
 mod modules;
 mod parts;
@@ -126,6 +128,8 @@ struct NodeContents {
     root: Option<Arc<DiskFile>>,
     /// The command that init starts for each guest.
     programs: BTreeMap<String, LaunchSpec>,
+    /// The disks with the images of its sidecars.
+    sidecar_roots: Vec<Arc<DiskFile>>,
 }
 
 impl<'a> ImageBuilder<'a> {
@@ -337,8 +341,8 @@ impl<'a> ImageBuilder<'a> {
         found.map(|(name, guest)| (name.as_str(), guest)).collect()
     }
 
-    /// Assembles the file system for a node's guests.
-    fn filesystem(
+    /// Assembles the file system for the guests of a node that has no sidecars.
+    fn own_filesystem(
         &mut self,
         node: &NodeSpec,
         kernel: &NodeKernel,
@@ -348,10 +352,11 @@ impl<'a> ImageBuilder<'a> {
         let choice = guests
             .iter()
             .find(|(_, guest)| guest.program.is_root_filesystem());
+        let user = choice.and_then(|(_, guest)| guest.user.as_deref());
         let choice = choice.map_or(RootStorage::Auto, |(_, guest)| guest.root);
         let files = guests.iter().flat_map(|(_, guest)| &guest.files);
         let programs: Vec<AddedFile> = guests.iter().filter_map(binary).collect();
-        let added = self.large_additions(files.chain(&node.files).chain(&programs))?;
+        let added = self.large_additions(files.chain(&node.files).chain(&programs), user)?;
         let mut base = self.base(node, &whole, &added, choice, kernel)?;
         let has_shell = matches!(
             whole,
@@ -385,13 +390,20 @@ impl<'a> ImageBuilder<'a> {
             }
         }
         for file in &node.files {
-            self.add_file(&mut base, file)?;
+            self.add_file(&mut base, file, None)?;
         }
         if has_shell && self.has_containers() {
             self.add_antithesis_files(&mut base.tree)?;
         }
         let root = base.disk.clone();
-        Ok((base, NodeContents { root, programs }))
+        Ok((
+            base,
+            NodeContents {
+                root,
+                programs,
+                sidecar_roots: Vec::new(),
+            },
+        ))
     }
 
     fn add_guest_tool(&self, root: &mut Initrd) -> Result<(), ArtifactError> {
@@ -430,7 +442,7 @@ impl<'a> ImageBuilder<'a> {
     ) -> Result<Option<LaunchSpec>, ArtifactError> {
         // Add the files first, because the command may be one of them.
         for file in &guest.files {
-            self.add_file(base, file)?;
+            self.add_file(base, file, guest.user.as_deref())?;
         }
         let root = &mut base.tree;
         let start = match &guest.program {
@@ -444,7 +456,7 @@ impl<'a> ImageBuilder<'a> {
                 })?;
                 let path = program_path(name);
                 match binary(&(name, guest)) {
-                    Some(file) => self.add_file(base, &file)?,
+                    Some(file) => self.add_file(base, &file, None)?,
                     None => root.file(&path, 0o755, program.to_vec())?,
                 }
                 Some(LaunchSpec::of_scenario(vec![path]))
@@ -475,6 +487,7 @@ impl<'a> ImageBuilder<'a> {
         &mut self,
         base: &mut BaseFilesystem,
         file: &AddedFile,
+        user: Option<&str>,
     ) -> Result<(), ArtifactError> {
         let root = &mut base.tree;
         let path = root.resolve(&file.path);
@@ -488,6 +501,7 @@ impl<'a> ImageBuilder<'a> {
                 let content = self.contents.file(artifact, "a file")?;
                 let script = self.normalized(&path, &content);
                 root.file(&path, file.mode, script.unwrap_or_else(|| content.to_vec()))?;
+                binds::set_file_owner(root, file, user);
             }
             FileContent::Made(made) if !self.build_step_output(made)?.path.is_dir() => {
                 let made = self.build_step_output(made)?.path;
@@ -499,10 +513,12 @@ impl<'a> ImageBuilder<'a> {
             }
             FileContent::Tree(_) | FileContent::Made(_) if base.disk.is_some() => {}
             FileContent::Tree(_) | FileContent::Made(_) => {
-                if file.replace {
-                    root.remove_older(path.as_bytes(), root.mark(), true);
-                }
-                root.graft(&path, &self.directory(&file.content, Initrd::new())?)?;
+                binds::add_directory(
+                    root,
+                    file,
+                    self.directory(&file.content, Initrd::new())?,
+                    user,
+                )?;
             }
         }
         Ok(())
@@ -621,6 +637,7 @@ fn binary((name, guest): &(&str, &GuestSpec)) -> Option<AddedFile> {
         path: program_path(name),
         mode: 0o755,
         replace: false,
+        bind: None,
         content: FileContent::Artifact(file.clone()),
     })
 }

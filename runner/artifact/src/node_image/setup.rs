@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use chaosrun_language::plan::model::{DiskSpec, GuestSpec, NodeSpec, Plan, ReadinessProbe};
+use chaosrun_language::scenario::vocab::RESOURCE_LIMITS;
 use chaosrun_protocol::node::{self as guest, NodeConfig};
 use chaosrun_protocol::setup::{ContainerSetup, NodeSetup, SETUP_PATH, STOP_FAULTS};
 
 use super::accounts::{image_groups, image_user};
 use super::start::LaunchSpec;
-use super::{GUEST_TOOL_PATH, ImageBuilder, NodeContents, NodeKernel, config};
+use super::{GUEST_TOOL_PATH, ImageBuilder, NodeContents, NodeKernel, binds, config};
 use crate::container::ContainerSettings;
 use crate::disk_image::DiskFile;
 use crate::error::ArtifactError;
@@ -45,13 +46,17 @@ impl NodeContents {
 pub(super) fn root_disks(
     versions: &[NodeContents],
 ) -> impl Iterator<Item = (String, &Arc<DiskFile>)> {
-    let versions = versions.iter().enumerate();
-    versions.filter_map(|(version, contents)| Some((root_disk(version), contents.root.as_ref()?)))
+    let sidecars = versions
+        .first()
+        .into_iter()
+        .flat_map(|contents| contents.sidecar_roots.iter().enumerate());
+    let own = versions.iter().enumerate();
+    own.filter_map(|(version, contents)| Some((root_disk(version), contents.root.as_ref()?)))
+        .chain(sidecars.map(|(index, disk)| (binds::sidecar_disk(index), disk)))
 }
 
 pub(super) fn serves_volumes(plan: &Plan, node: &NodeSpec) -> bool {
-    plan.nodes
-        .get(plan.selectable_nodes().len())
+    plan.volume_node()
         .is_some_and(|server| server.name == node.name)
 }
 
@@ -88,13 +93,12 @@ pub(super) fn node_config(
         let (Some(guest), name) = (plan.guests.get(&process.guest), &name.guest) else {
             continue;
         };
-        match guest.ready {
-            Some(ReadinessProbe::Started) => setup.ready_when_started.push(name.clone()),
-            Some(ReadinessProbe::Completed) => setup.ready_when_completed.push(name.clone()),
-            _ => setup
-                .probe_timeouts
-                .extend(guest.ready_timeout_ns.map(|ns| (name.clone(), ns))),
-        }
+        add_readiness(
+            &mut setup,
+            name,
+            guest,
+            binds::sidecars(plan, node).any(|it| it.guest == process.guest),
+        );
         let start = contents.programs.get(&process.guest);
         if let Some(mut container) = start.and_then(|it| it.container.clone()) {
             // A guest with only test commands has no entry point.
@@ -113,18 +117,14 @@ pub(super) fn node_config(
                     .or(node.hostname.as_ref())
                     .unwrap_or(&node.name);
                 workload.env.insert("HOSTNAME".to_owned(), hostname.clone());
-                for hook in &mut container.post_start {
-                    hook.env = workload
-                        .env
-                        .clone()
-                        .into_iter()
-                        .chain(hook.env.clone())
-                        .collect();
-                    hook.user = hook.user.or(workload.user);
-                    hook.directory = hook.directory.take().or(workload.directory.clone());
-                }
+                inherit_settings(&mut container.post_start, workload);
             }
-            setup.container = Some(container);
+            match container.root {
+                Some(_) => setup
+                    .sidecars
+                    .push((binds::sidecar_disk(setup.sidecars.len()), container)),
+                None => setup.container = Some(container),
+            }
         }
     }
     setup.awaits_start = plan.awaits_start(original);
@@ -135,7 +135,9 @@ pub(super) fn node_config(
         .map(|disk| (disk.name.clone(), disk.options.clone()))
         .collect();
     setup.scratch = config::mount(&scratch_disk()).filter(|_| contents.needs_scratch_disk(node));
+    setup.sysctls.clone_from(&node.sysctls);
     add_volumes(&mut setup, plan, node);
+    binds::add_binds(&mut setup, plan, node);
     for (version, other) in (1..).zip(upgraded(node)) {
         setup.upgrades.insert(
             other.workloads[0].guest.clone(),
@@ -151,6 +153,40 @@ pub(super) fn node_config(
         });
     }
     config
+}
+
+fn add_readiness(
+    setup: &mut NodeSetup,
+    name: &str,
+    guest: &chaosrun_language::plan::model::GuestSpec,
+    is_sidecar: bool,
+) {
+    match guest.ready {
+        Some(ReadinessProbe::Started) => setup.ready_when_started.push(name.to_owned()),
+        Some(ReadinessProbe::Completed) => setup.ready_when_completed.push(name.to_owned()),
+        _ => setup
+            .probe_timeouts
+            .extend(guest.ready_timeout_ns.map(|ns| (name.to_owned(), ns))),
+    }
+    // Init itself keeps a sidecar that has completed from running again.
+    let is_started_sidecar = guest.ready == Some(ReadinessProbe::Started) && is_sidecar;
+    if (guest.container.may_exit || is_started_sidecar) && guest.may_complete() {
+        setup.ready_when_completed.push(name.to_owned());
+    }
+}
+
+/// Gives hooks the environment, user and directory of their service, unless they have their own.
+fn inherit_settings(hooks: &mut [guest::Workload], service: &guest::Workload) {
+    for hook in hooks {
+        hook.env = service
+            .env
+            .clone()
+            .into_iter()
+            .chain(hook.env.clone())
+            .collect();
+        hook.user = hook.user.or(service.user);
+        hook.directory = hook.directory.take().or(service.directory.clone());
+    }
 }
 
 fn add_volumes(setup: &mut NodeSetup, plan: &Plan, node: &NodeSpec) {
@@ -200,6 +236,13 @@ impl LaunchSpec {
         }
         setup.groups.sort_unstable();
         setup.groups.dedup();
+        for (resource, name) in (0..).zip(RESOURCE_LIMITS) {
+            // As an unsigned number, -1 is `RLIM_INFINITY`.
+            let limit = guest.container.limits.get(*name);
+            setup.limits.extend(
+                limit.map(|it| (resource, (it.soft.cast_unsigned(), it.hard.cast_unsigned()))),
+            );
+        }
         setup.init = guest.container.init;
         setup.stop_signal = guest.container.stop_signal.or(settings.stop_signal);
         for (number, hook) in (1..).zip(&guest.container.post_start) {

@@ -38,7 +38,10 @@ fn errors_point_at_their_cause() {
         ("healthcheck: {test: [curl]}", "test", "CMD"),
         ("healthcheck: {timeout: 5}", "5", "a duration"),
         ("platform: linux/arm64", "platform", "linux/amd64"),
-        ("network_mode: service:off", "network_mode", "network stack"),
+        ("network_mode: host", "network_mode", "network stack"),
+        ("network_mode: service:db", "service:db", "not defined"),
+        ("scale: 65", "65", "0 to 64"),
+        ("extra_hosts: {a: b}", "b", "IP address"),
         ("depends_on: [wbe]", "wbe", "did you mean `web`?"),
         ("depends_on: [off]", "off", "active profile"),
         ("networks: [lan]", "lan", "not defined"),
@@ -71,13 +74,17 @@ fn errors_point_at_their_cause() {
 #[test]
 fn warnings_state_their_consequence() {
     for (keys, source, words) in [
-        ("sysctls: [a=1], x-own: 1", "sysctls", "default values"),
+        ("read_only: true, x-own: 1", "read_only", "writable"),
         (
             "deploy: {resources: {limits: {cpus: 2}}}",
             "cpus",
             "one vCPU",
         ),
-        ("scale: 2", "scale", "one instance"),
+        (
+            "extra_hosts: {a: host-gateway}",
+            "host-gateway",
+            "reach the host",
+        ),
         ("user: $U", "$U", "`U` is not set"),
         ("command: a && b", "a && b", "no shell"),
         ("restart: on-failure:3", "on-failure:3", "every failure"),

@@ -6,7 +6,11 @@ use crate::{OverlayHost, arguments, fixture, render};
 
 /// Renders the children with the given keys of the guest, network and node called `name`.
 fn select(out: &ComposeTranslation, name: &str, keys: &str) -> String {
-    assert_eq!(out.problems, []);
+    assert!(
+        out.problems.iter().all(|problem| problem.label == "shared"),
+        "{:?}",
+        out.problems
+    );
     let named = out
         .declarations
         .iter()
@@ -31,7 +35,8 @@ fn a_minimal_service_gets_all_defaults() {
         [
             "guest(a){image(docker://x) placeholders(#false) image-volumes(4GiB) ready{state(healthy)}}",
             "network(default)",
-            "node(a){guest(a) memory(2GiB) role(service) network(default) \
+            "node(a){guest(a) memory(2GiB) role(service) alias(syntax-a-1) \
+         network(default){alias(a.syntax_default)} \
          disk(root){size(4GiB) filesystem(ext4) mount(/)}}",
         ]
     );
@@ -47,7 +52,7 @@ fn variables_env_files_and_anchors_resolve() {
          DEFAULTS(a||c|set) DOLLARS($SET $ $1 a$) DOUBLE(set\t$SET\"\na#b c) EMPTY() FLOAT(1.1) \
          LARGE(1.2345675e+06) OCTAL(8) OVERRIDDEN(new) PLAIN(a#b c) PROJECT(my_set) RAW(\"$SET\" #) \
          SET(set) SINGLE($SET\\n') STRING(1.10) WORD(yes)} user(1:2) cwd(/work) restart(always) \
-         init(#true) alias(vars)"
+         init(#true) alias(my_set-variables-1)"
     );
 }
 
@@ -77,11 +82,13 @@ fn service_keys_translate() {
         ),
         (
             "hostname alias",
-            "hostname(host.example) alias(box,extra,host.example)",
+            "hostname(host.example) alias(box,host.example)",
         ),
         (
             "network depends-on",
-            "network(back-end){address(10.9.0.5)} depends-on(variables){condition(started)}",
+            "network(back-end){address(10.9.0.5) alias(extra) \
+             alias(box.my_set_back_end,commands.my_set_back_end)} depends-on(variables){condition(started) \
+             delay(500ms)}",
         ),
         (
             "tmpfs",
@@ -154,16 +161,12 @@ fn options_override_the_environment_which_overrides_env_files() {
 
 #[test]
 fn mounts_are_shared_only_if_writes_must_be_visible() {
-    let copy = "file(/b){from(../merge) replace(#true)}";
+    let copy = |how| format!("file(/b){{from(../merge) {how}}}");
     for (first, second, expected) in [
         ("v:/a", "w:/b", "disk(w){mount(/b)}"),
         ("v:/a", "v:/b:ro", "volume(v){mount(/b) read-only(#true)}"),
         ("w:/a", "x:/b", "volume(w){mount(/b)}"),
-        (
-            "",
-            "v:/a, v:/b",
-            "volume(v){mount(/a)} volume(v){mount(/b)}",
-        ),
+        ("", "v:/a, v:/b", "disk(v){mount(/a)} bind(/b){from(/a)}"),
         (
             "v:/a",
             "{type: volume, source: v, target: /b, volume: {subpath: ./s/}}",
@@ -176,13 +179,21 @@ fn mounts_are_shared_only_if_writes_must_be_visible() {
             "./new/x/y:/b",
             "volume(new){mount(/b) subpath(x/y)}",
         ),
-        ("./v:/a, v:/c, v:/d", "./v/:/b", "volume(v-2){mount(/b)}"),
-        ("../merge:/a:ro", "../merge:/b:ro", copy),
-        ("../merge:/opt/antithesis/test", "../merge:/b", copy),
+        (
+            "./v:/a, v:/c",
+            "./v/:/b, v:/d",
+            "volume(v-2){mount(/b)} volume(v){mount(/d)}",
+        ),
+        ("../merge:/a:ro", "../merge:/b:ro", &copy("bind(read-only)")),
+        (
+            "../merge:/opt/antithesis/test",
+            "../merge:/b",
+            &copy("bind(writable)"),
+        ),
         (
             "../merge:/a:ro",
             "../merge:/b",
-            &format!("{copy} volume(merge){{mount(/b)}}"),
+            &(copy("replace(#true)") + " volume(merge){mount(/b)}"),
         ),
     ] {
         let out = OverlayHost::default().load_text(&format!(
@@ -190,7 +201,7 @@ fn mounts_are_shared_only_if_writes_must_be_visible() {
              volumes: {{v: , w: {{name: same}}, x: {{name: same}}}}"
         ));
         assert_eq!(
-            select(&out, "b", "file disk volume"),
+            select(&out, "b", "file disk volume bind"),
             format!("{expected} disk(root){{mount(/)}}")
         );
     }
@@ -202,8 +213,11 @@ fn names_are_valid_unique_and_independent_of_order() {
         ["a_b", "a-b", "workload", "workload-2"].map(|name| format!("  {name}: {{image: x}}\n"));
     let text = format!("services:\n{}", services.concat());
     let out = OverlayHost::default().load_text(&text);
-    assert_eq!(select(&out, "a-b-2", "alias"), "alias(a_b)");
-    assert_eq!(select(&out, "workload-3", "alias"), "alias(workload)");
+    assert_eq!(select(&out, "a-b-2", "alias"), "alias(a_b,syntax-a_b-1)");
+    assert_eq!(
+        select(&out, "workload-3", "alias"),
+        "alias(syntax-workload-1,workload)"
+    );
     services.reverse();
     assert_eq!(
         rendered(&text),
@@ -253,4 +267,60 @@ fn layout_does_not_matter() {
             expected
         );
     }
+}
+
+#[test]
+fn replicas_are_nodes_and_sidecars_join_their_service() {
+    let out = OverlayHost::default().load_text(
+        "services:
+          web: {image: x, scale: 2}
+          owner: {image: x, volumes: [data:/d]}
+          db: {image: x, volumes: [data:/d], depends_on: {owner: {condition: service_completed_successfully}}}
+          a: {image: x, network_mode: 'service:db', depends_on: [z]}
+          z: {image: x, network_mode: 'service:db'}\nvolumes: {data: }",
+    );
+    let nodes = out.declarations.iter().filter(|it| it.key == "node");
+    assert_eq!(
+        Vec::from_iter(nodes.flat_map(arguments)),
+        ["db", "web-1", "web-2"]
+    );
+    assert_eq!(
+        select(&out, "db", "guest"),
+        "guest(db) guest(owner) guest(z) guest(a)"
+    );
+    assert_eq!(select(&out, "web-2", "alias"), "alias(syntax-web-2,web)");
+    assert_eq!(
+        select(&out, "db", "disk bind volume"),
+        "disk(data){mount(/d)} bind(/.chaosrun/sidecars/owner/d){from(/d)} disk(root){mount(/)}"
+    );
+}
+
+#[test]
+fn an_included_project_has_its_own_directory_and_variables() {
+    let mut host = OverlayHost::default();
+    host.overlay.insert(
+        fixture("merge/part.yaml"),
+        "services: {db: {image: 'db:${TAG}', volumes: [.:/a]}}".into(),
+    );
+    host.overlay
+        .insert(fixture("merge/part.env"), "TAG=7".into());
+    let out = host.load_text("include: [{path: ../merge/part.yaml, env_file: ../merge/part.env}]");
+    assert_eq!(
+        select(&out, "db", "image file"),
+        "image(docker://db:7) file(/a){from(.) bind(writable)}"
+    );
+}
+
+#[test]
+fn an_external_network_has_the_subnet_of_its_static_addresses() {
+    let out = OverlayHost::default().load_text(
+        "services: {a: {image: x, networks: {lan: {ipv4_address: 192.168.10.7}}}}\n\
+         networks: {lan: {external: true}}",
+    );
+    let network = out
+        .declarations
+        .iter()
+        .find(|it| it.key == "network")
+        .unwrap();
+    assert_eq!(render(network), "network(lan){subnet(192.168.0.0/16)}");
 }

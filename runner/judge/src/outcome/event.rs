@@ -6,13 +6,14 @@
 use std::collections::BTreeMap;
 
 use chaosrun_language::plan::workload::STORE_EVENT;
+use chaosrun_protocol::setup::SUITE_EVENT;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::exercise::ExerciseAccount;
 use super::store::StoreStep;
-use super::{text, time};
+use super::{text, time, words};
 
 #[doc(hidden)]
 pub use crate::compat::outcome_event::*;
@@ -137,6 +138,10 @@ impl RunEvent {
             RunEventKind::Setup { .. } => "setup complete".to_owned(),
             RunEventKind::Guest { name, details } => match StoreStep::deserialize(details) {
                 Ok(step) if name == STORE_EVENT => step.to_string(),
+                _ if name == SUITE_EVENT => words::suite_event(details),
+                _ if name.starts_with("chaosrun.") || name.starts_with("process ") => {
+                    format!("{name}: {}", words::plain_value(details))
+                }
                 _ => format!("{name} {details}"),
             },
             RunEventKind::Published { key, value } => format!("{key} = {value}"),

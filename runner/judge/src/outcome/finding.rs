@@ -47,6 +47,9 @@ pub struct Finding {
     pub later_faults: Vec<FaultStep>,
 }
 
+/// The label of the evidence with a failed test's own message.
+pub(crate) const TEST_MESSAGE: &str = "the test's message";
+
 impl Finding {
     /// The signature with all faults that preceded the failure, whether or not it needs them.
     #[doc(hidden)]
@@ -137,11 +140,29 @@ pub struct FaultSchedule {
 }
 
 /// One fault of a schedule.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct FaultStep {
     /// The start, in nanoseconds of virtual time.
     pub at_ns: u64,
     /// The fault in the scenario language's KDL syntax.
     pub fault: String,
+    /// The fault as a sentence.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub description: String,
+    /// The first errors of a kind that the run had not printed before, up to the next fault.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub first_errors: Vec<ConsoleError>,
+}
+
+/// An error that a program printed.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ConsoleError {
+    /// The time, in nanoseconds of virtual time.
+    pub at_ns: u64,
+    /// The node whose console has the line.
+    pub node: String,
+    /// The line.
+    pub line: String,
 }

@@ -16,6 +16,7 @@ pub(crate) mod store;
 pub mod summary;
 pub mod text;
 pub mod time;
+pub(crate) mod words;
 
 #[cfg(test)]
 pub(crate) mod sample;
@@ -23,7 +24,7 @@ pub(crate) mod sample;
 mod tests;
 
 pub use event::{RunEvent, RunEventKind};
-pub use finding::{FaultSchedule, FaultStep, Finding, FindingKind};
+pub use finding::{ConsoleError, FaultSchedule, FaultStep, Finding, FindingKind};
 pub use history::{CycleStep, HistoryExcerpt, HistoryOperation};
 pub use model::{
     EvaluationCounts, Evidence, ExplorationSummary, FileLocation, HostTiming, NetworkSummary,

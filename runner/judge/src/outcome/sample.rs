@@ -214,10 +214,12 @@ fn split_brain() -> Finding {
                 FaultStep {
                     at_ns: 2 * SECOND,
                     fault: r#"partition "lan" { side "n1"; side "n2" "n3"; } for="3s""#.to_owned(),
+                    ..FaultStep::default()
                 },
                 FaultStep {
                     at_ns: 4 * SECOND,
                     fault: r#"kill "n2" restart-after="500ms""#.to_owned(),
+                    ..FaultStep::default()
                 },
             ],
         },

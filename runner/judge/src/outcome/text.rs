@@ -5,6 +5,7 @@
 //! functions bound the length and replace control characters with visible escapes.
 
 mod inert;
+
 #[cfg(test)]
 pub(crate) mod strategy;
 

@@ -30,6 +30,7 @@ use super::replication::{self, ReplicationChecker};
 use super::services::ServicesChecker;
 use super::sometimes::SometimesChecker;
 use super::subject::{AssertionTracker, CheckSubject};
+use super::suite::SuiteChecker;
 use super::symptom::LastWords;
 use super::transactions::IsolationAnalysis;
 use super::unique::UniqueChecker;
@@ -98,6 +99,9 @@ impl Checkers {
         checkers.extend(implicit_assertions(plan));
         if !is_excepted(plan, replication::NAME) {
             checkers.push(Box::new(ReplicationChecker::default()));
+        }
+        if !plan.suite.is_empty() {
+            checkers.push(Box::new(SuiteChecker::new(plan)));
         }
         let is_fatal = |index: &usize| {
             let kind = kind_of(&plan.properties[*index].check);

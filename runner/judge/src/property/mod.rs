@@ -45,6 +45,7 @@ mod services;
 pub mod sometimes;
 mod store;
 pub mod subject;
+mod suite;
 mod symptom;
 pub mod tally;
 pub mod transactions;
@@ -59,6 +60,10 @@ pub use checker::{RunEnd, RunEndKind, StartupFailure};
 pub use checkers::Checkers;
 pub use custom::register_checker;
 pub use observation::{Observation, ObservationKind};
+#[doc(hidden)]
+pub use services::ServicesChecker;
+#[doc(hidden)]
+pub use suite::cases::{CaseOutcome, ReportedCase, cases_in_junit, cases_in_output};
 #[doc(hidden)]
 pub use symptom::is_error_line;
 pub use tally::ReachabilityTally;

@@ -53,8 +53,9 @@ impl UptimeRecord {
     }
 }
 
+/// Tracks the state of every service.
 #[derive(Debug, Clone)]
-pub(super) struct ServicesChecker {
+pub struct ServicesChecker {
     name: String,
     /// The services of each node.
     services: BTreeMap<String, BTreeMap<String, ServiceHealth>>,
@@ -74,6 +75,8 @@ pub(super) struct ServicesChecker {
 }
 
 impl ServicesChecker {
+    /// Creates the checker of the property `name`.
+    #[must_use]
     pub fn new(name: &str, plan: &Plan) -> Self {
         let has_probe = |guest: &&String| {
             plan.guests
@@ -106,6 +109,21 @@ impl ServicesChecker {
             init_errors: BTreeMap::new(),
             probe_failures: BTreeMap::new(),
         }
+    }
+
+    /// Describes a service that is not ready now, even if a fault is to blame.
+    #[must_use]
+    pub fn first_problem(&self, now_ns: u64) -> Option<String> {
+        let stopped = self.services.iter().find_map(|(node, services)| {
+            let (service, _) = services
+                .iter()
+                .find(|(_, health)| **health == ServiceHealth::StoppedByFault)?;
+            Some(format!("{service} on {node} has not been restarted"))
+        });
+        let mut problems = self
+            .crash_loops(now_ns)
+            .chain(self.unready_services(now_ns));
+        problems.next().map(|(_, problem)| problem).or(stopped)
     }
 
     fn crash_loops(&self, now_ns: u64) -> impl Iterator<Item = (&String, String)> {

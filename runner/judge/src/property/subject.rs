@@ -196,6 +196,20 @@ pub fn details(value: &Value) -> String {
     match value {
         Value::Null => String::new(),
         Value::Object(map) if map.is_empty() => String::new(),
+        // As JSON, a program's output or a stack trace would be one escaped line.
+        Value::Object(map)
+            if map
+                .values()
+                .any(|it| it.as_str().is_some_and(|text| text.contains('\n'))) =>
+        {
+            let entry = |(key, value): (&String, &Value)| match value.as_str() {
+                Some(text) if text.contains('\n') => {
+                    format!("{key}:\n  {}", text.trim_end().replace('\n', "\n  "))
+                }
+                _ => format!("{key}: {value}"),
+            };
+            Vec::from_iter(map.iter().map(entry)).join("\n")
+        }
         _ => serde_json::to_string_pretty(value).unwrap_or_default(),
     }
 }

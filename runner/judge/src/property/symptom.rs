@@ -166,6 +166,9 @@ impl CheckResult {
         if let Some(anomaly) = self.evidence_text("anomaly") {
             return anomaly.to_owned();
         }
+        if let Some(message) = self.evidence_text(crate::outcome::finding::TEST_MESSAGE) {
+            return super::suite::symptom(message);
+        }
         if self.failure == Some(FindingKind::Panic)
             && let Some((_, location)) = self.reason.split_once(" panicked at ")
         {

@@ -6,7 +6,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::outcome::event::{FaultStage, InjectedFault};
-use crate::outcome::{text, time};
+use crate::outcome::{text, words};
 
 #[doc(hidden)]
 pub use crate::compat::report_faults::*;
@@ -29,6 +29,8 @@ pub struct FaultSpan {
     pub to: Option<u64>,
     /// The fault's parameters, formatted for display.
     pub about: String,
+    /// The fault as a sentence.
+    pub description: String,
     /// The reason why the fault had no effect on a node, if that happened.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub nothing: Option<String>,
@@ -101,7 +103,7 @@ fn span(fault: &InjectedFault, nodes: Vec<usize>, from: u64, to: Option<u64>) ->
     let about = fault.details.named.iter();
     let about: Vec<String> = about
         .filter(|(name, _)| !matches!(name.as_str(), "id" | "lasted_ns" | "why"))
-        .map(|(name, value)| format!("{} {}", name.replace('_', " "), format_detail(value)))
+        .filter_map(words::plain_field)
         .collect();
     FaultSpan {
         name: fault.specific_kind(),
@@ -110,22 +112,9 @@ fn span(fault: &InjectedFault, nodes: Vec<usize>, from: u64, to: Option<u64>) ->
         from,
         to,
         about: text::line(&about.join(" · "), MAX_CHARS),
+        description: text::line(&fault.in_words(None), MAX_CHARS),
         nothing: None,
     }
-}
-
-/// Formats a fault parameter: strings lose their quotes, and nanoseconds become human units.
-fn format_detail(value: &Value) -> String {
-    let Value::String(text) = value else {
-        return value.to_string();
-    };
-    let parts = text.split("..").map(|part| {
-        let number = part
-            .strip_suffix("ns")
-            .and_then(|number| number.parse().ok());
-        number.map_or_else(|| part.to_owned(), time::human_duration)
-    });
-    parts.collect::<Vec<_>>().join(" to ")
 }
 
 #[cfg(test)]
@@ -175,15 +164,5 @@ mod tests {
         );
         let idle = faults.idle["loss"];
         assert_eq!((idle.left_out, idle.without_effect), (1, 1));
-    }
-
-    #[test]
-    fn details_are_in_units_that_people_read() {
-        assert_eq!(
-            format_detail(&"212000000ns..1500000000ns".into()),
-            "212 ms to 1.5 s"
-        );
-        assert_eq!(format_detail(&"n1,n2".into()), "n1,n2");
-        assert_eq!(format_detail(&5.into()), "5");
     }
 }

@@ -155,13 +155,7 @@ fn finding_section(finding: &Finding) -> String {
         .steps
         .iter()
         .take(text::MAX_BLOCK_LINES)
-        .map(|step| {
-            format!(
-                "{:>14} s  {}\n",
-                time::seconds_micros(step.at_ns),
-                text::short_line(&step.fault)
-            )
-        })
+        .map(|step| super::schedule::step_lines(step) + "\n")
         .collect();
     if !faults.is_empty() {
         let title = super::schedule::heading(&finding.faults);

@@ -295,13 +295,11 @@ fn schedule_lines(faults: &FaultSchedule) -> Vec<String> {
     if faults.steps.is_empty() {
         return vec![format!("\n{title}: {note}")];
     }
-    let steps = faults.steps.iter().take(text::MAX_BLOCK_LINES).map(|step| {
-        format!(
-            "{:>14} s  {}",
-            time::seconds_micros(step.at_ns),
-            text::short_line(&step.fault)
-        )
-    });
+    let steps = faults
+        .steps
+        .iter()
+        .take(text::MAX_BLOCK_LINES)
+        .map(super::schedule::step_lines);
     std::iter::once(format!("\n{title} ({note}):"))
         .chain(steps)
         .collect()

@@ -1,7 +1,8 @@
 //! The wording that all report formats use for a failure's fault schedule.
 
-use crate::outcome::finding::FaultSchedule;
-use crate::outcome::time::counted;
+use crate::outcome::finding::{FaultSchedule, FaultStep};
+use crate::outcome::text;
+use crate::outcome::time::{counted, seconds_micros};
 
 /// A title for the schedule, and a note on how far it was minimized. The note claims only what the
 /// minimizer's runs have shown.
@@ -40,4 +41,25 @@ pub(super) fn describe(faults: &FaultSchedule) -> (&'static str, String) {
 pub(super) fn heading(faults: &FaultSchedule) -> String {
     let (title, note) = describe(faults);
     format!("{}{} ({note})", title[..1].to_uppercase(), &title[1..])
+}
+
+/// A step as plain lines: its time and declaration, then its description and the errors that followed it.
+pub(super) fn step_lines(step: &FaultStep) -> String {
+    let mut lines = format!(
+        "{:>14} s  {}",
+        seconds_micros(step.at_ns),
+        text::short_line(&step.fault)
+    );
+    let errors = step
+        .first_errors
+        .iter()
+        .map(|error| format!("then on {}: {}", error.node, error.line));
+    for line in [step.description.clone()]
+        .into_iter()
+        .chain(errors)
+        .filter(|line| !line.is_empty())
+    {
+        lines += &format!("\n{:18}{}", "", text::short_line(&line));
+    }
+    lines
 }

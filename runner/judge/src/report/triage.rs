@@ -212,10 +212,10 @@ impl<'a> TriageReport<'a> {
 
     fn steps(&self, steps: &[TriageStep]) -> String {
         let faults = &self.finding.faults;
-        let lines = faults.steps.iter().map(|step| {
-            let fault = text::short_line(&step.fault);
-            format!("{} s  {fault}\n", time::seconds_micros(step.at_ns))
-        });
+        let lines = faults
+            .steps
+            .iter()
+            .map(|step| format!("{}\n", super::schedule::step_lines(step).trim_start()));
         let text = match faults.steps.len() {
             0 => "Inject no fault.",
             1 => "Inject this fault.",

@@ -27,6 +27,51 @@ pub struct ContainerSpec {
     pub post_start: Vec<PostStartCommand>,
     /// The properties of the image that the rest of the plan depends on.
     pub facts: ImageFacts,
+    /// Resource limits, by Docker's names for them.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub limits: BTreeMap<String, ResourceLimit>,
+    /// Whether exiting with code 0 completes it, although it has inherited the image's health check.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub may_exit: bool,
+}
+
+/// The values of a resource limit. -1 means unlimited.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ResourceLimit {
+    /// The limit that applies.
+    pub soft: i64,
+    /// The ceiling to which a program may raise it.
+    pub hard: i64,
+}
+
+/// The access to a bind mount.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum BindAccess {
+    /// Writes fail.
+    ReadOnly,
+    /// Writes change the node's own copy.
+    Writable,
+}
+
+/// A directory of a node that appears at a second path.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct BindMount {
+    /// The existing directory.
+    pub source: String,
+    /// The mount point.
+    pub mount: String,
+    /// Whether writes through the mount point fail.
+    pub read_only: bool,
+}
+
+/// A name that resolves on one node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ExtraHost {
+    /// The host name.
+    pub name: String,
+    /// An IPv4 address, or the name of a node.
+    pub target: String,
 }
 
 /// The properties of a container image that affect a plan.
@@ -43,6 +88,9 @@ pub struct ImageFacts {
     pub has_tests: bool,
     /// Whether it was made for Antithesis.
     pub is_for_antithesis: bool,
+    /// Whether only test commands that the scenario adds say so.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_only_added_tests: bool,
 }
 
 /// A command that runs in a container after its start. Absent settings are the container's.

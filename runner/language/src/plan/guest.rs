@@ -155,10 +155,11 @@ impl GuestSpec {
     /// Whether an exit with code 0 means that the program has done its work and must not run again.
     #[must_use]
     pub fn may_complete(&self) -> bool {
-        matches!(
+        let is_job = matches!(
             self.ready,
             Some(ReadinessProbe::Started | ReadinessProbe::Completed)
-        ) && self.restart != RestartPolicy::Always
+        );
+        (is_job || self.container.may_exit) && self.restart != RestartPolicy::Always
     }
 }
 

@@ -7,15 +7,17 @@
 
 use std::collections::BTreeMap;
 
-use chaosrun_chance::Chance;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::compat;
-use super::container::{NodeDependency, SharedMount, VOLUME_NODE};
+use super::container::{
+    BindAccess, BindMount, ExtraHost, NodeDependency, SharedMount, VOLUME_NODE,
+};
 use super::fault::FaultPlan;
 use super::kernel::{DebianKernel, KernelName};
 use super::property::{PropertyCheck, PropertySpec};
+use super::suite::SuiteCommand;
 
 pub use super::disk::{DiskSource, DiskSpec, Filesystem};
 pub use super::explore::{
@@ -23,6 +25,7 @@ pub use super::explore::{
     SearchTechnique, SiteFilter,
 };
 pub use super::guest::{GuestSource, GuestSpec, ReadinessProbe, RestartPolicy, RootStorage};
+pub use super::network::{FaultLayer, LinkOverride, LinkSpec, NetworkSpec, NicSpec, TopologySpec};
 pub use super::settings::DrawnSettings;
 pub use super::timeline::{ForkSpec, StartCrash, StartSpec};
 
@@ -82,18 +85,29 @@ pub struct Plan {
     /// The values of the settings that seeds draw.
     #[serde(default, skip_serializing_if = "compat::is_default")]
     pub settings: DrawnSettings,
+    /// The `load` and `check` commands.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub suite: Vec<SuiteCommand>,
 }
 
 impl Plan {
-    /// The nodes, without the one that stores shared volumes.
+    /// The nodes, without those that run `load` and `check` commands or store shared volumes.
     #[must_use]
     pub fn selectable_nodes(&self) -> &[NodeSpec] {
-        let is_added = self
-            .nodes
-            .last()
-            .is_some_and(|node| node.name == VOLUME_NODE)
-            && self.nodes.iter().any(|node| !node.volumes.is_empty());
-        &self.nodes[..self.nodes.len() - usize::from(is_added)]
+        let nodes = &self.nodes[..self.nodes.len() - usize::from(self.volume_node().is_some())];
+        let added = nodes
+            .iter()
+            .rev()
+            .take_while(|node| node.runs_suite)
+            .count();
+        &nodes[..nodes.len() - added]
+    }
+
+    /// The node that stores shared volumes.
+    #[must_use]
+    pub fn volume_node(&self) -> Option<&NodeSpec> {
+        let last = self.nodes.last().filter(|node| node.name == VOLUME_NODE);
+        last.filter(|_| self.nodes.iter().any(|node| !node.volumes.is_empty()))
     }
 
     /// Whether a node's programs wait for the host at each boot: for other nodes, or because they may have
@@ -110,7 +124,7 @@ impl Plan {
     /// The networks, without the one for shared volumes.
     #[must_use]
     pub fn selectable_networks(&self) -> &[NetworkSpec] {
-        let added = self.nodes.len() - self.selectable_nodes().len();
+        let added = usize::from(self.volume_node().is_some());
         &self.networks[..self.networks.len().saturating_sub(added)]
     }
 
@@ -195,6 +209,9 @@ pub struct AddedFile {
     /// Whether a directory replaces the one at its path, instead of being merged into it.
     #[serde(default, skip_serializing_if = "super::compat::is_default")]
     pub replace: bool,
+    /// Whether it is a bind mount of a container, and the access to it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bind: Option<BindAccess>,
 }
 
 /// The source of an added file's content.
@@ -310,20 +327,6 @@ pub enum InterleaveSpec {
     },
 }
 
-/// A network interface of a node.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "Nic")]
-pub struct NicSpec {
-    /// The name of the network.
-    pub network: String,
-    /// IPv4 address, e.g. `10.1.0.1`.
-    pub address: String,
-    /// The prefix length of the subnet.
-    pub prefix_len: u8,
-    /// MAC address, e.g. `52:54:0a:01:00:01`.
-    pub mac: String,
-}
-
 /// The initial state of a node's real-time clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Clock")]
@@ -411,6 +414,19 @@ pub struct NodeSpec {
     /// The processes that a restart may put in place of the first one, whose name they keep.
     #[serde(default, skip_serializing_if = "super::compat::is_default")]
     pub upgrades: Vec<ProcessSpec>,
+    /// The directories that appear at a second path.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub binds: Vec<BindMount>,
+    /// The names that resolve only on this node.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub hosts: Vec<ExtraHost>,
+    /// Kernel parameters, by their names in sysctl(8).
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub sysctls: BTreeMap<String, String>,
+    /// Whether it runs `load` and `check` commands. It is then in no node set, and off until the others
+    /// are ready.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub runs_suite: bool,
 }
 
 /// A rate: `count` events per `per_ns` nanoseconds.
@@ -437,106 +453,6 @@ impl From<(u64, u64)> for DurationRange {
     fn from((min_ns, max_ns): (u64, u64)) -> Self {
         Self { min_ns, max_ns }
     }
-}
-
-/// The latency, bandwidth and error rates of a link.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "LinkShape")]
-pub struct LinkSpec {
-    /// The one-way delay of a frame.
-    pub latency_ns: u64,
-    /// The maximum random delay added to each frame.
-    pub jitter_ns: u64,
-    /// Whether jitter may reorder frames.
-    #[serde(default = "compat::overtake")]
-    pub overtake: bool,
-    /// The link's bandwidth.
-    pub bandwidth_bps: u64,
-    /// The size of the send queue.
-    pub queue_bytes: u64,
-    /// The probability that a frame is dropped.
-    pub loss: Chance,
-    /// The probability that a frame is delivered twice.
-    pub duplicate: Chance,
-    /// The probability that a frame is corrupted.
-    pub corrupt: Chance,
-    /// The probability that a frame is held back, so that later frames overtake it.
-    pub reorder: Chance,
-    /// The maximum time for which a reordered frame is held back.
-    pub reorder_window_ns: u64,
-}
-
-/// Which nodes of a network have direct links.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(tag = "kind", rename_all = "kebab-case")]
-#[schemars(rename = "Topology")]
-pub enum TopologySpec {
-    /// Every pair of nodes is linked.
-    Mesh,
-    /// Every node is linked to the hub only.
-    Star {
-        /// The name of the hub node.
-        hub: String,
-    },
-    /// Consecutive members are linked, and so are the last and the first.
-    Ring,
-    /// Consecutive members are linked.
-    Line,
-    /// Only the pairs that a link rule names are linked.
-    Links,
-}
-
-/// An override of the network's link settings for one direction between two node sets. Later rules
-/// take precedence.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "LinkRule")]
-pub struct LinkOverride {
-    /// The name of the sending node set.
-    pub from: String,
-    /// The name of the receiving node set.
-    pub to: String,
-    /// Whether the link drops everything.
-    pub down: bool,
-    /// The complete link settings, with unchanged values copied from the network.
-    pub shape: LinkSpec,
-}
-
-/// The layer at which a network's losses and faults apply.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "kebab-case")]
-#[schemars(rename = "Layer")]
-pub enum FaultLayer {
-    /// IP packets only; ARP and IPv6 Neighbor Discovery always pass.
-    Ip,
-    /// All Ethernet frames.
-    Ethernet,
-}
-
-/// A simulated Ethernet network.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "Network")]
-pub struct NetworkSpec {
-    /// The network name.
-    pub name: String,
-    /// The network address, e.g. `10.1.0.0`.
-    pub subnet: String,
-    /// The prefix length of the subnet.
-    pub prefix_len: u8,
-    /// The maximum packet size.
-    pub mtu_bytes: u32,
-    /// Which nodes have direct links.
-    pub topology: TopologySpec,
-    /// The default link settings.
-    pub shape: LinkSpec,
-    /// The layer at which losses and faults apply.
-    #[serde(default = "compat::layer")]
-    pub layer: FaultLayer,
-    /// Overrides for specific links.
-    pub links: Vec<LinkOverride>,
-    /// The names of the member nodes, in plan order.
-    pub members: Vec<String>,
-    /// Whether traffic is captured to a pcapng file.
-    pub pcap: bool,
 }
 
 /// A pattern that is matched against console lines.
@@ -587,6 +503,12 @@ pub struct ReadySpec {
     /// Whether the cluster is ready at the first `setup_complete` of any program, and not before.
     #[serde(default, skip_serializing_if = "super::compat::is_default")]
     pub first_setup: bool,
+    /// How long nodes that are all ready wait for that call before they go on without it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub setup_grace_ns: Option<u64>,
+    /// How long nodes that are all ready wait for programs that may be one-shot jobs to end.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub job_grace_ns: Option<u64>,
     /// Changes to the first start.
     #[serde(default, skip_serializing_if = "super::compat::is_default")]
     pub start: StartSpec,

@@ -11,7 +11,7 @@ use super::fault::{
     ActionMethod, DiskAction, FaultEffect, FaultTrigger, NetworkAction, PartitionLayout,
     ProcessAction,
 };
-use super::model::{ExploreSpec, Plan};
+use super::model::{ExploreSpec, NodeSpec, Plan};
 use super::placeholder::PlaceholderExpander;
 
 /// The language's limit on repetitions of a trigger and on flipped bits.
@@ -66,6 +66,15 @@ impl Plan {
         }
         if let Some(crash) = self.ready.start.crash {
             in_range("node", crash.node as u64, 0..=self.nodes.len() as u64 - 1)?;
+        }
+        for command in &self.suite {
+            let runs_it = |node: &NodeSpec| node.runs_suite && node.name == command.node;
+            if !self.nodes.iter().any(runs_it) {
+                return Err(invalid(&format!("no node runs {:?}", command.name)));
+            }
+        }
+        if self.selectable_nodes().is_empty() {
+            return Err(invalid("it has no nodes to test"));
         }
         for scheduled in &self.faults.schedule {
             match scheduled.trigger {

@@ -376,7 +376,8 @@ fn identity(block: &ScenarioBlock) -> Option<&str> {
         "node.guest" => block.text("name"),
         "file" => block.text("path"),
         "depends-on" => block.text("node"),
-        "volume" | "tmpfs" => block.text("mount"),
+        "volume" | "tmpfs" | "bind" => block.text("mount"),
+        "ulimit" => block.text("resource"),
         _ => None,
     }
 }

@@ -5,7 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use chaosrun_compose::{
-    ComposeHost, ComposeOptions, ComposeSpan, Declaration, DeclarationValue, translate,
+    ComposeHost, ComposeOptions, ComposeScope, ComposeSpan, Declaration, DeclarationValue,
+    translate_in,
 };
 
 use super::access::{HostAccess, ScenarioDir};
@@ -23,15 +24,26 @@ ready on="auto" within="5m" seed=1
 properties { service-checks; }
 "#;
 
-/// The further settings of a Compose file that is run by itself.
-const STANDALONE: &str = r#"
-faults {
-    random "1/3s" from="partition,latency,loss" target="role:service"
+/// The faults of a Compose file that is run by itself.
+const NETWORK_FAULTS: &str = r#"random "1/3s" from="partition,latency,loss" target="role:service""#;
+const OTHER_FAULTS: &str = r#"
     random "1/5s" from="process-kill,pause,kill" target="role:service" spare-tests=#true
     budget nodes=1
+"#;
+
+/// The settings that follow those faults.
+const WITHOUT_CHECKS: &str = r#"
     quiet "12s"
 }
 run duration="30s"
+"#;
+
+/// With checks, the run lasts until they have finished, and a search is worth its time.
+const WITH_CHECKS: &str = r#"
+    quiet "5s"
+}
+run duration="23s"
+explore rounds=3 branches=8
 "#;
 
 /// Reads Compose files on behalf of the scenario loader.
@@ -40,6 +52,42 @@ pub(super) struct ComposeLoader<'a> {
     pub earlier: &'a SourceMap,
     pub diags: &'a mut Diags,
     pub confined_to: Option<&'a ScenarioDir>,
+    pub outer: &'a OuterSettings,
+}
+
+/// What the files that enclose a Compose file say about it.
+#[derive(Clone)]
+pub(super) struct OuterSettings {
+    default_model: u32,
+    model: Option<u32>,
+    /// The service and text of each `load` and `check` command.
+    commands: Vec<(String, String)>,
+    has_checks: bool,
+}
+
+impl OuterSettings {
+    pub fn new(default_model: u32) -> Self {
+        Self {
+            default_model,
+            model: None,
+            commands: Vec::new(),
+            has_checks: false,
+        }
+    }
+
+    /// The settings for what the file `block` includes.
+    pub fn within(&self, block: &ScenarioBlock) -> Self {
+        let mut inner = self.clone();
+        inner.model = self
+            .model
+            .or(block.unsigned("model").map(|model| model as u32));
+        inner.has_checks |= block.has("check");
+        let commands = block.blocks("load").chain(block.blocks("check"));
+        let commands = commands
+            .filter_map(|it| Some((it.text("in")?.to_owned(), it.text("command")?.to_owned())));
+        inner.commands.extend(commands);
+        inner
+    }
 }
 
 impl ComposeHost for ComposeLoader<'_> {
@@ -82,11 +130,7 @@ impl ComposeLoader<'_> {
             files,
             ..ComposeOptions::default()
         };
-        self.load(
-            &options,
-            &[DEFAULTS, STANDALONE].concat(),
-            Span::new(file, 0, 0),
-        )
+        self.load(&options, true, Span::new(file, 0, 0))
     }
 
     /// The settings that a `compose` block adds to its scenario.
@@ -105,16 +149,20 @@ impl ComposeLoader<'_> {
                 .collect(),
             env_files: paths("env-file").collect(),
         };
-        self.load(&options, DEFAULTS, block.span_of("path"))
+        self.load(&options, false, block.span_of("path"))
     }
 
     fn load(
         &mut self,
         options: &ComposeOptions,
-        defaults: &str,
+        is_standalone: bool,
         at: Span,
     ) -> Option<ScenarioBlock> {
-        let translation = translate(options, self);
+        let scope = ComposeScope {
+            model: self.outer.model.unwrap_or(self.outer.default_model),
+            commands: self.outer.commands.clone(),
+        };
+        let translation = translate_in(options, &scope, self);
         let has_errors = translation.problems.iter().any(|problem| problem.is_error);
         for problem in translation.problems {
             let diag = match problem.is_error {
@@ -131,7 +179,24 @@ impl ComposeLoader<'_> {
             return None;
         }
         let mut entries: Vec<TreeEntry> = translation.declarations.into_iter().map(entry).collect();
-        let mut defaults = kdl::parse(defaults, at.file, self.diags);
+        let has_checks = self.outer.has_checks || entries.iter().any(|entry| entry.key == "check");
+        // No network fault can hit a single node. Older models keep their plans.
+        let count = |key| entries.iter().filter(|entry| entry.key == key).count();
+        let has_links = scope.model < 3 || count("node") > 1 + count("leave-out");
+        let network = if has_links { NETWORK_FAULTS } else { "" };
+        let defaults = match (is_standalone, has_checks) {
+            (false, _) => DEFAULTS.to_owned(),
+            (true, false) => [
+                DEFAULTS,
+                "faults {\n",
+                network,
+                OTHER_FAULTS,
+                WITHOUT_CHECKS,
+            ]
+            .concat(),
+            (true, true) => [DEFAULTS, "faults {\n", network, OTHER_FAULTS, WITH_CHECKS].concat(),
+        };
+        let mut defaults = kdl::parse(&defaults, at.file, self.diags);
         set_spans(&mut defaults, at);
         entries.extend(defaults);
         let name = TreeValue {

@@ -6,13 +6,13 @@ use std::path::{Path, PathBuf};
 use super::access::{HostAccess, ScenarioDir, host_access};
 use super::block::{BlockField, FieldValue, ScenarioBlock, merge};
 use super::codes;
-use super::compose::ComposeLoader;
+use super::compose::{ComposeLoader, OuterSettings};
 use super::diag::{Diag, Diags};
 use super::source::{self, ScenarioSyntax, SourceFile, SourceMap, Span, Spanned, is_compose};
 use super::suggest::did_you_mean;
 use super::tree::{RawValue, TreeEntry};
 use super::validate::BlockValidator;
-use super::vocab::ROOT;
+use super::vocab::{NEWEST_MODEL, ROOT};
 use super::{kdl, matrix, toml, verbatim};
 
 /// The maximum nesting depth of includes.
@@ -61,14 +61,14 @@ impl LoadedFile {
 /// Loads a scenario file and its includes. Errors are returned in [`LoadedFile::diags`].
 #[must_use]
 pub fn load(path: &Path) -> LoadedFile {
-    load_as(path, false, None)
+    load_with_model(path, false, false, NEWEST_MODEL)
 }
 
 /// Like [`load`], for a file found by scanning a directory. A file without a scenario name is a
 /// fragment, not an error.
 #[must_use]
 pub fn load_found(path: &Path) -> LoadedFile {
-    load_as(path, true, None)
+    load_with_model(path, true, false, NEWEST_MODEL)
 }
 
 /// Like [`load`] or, with `may_be_fragment`, [`load_found`], for an untrusted scenario. No file
@@ -76,8 +76,30 @@ pub fn load_found(path: &Path) -> LoadedFile {
 /// compile.
 #[must_use]
 pub fn load_confined(path: &Path, may_be_fragment: bool) -> LoadedFile {
-    let mut loaded = load_as(path, may_be_fragment, Some(ScenarioDir::of(path)));
-    for access in host_access(&loaded) {
+    load_with_model(path, may_be_fragment, true, NEWEST_MODEL)
+}
+
+/// Any of the loaders above, for a scenario whose default machine model is `model`. Compose files are
+/// translated for that model.
+#[doc(hidden)]
+#[must_use]
+pub fn load_with_model(
+    path: &Path,
+    may_be_fragment: bool,
+    is_confined: bool,
+    model: u32,
+) -> LoadedFile {
+    let mut loaded = load_as(
+        path,
+        may_be_fragment,
+        is_confined.then(|| ScenarioDir::of(path)),
+        model,
+    );
+    for access in is_confined
+        .then(|| host_access(&loaded))
+        .into_iter()
+        .flatten()
+    {
         loaded.diags.push(access.value.to_error(Some(access.span)));
         loaded.scenarios.clear();
     }
@@ -109,7 +131,12 @@ fn preloads(block: &ScenarioBlock) -> Vec<BlockField> {
     block.fields.iter().flat_map(of_field).collect()
 }
 
-fn load_as(path: &Path, may_be_fragment: bool, confined_to: Option<ScenarioDir>) -> LoadedFile {
+fn load_as(
+    path: &Path,
+    may_be_fragment: bool,
+    confined_to: Option<ScenarioDir>,
+    model: u32,
+) -> LoadedFile {
     let name = path.display().to_string();
     let source = match confined_to
         .as_ref()
@@ -119,7 +146,13 @@ fn load_as(path: &Path, may_be_fragment: bool, confined_to: Option<ScenarioDir>)
         None => read(path, &name, None),
     };
     match source {
-        Ok(source) => load_source(source, may_be_fragment, confined_to, &SourceMap::default()),
+        Ok(source) => load_source(
+            source,
+            may_be_fragment,
+            confined_to,
+            &SourceMap::default(),
+            model,
+        ),
         Err(diag) => {
             let mut loaded = LoadedFile::default();
             loaded.diags.push(*diag);
@@ -137,7 +170,7 @@ pub fn load_text(text: &str, language: ScenarioSyntax, name: &str, dir: &Path) -
         text: text.into(),
         language,
     };
-    load_source(source, false, None, &SourceMap::default())
+    load_source(source, false, None, &SourceMap::default(), NEWEST_MODEL)
 }
 
 /// Loads KDL text as if it were the file `path`. Included files that are among `earlier` keep the text that
@@ -150,7 +183,7 @@ pub fn load_derived(text: &str, path: &Path, earlier: &SourceMap) -> LoadedFile 
         text: text.into(),
         language: ScenarioSyntax::Kdl,
     };
-    load_source(source, false, None, earlier)
+    load_source(source, false, None, earlier, NEWEST_MODEL)
 }
 
 fn load_source(
@@ -158,6 +191,7 @@ fn load_source(
     may_be_fragment: bool,
     confined_to: Option<ScenarioDir>,
     earlier: &SourceMap,
+    model: u32,
 ) -> LoadedFile {
     let mut loader = ScenarioLoader {
         sources: SourceMap::default(),
@@ -166,6 +200,7 @@ fn load_source(
         stack: Vec::new(),
         earlier,
         confined_to,
+        outer: OuterSettings::new(model),
     };
     let root = loader.file(source, None);
     let mut loaded = LoadedFile {
@@ -230,6 +265,7 @@ struct ScenarioLoader<'a> {
     stack: Vec<(PathBuf, Option<Span>)>,
     /// If set, includes outside this directory are rejected.
     confined_to: Option<ScenarioDir>,
+    outer: OuterSettings,
 }
 
 impl ScenarioLoader<'_> {
@@ -271,6 +307,8 @@ impl ScenarioLoader<'_> {
         self.check_schema(&block);
         self.seen.insert(identity.clone());
         self.stack.push((identity, at));
+        let inner = self.outer.within(&block);
+        let outer = std::mem::replace(&mut self.outer, inner);
         let mut base: Option<ScenarioBlock> = None;
         for include in block.blocks("include") {
             let Some(path) = include.spanned_text("path") else {
@@ -288,8 +326,12 @@ impl ScenarioLoader<'_> {
             });
         }
         self.stack.pop();
-        if let Some(compose) = block.block("compose") {
-            let services = self.compose().services(compose)?;
+        let services = block
+            .block("compose")
+            .map(|compose| self.compose().services(compose));
+        self.outer = outer;
+        if let Some(services) = services {
+            let services = services?;
             base = Some(base.map_or(services.clone(), |base| merge(&services, &base)));
         }
         Some(match base {
@@ -309,6 +351,7 @@ impl ScenarioLoader<'_> {
             earlier: self.earlier,
             diags: &mut self.diags,
             confined_to: self.confined_to.as_ref(),
+            outer: &self.outer,
         }
     }
 

@@ -7,6 +7,8 @@
 //! sample by delta debugging (Zeller and Hildebrandt, 2002), again with varied timing. Nothing is
 //! inferred: a step is accepted only if a run violates the same property.
 
+mod frugal;
+
 use std::collections::BTreeSet;
 
 use chaosrun_vmm::tape::{Stream, Tape};
@@ -18,6 +20,8 @@ use crate::outcome::time::counted;
 use crate::plan::model::ForkSpec;
 use crate::run::injector::{ENVIRONMENT, FaultCall};
 
+#[doc(hidden)]
+pub use self::frugal::minimize_frugally;
 #[doc(hidden)]
 pub use crate::compat::explore_minimize::*;
 
@@ -189,14 +193,7 @@ pub fn minimize<E>(
     reproduces: CandidateTester<'_, E>,
 ) -> Result<Option<Minimized>, E> {
     let faults_before = from.faults.as_ref().map_or(0, Vec::len);
-    let last_ns = last_ns(from.faults.as_deref().unwrap_or_default());
-    let mut minimizer = Minimizer {
-        tail_ns: from.duration_ns.saturating_sub(last_ns),
-        test: reproduces,
-        may_move,
-        draws: Tape::new(0).stream("minimize"),
-        stats: MinimizeStats::default(),
-    };
+    let mut minimizer = Minimizer::new(&from, may_move, reproduces);
     if minimizer
         .first_failing(MinimizePass::Original, std::slice::from_ref(&from))?
         .is_none()
@@ -238,13 +235,27 @@ pub fn minimize<E>(
 struct Minimizer<'a, E> {
     test: CandidateTester<'a, E>,
     may_move: bool,
+    /// The number of other seeds with which each removal of one fault is tried.
+    reseeds: u64,
     /// How long the run continues after the last fault, in nanoseconds.
     tail_ns: u64,
     draws: Stream,
     stats: MinimizeStats,
 }
 
-impl<E> Minimizer<'_, E> {
+impl<'a, E> Minimizer<'a, E> {
+    fn new(from: &Reproducer, may_move: bool, test: CandidateTester<'a, E>) -> Self {
+        let last_ns = last_ns(from.faults.as_deref().unwrap_or_default());
+        Self {
+            test,
+            may_move,
+            reseeds: RESEEDS,
+            tail_ns: from.duration_ns.saturating_sub(last_ns),
+            draws: Tape::new(0).stream("minimize"),
+            stats: MinimizeStats::default(),
+        }
+    }
+
     /// Returns the first candidate that reproduces the failure, and counts the runs for `pass`.
     fn first_failing(
         &mut self,
@@ -419,7 +430,8 @@ impl<E> Minimizer<'_, E> {
                 }
             }
             if faults.len() <= SAMPLE_WINDOW && size == 1 {
-                batch.extend((1..=RESEEDS).flat_map(|seed| reseeded_without_each(&best, seed)));
+                batch
+                    .extend((1..=self.reseeds).flat_map(|seed| reseeded_without_each(&best, seed)));
             }
             match self.first_failing(MinimizePass::Remove, &batch)? {
                 Some(smaller) => {

@@ -346,7 +346,8 @@ fn run_node(run: &RunSpec, overtime_ns: u64, reproducer: &Reproducer) -> NodeBui
 }
 
 /// The path of `file` relative to `dir`, or `file` itself if either does not exist.
-fn relative_path(file: &Path, dir: &Path) -> PathBuf {
+#[doc(hidden)]
+pub fn relative_path(file: &Path, dir: &Path) -> PathBuf {
     let whole = |path: &Path| path.canonicalize().ok();
     let (Some(file), Some(dir)) = (whole(file), whole(dir)) else {
         return file.to_owned();

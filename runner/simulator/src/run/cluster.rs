@@ -82,7 +82,8 @@ pub fn world(
 ) -> Result<World, ClusterError> {
     let crew = resources.crew.clone();
     let config = config(plan, images, tape, resources, &PartialCaptures::new())?;
-    Ok(World::with_thread_pool(config, &crew)?)
+    let off = Vec::from_iter((0..plan.nodes.len()).filter(|index| plan.nodes[*index].runs_suite));
+    Ok(World::with_nodes_off(config, &crew, &off)?)
 }
 
 /// Creates a world from a snapshot of the same plan. The new world captures no packets.

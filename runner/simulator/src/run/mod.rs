@@ -44,7 +44,8 @@ pub use outcome::{FailedToStart, RunEndReason, RunOutcome};
 pub use peaks::PeakState;
 pub use simulation::{NoopObserver, RunError, RunObserver, RunProgress, RunSetup, run};
 pub use snapshot::{
-    BranchSnapshot, ReadyCache, ReadySnapshot, SnapshotRequest, StoredRun, load_ready_snapshot,
+    BranchSnapshot, CachedStart, ReadyCache, ReadySnapshot, SnapshotRequest, StoredRun,
+    load_ready_snapshot,
 };
 pub(crate) use tape_policy::SiteProbe;
 

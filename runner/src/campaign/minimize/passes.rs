@@ -21,7 +21,7 @@ use crate::executor::{
     TrialRequest,
 };
 use crate::explore::burst::CrashBurst;
-use crate::explore::minimize::{BatchOutcome, Minimized, minimize};
+use crate::explore::minimize::{BatchOutcome, Minimized, minimize, minimize_frugally};
 use crate::explore::reproducer::{Reproducer, ScheduledFault};
 use crate::outcome::text::short_line;
 use crate::outcome::time::counted;
@@ -226,9 +226,17 @@ impl FindingMinimizer<'_> {
         };
         let mut tester =
             BudgetedTester::new(self, Dispatcher::new(sweep.site.fleet(), spec, &mut local));
-        let mut minimized = minimize(from, tail_ns.is_some(), &mut |batch| {
-            tester.test(batch, tail_ns, 1).map(|(outcome, _)| outcome)
-        })?;
+        let mut test =
+            |batch: &[Reproducer]| tester.test(batch, tail_ns, 1).map(|(outcome, _)| outcome);
+        let plan = sweep.selected.plan();
+        let mut minimized = match tail_ns {
+            None if plan.has_checks() && from.faults.is_some() => minimize_frugally(
+                from,
+                plan.run.duration_ns - plan.faults.quiet_from_ns,
+                &mut test,
+            )?,
+            _ => minimize(from, tail_ns.is_some(), &mut test)?,
+        };
         if let (Some(minimized), Some(burst)) = (&mut minimized, burst) {
             let tail_ns = Some((at_ns - burst.last_ns()) * 3 / 2 + EXTRA_TIME_NS / 10);
             burst.reduce(&self.finding.unminimized(), minimized, &mut |batch| {
@@ -272,7 +280,9 @@ impl FindingMinimizer<'_> {
 
     /// Removes nodes that the scenario does not refer to by name and that the failure does not need.
     fn remove_nodes(&self, minimized: &mut Minimized) {
-        if !self.finding.sweep.bundler.images.can_remove_nodes() {
+        // The user's tests are written for the whole stack.
+        let sweep = self.finding.sweep;
+        if !sweep.bundler.images.can_remove_nodes() || sweep.selected.plan().has_checks() {
             return;
         }
         let is_cancelled = || self.must_stop();
@@ -347,7 +357,7 @@ impl FindingMinimizer<'_> {
         let spec = ClusterSpec {
             plan: &plan,
             images: &images,
-            ready: None,
+            ready: sweep.ready.filter(|_| images.len() == sweep.images.len()),
             ..sweep.cluster(&requests[0].tape)
         };
         let (executor, observer) = (
@@ -400,7 +410,7 @@ impl<'a> BudgetedTester<'a> {
         stage: u64,
     ) -> Result<(BatchOutcome, bool), ExecutorError> {
         let (minimizer, is_first) = (self.minimizer, self.runs == 0);
-        // The first batch, the finding itself, runs even if the time is up.
+        // The first batch runs even if the time is up.
         let is_out_of_time = || !is_first && minimizer.must_stop();
         if self.spent > stage * self.budget || is_out_of_time() {
             return Ok((BatchOutcome::Unknown, false));
@@ -430,7 +440,7 @@ impl<'a> BudgetedTester<'a> {
             result => result?,
         };
         if self.runs == 0 {
-            // The first batch is the unminimized finding alone.
+            // The first batch is one run.
             self.budget = INSTRUCTION_BUDGET.max(BUDGET_RUNS * result.instructions);
         }
         self.spent += result.instructions;

@@ -359,7 +359,9 @@ fn stop_reason(search: &Search, explore: &ExploreSpec, sweep: &Sweep<'_>) -> Opt
     if search.rounds.len() as u64 >= explore.rounds {
         return Some("all rounds were completed".to_owned());
     }
-    if explore.stop_after > 0 && new_failures(search, sweep) >= explore.stop_after {
+    // One round often breaks several tests, and a second search would cost far more than its rest.
+    let may_stop = search.is_between_rounds() || !sweep.selected.plan().has_checks();
+    if may_stop && explore.stop_after > 0 && new_failures(search, sweep) >= explore.stop_after {
         return Some(super::STOP_AFTER_REACHED.to_owned());
     }
     // Other shards may still be finding something.

@@ -7,6 +7,9 @@ codes! {
     "files::unreadable", "cannot read a scenario path",
         "The file or directory does not exist or is not readable.",
         "Give a scenario file, or a directory that contains some.";
+    "run::broken_test", "a test fails without any fault",
+        "A `check` failed, or a `load` never succeeded, in the run without faults that precedes the others.",
+        "Fix the command or the test. The report in `without-faults` has its output.";
     "run::diverged", "a replay diverged",
         "The run's state hashes differ from those of the run that it was meant to repeat.",
         "This is nondeterminism in chaosrun. Please report it with the scenario and seed.";
@@ -55,6 +58,9 @@ codes! {
         "An interrupt, the wall-clock limit or a memory shortage ended the run. Its report covers \
          only the time until then.",
         "Raise `wall-limit` or free memory, as the message indicates, and run again.";
+    "run::suite", "cannot apply `--load` or `--check`",
+        "These options need exactly one scenario or Compose file, and a writable output directory.",
+        "Give one file, or write `load` and `check` into each scenario.";
     "run::too_many", "too many runs",
         "The seed range has more than a million seeds.",
         "Use a smaller range.";

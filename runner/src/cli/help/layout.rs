@@ -61,6 +61,7 @@ pub(super) struct OptionLayout {
     pub hidden: &'static str,
 }
 
+const SUITE: Section = ("Your own tests", "load check");
 const SELECTION: Section = ("Scenario selection", "filterset partition");
 const REPORTS: Section = (
     "Reports",
@@ -131,6 +132,7 @@ const LAYOUTS: &[(&str, &[Section], &str)] = &[
                 MAIN,
                 "seed seeds out fail-fast canaries record from dashboard findings discard-findings",
             ),
+            SUITE,
             SELECTION,
             WORKERS,
             REPORTS,
@@ -162,6 +164,7 @@ const LAYOUTS: &[(&str, &[Section], &str)] = &[
                 "for cpu rounds wall-limit stop-after plateau out dashboard findings discard-findings \
                  fail-fast canaries record",
             ),
+            SUITE,
             (
                 "Search strategy",
                 "mode techniques coverage branches islands epoch-instructions no-exchange seed search-seed",

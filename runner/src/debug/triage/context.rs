@@ -161,7 +161,8 @@ fn client_step(spec: &WorkloadSpec) -> TriageStep {
     };
     let connections = counted(spec.concurrency, "connection", "connections");
     let text = format!(
-        "Over {connections} of the {} client, {operations}. A key is such a number, and no value is written twice.",
+        "Over {connections} of the {} client, {operations}. A key is such a number, and no value is \
+         written twice.",
         spec.client.name()
     );
     let requests = spec

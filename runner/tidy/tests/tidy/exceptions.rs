@@ -29,7 +29,7 @@ pub const EXCEPTIONS: &[Allowed] = &[
     Allowed {
         rule: "plan_fields",
         what: "NetworkSpec.subnet",
-        paths: &["language/src/plan/model.rs"],
+        paths: &["language/src/plan/network.rs"],
         why: "the key takes effect through the nodes' addresses, which are derived from it",
     },
     used_by_cpu_cases("iced-x86"),
@@ -39,6 +39,7 @@ pub const EXCEPTIONS: &[Allowed] = &[
     image_fact("ImageFacts.health_timeout_ns"),
     image_fact("ImageFacts.has_tests"),
     image_fact("ImageFacts.is_for_antithesis"),
+    image_fact("ImageFacts.has_only_added_tests"),
 ];
 
 const fn used_by_cpu_cases(what: &'static str) -> Allowed {

@@ -201,10 +201,15 @@ impl SerializedNode {
         let backend = self
             .backend
             .map(|backend| backend.unpack(factory, constraints(config), store));
+        // The snapshot does not depend on the disks of a node that has never been on.
+        let disks = match self.state.incarnations {
+            0 => config.disks.clone(),
+            _ => VirtualDisk::unpack_all(own, self.disks, store)?,
+        };
         Ok(NodeSnapshot {
             state: self.state,
             backend: backend.transpose()?,
-            disks: VirtualDisk::unpack_all(own, self.disks, store)?,
+            disks,
             power: self.power,
         })
     }

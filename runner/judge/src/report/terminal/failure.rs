@@ -14,6 +14,8 @@ const MAX_EVENTS: usize = 16;
 const MAX_EVIDENCE_LINES: usize = 20;
 /// Maximum number of fault schedule steps shown.
 const MAX_STEPS: usize = 30;
+/// A longer schedule has only one line per step.
+const MAX_DETAILED_STEPS: usize = 8;
 
 /// Appends a finding. `scenario` is the run's name, given if the document has several runs.
 pub(super) fn finding(
@@ -219,11 +221,26 @@ fn schedule(out: &mut String, faults: &FaultSchedule, ready_ns: Option<u64>, sty
     heading(out, title, &format!("  {note}"), style);
     for step in faults.steps.iter().take(MAX_STEPS) {
         let when = time_columns(step.at_ns, ready_ns);
-        let fault = style.paint(
+        let fit = |line: &str| style.fit(&text::short_line(line), when.len() + 2);
+        let mut forms = [&step.description, &step.fault]
+            .into_iter()
+            .filter(|form| !form.is_empty());
+        let first = style.paint(
             TextRole::Fault,
-            &style.fit(&text::short_line(&step.fault), when.len() + 2),
+            &fit(forms.next().map_or("", String::as_str)),
         );
-        out.push_str(&format!("{}  {fault}\n", style.dim(&when)));
+        out.push_str(&format!("{}  {first}\n", style.dim(&when)));
+        if faults.steps.len() > MAX_DETAILED_STEPS {
+            continue;
+        }
+        let indent = " ".repeat(when.len() + 2);
+        out.extend(forms.map(|form| format!("{indent}{}\n", style.dim(&fit(form)))));
+        for error in &step.first_errors {
+            out.push_str(&format!(
+                "{indent}{}\n",
+                fit(&format!("then on {}: {}", error.node, error.line))
+            ));
+        }
     }
     let more = faults.steps.len().saturating_sub(MAX_STEPS);
     if more > 0 {

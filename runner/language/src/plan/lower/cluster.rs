@@ -38,12 +38,19 @@ enum InterleaveMode {
 }
 
 /// The names of the nodes that a `node` block defines, with replicas expanded.
-fn names_of(block: &ScenarioBlock) -> Vec<String> {
+pub(super) fn names_of(block: &ScenarioBlock) -> Vec<String> {
     match (&block.name, block.unsigned("replicas")) {
         (Some(name), Some(count)) => (1..=count).map(|i| format!("{}{i}", name.value)).collect(),
         (Some(name), None) => vec![name.value.clone()],
         (None, _) => Vec::new(),
     }
+}
+
+pub(super) fn templates(body: &ScenarioBlock) -> BTreeMap<String, Arc<ScenarioBlock>> {
+    let blocks = body.blocks("template");
+    blocks
+        .filter_map(|b| Some((b.name.as_ref()?.value.clone(), Arc::clone(b))))
+        .collect()
 }
 
 impl Lowerer<'_> {
@@ -88,10 +95,7 @@ impl Lowerer<'_> {
 
     /// Lowers all nodes, applying templates and expanding replicas.
     pub(super) fn nodes(&mut self, body: &ScenarioBlock) -> Vec<NodeSpec> {
-        let templates: BTreeMap<String, Arc<ScenarioBlock>> = body
-            .blocks("template")
-            .filter_map(|b| Some((b.name.as_ref()?.value.clone(), Arc::clone(b))))
-            .collect();
+        let templates = templates(body);
         let default_kernel = match body.block("kernel") {
             Some(block) => self.kernel(&Arc::clone(block)),
             None => {
@@ -161,7 +165,7 @@ impl Lowerer<'_> {
         out
     }
 
-    fn with_templates(
+    pub(super) fn with_templates(
         &mut self,
         block: &Arc<ScenarioBlock>,
         templates: &BTreeMap<String, Arc<ScenarioBlock>>,
@@ -255,6 +259,7 @@ impl Lowerer<'_> {
         let kernel = kernel.unwrap_or_else(placeholder_kernel);
         let disks = self.disks(block, kernel.name);
         self.check_device_count(block);
+        self.check_binds(block, false);
         let memory_bytes = self.memory(block);
         let clock = block.block("clock").cloned();
         let clock_value = |key: &str| clock.as_ref().and_then(|c| c.int(key)).unwrap_or(0);
@@ -311,6 +316,10 @@ impl Lowerer<'_> {
             volumes: Vec::new(),
             tmpfs: BTreeMap::new(),
             upgrades: Vec::new(),
+            binds: Vec::new(),
+            hosts: self.extra_hosts(block),
+            sysctls: self.sysctls(block),
+            runs_suite: false,
         }
     }
 
@@ -433,7 +442,9 @@ impl Lowerer<'_> {
             needs.extend(all.map(|need| (name.value.to_owned(), need, name.span)));
             let process = process_spec(name.value, guest, block, guest_use);
             let is_packages = matches!(guest.program, GuestSource::Packages { .. });
-            if guest.program.is_root_filesystem()
+            if self.is_sidecar(&out, name.value) {
+                self.check_sidecar(name.value, name.span);
+            } else if guest.program.is_root_filesystem()
                 && let Some((others, first)) = root_guest.replace((is_packages, name.span))
                 && !(others && is_packages)
             {
@@ -448,8 +459,9 @@ impl Lowerer<'_> {
                         "first root file system",
                     )
                     .help(
-                        "a node can have only one initrd, directory or image; crates and \
-                         binaries are added to it, and `packages` guests share one",
+                        "only images can be combined, as sidecars; crates and binaries are added to any \
+                         root file \
+                         system, and `packages` guests share one",
                     ),
                 );
             }
@@ -519,6 +531,7 @@ impl Lowerer<'_> {
         for nic in &nics {
             let Some(name) = &nic.name else { continue };
             self.used.insert(("network", name.value.clone()));
+            self.require_third_model(nic, &["alias"]);
             if !self.networks.contains_key(&name.value) {
                 self.undefined_network(&name.value, name.span);
             } else if out.iter().any(|n| n.network == name.value) {
@@ -530,6 +543,7 @@ impl Lowerer<'_> {
                     address: String::new(),
                     prefix_len: 0,
                     mac: String::new(),
+                    aliases: self.host_names(nic, "alias", 253),
                 });
             }
         }

@@ -4,6 +4,7 @@
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
+use super::enums::choice;
 use super::{Lowerer, clip};
 use crate::plan::artifacts::{ArtifactLookupError, CargoPackage, KERNELS};
 use crate::plan::compat;
@@ -316,15 +317,15 @@ impl Lowerer<'_> {
                 return None;
             }
         };
-        let mode = block
-            .text("mode")
-            .unwrap_or_else(|| self.default_mode(block, &content));
+        let default_mode = format!("{:o}", self.default_mode(block, &content));
+        let mode = block.text("mode").unwrap_or(&default_mode);
         match u32::from_str_radix(mode, 8) {
             Ok(mode) if mode <= 0o7777 && !bad => Some(AddedFile {
                 path: path.value.to_owned(),
                 content,
                 mode,
-                replace: block.bool("replace"),
+                replace: block.bool("replace") || block.has("bind"),
+                bind: choice(block, "bind"),
             }),
             Ok(mode) if mode <= 0o7777 => None,
             _ => {
@@ -342,15 +343,17 @@ impl Lowerer<'_> {
     }
 
     /// The permissions of a file that has no `mode` key.
-    fn default_mode(&self, block: &ScenarioBlock, content: &FileContent) -> &'static str {
-        let is_executable = |from: Spanned<&str>| {
-            let metadata = self.sources.resolve(from.value, from.span).metadata();
-            metadata.is_ok_and(|metadata| metadata.permissions().mode() & 0o111 != 0)
-        };
-        let executable = compat::keeps_executable_bit(self.model)
-            && matches!(content, FileContent::Artifact(_))
-            && block.spanned_text("from").is_some_and(is_executable);
-        if executable { "0755" } else { "0644" }
+    fn default_mode(&self, block: &ScenarioBlock, content: &FileContent) -> u32 {
+        let from = block.spanned_text("from");
+        let metadata =
+            from.and_then(|from| self.sources.resolve(from.value, from.span).metadata().ok());
+        let keeps_bit =
+            compat::keeps_executable_bit(self.model) && matches!(content, FileContent::Artifact(_));
+        match metadata.map(|metadata| metadata.permissions().mode() & 0o7777) {
+            Some(mode) if block.has("bind") => mode,
+            Some(mode) if keeps_bit && mode & 0o111 != 0 => 0o755,
+            _ => 0o644,
+        }
     }
 
     /// Lowers content that comes from the host: a file, a directory, or the output of a `build`

@@ -63,7 +63,8 @@ impl Lowerer<'_> {
             let mut guest = guest(&block, program, files);
             guest.ready = self.guest_ready(&block);
             guest.container = container;
-            image::apply_facts(&mut guest, &block, body);
+            image::apply_facts(&mut guest, &block, body, self.model);
+            self.check_binds(&block, matches!(guest.program, GuestSource::Image { .. }));
             if guest.literal {
                 self.pending_texts.truncate(first_pending);
             }
@@ -244,7 +245,7 @@ impl Lowerer<'_> {
     }
 
     /// Reports guest paths that are not absolute.
-    fn require_absolute(
+    pub(super) fn require_absolute(
         &mut self,
         paths: impl IntoIterator<Item = Spanned<String>>,
         label: &'static str,

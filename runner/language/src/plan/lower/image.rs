@@ -1,18 +1,21 @@
 //! Lowering of guests that are container images.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use super::enums::variant;
 use super::{Lowerer, clip};
 use crate::plan::artifacts::{ArtifactLookupError, ImageOrigin, ImageRequest};
 use crate::plan::compat;
-use crate::plan::container::{ContainerSpec, PostStartCommand, TESTS_DIRECTORY, signal_number};
-use crate::plan::model::{GuestSource, GuestSpec, ReadinessProbe};
+use crate::plan::container::{
+    ContainerSpec, PostStartCommand, ResourceLimit, TESTS_DIRECTORY, signal_number,
+};
+use crate::plan::model::{GuestSource, GuestSpec, ProcessSpec, ReadinessProbe, RootStorage};
 use crate::scenario::access::registry_reference;
 use crate::scenario::block::ScenarioBlock;
 use crate::scenario::codes;
 use crate::scenario::diag::Diag;
-use crate::scenario::source::Spanned;
+use crate::scenario::source::{Span, Spanned};
 use crate::scenario::vocab::IMAGE_KEYS;
 
 /// The file that pins images, next to the file that names them.
@@ -97,11 +100,69 @@ impl Lowerer<'_> {
             stop_signal: self.stop_signal(block),
             post_start: hooks.collect(),
             facts: image.facts,
+            limits: self.resource_limits(block),
+            may_exit: false,
         };
         if wants_facts && block.blocks("file").any(|file| self.adds_tests(file)) {
-            (container.facts.has_tests, container.facts.is_for_antithesis) = (true, true);
+            let facts = &mut container.facts;
+            facts.has_only_added_tests |= !facts.is_for_antithesis && self.model >= 3;
+            (facts.has_tests, facts.is_for_antithesis) = (true, true);
         }
         Some(GuestSource::Image { file: image.file })
+    }
+
+    fn resource_limits(&mut self, guest: &ScenarioBlock) -> BTreeMap<String, ResourceLimit> {
+        self.require_third_model(guest, &["ulimit"]);
+        let limits = guest.blocks("ulimit").filter_map(|limit| {
+            let soft = limit.int("soft")?;
+            let hard = limit.int("hard").unwrap_or(soft);
+            if soft.cast_unsigned() > hard.cast_unsigned() {
+                let diag = Diag::error(codes::OUT_OF_RANGE, "the soft limit is above the hard one");
+                self.push(
+                    diag.label(limit.span, "this limit")
+                        .help("raise `hard`; -1 means unlimited"),
+                );
+            }
+            Some((
+                limit.text("resource")?.to_owned(),
+                ResourceLimit { soft, hard },
+            ))
+        });
+        limits.collect()
+    }
+
+    /// Reports the `bind` keys of files that cannot be bind mounts.
+    pub(super) fn check_binds(&mut self, owner: &ScenarioBlock, is_image: bool) {
+        for file in owner.blocks("file") {
+            self.require_third_model(file, &["bind"]);
+            if !is_image || !file.has("from") || file.has("build") {
+                self.reject_keys(
+                    file,
+                    &["bind"],
+                    "applies only to an image's files that are copied with `from`",
+                );
+            }
+        }
+    }
+
+    /// Whether `guest` is an image that runs beside another one, which is among the `earlier` processes.
+    pub(super) fn is_sidecar(&self, earlier: &[ProcessSpec], guest: &str) -> bool {
+        let is_image = |name: &str| {
+            self.guests
+                .get(name)
+                .is_some_and(|(guest, _)| matches!(guest.program, GuestSource::Image { .. }))
+        };
+        self.model >= 3 && is_image(guest) && earlier.iter().any(|process| is_image(&process.guest))
+    }
+
+    pub(super) fn check_sidecar(&mut self, name: &str, span: Span) {
+        let guest = &self.guests[name].0;
+        if !guest.container.post_start.is_empty() || guest.root == RootStorage::Memory {
+            let title = "a sidecar can't have `post-start` or its root in memory";
+            let diag = Diag::error(codes::CONFLICTING_KEYS, title)
+                .label(span, "not the node's first image");
+            self.push(diag.help("list this guest first, or give it a node of its own"));
+        }
     }
 
     fn image_origin<'b>(
@@ -176,7 +237,12 @@ impl Lowerer<'_> {
 
 /// Uses an image's test commands and health check, unless the scenario `body` or the guest's `block` has
 /// its own.
-pub(super) fn apply_facts(guest: &mut GuestSpec, block: &ScenarioBlock, body: &ScenarioBlock) {
+pub(super) fn apply_facts(
+    guest: &mut GuestSpec,
+    block: &ScenarioBlock,
+    body: &ScenarioBlock,
+    model: u32,
+) {
     let facts = &guest.container.facts;
     if facts.has_tests {
         guest
@@ -200,5 +266,8 @@ pub(super) fn apply_facts(guest: &mut GuestSpec, block: &ScenarioBlock, body: &S
     if wants_health && !facts.health_command.is_empty() {
         guest.ready = Some(ReadinessProbe::Command(facts.health_command.clone()));
         guest.ready_timeout_ns = guest.ready_timeout_ns.or(facts.health_timeout_ns);
+        // A job often reuses the image of a server.
+        guest.container.may_exit =
+            model >= 3 && block.has("ready") && (block.has("command") || block.has("args"));
     }
 }

@@ -24,6 +24,7 @@ mod property;
 mod run;
 mod selector;
 mod stack;
+mod suite;
 mod volumes;
 mod workload;
 
@@ -168,6 +169,7 @@ fn lower_body(mut ctx: Lowerer<'_>, scenario: &Scenario, body: &ScenarioBlock) -
     let explore = ctx.explore(body);
     ctx.check_placeholders(&nodes);
     ctx.add_upgrades(body, &mut nodes);
+    let suite = ctx.add_suite(body, &mut nodes, &mut networks);
     ctx.add_volume_node(body, &mut nodes, &mut networks);
     ctx.warn_unused(body);
     let mut plan = Plan {
@@ -191,6 +193,7 @@ fn lower_body(mut ctx: Lowerer<'_>, scenario: &Scenario, body: &ScenarioBlock) -
         shard: run::shard(body),
         optional: Vec::from_iter(ctx.optional),
         settings: DrawnSettings::of(body),
+        suite,
     };
     plan.change_start(start);
     CompiledPlan {

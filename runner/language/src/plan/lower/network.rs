@@ -34,6 +34,33 @@ impl Ipv4Subnet {
     }
 }
 
+/// An interface whose MAC address is derived from its IP address.
+pub(super) fn interface(network: &str, address: Ipv4Addr, prefix_len: u8) -> NicSpec {
+    let [a, b, c, d] = address.octets();
+    NicSpec {
+        network: network.to_owned(),
+        address: address.to_string(),
+        prefix_len,
+        mac: format!("52:54:{a:02x}:{b:02x}:{c:02x}:{d:02x}"),
+        aliases: Vec::new(),
+    }
+}
+
+/// An interface with the lowest address of `network` that none of `nodes` has.
+pub(super) fn free_interface(network: &NetworkSpec, nodes: &[NodeSpec]) -> Option<NicSpec> {
+    let subnet = Ipv4Subnet {
+        first: network.subnet.parse::<Ipv4Addr>().ok()?.to_bits(),
+        prefix_len: network.prefix_len,
+    };
+    let nics = nodes.iter().flat_map(|node| &node.nics);
+    let taken = BTreeSet::from_iter(nics.filter_map(|nic| nic.address.parse::<Ipv4Addr>().ok()));
+    let hosts = (subnet.first + 1..).take_while(|address| subnet.is_host_address(*address));
+    let address = hosts
+        .map(Ipv4Addr::from_bits)
+        .find(|address| !taken.contains(address))?;
+    Some(interface(&network.name, address, network.prefix_len))
+}
+
 #[derive(Deserialize)]
 #[serde(rename_all = "kebab-case")]
 enum TopologyKind {
@@ -209,14 +236,12 @@ impl Lowerer<'_> {
                     (free, other.and_then(|(_, mac)| mac))
                 }
             };
-            let [a, b, c, d] = address.to_be_bytes();
-            let mac = mac.unwrap_or_else(|| format!("52:54:{a:02x}:{b:02x}:{c:02x}:{d:02x}"));
             if let Some(nic) = nodes[index].nics.iter_mut().find(|n| n.network == network) {
+                let derived = interface(network, address.into(), subnet.prefix_len);
                 *nic = NicSpec {
-                    network: network.to_owned(),
-                    address: Ipv4Addr::from(address).to_string(),
-                    prefix_len: subnet.prefix_len,
-                    mac,
+                    mac: mac.unwrap_or_else(|| derived.mac.clone()),
+                    aliases: std::mem::take(&mut nic.aliases),
+                    ..derived
                 };
             }
         }

@@ -138,9 +138,7 @@ impl Lowerer<'_> {
     ) -> Option<PropertySpec> {
         body.block("ready")
             .filter(|ready| ready.text("on") == Some("auto"))?;
-        self.guests
-            .values()
-            .find(|(guest, _)| guest.container.facts.is_for_antithesis)?;
+        self.antithesis_images().next()?;
         let name = "assertions".to_owned();
         let vocab::ValueType::Block(section) = vocab::PROPERTIES.key(&name, false)?.kind else {
             return None;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::Lowerer;
 use super::enums::{choice, variant};
 use crate::plan::compat;
+use crate::plan::container::ImageFacts;
 use crate::plan::explore::SiteFilter;
 use crate::plan::model::{
     CoverageSource, DecisionSpec, ExploreMode, ExploreSpec, ForkSpec, GoalDirection,
@@ -18,7 +19,21 @@ use crate::scenario::diag::Diag;
 use crate::scenario::source::Span;
 use crate::scenario::vocab;
 
+/// Images that were not made for Antithesis rarely call `setup_complete`, even if tests are added to them.
+const SETUP_GRACE_NS: u64 = 30_000_000_000;
+const JOB_GRACE_NS: u64 = 15_000_000_000;
+
 impl Lowerer<'_> {
+    /// The facts of the images that expect Antithesis's protocol.
+    pub(super) fn antithesis_images(&self) -> impl Iterator<Item = &ImageFacts> {
+        let is_used = |name: &String| {
+            self.model < 3 || self.nodes.iter().any(|node| node.guests.contains(name))
+        };
+        let used = self.guests.iter().filter(move |(name, _)| is_used(name));
+        used.map(|(_, (guest, _))| &guest.container.facts)
+            .filter(|facts| facts.is_for_antithesis)
+    }
+
     /// Lowers the scenario's `ready` block.
     pub(super) fn ready(&mut self, body: &ScenarioBlock) -> ReadySpec {
         let empty = ScenarioBlock::empty(&vocab::READY, body.span);
@@ -66,13 +81,18 @@ impl Lowerer<'_> {
             Some("first-setup") => self
                 .require_second_model("on", block.span_of("on"))
                 .is_some(),
-            Some("auto") => self
-                .guests
-                .values()
-                .any(|(guest, _)| guest.container.facts.is_for_antithesis),
+            Some("auto") => self.antithesis_images().next().is_some(),
             _ => false,
         };
+        let may_go_on = first_setup
+            && block.text("on") == Some("auto")
+            && self
+                .antithesis_images()
+                .all(|facts| facts.has_only_added_tests);
         ReadySpec {
+            setup_grace_ns: may_go_on.then_some(SETUP_GRACE_NS),
+            job_grace_ns: (self.model >= 3 && block.text("on") == Some("auto"))
+                .then_some(JOB_GRACE_NS),
             first_setup,
             within_ns,
             signal,

@@ -1,10 +1,11 @@
 //! Lowering of the keys that relate nodes to each other: host names, start order and upgrades.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
 
 use super::enums::choice;
 use super::{Lowerer, clip};
-use crate::plan::container::{NodeDependency, StartCondition};
+use crate::plan::container::{ExtraHost, NodeDependency, StartCondition};
 use crate::plan::model::{GuestSource, NodeSpec, ProcessSpec};
 use crate::scenario::block::ScenarioBlock;
 use crate::scenario::codes;
@@ -38,6 +39,55 @@ impl Lowerer<'_> {
         valid.into_iter().map(|name| name.value).collect()
     }
 
+    pub(super) fn extra_hosts(&mut self, node: &ScenarioBlock) -> Vec<ExtraHost> {
+        let hosts = node.blocks("host").filter_map(|host| {
+            Some(ExtraHost {
+                name: self.host_names(host, "hostname", 253).pop()?,
+                target: host.text("target")?.to_owned(),
+            })
+        });
+        hosts.collect()
+    }
+
+    fn check_host_targets(&mut self, node: &ScenarioBlock) {
+        for target in node
+            .blocks("host")
+            .filter_map(|host| host.spanned_text("target"))
+        {
+            if target.value.parse::<Ipv4Addr>().is_err()
+                && !self.node_index.contains_key(target.value)
+            {
+                let title = format!(
+                    "`{}` is neither an IPv4 address nor a node",
+                    clip(target.value)
+                );
+                let diag =
+                    Diag::error(codes::BAD_ADDRESS, title).label(target.span, "invalid target");
+                self.push(diag.help("e.g. `host \"db.example\" \"10.1.0.2\"`"));
+            }
+        }
+    }
+
+    pub(super) fn sysctls(&mut self, node: &ScenarioBlock) -> BTreeMap<String, String> {
+        let all = node.map("sysctl");
+        for (name, _) in &all {
+            let is_word = |part: &str| {
+                !part.is_empty()
+                    && part
+                        .chars()
+                        .all(|c| c.is_ascii_alphanumeric() || "_-".contains(c))
+            };
+            if !name.value.split(['.', '/']).all(is_word) {
+                let title = format!("`{}` is not a kernel parameter", clip(&name.value));
+                let diag = Diag::error(codes::BAD_VALUE, title).label(name.span, "invalid name");
+                self.push(diag.help("e.g. `sysctl net.core.somaxconn=1024`"));
+            }
+        }
+        all.into_iter()
+            .map(|(name, value)| (name.value, value))
+            .collect()
+    }
+
     /// Resolves the `depends-on` blocks, once all nodes are known.
     pub(super) fn dependencies(&mut self, nodes: &mut [NodeSpec]) {
         let mut spans = BTreeMap::new();
@@ -45,6 +95,8 @@ impl Lowerer<'_> {
             for key in STACK_KEYS.iter().filter(|key| block.has(key.name)) {
                 self.require_second_model(key.name, block.span_of(key.name));
             }
+            self.require_third_model(block, &["bind", "host", "sysctl"]);
+            self.check_host_targets(block);
             for dependency in block.blocks("depends-on") {
                 let Some(name) = dependency.spanned_text("node") else {
                     continue;
@@ -106,6 +158,8 @@ impl Lowerer<'_> {
                 continue;
             }
             let sources = || node.guests.iter().map(|name| &self.guests[name].0.program);
+            let is_image =
+                |it: &GuestSource| self.model >= 3 && matches!(it, GuestSource::Image { .. });
             let problem = if node.guests.is_empty() {
                 Some("it has no guest to replace")
             } else if sources()
@@ -114,7 +168,9 @@ impl Lowerer<'_> {
             {
                 Some("an initrd has its own init")
             } else if new.program.is_root_filesystem()
-                && sources().skip(1).any(GuestSource::is_root_filesystem)
+                && sources()
+                    .skip(1)
+                    .any(|it| it.is_root_filesystem() && !(is_image(it) && is_image(&new.program)))
             {
                 Some("another of its guests also has a root file system")
             } else if new.tests.is_some() != self.guests[&node.guests[0]].0.tests.is_some() {

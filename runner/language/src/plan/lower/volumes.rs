@@ -4,16 +4,17 @@ use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 use std::path::{Component, Path, PathBuf};
 
-use chaosrun_protocol::setup::{VOLUME_SERVER, VOLUMES};
+use chaosrun_protocol::setup::{SIDECARS, VOLUME_SERVER, VOLUMES};
 
 use super::{Lowerer, clip, network};
-use crate::plan::container::{SharedMount, VOLUME_NODE};
+use crate::plan::container::{BindMount, SharedMount, VOLUME_NODE};
 use crate::plan::kernel::KernelName;
 use crate::plan::model::{
     DiskSpec, FaultLayer, LinkSpec, NetworkSpec, NicSpec, NodeSpec, TopologySpec,
 };
 use crate::scenario::block::ScenarioBlock;
 use crate::scenario::diag::Diag;
+use crate::scenario::source::Spanned;
 use crate::scenario::{codes, vocab};
 
 /// The space that all shared volumes have together.
@@ -23,7 +24,7 @@ const LATENCY_NS: u64 = 200_000;
 const PREFIX_LEN: u8 = 19;
 
 impl Lowerer<'_> {
-    /// Adds a node's shared volumes, tmpfs and disks for image volumes.
+    /// Adds a node's shared volumes, tmpfs, binds and disks for image volumes.
     pub(super) fn add_volumes(&mut self, block: &ScenarioBlock, node: &mut NodeSpec) {
         let mut taken = BTreeSet::from_iter(
             node.disks
@@ -81,12 +82,52 @@ impl Lowerer<'_> {
                 }
             }
         }
-        for process in &node.workloads {
+        for inner in block.blocks("bind") {
+            let [Some(mount), Some(source)] = ["mount", "from"].map(|key| inner.spanned_text(key))
+            else {
+                continue;
+            };
+            let paths =
+                [&mount, &source].map(|path| Spanned::new(path.value.to_owned(), path.span));
+            self.require_absolute(
+                paths,
+                "invalid path",
+                "e.g. `bind \"/backup\" from=\"/data\"`",
+            );
+            taken.insert(mount.value.into());
+            node.binds.push(BindMount {
+                source: source.value.to_owned(),
+                mount: mount.value.to_owned(),
+                read_only: inner.bool("read-only"),
+            });
+        }
+        self.add_image_volumes(node, taken);
+    }
+
+    /// Adds a disk for each `VOLUME` of the node's images that is not among the `taken` mount points.
+    fn add_image_volumes(&self, node: &mut NodeSpec, mut taken: BTreeSet<PathBuf>) {
+        let mut numbers = 1..;
+        for (index, process) in node.workloads.iter().enumerate() {
             let Some(size) = self.image_volumes.get(&process.guest) else {
                 continue;
             };
-            let paths = self.guests[&process.guest].0.container.facts.volumes.iter();
-            for (number, path) in (1..).zip(paths.filter(|path| taken.insert(path.into()))) {
+            let guest = &self.guests[&process.guest].0;
+            let root = match self.is_sidecar(&node.workloads[..index], &process.guest) {
+                true => format!("{SIDECARS}/{}", process.guest),
+                false => String::new(),
+            };
+            let binds = guest.files.iter().filter(|file| file.bind.is_some());
+            taken.extend(binds.map(|file| format!("{root}{}", file.path).into()));
+            let paths = guest
+                .container
+                .facts
+                .volumes
+                .iter()
+                .map(|path| format!("{root}{path}"));
+            for (path, number) in paths
+                .filter(|path| taken.insert(path.into()))
+                .zip(&mut numbers)
+            {
                 // Faults that name no disk should hit data before the root file system.
                 let index = node
                     .disks
@@ -95,7 +136,7 @@ impl Lowerer<'_> {
                     .count();
                 node.disks.insert(
                     index,
-                    DiskSpec::ext4(&format!("image-{number}"), *size, path),
+                    DiskSpec::ext4(&format!("image-{number}"), *size, &path),
                 );
             }
         }
@@ -166,13 +207,5 @@ impl Lowerer<'_> {
 /// An interface with a link-local address, which programs do not mistake for their own.
 fn nic(number: u32) -> NicSpec {
     let address = Ipv4Addr::from_bits(VOLUME_SERVER.to_bits() + number);
-    NicSpec {
-        network: VOLUME_NODE.to_owned(),
-        address: address.to_string(),
-        prefix_len: PREFIX_LEN,
-        mac: format!(
-            "52:54:{}",
-            address.octets().map(|byte| format!("{byte:02x}")).join(":")
-        ),
-    }
+    network::interface(VOLUME_NODE, address, PREFIX_LEN)
 }

@@ -98,9 +98,15 @@ pub static FILE: SectionDef = SectionDef {
         key(
             "replace",
             ValueType::Bool,
-            "Whether a directory hides the one at its path, like a bind mount.",
+            "Whether a directory hides the one at its path.",
         )
         .default("false"),
+        key(
+            "bind",
+            ValueType::Choice(&["read-only", "writable"]),
+            "Makes it a bind mount of an image: it has the host's mode, belongs to the container's user, and \
+             stays visible inside other mounts.",
+        ),
     ]],
 };
 
@@ -419,6 +425,12 @@ pub static NIC: SectionDef = SectionDef {
             "The MAC address, e.g. \"52:54:00:00:00:01\". The default is derived from the \
              IPv4 address.",
         ),
+        key(
+            "alias",
+            ValueType::Texts,
+            "Names that resolve to the node on this network only.",
+        )
+        .many(),
     ]],
 };
 

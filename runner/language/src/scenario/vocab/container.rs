@@ -77,6 +77,49 @@ static POST_START: SectionDef = SectionDef {
     ]],
 };
 
+/// Docker's names of resource limits, in the order of their numbers in getrlimit(2).
+pub const RESOURCE_LIMITS: &[&str] = &[
+    "cpu",
+    "fsize",
+    "data",
+    "stack",
+    "core",
+    "rss",
+    "nproc",
+    "nofile",
+    "memlock",
+    "as",
+    "locks",
+    "sigpending",
+    "msgqueue",
+    "nice",
+    "rtprio",
+    "rttime",
+];
+
+const LIMIT: ValueType = ValueType::Int(-1, i64::MAX);
+
+static ULIMIT: SectionDef = SectionDef {
+    name: "ulimit",
+    doc: "A resource limit of the container, as in `docker run --ulimit`. -1 means unlimited.",
+    args: &["resource", "soft"],
+    variadic: false,
+    groups: &[&[
+        key(
+            "resource",
+            ValueType::Choice(RESOURCE_LIMITS),
+            "The resource; see getrlimit(2).",
+        )
+        .required(),
+        key("soft", LIMIT, "The limit.").required(),
+        key(
+            "hard",
+            LIMIT,
+            "The ceiling to which a program may raise it. The default is `soft`.",
+        ),
+    ]],
+};
+
 /// The keys of a guest that apply only to images.
 pub(crate) const IMAGE_KEYS: &[KeyDef] = &[
     key("build-image", ValueType::Block(&BUILD_IMAGE), "A container image to build."),
@@ -103,6 +146,7 @@ pub(crate) const IMAGE_KEYS: &[KeyDef] = &[
          are named `image-1`, `image-2` and so on.",
     ),
     key("post-start", ValueType::Block(&POST_START), "A command to run after the start.").many(),
+    key("ulimit", ValueType::Block(&ULIMIT), "A resource limit.").many(),
 ];
 
 static DEPENDS_ON: SectionDef = SectionDef {
@@ -180,6 +224,45 @@ static TMPFS: SectionDef = SectionDef {
     ]],
 };
 
+static BIND: SectionDef = SectionDef {
+    name: "bind",
+    doc: "Mounts a directory of the node at a second path, such as one in a \
+         [sidecar](CONTAINERS.md#sidecars).",
+    args: &["mount"],
+    variadic: false,
+    groups: &[&[
+        key(
+            "mount",
+            ValueType::Text,
+            "The absolute path to mount it at.",
+        )
+        .required(),
+        key(
+            "from",
+            ValueType::Text,
+            "The absolute path of the directory in the node.",
+        )
+        .required(),
+        key(
+            "read-only",
+            ValueType::Bool,
+            "Whether writes through this path fail.",
+        )
+        .default("false"),
+    ]],
+};
+
+static HOST: SectionDef = SectionDef {
+    name: "host",
+    doc: "A name that resolves only on this node, and hides any other meaning of that name.",
+    args: &["hostname", "target"],
+    variadic: false,
+    groups: &[&[
+        key("hostname", ValueType::Text, "The name.").required(),
+        key("target", ValueType::Text, "An IPv4 address, or a node.").required(),
+    ]],
+};
+
 /// The keys of nodes and templates that relate them to other nodes, or mount something other than a disk.
 pub(crate) const STACK_KEYS: &[KeyDef] = &[
     key(
@@ -209,6 +292,19 @@ pub(crate) const STACK_KEYS: &[KeyDef] = &[
         "tmpfs",
         ValueType::Block(&TMPFS),
         "A file system in memory.",
+    )
+    .many(),
+    key(
+        "bind",
+        ValueType::Block(&BIND),
+        "A directory to mount at a second path.",
+    )
+    .many(),
+    key("host", ValueType::Block(&HOST), "A name to resolve.").many(),
+    key(
+        "sysctl",
+        ValueType::Map,
+        "Kernel parameters, such as `net.core.somaxconn=1024`.",
     )
     .many(),
 ];

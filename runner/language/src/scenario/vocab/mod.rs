@@ -13,11 +13,13 @@ mod network;
 mod property;
 mod root;
 mod setting;
+mod suite;
 mod workload;
 
 pub use cluster::{
     CLOCK, CONSOLE, DISK, FILE, GUEST, GUEST_USE, INTERLEAVE, KERNEL, NIC, NODE, TEMPLATE,
 };
+pub use container::RESOURCE_LIMITS;
 pub(crate) use container::{IMAGE_KEYS, STACK_KEYS};
 pub use explore::{EXPLORE, LOG};
 pub use fault::{AFTER, AT, BETWEEN, BUDGET, EVERY, FAULTS, RANDOM};

@@ -81,6 +81,8 @@ const BODY: &[KeyDef] = &[
         "Operations to send to the servers and check.",
     )
     .many(),
+    key("load", ValueType::Block(&super::suite::LOAD), "A command to repeat during faults.").many(),
+    key("check", ValueType::Block(&super::suite::CHECK), "A test to run after the faults.").many(),
     key("action", ValueType::Named(&super::kinds::ACTION), "A command that the system must tolerate.").many(),
     key("setting", ValueType::Named(&super::setting::SETTING), "A value that each seed draws.").many(),
     key("preload", ValueType::Block(&super::kinds::PRELOAD), "A guest that nodes can be upgraded to.").many(),

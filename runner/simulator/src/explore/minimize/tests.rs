@@ -251,3 +251,30 @@ fn an_exhausted_budget_leaves_the_result_incomplete() {
     let found = found.expect("the original reproduces");
     assert_eq!((nodes(&found.difference).len(), found.complete), (5, false));
 }
+
+#[test]
+fn the_frugal_minimizer_finds_the_required_faults_in_few_runs() {
+    for (needed, most_runs) in [
+        (&["n0"][..], 7),
+        (&["n13"], 7),
+        (&["n19"], 7),
+        (&["n2", "n9"], 30),
+    ] {
+        let mut runs = 0;
+        let mut first = |batch: &[Reproducer]| -> Result<BatchOutcome, Infallible> {
+            let found = batch
+                .iter()
+                .position(|one| needed.iter().all(|node| nodes(one).contains(node)));
+            runs += found.map_or(batch.len(), |index| index + 1);
+            Ok(found.map_or(BatchOutcome::None, BatchOutcome::Shows))
+        };
+        let Ok(found) = minimize_frugally(reproducer(faults(20)), 5 * SECOND_NS, &mut first);
+        let found = found.unwrap().difference;
+        assert_eq!(nodes(&found), needed);
+        assert!(runs <= most_runs, "{runs} runs for {needed:?}");
+        assert_eq!(
+            found.duration_ns,
+            last_ns(found.faults.as_ref().unwrap()) + 7 * SECOND_NS
+        );
+    }
+}

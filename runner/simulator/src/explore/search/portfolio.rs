@@ -97,7 +97,7 @@ fn guides_workload(plan: &Plan, explore: &ExploreSpec) -> bool {
 }
 
 fn needs_final_reads(plan: &Plan) -> bool {
-    plan.node_sets.contains_key(SYSTEM_NODES)
+    plan.node_sets.contains_key(SYSTEM_NODES) || plan.has_checks()
 }
 
 fn has_faults(plan: &Plan) -> bool {

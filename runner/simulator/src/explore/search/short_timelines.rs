@@ -45,9 +45,11 @@ const fn is_operator_step(effect: &FaultEffect) -> bool {
 }
 
 impl ShortTimelines {
-    /// Returns `None` if the plan has no workload, or relies on the times of its own run.
+    /// Returns `None` if the plan has neither a workload nor a check, or relies on the times of its own run.
     pub fn for_plan(plan: &Plan) -> Option<Self> {
-        let servers = plan.node_sets.get(SYSTEM_NODES)?;
+        let servers = plan.node_sets.get(SYSTEM_NODES).map(Vec::len);
+        let servers =
+            servers.or_else(|| plan.has_checks().then(|| plan.selectable_nodes().len()))?;
         let mut faults = plan.faults.schedule.iter().flat_map(|block| &block.faults);
         let is_suitable = plan.model >= 3
             && plan.faults.quiet_from_ns < plan.run.duration_ns
@@ -58,7 +60,7 @@ impl ShortTimelines {
                 .any(|property| needs_full_run(&property.check))
             && !faults.any(|fault| is_operator_step(&fault.action));
         is_suitable.then_some(Self {
-            is_cluster: servers.len() > 1,
+            is_cluster: servers > 1,
         })
     }
 

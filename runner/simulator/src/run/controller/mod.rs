@@ -6,6 +6,7 @@
 //! a run is therefore a world snapshot plus a clone of the controller.
 
 mod early_end;
+mod finish;
 mod observe;
 mod start_crash;
 
@@ -24,9 +25,9 @@ use super::injector::{
 use super::logs::console::ConsoleReader;
 use super::logs::excerpt::LogExcerpt;
 use super::logs::fault_log::FaultLog;
-use super::logs::notes::notes;
 use super::logs::recorder::{EventRecorder, fault_event};
 use super::monitor::evidence::LostEvidence;
+use super::monitor::health::HealthMonitor;
 use super::monitor::lifecycle::LifecycleTracker;
 use super::monitor::operations::OperationMonitor;
 use super::monitor::rate_limit::TokenBucket;
@@ -34,16 +35,15 @@ use super::monitor::readiness::ReadinessMonitor;
 use super::monitor::start_order::StartOrder;
 use super::monitor::startup::StartupMonitor;
 use super::observed::{LogPatterns, ObservedState};
-use super::outcome::{FailedToStart, RunEndReason, RunOutcome};
+use super::outcome::{FailedToStart, RunEndReason};
 use super::peaks::PeakTracker;
-use crate::outcome::event::RunEventKind;
 use crate::outcome::exercise::ExerciseAccount;
 use crate::plan::Plan;
 use crate::plan::model::NodeSpec;
 use crate::property::observation::{
     AssertionHit, AssertionKind, AssertionSite, NodeChange, ObservationKind, RunPhase,
 };
-use crate::property::{CheckResult, Checkers, RunEnd, RunEndKind};
+use crate::property::{CheckResult, Checkers};
 
 const INIT_PID: u32 = 1;
 
@@ -55,6 +55,7 @@ pub(super) struct RunController<'a> {
     checkers: Checkers,
     readiness: ReadinessMonitor,
     startup: StartupMonitor,
+    health: Option<HealthMonitor>,
     start_order: StartOrder<'a>,
     recorder: EventRecorder,
     faults: FaultLog,
@@ -126,6 +127,7 @@ impl<'a> RunController<'a> {
             checkers: Checkers::new(plan),
             readiness: ReadinessMonitor::new(plan),
             startup: StartupMonitor::new(plan),
+            health: HealthMonitor::new(plan),
             start_order: StartOrder::default(),
             recorder: EventRecorder::new(nodes),
             faults: FaultLog::default(),
@@ -367,6 +369,9 @@ impl<'a> RunController<'a> {
         for node in self.start_order.take_due(self.plan, self.now_ns) {
             self.injector.start_programs(node);
         }
+        if let Some(health) = self.health.as_ref().filter(|_| self.quiet) {
+            self.injector.health_problem = health.problem(self.now_ns);
+        }
         let actions = match self.ready_ns {
             Some(_) => self.injector.advance(self.since_ready()),
             None => self.injector.take_startup_actions(),
@@ -410,8 +415,8 @@ impl<'a> RunController<'a> {
         (self.now_ns >= self.end_ns()).then(|| match self.ready_ns {
             Some(_) => RunEndReason::Complete,
             None if self.readiness.unready_nodes().is_empty() => {
-                let why = "all nodes are up, but no program has called `setup_complete`; \
-                           call it, or set `ready on=\"all-nodes\"`";
+                let why = "all nodes are up, but no program has called `setup_complete`; call it, run \
+                           `chaosrun-guest ready` in a service, or set `ready on=\"all-nodes\"`";
                 RunEndReason::NeverReady(vec![FailedToStart {
                     node: 0,
                     at_ns: self.now_ns,
@@ -525,137 +530,6 @@ impl<'a> RunController<'a> {
             }
         }
         commands
-    }
-
-    /// Translates the reason for the run's end for the checkers.
-    fn end_kind(&self, end: &RunEndReason) -> RunEndKind {
-        let cut = |why: &str| RunEndKind::Cut {
-            why: why.to_owned(),
-        };
-        match end {
-            RunEndReason::Complete => RunEndKind::Completed,
-            RunEndReason::Failed => cut("a property failed"),
-            RunEndReason::NotReady(nodes) => RunEndKind::NotReady {
-                nodes: nodes
-                    .iter()
-                    .map(|node| self.plan.nodes[*node].name.clone())
-                    .collect(),
-            },
-            RunEndReason::NeverReady(lost) => RunEndKind::NeverReady {
-                nodes: lost.iter().map(|lost| lost.named(self.plan)).collect(),
-            },
-            RunEndReason::Stopped(why) | RunEndReason::Unimplemented(why) => cut(why),
-            RunEndReason::Diverged => cut("the run diverged from the expected state hashes"),
-        }
-    }
-
-    /// Closes the fault injector at the end of the run, and returns any remaining commands for the
-    /// world.
-    pub fn close(&mut self) -> Vec<WorldCommand> {
-        let (actions, unhealed) = self.injector.close(self.since_ready());
-        self.unhealed = unhealed;
-        self.apply_actions(actions)
-    }
-
-    /// Terminates the incomplete console lines and announces the end of the run.
-    fn end_consoles(&mut self) {
-        let now = self.now_ns;
-        for node in 0..self.console_readers.len() {
-            self.with_console_lines(now, node, |console, sink| console.end(sink));
-        }
-        self.emit(now, None, None, ObservationKind::Phase(RunPhase::End));
-    }
-
-    fn end_for_checkers(&self, end: &RunEndReason) -> RunEnd {
-        RunEnd {
-            time_ns: self.now_ns,
-            how: self.end_kind(end),
-        }
-    }
-
-    /// Adds the built-in results about whether the run checked everything that it should have.
-    fn with_completeness(
-        &self,
-        end: &RunEndReason,
-        mut results: Vec<CheckResult>,
-    ) -> Vec<CheckResult> {
-        let is_complete = *end == RunEndReason::Complete;
-        if is_complete {
-            let wrecked = self.injector.defer_recovery(&mut results);
-            results.extend(self.startup.check_starts(&wrecked));
-            results.extend(self.injector.check_tests());
-        }
-        results.extend(self.check_start_crash(end, &results));
-        self.lost
-            .apply(self.plan, is_complete.then_some(self.now_ns), &mut results);
-        results
-    }
-
-    /// Computes the verdicts and the outcome of a run that has ended.
-    pub fn finish(mut self, end: RunEndReason, summary: WorldSummary) -> RunOutcome {
-        let now = self.now_ns;
-        self.end_consoles();
-        let checker_end = self.end_for_checkers(&end);
-        let (dropped_messages, faults) = (
-            self.dropped_messages(),
-            std::mem::take(&mut self.recorder.faults),
-        );
-        let test_notes =
-            (end == RunEndReason::Complete).then(|| self.injector.test_notes(self.since_ready()));
-        let checkers = std::mem::replace(&mut self.checkers, Checkers::new(self.plan));
-        let results = self.with_completeness(&end, checkers.finish(&checker_end));
-        let account = Box::new(self.account(
-            summary.faults,
-            (end == RunEndReason::Complete).then_some(&results),
-        ));
-        self.recorder
-            .add(self.seq + 1, now, None, RunEventKind::Exercised { account });
-        let (events, events_dropped) = self.recorder.finish();
-        let mut outcome = RunOutcome {
-            notes: Vec::new(),
-            caveats: summary.caveats.into_iter().collect(),
-            trouble: summary.host_errors,
-            unhealed: self.unhealed,
-            end,
-            ready_ns: self.ready_ns,
-            end_ns: now,
-            instructions: summary.instructions,
-            chain: summary.chain,
-            judgements: results,
-            events,
-            events_dropped,
-            unheard: dropped_messages,
-            captures_cut: summary.captures_cut,
-            console_bytes: self
-                .console_readers
-                .iter()
-                .map(ConsoleReader::bytes)
-                .collect(),
-            console_lines: self
-                .console_readers
-                .iter()
-                .map(ConsoleReader::count)
-                .collect(),
-            faults,
-            consoles: self
-                .consoles
-                .into_iter()
-                .map(LogExcerpt::into_text)
-                .collect(),
-            files: Vec::new(),
-            boots: self.lifecycles.iter().map(|node| node.boots).collect(),
-            crashes: self.lifecycles.iter().map(|node| node.crashes).collect(),
-            endings: self
-                .lifecycles
-                .into_iter()
-                .map(|node| node.ending)
-                .collect(),
-            counters: summary.counters,
-        };
-        outcome.notes = notes(self.plan, &outcome);
-        outcome.notes.extend(test_notes.unwrap_or_default());
-        outcome.notes.extend(self.lost.unchecked_histories());
-        outcome
     }
 }
 

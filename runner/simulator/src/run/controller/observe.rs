@@ -3,7 +3,7 @@
 
 use chaosrun_protocol::control::{TestCommands, TestListing};
 use chaosrun_protocol::input::InputStatus;
-use chaosrun_protocol::setup::{BY_PROBE, CHOOSING_STAGE};
+use chaosrun_protocol::setup::{BY_PROBE, CHOOSING_STAGE, OUTPUT_EVENT, PORTS_EVENT, SUITE_EVENT};
 use chaosrun_vmm::machine::{MachineEvent, MachineStop};
 use chaosrun_vmm::world::{WorldEvent, WorldEventKind};
 use serde::Deserialize;
@@ -194,32 +194,14 @@ impl RunController<'_> {
                     self.readiness.on_setup_complete(node, pid.unwrap_or(0))
                 }
                 ObservationKind::Event { name, details } => {
-                    if name == TestCommands::EVENT
-                        && let Ok(listing) = TestListing::deserialize(details)
-                    {
-                        self.injector
-                            .on_test_listing(self.since_ready(), node, listing);
-                    }
-                    if let Some(ready) = self.ready_ns {
-                        let since = time.saturating_sub(ready);
-                        self.injector
-                            .observe(since, node, GuestActivity::Event(name));
-                    }
-                    if name == "chaosrun.workload" {
-                        self.operations.on_workload_status(self.plan, details);
-                        self.await_early_end(time, details);
-                    }
-                    if name == STORE_EVENT {
-                        self.on_store_step(details);
-                    }
-                    if name == "chaosrun.stop-faults" {
-                        self.injector
-                            .stop_faults(self.since_ready(), details["ns"].as_u64().unwrap_or(0));
-                    }
+                    self.on_guest_event(time, node, name, details);
                     self.readiness.on_event(node, name)
                 }
                 // Any program can send init's messages, so accept them only from PID 1.
                 ObservationKind::Init(report) if pid == Some(INIT_PID) => {
+                    if let InitObservation::Ended { process, .. } = report {
+                        self.readiness.on_program_end(node, process);
+                    }
                     self.on_init_report(node, report);
                     self.startup.on_init_report(node, time, report);
                     false
@@ -230,6 +212,34 @@ impl RunController<'_> {
             if became_ready {
                 self.emit_node_change(time, node, NodeChange::Ready);
             }
+        }
+    }
+
+    fn on_guest_event(&mut self, time: u64, node: usize, name: &str, details: &serde_json::Value) {
+        if name == TestCommands::EVENT
+            && let Ok(listing) = TestListing::deserialize(details)
+        {
+            self.injector
+                .on_test_listing(self.since_ready(), node, listing);
+        }
+        if let Some(ready) = self.ready_ns {
+            let since = time.saturating_sub(ready);
+            self.injector
+                .observe(since, node, GuestActivity::Event(name));
+        }
+        if name == "chaosrun.workload" {
+            self.operations.on_workload_status(self.plan, details);
+            self.await_early_end(time, details);
+        }
+        if name == STORE_EVENT {
+            self.on_store_step(details);
+        }
+        if name == "chaosrun.stop-faults" {
+            self.injector
+                .stop_faults(self.since_ready(), details["ns"].as_u64().unwrap_or(0));
+        }
+        if name == OUTPUT_EVENT {
+            self.injector.on_command_output(node, details);
         }
     }
 
@@ -355,7 +365,15 @@ impl RunController<'_> {
                 .observe(self.plan, time, node, &observation.kind);
             self.observed_state.observe(node, &observation.kind);
         }
-        if self.keeps_logs {
+        if let Some(health) = &mut self.health {
+            health.observe(&observation);
+        }
+        // The console has that output, and the properties have the results.
+        let is_relayed = matches!(
+            &observation.kind,
+            ObservationKind::Event { name, .. } if [SUITE_EVENT, OUTPUT_EVENT, PORTS_EVENT].contains(&&**name)
+        );
+        if self.keeps_logs && !is_relayed {
             self.recorder.observe(&observation);
         }
         let failed = self.checkers.observe(&observation);

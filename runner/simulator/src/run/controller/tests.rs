@@ -279,7 +279,7 @@ fn recorded_run(plan: &Plan) -> Vec<FakeBatch> {
 fn finish_run(
     mut controller: RunController<'_>,
     rest: &[FakeBatch],
-) -> (Vec<ControllerResponse>, String, RunOutcome) {
+) -> (Vec<ControllerResponse>, String, crate::run::RunOutcome) {
     let responses: Vec<ControllerResponse> = rest
         .iter()
         .map(|batch| deliver(&mut controller, batch))

@@ -229,7 +229,7 @@ impl FaultInjector<'_> {
             ..FaultCost::default()
         };
         if at >= self.quiet_from_ns
-            || self.is_setting_up_test()
+            || self.holds_faults()
             || !self.nodes.is_up(node)
             || !self
                 .budget

@@ -32,6 +32,10 @@ pub(super) struct OneShotCommand {
     /// The command's role, if it is a test command.
     pub role: Option<Role>,
     pub action: Option<RunningAction>,
+    /// Its index among the plan's `load` and `check` commands, if it is one.
+    pub suite: Option<usize>,
+    /// The end of what it printed, if it has failed.
+    output: Option<String>,
 }
 
 /// The result of a one-shot guest command.
@@ -61,6 +65,8 @@ impl FaultInjector<'_> {
             message,
             role,
             action: None,
+            suite: None,
+            output: None,
         })
     }
 
@@ -134,7 +140,13 @@ impl FaultInjector<'_> {
         if let Some(action) = &command.action {
             self.end_action(action, ended.as_ref());
         }
-        if let (Some(message), Some(ended)) = (command.message, ended) {
+        if let Some(index) = command.suite {
+            self.on_suite_command_end(now, index, ended.is_some());
+        }
+        if let (Some(message), Some(mut ended)) = (command.message, ended) {
+            if let Some(output) = command.output {
+                ended.details["output"] = output.into();
+            }
             self.actions.push(FaultAction::Assert {
                 node,
                 message,
@@ -146,12 +158,27 @@ impl FaultInjector<'_> {
         }
     }
 
+    /// Handles init's report of what a command printed before it failed.
+    pub(in crate::run) fn on_command_output(&mut self, node: usize, details: &Value) {
+        let pid = details["pid"].as_u64();
+        let mut running = self.commands.iter_mut();
+        if let Some(command) = running.find(|it| it.node == node && it.pid.map(u64::from) == pid) {
+            command.output = details["output"].as_str().map(str::to_owned);
+        }
+    }
+
     /// Forgets the commands of a node that has gone down, and counts its test commands as killed.
     pub(super) fn drop_node_commands(&mut self, node: usize) {
         let lost = self.commands.extract_if(.., |command| command.node == node);
         let mut lost: Vec<OneShotCommand> = lost.collect();
         for action in lost.iter().flat_map(|command| &command.action) {
             self.end_action(action, None);
+        }
+        if lost.iter().any(|command| command.suite.is_some()) {
+            self.give_up_checks(
+                self.now,
+                format!("{} went down", self.plan.nodes[node].name),
+            );
         }
         lost.retain(|command| command.role.is_some());
         for command in &lost {

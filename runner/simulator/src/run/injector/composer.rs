@@ -297,7 +297,7 @@ impl FaultInjector<'_> {
             return self.end_test();
         }
         let runs = self.commands.iter().any(|command| command.role.is_some());
-        if runs || !self.nodes.accepts_requests(step.node) {
+        if runs || !self.nodes.accepts_requests(step.node) || self.suite.holds_last_step {
             return;
         }
         let step = step.clone();

@@ -43,7 +43,7 @@ impl FaultInjector<'_> {
     }
 
     pub(super) fn draw_environment(&mut self, at: u64) {
-        if self.is_setting_up_test() {
+        if self.holds_faults() {
             return self
                 .queue
                 .add(at + 10_000 * US, ScheduledEvent::DrawEnvironment);
@@ -93,7 +93,10 @@ impl FaultInjector<'_> {
             .iter()
             .filter(|it| it.shape.latency_ns == DEFAULT_NETWORK_LATENCY_NS)
         {
-            let is_whole = network.members.len() == plan.selectable_nodes().len();
+            let is_whole = plan
+                .selectable_nodes()
+                .iter()
+                .all(|node| network.members.contains(&node.name));
             if is_whole && let Some(by_ns) = self.draw_added_latency_ns() {
                 let to = FaultTarget {
                     from: "all".to_owned(),

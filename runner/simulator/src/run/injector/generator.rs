@@ -76,7 +76,16 @@ impl FaultInjector<'_> {
         match kind.family() {
             Family::Network => {
                 let mut networks = self.plan.selectable_networks().iter();
-                networks.any(|network| network.members.len() > 1)
+                let is_added =
+                    |name: &&String| self.plan.suite.iter().any(|command| command.node == **name);
+                networks.any(|network| {
+                    network
+                        .members
+                        .iter()
+                        .filter(|name| !is_added(name))
+                        .count()
+                        > 1
+                })
             }
             Family::Disk => self
                 .plan

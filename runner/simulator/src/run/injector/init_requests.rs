@@ -171,6 +171,7 @@ impl FaultInjector<'_> {
             self.reseed_kernel(node);
         }
         self.inspect_healed_node(now, node);
+        self.on_listening_for_suite(now, node);
         self.retry_test(now);
         self.try_last_step();
         self.queue.add(now, ScheduledEvent::Retry);

@@ -23,7 +23,7 @@ impl FaultInjector<'_> {
     /// Starts a fault if it has an eligible target and the budget allows it. Returns `false` if it
     /// cannot start now.
     pub(super) fn try_start(&mut self, at: u64, fault: &FaultSpec) -> bool {
-        if self.is_setting_up_test() || at < self.stopped_until {
+        if self.holds_faults() || at < self.stopped_until {
             return false;
         }
         if self.defer_to_next_call(fault) {

@@ -42,6 +42,7 @@ mod repair;
 mod reseed;
 mod sequence;
 mod storm;
+mod suite;
 mod targets;
 #[cfg(test)]
 mod tests;
@@ -71,6 +72,7 @@ use nodes::NodeFaultStates;
 use queue::{FaultQueue, ScheduledEvent};
 use sequence::SequenceState;
 use storm::StormState;
+use suite::SuiteState;
 
 pub use ambush::is_crash;
 pub(crate) use calls::{ARM_AHEAD_NS, FaultCall, mounted_disk};
@@ -194,6 +196,9 @@ pub struct FaultInjector<'p> {
     waiting: VecDeque<(usize, usize)>,
     nodes: NodeFaultStates,
     composer: TestComposer,
+    suite: SuiteState,
+    /// Why the services are not healthy. It is known only in the quiet period.
+    pub(crate) health_problem: Option<String>,
     commands: Vec<OneShotCommand>,
     budget: BudgetUsage,
     storm: Option<StormState>,
@@ -259,6 +264,8 @@ impl<'p> FaultInjector<'p> {
             waiting: VecDeque::new(),
             nodes: NodeFaultStates::new(plan),
             composer: TestComposer::default(),
+            suite: SuiteState::default(),
+            health_problem: None,
             commands: Vec::new(),
             budget: BudgetUsage::new(plan.faults.budget.clone()),
             storm: None,
@@ -406,6 +413,9 @@ impl<'p> FaultInjector<'p> {
             ScheduledEvent::BeginTest => self.begin_test(at),
             ScheduledEvent::StartWorkloads => self.signal_workloads("start"),
             ScheduledEvent::TestTick => self.test_tick(at),
+            ScheduledEvent::StartSuite => self.start_suite(),
+            ScheduledEvent::RunLoad(index) => self.run_load(index),
+            ScheduledEvent::PollHealth => self.poll_health(at),
             ScheduledEvent::Quiet => self.begin_quiet_period(at),
             ScheduledEvent::Trapped(node) => self.handle_trap(at, node),
             _ if at >= quiet => {}
@@ -444,6 +454,9 @@ impl<'p> FaultInjector<'p> {
     fn schedule_all(&mut self) {
         if self.plan.guests.values().any(|guest| guest.tests.is_some()) {
             self.queue.add(0, ScheduledEvent::BeginTest);
+        }
+        if !self.plan.suite.is_empty() {
+            self.queue.add(0, ScheduledEvent::StartSuite);
         }
         if self.has_workloads() {
             self.queue.add(0, ScheduledEvent::StartWorkloads);
@@ -584,6 +597,7 @@ impl<'p> FaultInjector<'p> {
         self.actions.push(FaultAction::Quiet);
         (0..self.plan.nodes.len()).for_each(|node| self.inspect_healed_node(at, node));
         self.signal_workloads("quiet");
+        self.await_health(at);
         self.end_test();
     }
 

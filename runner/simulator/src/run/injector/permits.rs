@@ -163,7 +163,7 @@ impl<'p> FaultInjector<'p> {
             ..FaultCost::default()
         };
         (self.stopped_until..self.quiet_from_ns).contains(&at)
-            && !self.is_setting_up_test()
+            && !self.holds_faults()
             && self.budget.allows(at, &cost, 0, &self.nodes.down())
     }
 

@@ -9,6 +9,12 @@ pub(super) enum ScheduledEvent {
     BeginTest,
     /// Starts the workloads, when all nodes are ready.
     StartWorkloads,
+    /// Powers on the nodes of the `load` and `check` commands, when all others are ready.
+    StartSuite,
+    /// Starts the `load` command with this index.
+    RunLoad(usize),
+    /// Looks at the health of the services, for which final checks wait.
+    PollHealth,
     /// An opportunity to start the next test command.
     TestTick,
     /// The quiet period begins.

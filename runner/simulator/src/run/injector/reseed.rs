@@ -82,9 +82,9 @@ impl FaultInjector<'_> {
     }
 
     /// The longest duration of the run. A quiet period that begins early keeps its length.
-    pub(crate) const fn duration_ns(&self) -> u64 {
+    pub(crate) fn duration_ns(&self) -> u64 {
         let skipped = self.plan.faults.quiet_from_ns - self.quiet_from_ns;
-        self.plan.run.duration_ns.saturating_sub(skipped)
+        self.with_time_for_checks(self.plan.run.duration_ns.saturating_sub(skipped))
     }
 
     /// Whether the run may end as soon as everything is decided.

@@ -8,6 +8,6 @@ pub(super) mod console;
 pub(super) mod excerpt;
 pub(super) mod fault_log;
 mod hints;
-mod new_errors;
+pub(crate) mod new_errors;
 pub(crate) mod notes;
 pub(super) mod recorder;

@@ -25,21 +25,33 @@ static ERROR_LEVEL: LazyLock<Regex> = LazyLock::new(|| {
     .expect("the pattern is valid")
 });
 
+/// The console lines that are errors by `is_error` and differ from all earlier ones in more than their
+/// values, each with its event and node.
+pub fn new_errors(
+    events: &[RunEvent],
+    is_error: fn(&str) -> bool,
+) -> impl Iterator<Item = (&RunEvent, &str, &str)> {
+    let mut seen = BTreeSet::new();
+    events.iter().filter_map(move |event| {
+        let (RunEventKind::Console { line }, Some(node)) = (&event.kind, &event.node) else {
+            return None;
+        };
+        (node != WORKLOAD_NODE && is_error(line) && seen.insert(template(line)))
+            .then_some((event, &**node, &**line))
+    })
+}
+
 pub(super) fn new_error_notes(events: &[RunEvent]) -> Vec<String> {
-    let (mut seen, mut notes, mut had_fault) = (BTreeSet::new(), Vec::new(), false);
-    for event in events {
-        had_fault |= matches!(event.kind, RunEventKind::Fault(_));
-        if let (RunEventKind::Console { line }, Some(node)) = (&event.kind, &event.node)
-            && node != WORKLOAD_NODE
-            && ERROR_LEVEL.is_match(line)
-            && seen.insert(template(line))
-            && had_fault
-        {
-            let (mut line, at) = (line.trim().to_owned(), human_duration(event.vtime_ns));
-            cut(&mut line, MAX_SHOWN_BYTES);
-            notes.push(format!("new error on {node} at {at}: {line}"));
-        }
-    }
+    let first_fault = events
+        .iter()
+        .find(|event| matches!(event.kind, RunEventKind::Fault(_)));
+    let errors = new_errors(events, |line| ERROR_LEVEL.is_match(line));
+    let later = errors.filter(|(event, ..)| first_fault.is_some_and(|fault| fault.seq < event.seq));
+    let mut notes = Vec::from_iter(later.map(|(event, node, line)| {
+        let (mut line, at) = (line.trim().to_owned(), human_duration(event.vtime_ns));
+        cut(&mut line, MAX_SHOWN_BYTES);
+        format!("new error on {node} at {at}: {line}")
+    }));
     if notes.len() > MAX_NOTES {
         let more = counted(
             (notes.len() - MAX_NOTES) as u64,

@@ -6,9 +6,10 @@ use chaosrun_protocol::setup::PROBE_EVENT;
 use super::captures::MAX_CAPTURE_BYTES;
 use crate::outcome::event::{FaultStage, NodeLifecycle, RunEvent, RunEventKind};
 use crate::outcome::excerpt::is_boot_noise;
-use crate::outcome::model::{Evidence, PropertyKind, Verdict};
+use crate::outcome::model::{Evidence, PropertyKind, PropertyOrigin, Verdict};
 use crate::outcome::time::{counted, human_duration, thousands};
 use crate::plan::Plan;
+use crate::plan::model::GuestSpec;
 use crate::plan::property::PropertyCheck;
 use crate::property::CheckResult;
 use crate::run::{RunEndReason, RunOutcome};
@@ -33,6 +34,7 @@ pub fn notes(plan: &Plan, outcome: &RunOutcome) -> Vec<String> {
     let mut notes = exit_notes(plan, outcome);
     notes.extend(super::hints::console_hints(plan, outcome));
     notes.extend(ineffective_fault_notes(&outcome.events));
+    notes.extend(untested_stack_note(plan, outcome));
     if plan.has_service_checks() {
         notes.extend(super::new_errors::new_error_notes(&outcome.events));
     }
@@ -72,6 +74,29 @@ pub fn notes(plan: &Plan, outcome: &RunOutcome) -> Vec<String> {
         ));
     }
     notes
+}
+
+/// Says what the PASS of a Compose stack covers if nothing but the built-in properties was checked.
+fn untested_stack_note(plan: &Plan, outcome: &RunOutcome) -> Option<String> {
+    let is_service = |guest: &GuestSpec| guest.literal && guest.tests.is_none();
+    let is_built_in = |result: &CheckResult| {
+        result.origin == PropertyOrigin::BuiltIn
+            || result.kind == PropertyKind::ExitCode
+            || result.name.starts_with("load: ")
+    };
+    let is_untested = plan.has_service_checks()
+        && !plan.guests.is_empty()
+        && plan.guests.values().all(is_service)
+        && outcome
+            .judgements
+            .iter()
+            .all(|result| result.verdict == Verdict::Pass && is_built_in(result));
+    is_untested.then(|| {
+        "no test ran, so a PASS only says that the services started, did not crash, and recovered; add \
+         your own \
+         tests with `--load 'SERVICE: COMMAND' --check 'SERVICE: COMMAND'`"
+            .to_owned()
+    })
 }
 
 /// Suggests a lower speed, in instructions per microsecond, for a node that was almost always busy.

@@ -20,6 +20,47 @@ pub(crate) struct ReadinessMonitor {
     first_setup: Option<bool>,
     /// The node of the workloads, which must be ready even then.
     workload_node: Option<usize>,
+    /// How long ready nodes wait for that, and when they began to.
+    setup_grace_ns: Option<u64>,
+    all_ready_ns: Option<u64>,
+    /// The node and name of each [possible job](possible_jobs) that has not ended, and how long to wait for
+    /// them.
+    jobs: BTreeSet<(usize, String)>,
+    job_grace_ns: u64,
+    within_ns: u64,
+}
+
+/// The programs that nothing marks as jobs, but that start last and may end. Faults must not interrupt a job,
+/// because it often cannot run twice.
+fn possible_jobs(plan: &Plan) -> BTreeSet<(usize, String)> {
+    let awaited = BTreeSet::from_iter(
+        plan.nodes
+            .iter()
+            .flat_map(|node| &node.depends_on)
+            .map(|it| &it.node),
+    );
+    let mut jobs = BTreeSet::new();
+    let has_grace = plan.ready.job_grace_ns.is_some() && !plan.ready.first_setup;
+    for (index, node) in plan
+        .nodes
+        .iter()
+        .enumerate()
+        .filter(|(_, node)| has_grace && !node.runs_suite)
+    {
+        let is_last = !node.depends_on.is_empty() && !awaited.contains(&node.name);
+        let names = node
+            .workloads
+            .iter()
+            .skip(usize::from(!is_last))
+            .map(|process| &process.guest);
+        let may_end = names.filter(|name| {
+            plan.guests
+                .get(*name)
+                .is_some_and(|guest| guest.may_complete())
+        });
+        jobs.extend(may_end.map(|name| (index, name.clone())));
+    }
+    jobs
 }
 
 #[derive(Debug, Clone)]
@@ -42,13 +83,18 @@ impl ReadinessMonitor {
         let nodes = plan.nodes.iter().map(|node| NodeReadiness {
             processes: node.workloads.len(),
             set_up_pids: BTreeSet::new(),
-            ready: by_setup && node.workloads.is_empty(),
+            ready: node.runs_suite || by_setup && node.workloads.is_empty(),
         });
         Self {
             signal,
             pattern,
             nodes: nodes.collect(),
             first_setup: plan.ready.first_setup.then_some(false),
+            setup_grace_ns: plan.ready.setup_grace_ns,
+            all_ready_ns: None,
+            jobs: possible_jobs(plan),
+            job_grace_ns: plan.ready.job_grace_ns.unwrap_or(0),
+            within_ns: plan.ready.within_ns,
             workload_node: plan.node_sets.get(SYSTEM_NODES).map(Vec::len),
         }
     }
@@ -93,6 +139,15 @@ impl ReadinessMonitor {
 
     /// Advances to `now`, in virtual time since power-on. Returns the nodes that this makes ready.
     pub fn on_time(&mut self, now: u64) -> Vec<usize> {
+        if (self.setup_grace_ns.is_some() || !self.jobs.is_empty())
+            && self.nodes.iter().all(|node| node.ready)
+        {
+            self.all_ready_ns.get_or_insert(now);
+            if self.deadline().is_some_and(|deadline| deadline <= now) {
+                self.first_setup = None;
+                self.jobs.clear();
+            }
+        }
         let ReadySignal::After { after_ns } = self.signal else {
             return Vec::new();
         };
@@ -102,17 +157,26 @@ impl ReadinessMonitor {
             .collect()
     }
 
-    /// The time at which all nodes become ready, if the ready signal is elapsed time.
+    /// The time at which all nodes become ready, if that depends on elapsed time.
     pub fn deadline(&self) -> Option<u64> {
         match self.signal {
             ReadySignal::After { after_ns } => Some(after_ns),
-            _ => None,
+            _ if !self.jobs.is_empty() => Some(
+                self.all_ready_ns?
+                    .saturating_add(self.job_grace_ns)
+                    .min(self.within_ns),
+            ),
+            _ => Some(self.all_ready_ns?.saturating_add(self.setup_grace_ns?)),
         }
     }
 
     /// Handles a `setup_complete` that comes from a program, not from a probe.
     pub fn on_program_setup(&mut self) {
         self.first_setup = self.first_setup.map(|_| true);
+    }
+
+    pub fn on_program_end(&mut self, node: usize, process: &str) {
+        self.jobs.retain(|job| (job.0, &*job.1) != (node, process));
     }
 
     /// Whether the cluster is ready.
@@ -124,7 +188,7 @@ impl ReadinessMonitor {
                     .and_then(|node| self.nodes.get(node))
                     .is_none_or(|node| node.ready)
             }
-            None => self.nodes.iter().all(|node| node.ready),
+            None => self.jobs.is_empty() && self.nodes.iter().all(|node| node.ready),
         }
     }
 

@@ -33,7 +33,7 @@ mod ready_cache;
 mod stored;
 
 pub use branch::{BranchSnapshot, ReadySnapshot};
-pub use ready_cache::{ReadyCache, load_ready_snapshot};
+pub use ready_cache::{CachedStart, ReadyCache, load_ready_snapshot};
 pub use stored::{SnapshotRequest, StoredRun};
 
 pub(crate) use event_log::{EventBatch, EventLog, MAX_BATCH_BYTES};

@@ -12,10 +12,11 @@ use chaosrun_vmm::world::World;
 use serde::Serialize;
 
 use super::branch::ReadySnapshot;
+use super::event_log::EventLog;
 use super::stored::{StoredRun, resume_run};
 use crate::artifact::node_image::{DiskContent, DiskImage, NodeImage};
 use crate::plan::Plan;
-use crate::plan::model::{EngineSetting, RunSpec};
+use crate::plan::model::{EngineSetting, NodeSpec, RunSpec};
 use crate::run::cluster::{self, ClusterError, HostResources};
 use crate::run::outcome::RunOutcome;
 use crate::run::simulation::{RunError, RunObserver, RunSetup, Simulation};
@@ -70,6 +71,30 @@ pub(crate) fn run_cached(
     run_and_store(power_on()?, cache, &name, resources.captures, observer)
 }
 
+/// A cluster at the time at which all nodes became ready, with the events that led there.
+#[doc(hidden)]
+pub struct CachedStart {
+    pub world: World,
+    pub(crate) log: EventLog,
+}
+
+impl CachedStart {
+    /// Returns `None` on a cache miss.
+    pub fn load(
+        cache: &dyn ReadyCache,
+        plan: &Plan,
+        images: &[NodeImage],
+        tape: &Tape,
+        resources: HostResources<'_>,
+    ) -> Option<Self> {
+        let name = cache_key(plan, images, tape)?;
+        let resumed = cluster::resume(plan, images, tape, resources, &cache.find(&name)?);
+        let refuse = |error: &ClusterError| cache.refuse(&name, &error.to_string());
+        let (world, log) = resumed.inspect_err(refuse).ok()?;
+        Some(Self { world, log })
+    }
+}
+
 /// Loads the cached ready snapshot of a plan, and creates a world from it. Returns `None` on a
 /// cache miss.
 pub fn load_ready_snapshot(
@@ -79,10 +104,7 @@ pub fn load_ready_snapshot(
     tape: &Tape,
     resources: HostResources<'_>,
 ) -> Option<(World, ReadySnapshot)> {
-    let name = cache_key(plan, images, tape)?;
-    let resumed = cluster::resume(plan, images, tape, resources, &cache.find(&name)?);
-    let refuse = |error: &ClusterError| cache.refuse(&name, &error.to_string());
-    let (mut world, log) = resumed.inspect_err(refuse).ok()?;
+    let CachedStart { mut world, log } = CachedStart::load(cache, plan, images, tape, resources)?;
     let start = ReadySnapshot {
         batches: log.batches,
         next_hash: log.next_hash,
@@ -131,7 +153,7 @@ fn run_and_store(
 
 /// The cache key: a hash of every input that affects the run until all nodes are ready. Returns
 /// `None` if a node runs on KVM, whose behavior also depends on the host.
-fn cache_key(plan: &Plan, images: &[NodeImage], tape: &Tape) -> Option<String> {
+fn cache_key<'i>(plan: &Plan, images: &'i [NodeImage], tape: &Tape) -> Option<String> {
     // Name every field, so that a new one does not compile until it is classified.
     let Plan {
         format,
@@ -166,6 +188,7 @@ fn cache_key(plan: &Plan, images: &[NodeImage], tape: &Tape) -> Option<String> {
         explore: _,
         shard: _,
         optional: _,
+        suite: _,
     } = plan;
     let exact = nodes.iter().all(|node| node.engine != EngineSetting::Kvm);
     if !exact {
@@ -173,7 +196,12 @@ fn cache_key(plan: &Plan, images: &[NodeImage], tape: &Tape) -> Option<String> {
     }
     let links = networks.iter().flat_map(|network| &network.links);
     let ends = links.map(|link| (node_sets.get(&link.from), node_sets.get(&link.to)));
-    let images: Vec<BootInputs<'_>> = images.iter().map(boot_inputs).collect();
+    // The nodes of the suite are still off, so editing a test keeps the snapshot.
+    let inputs = |(node, image): (&NodeSpec, &'i NodeImage)| match node.runs_suite {
+        true => Err(image.disks.len()),
+        false => Ok(boot_inputs(image)),
+    };
+    let images = Vec::from_iter(nodes.iter().zip(images).map(inputs));
     let parts = (
         (
             crate::run::build_id(),

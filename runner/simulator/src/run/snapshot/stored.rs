@@ -94,7 +94,7 @@ impl Simulation<'_> {
     }
 
     /// Rebuilds the controller and the hash chain from the event log of a stored run.
-    fn replay_log(&mut self, log: EventLog) -> Result<(), RunError> {
+    pub(crate) fn replay_log(&mut self, log: EventLog) -> Result<(), RunError> {
         let EventLog {
             batches,
             chain,

@@ -24,7 +24,7 @@ use crate::scenario::suggest::{did_you_mean, one_of};
 use crate::scenario::vocab::{self, GENERATORS};
 use clients::{CLIENTS, support};
 
-pub(super) use placement::add_default_network;
+pub(super) use placement::{add_default_network, set_block, set_text};
 pub(super) use store::has_client_workload;
 
 /// A list holds dozens of values, and the workload's node must hold several lists.

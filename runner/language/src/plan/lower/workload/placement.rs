@@ -37,11 +37,15 @@ pub(super) fn set(block: &mut ScenarioBlock, key: &str, value: FieldValue) {
     });
 }
 
-pub(super) fn set_text(block: &mut ScenarioBlock, key: &str, text: &str) {
+pub(in crate::plan::lower) fn set_text(block: &mut ScenarioBlock, key: &str, text: &str) {
     set(block, key, FieldValue::Text(text.to_owned()));
 }
 
-fn set_block(block: &mut ScenarioBlock, key: &str, inner: ScenarioBlock) {
+pub(in crate::plan::lower) fn set_block(
+    block: &mut ScenarioBlock,
+    key: &str,
+    inner: ScenarioBlock,
+) {
     set(block, key, FieldValue::Block(Arc::new(inner)));
 }
 

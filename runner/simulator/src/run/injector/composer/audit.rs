@@ -256,10 +256,14 @@ impl FaultInjector<'_> {
         let killed = join_names(
             started.filter(|name| !composer.audit.has_finished(name) && !is_running(name)),
         );
-        let ages = self.commands.iter().filter_map(|command| {
-            let age = human_duration(now.saturating_sub(command.started_ns?));
-            Some(format!("{} (for {age})", command.process))
-        });
+        let ages = self
+            .commands
+            .iter()
+            .filter(|command| command.suite.is_none())
+            .filter_map(|command| {
+                let age = human_duration(now.saturating_sub(command.started_ns?));
+                Some(format!("{} (for {age})", command.process))
+            });
         let running = join_names(ages.collect::<Vec<_>>().iter().map(|text| &**text));
         let lists = [
             ("test commands that did not run with this seed", unused),

@@ -1,0 +1,254 @@
+//! `chaosrun-guest load` and `check`: run a command of the user's test suite, and send the host its status,
+//! its output and the JUnit reports that it wrote.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::{self, PipeReader, Read, Write};
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::MetadataExt;
+use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command};
+use std::time::Duration;
+
+use chaosrun_protocol::setup::SUITE_EVENT;
+use chaosrun_sdk::lifecycle::send_event;
+use chaosrun_sdk::serde_json::{Value as Json, json};
+
+use crate::sys;
+
+/// Escaped as JSON, this much text fits into one event.
+const CHUNK_BYTES: usize = 4096;
+/// The host reads no more of a check's output, or of all its reports.
+const MAX_CHECK_BYTES: usize = 4 << 20;
+const MAX_LOAD_BYTES: usize = 2048;
+/// The most directory entries in which reports are looked for.
+const MAX_ENTRIES: usize = 20_000;
+const SKIPPED_DIRECTORIES: &[&str] = &[
+    "proc",
+    "sys",
+    "dev",
+    "usr",
+    "lib",
+    "etc",
+    "node_modules",
+    "site-packages",
+    ".git",
+    ".chaosrun",
+];
+
+/// Runs command `number` of the plan. Only a check has a `timeout`.
+pub fn run(number: u64, timeout: Option<Duration>, command: &str) -> i32 {
+    let reports = PathBuf::from(format!("/dev/shm/chaosrun-check-{number}"));
+    let mut shell = shell(command);
+    let before = timeout.map(|_| {
+        ask_for_reports(&mut shell, &reports);
+        xml_files(&reports)
+    });
+    let limit = if timeout.is_some() {
+        MAX_CHECK_BYTES
+    } else {
+        MAX_LOAD_BYTES
+    };
+    let mut output = Vec::new();
+    let mut end = execute(shell, timeout, limit, &mut output)
+        .unwrap_or_else(|error| json!({ "error": error.to_string() }));
+    if timeout.is_some() || end["code"] != 0 {
+        send_text(number, "output", &output);
+    }
+    for (path, stamp) in before.iter().flat_map(|_| xml_files(&reports)) {
+        let is_new = before
+            .as_ref()
+            .is_some_and(|before| before.get(&path) != Some(&stamp));
+        if let Some(report) = is_new.then(|| read_report(&path)).flatten() {
+            send_text(number, "report", &report);
+        }
+    }
+    end["command"] = number.into();
+    send_event(SUITE_EVENT, &end);
+    0
+}
+
+/// Images without a shell get the command's words.
+fn shell(text: &str) -> Command {
+    let words = match Path::new("/bin/sh").exists() {
+        true => vec!["/bin/sh", "-c", text],
+        false => text.split_whitespace().collect(),
+    };
+    let mut command = Command::new(words.first().copied().unwrap_or_default());
+    command.args(words.iter().skip(1));
+    command
+}
+
+/// Makes the test runners that read options from the environment report each case. The command's own options
+/// take precedence.
+fn ask_for_reports(command: &mut Command, directory: &Path) {
+    let _ = fs::create_dir_all(directory);
+    let directory = directory.display();
+    // Only this format of pytest has files and lines.
+    let pytest =
+        format!("--junitxml={directory}/pytest.xml -o junit_family=xunit1 -o junit_logging=all");
+    for (name, options) in [("PYTEST_ADDOPTS", &*pytest), ("GOFLAGS", "-v")] {
+        command.env(
+            name,
+            format!("{options} {}", std::env::var(name).unwrap_or_default()),
+        );
+    }
+    if std::env::var_os("GOTESTSUM_JUNITFILE").is_none() {
+        command.env("GOTESTSUM_JUNITFILE", format!("{directory}/gotestsum.xml"));
+    }
+}
+
+/// Runs a command, copies its output to our own, and keeps the last `limit` bytes. Returns how it ended.
+fn execute(
+    mut command: Command,
+    timeout: Option<Duration>,
+    limit: usize,
+    output: &mut Vec<u8>,
+) -> io::Result<Json> {
+    let (mut pipe, writer) = io::pipe()?;
+    let mut child = command
+        .stdout(writer.try_clone()?)
+        .stderr(writer)
+        .process_group(0)
+        .spawn()?;
+    drop(command);
+    let started = sys::now();
+    let mut is_open = true;
+    let mut end = loop {
+        // A process that it leaves behind may hold the pipe open.
+        let status = child.try_wait()?;
+        let has_time = || timeout.is_none_or(|timeout| sys::now() - started < timeout);
+        while is_open && has_time() && is_readable(&pipe, if status.is_some() { 0 } else { 200 }) {
+            is_open = forward(&mut pipe, output);
+            if output.len() > 2 * limit {
+                output.drain(..output.len() - limit - 1);
+            }
+        }
+        match status {
+            Some(status) => break json!({ "code": status.code(), "signal": status.signal() }),
+            None if !has_time() => break kill(&mut child),
+            None if !is_open => std::thread::sleep(Duration::from_millis(10)),
+            None => {}
+        }
+    };
+    end["is_cut"] = (output.len() > limit).into();
+    output.drain(..output.len().saturating_sub(limit));
+    Ok(end)
+}
+
+fn kill(child: &mut Child) -> Json {
+    // SAFETY: kill takes only integers.
+    unsafe { libc::kill(-child.id().cast_signed(), libc::SIGKILL) };
+    let _ = child.wait();
+    json!({ "timed_out": true })
+}
+
+fn is_readable(pipe: &PipeReader, timeout_ms: i32) -> bool {
+    let mut entry = libc::pollfd {
+        fd: pipe.as_raw_fd(),
+        events: libc::POLLIN,
+        revents: 0,
+    };
+    // SAFETY: the entry outlives the call.
+    unsafe { libc::poll(&raw mut entry, 1, timeout_ms) > 0 }
+}
+
+/// Returns whether the pipe is still open.
+fn forward(pipe: &mut PipeReader, output: &mut Vec<u8>) -> bool {
+    let mut buffer = [0; CHUNK_BYTES];
+    let length = pipe.read(&mut buffer).unwrap_or(0);
+    let _ = io::stdout()
+        .write_all(&buffer[..length])
+        .and_then(|()| io::stdout().flush());
+    output.extend(&buffer[..length]);
+    length > 0
+}
+
+fn send_text(number: u64, kind: &str, bytes: &[u8]) {
+    let text = String::from_utf8_lossy(bytes);
+    let mut start = 0;
+    while start < text.len() {
+        let end = text.floor_char_boundary(start + CHUNK_BYTES);
+        send_event(
+            SUITE_EVENT,
+            &json!({ "command": number, kind: &text[start..end], "is_first": start == 0 }),
+        );
+        start = end;
+    }
+}
+
+/// The XML files in `reports`, the working directory and `/tmp`, with their change times. Shallow ones are
+/// found first.
+fn xml_files(reports: &Path) -> BTreeMap<PathBuf, (i64, i64)> {
+    let roots = [
+        Some(reports.to_owned()),
+        std::env::current_dir().ok(),
+        Some("/tmp".into()),
+    ];
+    let mut pending = std::collections::VecDeque::from_iter(roots.into_iter().flatten());
+    let (mut found, mut seen) = (BTreeMap::new(), 0);
+    while let Some(directory) = pending.pop_front().filter(|_| seen < MAX_ENTRIES) {
+        for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
+            seen += 1;
+            let (path, kind) = (entry.path(), entry.file_type().ok());
+            if kind.is_some_and(|kind| kind.is_dir())
+                && !SKIPPED_DIRECTORIES
+                    .iter()
+                    .any(|it| entry.file_name() == *it)
+            {
+                pending.push_back(path);
+            } else if kind.is_some_and(|kind| kind.is_file())
+                && path.extension().is_some_and(|it| it == "xml")
+            {
+                found.extend(
+                    entry
+                        .metadata()
+                        .map(|it| (path, (it.ctime(), it.ctime_nsec()))),
+                );
+            }
+        }
+    }
+    found
+}
+
+/// The file's content if it is a JUnit report. One byte over the limit tells the host that it is too long.
+fn read_report(path: &Path) -> Option<Vec<u8>> {
+    let mut bytes = Vec::new();
+    fs::File::open(path)
+        .ok()?
+        .take(MAX_CHECK_BYTES as u64 + 1)
+        .read_to_end(&mut bytes)
+        .ok()?;
+    let head = &bytes[..bytes.len().min(CHUNK_BYTES)];
+    head.windows(10)
+        .any(|word| word == b"<testsuite")
+        .then_some(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn outcome(command: &str, timeout: Duration) -> (Json, String) {
+        let mut output = Vec::new();
+        let end = execute(shell(command), Some(timeout), 8, &mut output).unwrap();
+        (end, String::from_utf8(output).unwrap())
+    }
+
+    #[test]
+    fn a_command_ends_with_its_status_and_the_end_of_its_output() {
+        let (end, output) = outcome(
+            "echo first; echo second >&2; sleep 5 & exit 3",
+            Duration::from_secs(3_600),
+        );
+        assert_eq!(
+            (end, &*output),
+            (
+                json!({ "code": 3, "signal": null, "is_cut": true }),
+                "\nsecond\n"
+            )
+        );
+        assert_eq!(outcome("sleep 3600", Duration::ZERO).0["timed_out"], true);
+    }
+}

@@ -1,0 +1,139 @@
+//! The top-level `include`: other projects, each with its own directory and variables.
+
+use std::path::{Path, PathBuf};
+
+use crate::context::{ComposeContext, MAX_DEPTH, clean, clip, directory_of};
+use crate::project::{merge_documents, read_documents, read_variables};
+use crate::yaml::{Yaml, YamlValue};
+
+const RESOURCES: [&str; 5] = ["services", "networks", "volumes", "secrets", "configs"];
+/// What each inclusion costs of the size budget, so that small files cannot multiply for long.
+const INCLUDE_BYTES: usize = 16 << 10;
+
+/// Returns the resources of all projects that `entries` name.
+pub(crate) fn load_all(cx: &mut ComposeContext, entries: &Yaml, directory: &Path) -> Option<Yaml> {
+    if entries.is_null() {
+        return Some(entries.clone());
+    }
+    let mut all = Yaml::new(entries.span, YamlValue::Map(Default::default()));
+    for entry in entries.items() {
+        let project = load(cx, entry, directory)?;
+        for (kind, resources) in project
+            .entries()
+            .filter(|(kind, _)| RESOURCES.contains(kind))
+        {
+            let known = all
+                .map_mut()?
+                .entry(kind.to_owned())
+                .or_insert_with(|| resources.clone());
+            for (name, resource) in resources.entries() {
+                // Two projects may include the same file, and may both declare a network or volume.
+                if kind == "services"
+                    && known
+                        .entry(name)
+                        .is_some_and(|it| it.key_span != resource.key_span)
+                {
+                    let message = format!("two included files define the service `{}`", clip(name));
+                    cx.error(
+                        resource.key_span,
+                        &message,
+                        "second definition",
+                        "rename one of them",
+                    );
+                }
+                match known.map_mut() {
+                    Some(known) => {
+                        _ = known
+                            .entry(name.to_owned())
+                            .or_insert_with(|| resource.clone())
+                    }
+                    None => known.clone_from(resources),
+                }
+            }
+        }
+    }
+    Some(all)
+}
+
+fn load(cx: &mut ComposeContext, entry: &Yaml, directory: &Path) -> Option<Yaml> {
+    let paths = |node: &Yaml| -> Vec<PathBuf> {
+        let texts = node
+            .non_empty()
+            .map_or_else(|| node.texts(), |text| vec![text]);
+        texts
+            .iter()
+            .map(|text| clean(&directory.join(text)))
+            .collect()
+    };
+    let source = entry.entry("path").unwrap_or(entry);
+    let files = paths(source);
+    let is_remote = |text: &str| text.contains("://") || text.starts_with("git@");
+    let Some(first) = files
+        .first()
+        .filter(|_| !source.text().is_some_and(is_remote))
+    else {
+        cx.invalid(
+            entry.span,
+            "include",
+            "the path of a local file, or a mapping with `path`",
+        );
+        return None;
+    };
+    if cx.including.contains(first) || cx.including.len() == MAX_DEPTH {
+        let message = "`include` forms a cycle or is more than 64 levels deep";
+        cx.error(
+            source.span,
+            message,
+            "part of the chain",
+            "move the shared services into a third file",
+        );
+        return None;
+    }
+    cx.charge(INCLUDE_BYTES, Some(entry.span))?;
+    let own_directory = paths(&entry["project_directory"])
+        .pop()
+        .unwrap_or_else(|| directory_of(first));
+    // The variables of the including project take precedence.
+    let mut variables =
+        read_variables(cx, &paths(&entry["env_file"]), &own_directory.join(".env"))?;
+    variables.extend(cx.dotenv.clone());
+    let mut documents = Vec::new();
+    for path in &files {
+        documents.extend(read_documents(cx, path, Some(source.span))?);
+    }
+    let outer = std::mem::replace(&mut cx.dotenv, variables);
+    cx.including.push(first.clone());
+    let mut project = merge_documents(cx, documents, &own_directory);
+    let services = project
+        .as_mut()
+        .and_then(|project| project.entry_mut("services"));
+    for service in services.map(Yaml::children_mut).unwrap_or_default() {
+        resolve_defaults(cx, service, &own_directory);
+    }
+    cx.including.pop();
+    cx.dotenv = outer;
+    project
+}
+
+/// Fills in what depends on the service's own project, and would later be taken from the outermost one.
+fn resolve_defaults(cx: &ComposeContext, service: &mut Yaml, directory: &Path) {
+    let fill = |assignments: Option<&mut Yaml>| {
+        for (name, value) in assignments.and_then(Yaml::map_mut).into_iter().flatten() {
+            if let Some(text) = cx.variable(name).filter(|_| value.is_null()) {
+                value.value = YamlValue::Text(text);
+            }
+        }
+    };
+    fill(service.entry_mut("environment"));
+    let Some(build) = service.entry_mut("build") else {
+        return;
+    };
+    fill(build.entry_mut("args"));
+    let context = Yaml::new(
+        build.span,
+        YamlValue::Text(directory.to_string_lossy().into_owned()),
+    );
+    if let Some(build) = build.map_mut() {
+        build.entry("context".to_owned()).or_insert(context);
+    }
+}

@@ -1,0 +1,146 @@
+//! The `load` and `check` commands of `x-chaosrun`, and the services that exist only to run such commands.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::context::{ComposeContext, clip, suggest};
+use crate::yaml::Yaml;
+use crate::{Declaration, scalars};
+
+const KEYS: [&str; 2] = ["load", "check"];
+/// Words in the name of a service that runs tests.
+const TEST_WORDS: &[&str] = &[
+    "test", "tests", "tester", "e2e", "sut", "check", "checks", "load", "loadtest",
+];
+
+#[derive(Default)]
+pub(crate) struct TestSuite {
+    /// The service and text of each command, including those of the scenario around the project.
+    commands: Vec<(String, String)>,
+    pub declarations: Vec<Declaration>,
+    /// The services that do not start with the stack.
+    pub unstarted: BTreeSet<String>,
+}
+
+impl TestSuite {
+    pub fn read(cx: &mut ComposeContext, project: &Yaml, outer: &[(String, String)]) -> Self {
+        let mut suite = Self {
+            commands: outer.to_vec(),
+            ..Self::default()
+        };
+        let settings = project
+            .entry("x-chaosrun")
+            .filter(|it| cx.has_model_3 && !it.is_null());
+        if let Some(wrong) = settings.filter(|it| it.map().is_none()) {
+            cx.invalid(wrong.span, "x-chaosrun", "a mapping with `load` or `check`");
+        }
+        for (key, value) in settings.into_iter().flat_map(Yaml::entries) {
+            if KEYS.contains(&key) {
+                suite.add(cx, &project["services"], key, value);
+            } else {
+                let help = suggest(key, KEYS.into_iter())
+                    .unwrap_or("expected `load` or `check`".to_owned());
+                let message = format!("`{}` is not a key of `x-chaosrun`", clip(key));
+                cx.error(value.key_span, &message, "unknown key", &help);
+            }
+        }
+        suite
+    }
+
+    /// Adds `SERVICE: COMMAND` in any form: a string, a mapping, or a list of those.
+    fn add(&mut self, cx: &mut ComposeContext, services: &Yaml, key: &str, node: &Yaml) {
+        let pairs = match (node.text(), node.map()) {
+            (Some(text), _) => vec![(text.split_once(':'), node.span)],
+            (_, Some(_)) => Vec::from_iter(
+                node.entries()
+                    .map(|(name, it)| (Some(name).zip(it.text()), it.key_span)),
+            ),
+            _ => {
+                return node
+                    .items()
+                    .iter()
+                    .for_each(|item| self.add(cx, services, key, item));
+            }
+        };
+        for (pair, span) in pairs {
+            let Some((service, command)) =
+                pair.map(|(service, command)| (service.trim(), command.trim()))
+            else {
+                cx.invalid(span, key, "`SERVICE: COMMAND`, such as `tests: pytest`");
+                continue;
+            };
+            if services.entry(service).is_none() {
+                cx.undefined(span, "service", service, services.keys());
+            }
+            self.commands.push((service.to_owned(), command.to_owned()));
+            let like = Declaration::text("in", span, service);
+            self.declarations
+                .push(Declaration::text(key, span, command).with([like]));
+        }
+    }
+
+    pub fn runs_in(&self, service: &str) -> bool {
+        self.commands_in(service).next().is_some()
+    }
+
+    fn commands_in<'a>(&'a self, service: &'a str) -> impl Iterator<Item = &'a str> {
+        let node = scalars::valid_name(service, scalars::MAX_NAME);
+        let own = self
+            .commands
+            .iter()
+            .filter(move |(name, _)| name == service || *name == node);
+        own.map(|(_, command)| command.as_str())
+    }
+
+    /// The services on which those with commands depend, directly or not.
+    pub fn needed_services(&self, services: &BTreeMap<String, Yaml>) -> BTreeSet<String> {
+        let mut pending = Vec::from_iter(
+            services
+                .keys()
+                .map(String::as_str)
+                .filter(|name| self.runs_in(name)),
+        );
+        let mut needed = BTreeSet::new();
+        while let Some(name) = pending.pop() {
+            let dependencies = services
+                .get(name)
+                .into_iter()
+                .flat_map(|it| it["depends_on"].entries());
+            let required = dependencies.filter(|(_, it)| it["required"].flag() != Some(false));
+            pending.extend(
+                required
+                    .map(|(name, _)| name)
+                    .filter(|name| needed.insert((*name).to_owned())),
+            );
+        }
+        needed
+    }
+
+    /// Picks the services whose own command is a test, which must not run as if it were part of the stack.
+    pub fn choose_unstarted(
+        &mut self,
+        services: &BTreeMap<String, Yaml>,
+        is_active: impl Fn(&Yaml) -> bool,
+    ) {
+        let is_test = |(name, service): &(&String, &Yaml)| {
+            let own = service["command"]
+                .text()
+                .map_or_else(|| service["command"].texts().join(" "), str::to_owned);
+            let is_awaited = services
+                .values()
+                .any(|other| other["depends_on"].entry(name).is_some());
+            let is_named = name
+                .to_lowercase()
+                .split(['-', '_', '.'])
+                .any(|word| TEST_WORDS.contains(&word));
+            let is_same = self.commands_in(name).any(|command| command == own);
+            self.runs_in(name)
+                && !is_awaited
+                && (!is_active(service) || services.len() > 1 && (is_named || is_same))
+        };
+        self.unstarted = services
+            .iter()
+            .filter(is_test)
+            .map(|(name, _)| name.clone())
+            .collect();
+    }
+}

@@ -1,0 +1,269 @@
+//! Faults and chaosrun's own guest events in plain words.
+
+use serde_json::Value;
+
+use super::event::InjectedFault;
+use super::time::human_duration;
+
+/// Details of a fault that are bookkeeping, or that its sentence has already.
+const UNLISTED: [&str; 10] = [
+    "call",
+    "id",
+    "lasted_ns",
+    "one_way",
+    "process",
+    "restart-after",
+    "sides",
+    "source",
+    "to",
+    "why",
+];
+
+/// Joins names as in "a, b and c".
+fn listed<S: AsRef<str>>(names: &[S]) -> String {
+    match Vec::from_iter(names.iter().map(AsRef::as_ref)).as_slice() {
+        [] | ["ALL"] => "every node".to_owned(),
+        [only] => (*only).to_owned(),
+        [first @ .., last] => format!("{} and {last}", first.join(", ")),
+    }
+}
+
+/// A duration with three significant digits.
+fn rough_duration(ns: u64) -> String {
+    let unit = 10_u64.pow(ns.max(1).ilog10().saturating_sub(2));
+    human_duration(ns.saturating_add(unit / 2) / unit * unit)
+}
+
+/// Formats a value without JSON's punctuation, and durations and their ranges in rounded units.
+pub(crate) fn plain_value(value: &Value) -> String {
+    let duration = |part: &str| {
+        let units = [
+            ("ns", 1),
+            ("us", 1_000),
+            ("ms", 1_000_000),
+            ("s", 1_000_000_000),
+        ];
+        let in_unit = |(unit, ns): (&str, u64)| {
+            part.strip_suffix(unit)?
+                .parse::<u64>()
+                .ok()?
+                .checked_mul(ns)
+        };
+        units.into_iter().find_map(in_unit).map(rough_duration)
+    };
+    match value {
+        Value::String(text) => match text.split("..").map(duration).collect::<Option<Vec<_>>>() {
+            Some(mut ends) => {
+                ends.dedup();
+                ends.join(" to ")
+            }
+            None => text.clone(),
+        },
+        Value::Array(items) => {
+            let separator = if items.iter().any(Value::is_array) {
+                " | "
+            } else {
+                " "
+            };
+            Vec::from_iter(items.iter().map(plain_value)).join(separator)
+        }
+        Value::Object(fields) => Vec::from_iter(fields.iter().filter_map(plain_field)).join(", "),
+        other => other.to_string(),
+    }
+}
+
+pub(crate) fn plain_field((name, value): (&String, &Value)) -> Option<String> {
+    match value {
+        Value::Null | Value::Bool(false) => None,
+        Value::Bool(true) => Some(name.replace('_', " ")),
+        value => Some(format!("{} {}", name.replace('_', " "), plain_value(value))),
+    }
+}
+
+impl InjectedFault {
+    /// The fault as a sentence, such as "db was killed for 1.7 s". `lasted_ns` overrides its planned
+    /// duration.
+    #[doc(hidden)]
+    pub fn in_words(&self, lasted_ns: Option<u64>) -> String {
+        let named = &self.details.named;
+        let mut sentence = self.effect();
+        let lasted = lasted_ns
+            .or(self.max_duration_ns)
+            .filter(|ns| *ns > 0)
+            .map(rough_duration);
+        if let Some(time) = named.get("restart-after").map(plain_value).or(lasted) {
+            sentence += &format!(" for {time}");
+        }
+        let others = named
+            .iter()
+            .filter(|(name, _)| !UNLISTED.contains(&name.as_str()) || self.is_limit(name));
+        let others = Vec::from_iter(others.filter_map(plain_field));
+        if !others.is_empty() {
+            sentence += &format!(" ({})", others.join(", "));
+        }
+        sentence + &named.get("call").and_then(trigger).unwrap_or_default()
+    }
+
+    /// Whether a detail is the `to` of a fault that has a rate, and no receivers.
+    fn is_limit(&self, detail: &str) -> bool {
+        detail == "to" && self.class != "network"
+    }
+
+    fn effect(&self) -> String {
+        let text = |key: &str| self.details.named.get(key).and_then(Value::as_str);
+        let nodes = listed(&self.affected_nodes);
+        let process = text("process").filter(|process| *process != nodes);
+        let subject = process.map_or(nodes.clone(), |process| format!("{process} on {nodes}"));
+        let was = if self.affected_nodes.len() > 1 && process.is_none() {
+            "were"
+        } else {
+            "was"
+        };
+        let receivers =
+            text("to").map(|to| format!(" to {}", listed(&Vec::from_iter(to.split(',')))));
+        let packets = format!("packets from {nodes}{}", receivers.unwrap_or_default());
+        match &*self.name {
+            "partition" => self.partition().unwrap_or(format!("{nodes} {was} cut off")),
+            "process-kill" => format!("{subject} {was} killed"),
+            "process-pause" => format!("{subject} {was} paused"),
+            "process-restart" => format!("{subject} {was} told to stop, and restarted"),
+            "kill" => format!("the machine of {nodes} was killed"),
+            "pause" => format!("the machine of {nodes} was paused"),
+            "throttle" => format!("the CPU of {nodes} was slowed"),
+            "power-loss" => format!("{nodes} lost power"),
+            "latency" | "jitter" => format!("{packets} were delayed"),
+            "loss" => format!("{packets} were dropped"),
+            "corrupt" => format!("{packets} were corrupted"),
+            "reorder" => format!("{packets} were reordered"),
+            "duplicate" => format!("{packets} were duplicated"),
+            "bandwidth" => format!("{packets} were rate-limited"),
+            "flap" => format!("{packets} got through only at times"),
+            "disk-slow" => format!("the disk of {nodes} was slow"),
+            "disk-full" => format!("the disk of {nodes} was full"),
+            "clock-skew" | "clock-jump" | "clock-drift" => {
+                format!("the clock of {nodes} was wrong")
+            }
+            "memory-pressure" => format!("{nodes} {was} short of memory"),
+            "call-hold" => format!("a thread of {nodes} was held"),
+            "call-error" => format!("a system call of {nodes} failed"),
+            "connection-delay" => format!("a connection of {nodes} was delayed"),
+            "connection-stall" => format!("a connection of {nodes} stalled"),
+            "connection-reset" => format!("a connection of {nodes} was reset"),
+            _ => format!("{} on {nodes}", self.specific_kind()),
+        }
+    }
+
+    fn partition(&self) -> Option<String> {
+        let named = &self.details.named;
+        let mut sides: Vec<Vec<String>> =
+            serde_json::from_value(named.get("sides")?.clone()).ok()?;
+        let is_one_way = named.get("one_way").is_some_and(|it| *it == true);
+        if !is_one_way {
+            sides.sort_by_key(Vec::len);
+        }
+        let (first, others) = sides.split_first()?;
+        let rest = Vec::from_iter(others.iter().map(|side| listed(side)));
+        Some(match (is_one_way, first.len()) {
+            (true, _) => format!(
+                "nothing from {} reached {}",
+                listed(first),
+                rest.join(" or ")
+            ),
+            (_, 1) => format!(
+                "{} was cut off from {}",
+                listed(first),
+                rest.join(", and from ")
+            ),
+            _ => format!(
+                "{} were cut off from {}",
+                listed(first),
+                rest.join(", and from ")
+            ),
+        })
+    }
+}
+
+/// The system call at which a fault struck, as a clause.
+fn trigger(call: &Value) -> Option<String> {
+    let (program, syscall) = (call["program"].as_str()?, call["syscall"].as_str()?);
+    let when = match call["phase"].as_str() {
+        Some("before") => "just before",
+        Some(_) => "just after",
+        None => "during",
+    };
+    let object = match (call["file"].as_str(), call["port"].as_u64()) {
+        (Some(file), _) => format!(" of {file}"),
+        (_, Some(port)) => format!(" on port {port}"),
+        _ => String::new(),
+    };
+    let node = call["node"].as_str()?;
+    let caller = if node == program {
+        node.to_owned()
+    } else {
+        format!("{program} on {node}")
+    };
+    Some(format!(", {when} the {syscall}{object} by {caller}"))
+}
+
+/// An event of the guest tool that runs `load` and `check` commands.
+pub(super) fn suite_event(details: &Value) -> String {
+    match (details["code"].as_i64(), details["output"].as_str()) {
+        (Some(code), _) => format!("a command ended with exit code {code}"),
+        (_, Some(output)) => format!(
+            "its output ends: {}",
+            output.trim_end().lines().last().unwrap_or_default()
+        ),
+        _ if details.get("report").is_some() => "a command wrote a JUnit report".to_owned(),
+        _ => plain_value(details),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn faults_are_sentences_with_rounded_times() {
+        let kill = InjectedFault::new("process-kill", "process", &["db"])
+            .with("restart-after", "1699334558ns");
+        assert_eq!(kill.in_words(None), "db was killed for 1.7 s");
+        let call = json!({
+            "node": "db", "syscall": "fsync", "phase": "after", "program": "pg", "file": "/wal",
+        });
+        let aimed = kill.with("process", "pg").with("call", call).in_words(None);
+        assert_eq!(
+            aimed,
+            "pg on db was killed for 1.7 s, just after the fsync of /wal by pg on db"
+        );
+        let cut = InjectedFault::new("partition", "network", &[])
+            .with("sides", json!([["a", "b"], ["c"]]));
+        assert_eq!(
+            cut.clone().lasting(9).in_words(Some(2_000_000)),
+            "c was cut off from a and b for 2 ms"
+        );
+        assert_eq!(
+            cut.with("one_way", true).in_words(None),
+            "nothing from a and b reached c"
+        );
+        let slow = InjectedFault::new("latency", "network", &["a"])
+            .with("to", "b,c")
+            .with("by", "2000us..2ms");
+        assert_eq!(
+            slow.in_words(None),
+            "packets from a to b and c were delayed (by 2 ms)"
+        );
+    }
+
+    #[test]
+    fn values_lose_their_punctuation() {
+        let value = json!({
+            "a_b": "212000000ns..1500000000ns", "c": [["n1"], ["n2", 5]], "d": false, "e": "../x",
+        });
+        assert_eq!(
+            plain_value(&value),
+            "a b 212 ms to 1.5 s, c n1 | n2 5, e ../x"
+        );
+    }
+}

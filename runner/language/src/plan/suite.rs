@@ -1,0 +1,56 @@
+//! A user's own test suite in a plan: the `load` and `check` commands.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::Plan;
+
+/// The longest time from the end of the faults until all services are healthy.
+pub const HEALTH_LIMIT_NS: u64 = 60_000_000_000;
+/// Covers the pause before the first check, and the start of each.
+const SLACK_NS: u64 = 30_000_000_000;
+
+/// What a command of the suite is for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(tag = "kind", rename_all = "kebab-case")]
+pub enum SuiteRole {
+    /// It runs repeatedly while faults are injected, and may fail.
+    Load,
+    /// It runs once after the cluster has recovered, and must succeed.
+    Check {
+        /// The time after which it is killed and has failed.
+        timeout_ns: u64,
+    },
+}
+
+/// A `load` or `check` command.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct SuiteCommand {
+    /// The name of its property, such as `check: pytest`.
+    pub name: String,
+    /// When it runs.
+    pub role: SuiteRole,
+    /// The node that runs it.
+    pub node: String,
+    /// The shell command.
+    pub command: String,
+}
+
+impl Plan {
+    /// Whether the plan has a `check` command.
+    #[must_use]
+    pub fn has_checks(&self) -> bool {
+        self.suite.iter().any(|it| it.role != SuiteRole::Load)
+    }
+
+    /// The longest time by which a run outlasts its duration to finish its checks.
+    #[must_use]
+    pub fn check_time_ns(&self) -> u64 {
+        let timeouts = self.suite.iter().filter_map(|it| match it.role {
+            SuiteRole::Load => None,
+            SuiteRole::Check { timeout_ns } => Some(timeout_ns),
+        });
+        let all = timeouts.reduce(u64::saturating_add);
+        all.map_or(0, |ns| ns.saturating_add(HEALTH_LIMIT_NS + SLACK_NS))
+    }
+}

@@ -1,0 +1,300 @@
+//! The scheduler of `load` and `check` commands, and the wait for healthy services that precedes final
+//! checks.
+
+use std::collections::BTreeSet;
+
+use chaosrun_protocol::control::Action as GuestAction;
+use chaosrun_protocol::setup::WATCH_PORTS;
+
+use super::FaultInjector;
+use super::queue::ScheduledEvent;
+use crate::outcome::Verdict;
+use crate::outcome::time::human_duration;
+use crate::plan::model::{NodeSpec, ReadinessProbe};
+use crate::plan::suite::{HEALTH_LIMIT_NS, SuiteRole};
+use crate::property::CheckResult;
+
+const MS: u64 = 1_000_000;
+const LOAD_PAUSE_NS: u64 = 50 * MS;
+const POLL_NS: u64 = 100 * MS;
+/// Loads go on for this long once all is healthy, so that connection pools drop their dead connections.
+const HEALTHY_LOAD_NS: u64 = 2_000 * MS;
+/// Without faults, they get up to this long to finish once, which shows whether they work.
+const FIRST_LOAD_NS: u64 = 20_000 * MS;
+/// The time from the end of the loads to the first check, in which queues drain.
+const SETTLE_NS: u64 = 3_000 * MS;
+/// The time from the end of the last check to the end of the run, for output that is on its way.
+const LAST_OUTPUT_NS: u64 = 50 * MS;
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct SuiteState {
+    has_started: bool,
+    /// Whether faults wait for the nodes of the commands.
+    is_booting: bool,
+    /// Whether `eventually_` and `finally_` commands wait for healthy services.
+    pub holds_last_step: bool,
+    /// The loads that have ended by themselves at least once.
+    finished_loads: BTreeSet<usize>,
+    healthy_ns: Option<u64>,
+    loads_stopped_ns: Option<u64>,
+    is_checking: bool,
+    /// When the last check ended, or the remaining ones were given up, and why.
+    done: Option<(u64, Option<String>)>,
+}
+
+impl FaultInjector<'_> {
+    fn suite_nodes(&self) -> impl Iterator<Item = usize> {
+        (0..self.plan.nodes.len()).filter(|index| self.plan.nodes[*index].runs_suite)
+    }
+
+    fn loads(&self) -> Vec<usize> {
+        let suite = &self.plan.suite;
+        (0..suite.len())
+            .filter(|index| suite[*index].role == SuiteRole::Load)
+            .collect()
+    }
+
+    /// Whether faults wait until the tests can begin.
+    pub(super) fn holds_faults(&self) -> bool {
+        self.suite.is_booting || self.is_setting_up_test()
+    }
+
+    pub(super) fn start_suite(&mut self) {
+        (self.suite.has_started, self.suite.is_booting) = (true, true);
+        for node in 0..self.plan.nodes.len() {
+            match self.plan.nodes[node].runs_suite {
+                true => self.start_node(node),
+                false => self.watch_ports(node),
+            }
+        }
+    }
+
+    /// Whether any program of the node has a `ready` condition for which `is_wanted` holds.
+    fn has_probe(&self, node: &NodeSpec, is_wanted: fn(&ReadinessProbe) -> bool) -> bool {
+        let mut guests = node
+            .workloads
+            .iter()
+            .filter_map(|process| self.plan.guests.get(&process.guest));
+        guests.any(|guest| guest.ready.as_ref().is_some_and(is_wanted))
+    }
+
+    fn watch_ports(&mut self, node: usize) {
+        if self.plan.has_checks()
+            && self.nodes.accepts_requests(node)
+            && self.has_probe(&self.plan.nodes[node], |probe| {
+                *probe == ReadinessProbe::Started
+            })
+        {
+            self.run_built_in(node, WATCH_PORTS, Vec::new());
+        }
+    }
+
+    pub(super) fn on_listening_for_suite(&mut self, now: u64, node: usize) {
+        if !self.suite.has_started {
+            return;
+        }
+        self.watch_ports(node);
+        if self.suite.is_booting
+            && self
+                .suite_nodes()
+                .all(|node| self.nodes.accepts_requests(node))
+        {
+            self.suite.is_booting = false;
+            for index in self.loads() {
+                self.queue.add(now, ScheduledEvent::RunLoad(index));
+            }
+        }
+    }
+
+    pub(super) fn run_load(&mut self, index: usize) {
+        if self.suite.loads_stopped_ns.is_none() {
+            self.run_suite_command(index);
+        }
+    }
+
+    fn run_suite_command(&mut self, index: usize) {
+        let plan = self.plan;
+        let command = &plan.suite[index];
+        let Some(node) = plan.nodes.iter().position(|node| node.name == command.node) else {
+            return;
+        };
+        let (role, timeout) = match command.role {
+            SuiteRole::Load => ("load", None),
+            SuiteRole::Check { timeout_ns } => ("check", Some(timeout_ns.to_string())),
+        };
+        let is_alike = |other: &&_| matches!(other, SuiteRole::Load) == timeout.is_none();
+        let process = match plan.suite[..index]
+            .iter()
+            .map(|it| &it.role)
+            .filter(is_alike)
+            .count()
+        {
+            0 => role.to_owned(),
+            earlier => format!("{role}-{}", earlier + 1),
+        };
+        let args = [role.to_owned(), index.to_string()]
+            .into_iter()
+            .chain(timeout);
+        let action = GuestAction::Run {
+            process: process.clone(),
+            program: "/usr/bin/chaosrun-guest".to_owned(),
+            args: args.chain([command.command.clone()]).collect(),
+            like: plan.nodes[node]
+                .workloads
+                .first()
+                .map(|idle| idle.guest.clone()),
+        };
+        self.track_command(node, &process, None, None).suite = Some(index);
+        let request = self.send_to_init(node, action);
+        self.assign_request_id(node, &process, request);
+    }
+
+    pub(super) fn on_suite_command_end(&mut self, now: u64, index: usize, has_finished: bool) {
+        if self.plan.suite[index].role == SuiteRole::Load {
+            self.suite
+                .finished_loads
+                .extend(has_finished.then_some(index));
+            self.queue.add(
+                now.saturating_add(LOAD_PAUSE_NS),
+                ScheduledEvent::RunLoad(index),
+            );
+        } else {
+            self.run_next_check(now, index + 1);
+        }
+    }
+
+    fn run_next_check(&mut self, now: u64, first: usize) {
+        let suite = &self.plan.suite;
+        match (first..suite.len()).find(|index| suite[*index].role != SuiteRole::Load) {
+            Some(index) => self.run_suite_command(index),
+            None => _ = self.suite.done.get_or_insert((now, None)),
+        }
+    }
+
+    pub(super) fn give_up_checks(&mut self, now: u64, why: String) {
+        self.suite.done.get_or_insert((now, Some(why)));
+    }
+
+    /// Starts to wait for healthy services, at the start of the quiet period.
+    pub(super) fn await_health(&mut self, at: u64) {
+        let plan = self.plan;
+        self.suite.holds_last_step = self.inspects_healed_nodes()
+            && self.last_fault.is_some()
+            && plan.guests.values().any(|guest| guest.tests.is_some())
+            && plan.nodes.iter().any(|node| self.has_probe(node, |_| true));
+        if self.suite.holds_last_step || plan.has_checks() {
+            self.queue
+                .add(at.saturating_add(POLL_NS), ScheduledEvent::PollHealth);
+        }
+    }
+
+    pub(super) fn poll_health(&mut self, at: u64) {
+        let waited_ns = at.saturating_sub(self.quiet_from_ns);
+        // Test commands must finish within the quiet period, so they keep half of it.
+        let quiet_ns = self
+            .plan
+            .run
+            .duration_ns
+            .saturating_sub(self.plan.faults.quiet_from_ns);
+        if self.suite.holds_last_step
+            && (self.health_problem.is_none() || waited_ns >= quiet_ns / 2)
+        {
+            self.suite.holds_last_step = false;
+            self.try_last_step();
+        }
+        let awaits_checks = |this: &Self| {
+            this.plan.has_checks() && !this.suite.is_checking && this.suite.done.is_none()
+        };
+        if awaits_checks(self) {
+            self.approach_checks(at, waited_ns);
+        }
+        if self.suite.holds_last_step || awaits_checks(self) {
+            self.queue
+                .add(at.saturating_add(POLL_NS), ScheduledEvent::PollHealth);
+        }
+    }
+
+    /// Stops the loads and then starts the checks, as long as all services stay healthy.
+    fn approach_checks(&mut self, at: u64, waited_ns: u64) {
+        let booting = || {
+            self.suite
+                .is_booting
+                .then(|| "the node of a command has not booted".to_owned())
+        };
+        if let Some(problem) = self.health_problem.clone().or_else(booting) {
+            self.suite.healthy_ns = None;
+            if waited_ns >= HEALTH_LIMIT_NS {
+                self.give_up_checks(
+                    at,
+                    format!("{} after the faults, {problem}", human_duration(waited_ns)),
+                );
+            }
+            return;
+        }
+        let healthy_ns = *self.suite.healthy_ns.get_or_insert(at);
+        let is_untried =
+            self.last_fault.is_none() && self.suite.finished_loads.len() < self.loads().len();
+        if at - healthy_ns
+            < if is_untried {
+                FIRST_LOAD_NS
+            } else {
+                HEALTHY_LOAD_NS
+            }
+        {
+            return;
+        }
+        let stopped_ns = *self.suite.loads_stopped_ns.get_or_insert(at);
+        let running = self
+            .commands
+            .iter()
+            .filter(|command| command.suite.is_some());
+        let running =
+            Vec::from_iter(running.map(|command| (command.node, command.process.clone())));
+        if running.is_empty() && at - stopped_ns >= SETTLE_NS {
+            self.suite.is_checking = true;
+            self.run_next_check(at, 0);
+        }
+        for (node, process) in running {
+            let process = Some(process);
+            self.send_to_init(
+                node,
+                GuestAction::ProcessKill {
+                    process,
+                    restart_after_ns: None,
+                },
+            );
+        }
+    }
+
+    /// The duration of a run that would last `duration_ns` without checks.
+    pub(super) fn with_time_for_checks(&self, duration_ns: u64) -> u64 {
+        let Some((done_ns, _)) = self.suite.done.as_ref().filter(|_| self.plan.has_checks()) else {
+            return duration_ns.saturating_add(self.plan.check_time_ns());
+        };
+        let least_ns = if self.is_short() && !self.has_workloads() {
+            0
+        } else {
+            duration_ns
+        };
+        done_ns.saturating_add(LAST_OUTPUT_NS).max(least_ns)
+    }
+
+    /// Says why checks have no result.
+    pub(in crate::run) fn explain_missing_checks(&self, results: &mut [CheckResult]) {
+        let Some((_, Some(why))) = &self.suite.done else {
+            return;
+        };
+        let is_check = |name: &str| {
+            self.plan
+                .suite
+                .iter()
+                .any(|it| it.name == name && it.role != SuiteRole::Load)
+        };
+        for result in results
+            .iter_mut()
+            .filter(|it| it.verdict == Verdict::Inconclusive && is_check(&it.name))
+        {
+            result.reason = format!("{}: {why}", result.reason);
+        }
+    }
+}

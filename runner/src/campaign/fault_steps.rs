@@ -1,0 +1,147 @@
+//! The faults of a finding, each in words and with the first new errors after it.
+
+use std::collections::BTreeMap;
+
+use chaosrun_simulator::internal::new_errors;
+
+use crate::outcome::event::{FaultStage, RunEvent, RunEventKind};
+use crate::outcome::{ConsoleError, FaultSchedule, FaultStep, text};
+use crate::property::is_error_line;
+use crate::run::injector::fault_to_kdl;
+
+/// The number of different errors that are remembered of a run.
+const MAX_ERRORS: usize = 1_000;
+const MAX_ERRORS_PER_FAULT: usize = 3;
+/// Programs that retry often log these at a lower level than errors.
+const TROUBLE: [&str; 5] = [
+    "timed out",
+    "Connection refused",
+    "connection refused",
+    "Connection reset",
+    "WARN",
+];
+
+/// How the lines within a stack trace begin.
+const FRAMES: [&str; 5] = [
+    " ",
+    "\t",
+    "Traceback",
+    "During handling",
+    "The above exception",
+];
+
+fn is_trouble(line: &str) -> bool {
+    let (program, message) = line.split_once(": ").unwrap_or(("", line));
+    // A check's errors are the failure itself.
+    let is_frame = program.split('-').next() == Some("check")
+        || FRAMES.iter().any(|start| message.starts_with(start));
+    !is_frame && (TROUBLE.iter().any(|words| line.contains(words)) || is_error_line(line))
+}
+
+/// The first error of each form, with its event's `seq`.
+pub(super) fn first_errors(events: &[RunEvent]) -> impl Iterator<Item = (u64, ConsoleError)> {
+    new_errors(events, is_trouble)
+        .take(MAX_ERRORS)
+        .map(|(event, node, line)| {
+            (
+                event.seq,
+                ConsoleError {
+                    at_ns: event.vtime_ns,
+                    node: node.to_owned(),
+                    line: text::short_line(line),
+                },
+            )
+        })
+}
+
+/// The faults injected up to a failure, and those after it.
+pub(super) fn fault_schedule(
+    events: &[RunEvent],
+    failed_ns: u64,
+) -> (FaultSchedule, Vec<FaultStep>) {
+    let faults = events.iter().filter_map(|event| match &event.kind {
+        RunEventKind::Fault(record) => Some((event.vtime_ns, &record.fault)),
+        _ => None,
+    });
+    let ends = faults
+        .clone()
+        .filter(|(_, fault)| fault.details.stage == Some(FaultStage::End));
+    let durations = BTreeMap::from_iter(ends.filter_map(|(end_ns, fault)| {
+        let lasted_ns = fault.details.named.get("lasted_ns")?.as_u64()?;
+        Some((
+            (
+                end_ns.checked_sub(lasted_ns)?,
+                &fault.name,
+                &fault.affected_nodes,
+            ),
+            lasted_ns,
+        ))
+    }));
+    let injected = faults
+        .filter(|(_, fault)| fault.is_start())
+        .map(|(at_ns, fault)| FaultStep {
+            at_ns,
+            fault: fault_to_kdl(fault),
+            description: fault.in_words(
+                durations
+                    .get(&(at_ns, &fault.name, &fault.affected_nodes))
+                    .copied(),
+            ),
+            first_errors: Vec::new(),
+        });
+    let (mut steps, later): (Vec<_>, _) = injected.partition(|step| step.at_ns <= failed_ns);
+    for (_, error) in first_errors(events).take_while(|(_, error)| error.at_ns <= failed_ns) {
+        let begun = steps.partition_point(|step| step.at_ns <= error.at_ns);
+        if let Some(step) = steps[..begun]
+            .last_mut()
+            .filter(|it| it.first_errors.len() < MAX_ERRORS_PER_FAULT)
+        {
+            step.first_errors.push(error);
+        }
+    }
+    (
+        FaultSchedule {
+            minimal: false,
+            original_count: steps.len() as u64,
+            steps,
+        },
+        later,
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::outcome::event::{FaultRecord, InjectedFault};
+
+    #[test]
+    fn a_fault_has_its_real_duration_and_only_errors_that_are_new() {
+        let pause = InjectedFault::new("pause", "node", &["db"]).lasting(9_000);
+        let fault = |fault| RunEventKind::Fault(FaultRecord::new(0, fault));
+        let line = |line: &str| RunEventKind::Console {
+            line: line.to_owned(),
+        };
+        let kinds = [
+            line("api: ERROR no favicon for client 1"),
+            fault(pause.clone().at_stage(FaultStage::Begin)),
+            line("api: ERROR no favicon for client 22"),
+            line("api:     raise error"),
+            line("api: will retry: read timed out"),
+            fault(pause.with("lasted_ns", 4).at_stage(FaultStage::End)),
+            line("api: ERROR after the failure"),
+        ];
+        let events = Vec::from_iter(
+            (0..)
+                .zip(kinds)
+                .map(|(at, kind)| RunEvent::new(at, at, Some("api"), kind)),
+        );
+        let [step] = &fault_schedule(&events, 5).0.steps[..] else {
+            panic!("not one step")
+        };
+        assert_eq!(step.description, "the machine of db was paused for 4 ns");
+        assert_eq!(
+            Vec::from_iter(step.first_errors.iter().map(|it| it.at_ns)),
+            [4]
+        );
+    }
+}

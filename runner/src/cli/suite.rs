@@ -1,0 +1,109 @@
+//! `--load` and `--check`: they become a scenario that includes the given file.
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use chaosrun_simulator::internal::{NodeBuilder, relative_path};
+use miette::Diagnostic;
+use thiserror::Error;
+
+use super::{Exit, Failure, OrExit, files};
+use crate::artifact::DEFAULT_OUTPUT_DIR;
+use crate::scenario::load_found;
+
+const HEADER: &str = "Written for `--load` and `--check`. Findings include this file.";
+
+#[derive(Debug, clap::Args)]
+pub(super) struct SuiteArgs {
+    /// Run a command repeatedly during faults, in the image of a service: `api: python load.py`.
+    #[arg(long, value_name = "SERVICE: COMMAND", value_parser = service_and_command)]
+    load: Vec<(String, String)>,
+    /// Run a test command once the services have recovered: `tests: pytest`.
+    #[arg(long, value_name = "SERVICE: COMMAND", value_parser = service_and_command)]
+    check: Vec<(String, String)>,
+}
+
+#[derive(Debug, Error, Diagnostic)]
+enum SuiteError {
+    #[error("`--load` and `--check` {0}")]
+    #[diagnostic(
+        code(chaosrun::run::suite),
+        help("`x-chaosrun` in a Compose file says the same")
+    )]
+    Usage(&'static str),
+    #[error("cannot write `{}`", path.display())]
+    #[diagnostic(
+        code(chaosrun::run::suite),
+        help("choose another directory with `--out`")
+    )]
+    File { path: PathBuf, source: io::Error },
+}
+
+fn service_and_command(text: &str) -> Result<(String, String), &'static str> {
+    let parts = text
+        .split_once(':')
+        .map(|(service, command)| (service.trim(), command.trim()));
+    let valid = parts.filter(|(service, command)| {
+        !service.is_empty() && !service.contains(' ') && !command.is_empty()
+    });
+    let (service, command) =
+        valid.ok_or("expected a service and a command, such as `tests: pytest`")?;
+    Ok((service.to_owned(), command.to_owned()))
+}
+
+impl SuiteArgs {
+    /// The files to load: `files`, or one that adds the commands to the only one of them.
+    pub fn apply(&self, files: &[PathBuf], out: Option<&Path>) -> Result<Vec<PathBuf>, Failure> {
+        let file = match files {
+            _ if self.load.is_empty() && self.check.is_empty() => return Ok(files.to_vec()),
+            _ if files::no_build() => {
+                Err(SuiteError::Usage("cannot be combined with `--no-build`"))
+            }
+            [file] if !file.is_dir() => Ok(file),
+            _ => Err(SuiteError::Usage("apply to exactly one file")),
+        };
+        let file = file.or_exit(Exit::Usage)?;
+        // Its errors are reported when it is included.
+        let root = load_found(file).root;
+        let name = root
+            .as_ref()
+            .and_then(|root| root.text("name"))
+            .unwrap_or("stack");
+        let dir = out
+            .map_or_else(|| Path::new(DEFAULT_OUTPUT_DIR).join(name), Path::to_owned)
+            .join("input");
+        let path = dir.join("scenario.kdl");
+        let written = fs::create_dir_all(&dir).and_then(|()| {
+            if fs::read_to_string(&path).is_ok_and(|text| !text.contains(HEADER)) {
+                return Err(io::Error::other(
+                    "it exists, and chaosrun has not written it",
+                ));
+            }
+            fs::write(&path, self.scenario(name, &relative_path(file, &dir)))
+        });
+        written
+            .map_err(|source| SuiteError::File {
+                path: path.clone(),
+                source,
+            })
+            .or_exit(Exit::HostCannot)?;
+        Ok(vec![path])
+    }
+
+    fn scenario(&self, name: &str, included: &Path) -> String {
+        let commands = [("load", &self.load), ("check", &self.check)]
+            .into_iter()
+            .flat_map(|(key, all)| {
+                all.iter().map(move |(service, command)| {
+                    NodeBuilder::new(key).arg(&**command).prop("in", &**service)
+                })
+            });
+        NodeBuilder::new("scenario")
+            .arg(name)
+            .prop("schema", 1)
+            .child(NodeBuilder::new("include").arg(included.to_string_lossy()))
+            .children(commands)
+            .into_file(HEADER)
+    }
+}

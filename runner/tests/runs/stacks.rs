@@ -1,0 +1,293 @@
+//! Compose stacks from inside their containers, and `--load` and `--check`.
+
+use std::fs;
+use std::os::unix::fs::{PermissionsExt, chown};
+use std::path::Path;
+use std::process::Command;
+
+use serde_json::json;
+use tar::{Builder, EntryType, Header};
+
+use crate::runs::harness::{INCONCLUSIVE, PASSED, PROPERTY_FAILED, Project, RunResult};
+use crate::runs::images::entry;
+
+const EXPECTED: &str = include_str!("stack_probe/expected.txt");
+
+/// Lines on which podman differs from Docker. podman-compose starts one replica and joins names with `_`,
+/// and podman has another DNS domain.
+/// Under Docker, `--network container:` also shares the DNS server.
+const NOT_AS_IN_DOCKER: [&str; 4] = [
+    "app name web.",
+    "app name replica",
+    "app name probe-replica-2",
+    "sidecar name",
+];
+
+/// A container engine that has one image.
+const ENGINE: &str = r#"#!/bin/sh
+case $1 in
+    image) printf '[{"Id": "sha256:%.64s", "Os": "linux", "Architecture": "amd64"}]' \
+        "$(sha256sum "$0.tar")" ;;
+    save) cp "$0.tar" "$3" ;;
+esac
+"#;
+
+fn busybox_image() -> Vec<u8> {
+    let busybox = chaosrun_testkit::packages::busybox();
+    let mut layer = Builder::new(Vec::new());
+    for (path, mode, content) in [
+        ("bin/", 0o755, &b""[..]),
+        ("bin/busybox", 0o755, &fs::read(busybox).unwrap()),
+        ("etc/", 0o755, b""),
+        (
+            "etc/passwd",
+            0o644,
+            b"root:x:0:0::/:/bin/sh\napp:x:1000:1000::/srv/app:/bin/sh\n",
+        ),
+        ("etc/group", 0o644, b"root:x:0:\napp:x:1000:\n"),
+        ("tmp/", 0o1777, b""),
+    ] {
+        entry(&mut layer, path, mode, (0, 0), content);
+    }
+    let applets =
+        String::from_utf8(Command::new(busybox).arg("--list").output().unwrap().stdout).unwrap();
+    for applet in applets.lines().filter(|applet| *applet != "busybox") {
+        let mut header = Header::new_ustar();
+        header.set_entry_type(EntryType::Symlink);
+        header.set_size(0);
+        header.set_mode(0o777);
+        layer
+            .append_link(&mut header, format!("bin/{applet}"), "busybox")
+            .unwrap();
+    }
+    let layer = layer.into_inner().unwrap();
+    let digest = String::from_iter(
+        <sha2::Sha256 as sha2::Digest>::digest(&layer)
+            .iter()
+            .map(|it| format!("{it:02x}")),
+    );
+    let config = json!({
+        "architecture": "amd64", "os": "linux", "config": {"Env": ["PATH=/bin", "FROM_IMAGE=1"]},
+        "rootfs": {"type": "layers", "diff_ids": [format!("sha256:{digest}")]},
+    });
+    let tags = ["localhost/chaosrun-probe:1"];
+    let manifest = json!([{"Config": "config.json", "Layers": ["layer.tar"], "RepoTags": tags}]);
+    let mut image = Builder::new(Vec::new());
+    entry(&mut image, "layer.tar", 0o644, (0, 0), &layer);
+    for (name, json) in [("config.json", config), ("manifest.json", manifest)] {
+        entry(&mut image, name, 0o644, (0, 0), json.to_string().as_bytes());
+    }
+    image.into_inner().unwrap()
+}
+
+fn write(project: &Project, name: &str, mode: u32, content: impl AsRef<[u8]>) {
+    let path = project.path(name);
+    fs::create_dir_all(path.parent().unwrap()).unwrap();
+    fs::write(&path, content).unwrap();
+    fs::set_permissions(path, fs::Permissions::from_mode(mode)).unwrap();
+}
+
+/// A project whose scenario has `compose.yaml` and `more`.
+fn stack(more: &str) -> Project {
+    let project = Project::new(&format!(
+        "scenario \"test\" schema=1 {{\n compose \"compose.yaml\"\n {more}\n}}"
+    ));
+    write(&project, "bin/docker", 0o755, ENGINE);
+    write(&project, "bin/docker.tar", 0o644, busybox_image());
+    project
+}
+
+fn run(project: &Project, options: &[&str]) -> RunResult {
+    let path = format!(
+        "{}:{}",
+        project.path("bin").display(),
+        std::env::var("PATH").unwrap()
+    );
+    project.execute(
+        project
+            .command(options)
+            .env("PATH", path)
+            .env("CHAOSRUN_CONTAINER_ENGINE", "docker"),
+    )
+}
+
+fn probe_stack() -> Project {
+    let project = stack(r#"run duration="12s""#);
+    let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/runs/stack_probe");
+    for name in ["compose.yaml", "parts/compose.yaml", "probe.sh"] {
+        write(&project, name, 0o644, fs::read(sources.join(name)).unwrap());
+    }
+    write(&project, "tree/private/key", 0o600, "secret");
+    write(&project, "tree/tool", 0o750, "");
+    for (name, mode) in [
+        ("tree", 0o755),
+        ("tree/empty", 0o755),
+        ("tree/private", 0o750),
+        ("writable", 0o755),
+    ] {
+        fs::create_dir_all(project.path(name)).unwrap();
+        fs::set_permissions(project.path(name), fs::Permissions::from_mode(mode)).unwrap();
+    }
+    project
+}
+
+fn seen(output: &str) -> Vec<&str> {
+    output
+        .lines()
+        .filter_map(|line| Some(line.split_once("seen ")?.1.trim_end()))
+        .collect()
+}
+
+#[test]
+fn the_probe_sees_what_it_would_under_docker() {
+    let project = probe_stack();
+    let result = run(&project, &[]);
+    result.exits(PASSED).prints("no test");
+    let consoles = [
+        result.file("consoles/app.log"),
+        result.file("consoles/web.log"),
+    ]
+    .concat();
+    assert_eq!(seen(&String::from_utf8_lossy(&consoles)), seen(EXPECTED));
+}
+
+#[test]
+#[ignore = "needs root, podman with runc, netavark and aardvark-dns, and podman-compose 1.6"]
+fn the_probe_sees_the_same_under_podman() {
+    let project = probe_stack();
+    // chaosrun gives bind mounts to the container's user, as on a desktop whose user has that ID.
+    for name in ["tree/private", "tree/private/key", "writable"] {
+        chown(project.path(name), Some(1000), Some(1000)).unwrap();
+    }
+    let state = project.path("podman");
+    let state = state.display();
+    let settings = format!(
+        "[containers]\ndefault_ulimits=['nofile=1024:1024', 'nproc=4096:4096']\n\
+         [engine]\nruntime='runc'\ncgroup_manager='cgroupfs'\nevents_logger='file'\ntmp_dir='{state}/tmp'\n\
+         [network]\nnetwork_backend='netavark'\nnetwork_config_dir='{state}/networks'\n"
+    );
+    write(&project, "containers.conf", 0o644, settings);
+    // Podman limits the length of `runroot`.
+    let storage = format!(
+        "[storage]\ndriver='vfs'\ngraphroot='{state}/root'\nrunroot='/run/chaosrun-probe'\n"
+    );
+    write(&project, "storage.conf", 0o644, storage);
+    let script = "trap 'podman-compose --in-pod false down --timeout 0; podman network prune --force' EXIT
+        podman load --input bin/docker.tar && podman-compose --in-pod false up --detach && sleep 15 &&
+        podman logs probe_app_1 && podman logs probe_sidecar_1";
+    let mut shell = Command::new("sh");
+    shell.args(["-c", script]).current_dir(project.path(""));
+    shell.env("CONTAINERS_CONF", project.path("containers.conf"));
+    let output = shell
+        .env("CONTAINERS_STORAGE_CONF", project.path("storage.conf"))
+        .output()
+        .unwrap();
+    let comparable = |text: &str| {
+        let is_same = |line: &&str| !NOT_AS_IN_DOCKER.iter().any(|start| line.starts_with(start));
+        Vec::from_iter(seen(text).into_iter().filter(is_same).map(str::to_owned))
+    };
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(
+        comparable(&String::from_utf8_lossy(&output.stdout)),
+        comparable(EXPECTED),
+        "{errors}"
+    );
+}
+
+/// `db` acknowledges writes that it has not synced, on a volume that a job has prepared.
+const STORE: &str = r#"
+services:
+  owner: { image: localhost/chaosrun-probe:1, command: chown 1000 /data, volumes: [data:/data] }
+  db:
+    image: localhost/chaosrun-probe:1
+    mem_limit: 256m
+    user: "1000"
+    command: sh -c 'sleep 2; exec httpd -f -p 8080 -h /www'
+    depends_on: { owner: { condition: service_completed_successfully } }
+    healthcheck: { test: [CMD, pidof, httpd] }
+    volumes: [data:/data, ./www:/www:ro]
+  tests:
+    image: localhost/chaosrun-probe:1
+    mem_limit: 256m
+    working_dir: /tests
+    volumes: [./tests:/tests]
+volumes: { data: {} }
+"#;
+
+const CHECK: &str = r#"stored=$(wget -q -O - http://db:8080/cgi-bin/count) || exit 3
+echo 1..2
+echo "ok 1 - db answers"
+[ "$stored" -ge "$(wc -l <acknowledged)" ] && echo "ok 2 - nothing is lost" && exit
+printf 'not ok 2 - nothing is lost\n  ---\n  message: a "write" <is> lost\n  ...\n'
+exit 1
+"#;
+
+fn store(sync: &str) -> Project {
+    let project = stack(
+        r#"faults { at "3s" { power-loss "db" restart-after="100ms" }; quiet "1s" }; run duration="5s""#,
+    );
+    write(&project, "compose.yaml", 0o644, STORE);
+    write(
+        &project,
+        "www/cgi-bin/add",
+        0o755,
+        format!("#!/bin/sh\necho x >>/data/rows; {sync}\necho; echo ok\n"),
+    );
+    write(
+        &project,
+        "www/cgi-bin/count",
+        0o755,
+        "#!/bin/sh\necho; cat /data/rows | wc -l\n",
+    );
+    write(&project, "tests/check.sh", 0o644, CHECK);
+    project
+}
+
+const COMMANDS: [&str; 4] = [
+    "--load",
+    "tests: sleep 0.2; timeout 1 wget -q -O - http://db:8080/cgi-bin/add >>acknowledged",
+    "--check",
+    "tests: sh check.sh",
+];
+
+#[test]
+fn a_check_waits_for_recovery_and_each_of_its_cases_is_a_property() {
+    let project = store("");
+    let result = run(&project, &COMMANDS);
+    result
+        .exits(PROPERTY_FAILED)
+        .has_verdict("db answers", "pass");
+    assert_eq!(
+        result.has_verdict("nothing is lost", "fail"),
+        r#"a "write" <is> lost"#
+    );
+    result.prints("db lost power for 100 ms");
+    run(&store("sync"), &COMMANDS)
+        .exits(PASSED)
+        .has_verdict("nothing is lost", "pass");
+}
+
+#[test]
+fn faults_wait_for_a_job_that_nothing_depends_on() {
+    let project = stack(
+        r#"faults { at "100ms" { process-kill "seed" restart-after="1ms" } }; run duration="3s""#,
+    );
+    let services = "services:
+      db: { image: localhost/chaosrun-probe:1, command: sleep 600 }
+      seed: { image: localhost/chaosrun-probe:1, command: sh -c 'mkdir /once && sleep 2', depends_on: [db] }";
+    write(&project, "compose.yaml", 0o644, services);
+    run(&project, &[]).has_verdict("exit: seed", "pass");
+}
+
+#[test]
+fn a_test_that_fails_without_faults_is_no_finding() {
+    let project = store("sync");
+    let result = run(&project, &["--check", "tests: echo no such fixture; false"]);
+    result.exits(INCONCLUSIVE).prints("no such fixture");
+    assert!(
+        result
+            .error("chaosrun::run::broken_test")
+            .contains("without faults")
+    );
+    assert_eq!(result.report()["findings"], json!([]));
+}
