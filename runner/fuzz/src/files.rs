@@ -8,6 +8,7 @@ mod document;
 mod evidence;
 mod gdb;
 mod jobs;
+mod reports;
 mod search;
 mod store;
 mod stored;
@@ -27,6 +28,8 @@ pub const TARGETS: &[FuzzTarget] = &[
     HISTORY,
     SDK_LINES,
     STORE,
+    TEST_RESULTS,
+    REQUESTS,
     IMAGE_LAYERS,
     IMAGE_ARCHIVE,
     DEBIAN,
@@ -83,6 +86,24 @@ pub const SDK_LINES: FuzzTarget = FuzzTarget {
     seeds: evidence::sdk_seeds,
     max_len: 8192,
     test_runs: 100,
+};
+
+/// JUnit XML, TAP and the output of test runners.
+pub const TEST_RESULTS: FuzzTarget = FuzzTarget {
+    name: "test_results",
+    run: reports::test_results,
+    seeds: reports::test_results_seeds,
+    max_len: 4096,
+    test_runs: 3000,
+};
+
+/// TCP streams, through the decoders of requests.
+pub const REQUESTS: FuzzTarget = FuzzTarget {
+    name: "requests",
+    run: reports::requests,
+    seeds: reports::requests_seeds,
+    max_len: 16384,
+    test_runs: 3000,
 };
 
 /// An adapter's replies, and the steps of a store's driver through to a verdict.

@@ -15,6 +15,7 @@ pub mod html;
 pub mod json;
 pub mod junit;
 pub mod plain;
+mod requests;
 mod schedule;
 pub mod sources;
 pub mod terminal;

@@ -1,7 +1,8 @@
 // The top of a failed run's page: what failed, where in the source, after which faults, and how to debug it.
 
 // @ts-check
-/* global h, clockTime, command, evidenceOf, moment, runClock, scheduleOf, sourceText, storyOf */
+/* global h, clockTime, command, evidenceOf, faultDiagrams, moment, runClock, scheduleOf, sourceText, storyOf */
+/* global trafficOf */
 /* exported failureSection */
 
 /**
@@ -27,7 +28,7 @@
  * @property {string} property
  * @property {string} summary
  * @property {Evidence[]} evidence
- * @property {Object} faults
+ * @property {{ minimal: boolean, steps: FaultStep[] }} faults
  * @property {{ symptom?: string, faults?: string[], site?: string }} [signature]
  */
 
@@ -38,6 +39,7 @@
  * @property {PropertyResult[]} report.properties
  * @property {Finding[]} report.findings
  * @property {Record<string, { lines: string[] }>} sources The scenario's files.
+ * @property {?TrafficTimeline} timeline
  * @property {string[][][]} commands Pairs of title and command line, for each finding.
  */
 
@@ -60,7 +62,7 @@ function signatureOf(finding) {
  * @param {RunDetails} run
  * @param {string} title The scenario's name.
  * @param {{ look(when: TimelinePoint): void, showFailure(when: TimelinePoint): void }} timeline
- * @returns {?{ element: HTMLElement, story: HTMLElement, show(name?: string): void }}
+ * @returns {?{ element: HTMLElement, story: HTMLElement, diagrams: HTMLElement, show(name?: string): void }}
  */
 function failureSection(run, title, timeline) {
   /** @type {(property: PropertyResult) => number} */
@@ -68,6 +70,7 @@ function failureSection(run, title, timeline) {
   const failed = run.report.properties.filter((one) => one.verdict === 'fail').sort((a, b) => time(a) - time(b));
   if (!failed.length) return null;
   const [heading, body, story] = [h('h2', { id: 'failure-title' }), h('div', {}), h('div', { id: 'story' })];
+  const diagrams = h('div', {});
   const choice = h('select', { 'aria-label': 'Failed property', hidden: failed.length === 1 },
     failed.map(({ name }, index) => h('option', { value: name }, `${index + 1} of ${failed.length}: ${name}`)));
   choice.addEventListener('change', () => show(choice.value));
@@ -88,22 +91,26 @@ function failureSection(run, title, timeline) {
     if (finding?.evidence?.some((one) => one.label === 'file operations')) {
       expand.setAttribute('aria-pressed', String(element.classList.toggle('expanded', true)));
     }
-    const { evidence } = finding ?? property;
+    const message = (finding ?? property).evidence.find((one) => one.label === "the test's message");
+    const evidence = (finding ?? property).evidence.filter((one) => one !== message);
+    const schedule = finding ? scheduleOf(finding.faults) : null;
     heading.textContent = choice.value = property.name;
     body.replaceChildren(
-      h('p', { className: 'reason' }, finding?.summary ?? property.reason),
+      h('p', { className: 'reason' }, message?.text ?? finding?.summary ?? property.reason),
       h('p', { className: 'context' }, failureTime(property.moment), `${title}, seed ${run.report.run.seed}`),
-      signatureOf(finding),
+      message ? '' : signatureOf(finding),
       h('div', { className: 'panels' },
+        message ? h('div', { className: 'cause' }, schedule) : null,
         sourcePanel(property, run),
         evidence.length ? h('div', { className: 'evidence', tabIndex: 0 }, evidenceOf(evidence)) : null,
-        finding ? scheduleOf(finding.faults) : null),
+        message ? null : schedule),
       commandTabs(run.commands[index] ?? [['Rerun', run.report.run.command]]));
     story.replaceChildren((finding && storyOf(finding, timeline.look.bind(timeline))) ?? '');
+    diagrams.replaceChildren(finding ? faultDiagrams(finding.faults, trafficOf(run.timeline)) : '');
     revealFailure(body);
     if (property.moment) timeline.showFailure(property.moment);
   }
-  return { element, story, show };
+  return { element, story, diagrams, show };
 }
 
 /**

@@ -142,7 +142,9 @@ function scheduleOf(faults) {
   const title = minimal ? 'Removing any one made this run stop failing' : null;
   return h('div', { className: 'schedule' },
     h('h3', { title }, minimal ? `Necessary faults: ${share}` : `Faults before the failure: ${reduced}`),
-    h('pre', { tabIndex: 0 }, steps.map((step) => [clockLabel(step.at_ns), ` ${step.fault}\n`])));
+    h('pre', { tabIndex: 0 }, steps.map((step) => h('div', { title: step.fault },
+      h('div', {}, clockLabel(step.at_ns), ' ', h('b', {}, step.description ?? step.fault)),
+      (step.first_errors ?? []).map((error) => h('div', { className: 'error' }, clockLabel(error.at_ns), ` then on ${error.node}: ${error.line}`))))));
 }
 
 /** Where a property is declared, with the lines around it if there is the text. */

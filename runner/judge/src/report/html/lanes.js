@@ -89,7 +89,11 @@ function failuresOf(report) {
   }
   const firstNecessary = (names) =>
     report.findings.find((one) => one.faults.minimal && names.includes(one.property))?.faults.steps[0]?.at_ns;
-  const all = [...moments].map(([ns, names]) => ({ at: ns, names, firstNecessary: firstNecessary(names) }));
+  // A test fails long after its cause.
+  const isTest = (one) => one.evidence.some(({ label }) => label === "the test's message");
+  const causes = (names) =>
+    report.findings.find((one) => one.faults.minimal && names.includes(one.property) && isTest(one))?.faults.steps ?? [];
+  const all = [...moments].map(([ns, names]) => ({ at: ns, names, firstNecessary: firstNecessary(names), lastCause: causes(names).at(-1)?.at_ns }));
   return all.sort((a, b) => a.at - b.at);
 }
 
@@ -127,6 +131,7 @@ function picksOf(lanes, kinds, nodes, words) {
  */
 function firstView(lanes, failure) {
   if (!failure) return { from: 0, to: lanes.end };
+  if (failure.lastCause) return { from: Math.max(failure.firstNecessary - 1e9, 0), to: Math.min(failure.lastCause + 5e9, lanes.end) };
   const before = lanes.faults.filter((fault) => fault.from <= failure.at);
   const fault = failure.firstNecessary ?? (before.length ? Math.max(...before.map((one) => one.from)) : failure.at);
   const every = Int32Array.from(lanes.at.keys());

@@ -8,9 +8,10 @@ function begin() {
   document.getElementById('verdict').append(badge(overview.verdict));
   let runs = null;
   const { exploration } = overview;
+  const hasTests = exploration && overview.findings.some((row) => row.is_test);
   if (exploration) {
     const open = ({ run, property }) => choose(overview.runs.find((one) => one.number === run), true, property);
-    main.append(searchFindings(overview.findings, open), searchProgress(exploration));
+    main.append(searchFindings(overview.findings, open), hasTests ? '' : searchProgress(exploration));
   }
   if (overview.runs.length > 1) {
     runs = runsOf(overview, (run) => choose(run, true), true);
@@ -18,7 +19,7 @@ function begin() {
   }
   main.append(details);
   // How it was found is for those who know what was.
-  if (exploration) main.append(explorationOf(exploration), assertionsOf(overview.assertions));
+  if (exploration) main.append(hasTests ? searchProgress(exploration) : '', explorationOf(exploration), assertionsOf(overview.assertions));
   const named = () => overview.runs.find((run) => location.hash === `#run=${run.number}`);
   const choose = async (run, asked, property) => {
     if (runs) runs.mark(run.number);
@@ -73,10 +74,11 @@ async function showRun(about, property) {
   const error = (one) => h('li', {}, h('b', {}, one.message), one.help ? h('p', {}, one.help) : null);
   const errors = run.report.errors.length ? h('ul', { className: 'errors' }, run.report.errors.map(error)) : '';
   const parts = failure
-    ? [failure.element, errors, timeline.element, failure.story, summary, properties]
+    ? [failure.element, errors, failure.diagrams, timeline.element, failure.story, summary, properties]
     : [title || '', errors, summary, properties, timeline.element];
   details.replaceChildren(
     ...parts,
+    requestsSection(trafficOf(run.timeline), look),
     machinesOf(run.report),
     scenarioOf(run),
     originsOf(run.report));

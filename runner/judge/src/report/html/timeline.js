@@ -168,8 +168,9 @@ class Timeline {
   /** Zooms to a failure, and scrolls the list to the last event up to it. */
   showFailure({ vtime_ns: at }) {
     const { all } = this.picks;
-    this.view = firstView(this.lanes, this.lanes.failures.find((failure) => failure.at === at));
-    this.selected = all[firstFrom(this.lanes, all, at + 1) - 1] ?? null;
+    const failure = this.lanes.failures.find((one) => one.at === at);
+    this.view = firstView(this.lanes, failure);
+    this.selected = all[firstFrom(this.lanes, all, (failure?.lastCause ?? at) + 1) - 1] ?? null;
     this.told.replaceChildren();
     if (this.selected !== null) this.list.select(this.selected);
     this.draw();

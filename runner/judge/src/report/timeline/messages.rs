@@ -45,6 +45,18 @@ impl RunTimeline {
     /// # Errors
     /// Fails if the file is corrupt. Messages before the corruption are kept.
     pub fn add_traffic(&mut self, file: impl Read) -> Result<(), TrafficError> {
+        let result = self.add_frames(file);
+        self.requests.end_capture();
+        result
+    }
+
+    /// Adds a frame that arrives at once to the list of requests, for the fuzz target.
+    #[doc(hidden)]
+    pub fn add_request_frame(&mut self, at: u64, from: usize, frame: &[u8]) {
+        self.requests.add_frame(at, from, Some(at), frame);
+    }
+
+    fn add_frames(&mut self, file: impl Read) -> Result<(), TrafficError> {
         let failed = |error: &dyn std::fmt::Display| TrafficError(error.to_string());
         let mut reader = PcapNgReader::new(file).map_err(|error| failed(&error))?;
         while let Some(block) = reader.next_block() {
@@ -61,8 +73,7 @@ impl RunTimeline {
 
     fn add_frame(&mut self, packet: &EnhancedPacketBlock<'_>, state: &PcapNgState) {
         let node = |interface: u32| self.node_of(interface, state);
-        let (Some(from), Some(about)) = (node(packet.interface_id), describe_frame(&packet.data))
-        else {
+        let Some(from) = node(packet.interface_id) else {
             return;
         };
         let copies = packet.options.iter().find_map(|option| match option {
@@ -81,10 +92,12 @@ impl RunTimeline {
             Some((to, Some(arrival).filter(|time| *time != u64::MAX)))
         });
         let copies: Vec<(usize, Option<u64>)> = copies.collect();
-        if copies.is_empty() {
-            return;
-        }
         let at = u64::try_from(packet.timestamp.as_nanos()).unwrap_or(u64::MAX);
+        let arrives = copies.iter().filter_map(|(_, arrives)| *arrives).min();
+        self.requests.add_frame(at, from, arrives, &packet.data);
+        let Some(about) = describe_frame(&packet.data).filter(|_| !copies.is_empty()) else {
+            return;
+        };
         let text = self.intern_text(&about);
         self.messages
             .extend(copies.into_iter().map(|(to, arrives)| NodeMessage {

@@ -13,6 +13,7 @@ use self::curves::ValueCurves;
 use self::messages::NodeMessage;
 pub use self::messages::{TrafficError, describe_frame};
 use super::faults::FaultSpans;
+use super::requests::RequestLog;
 use crate::outcome::event::{AssertType, AssertionRecord, NodeLifecycle, RunEvent, RunEventKind};
 use crate::outcome::model::{RunReport, Verdict};
 use crate::outcome::text;
@@ -24,6 +25,8 @@ pub use crate::compat::report_timeline::*;
 const MAX_CHARS: usize = 400;
 /// Maximum number of nodes that get a lane.
 const MAX_NODES: usize = 256;
+/// Maximum number of requests on a page.
+const MAX_REQUESTS: usize = 5_000;
 
 /// The category of a mark, in the order of [`KINDS`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -81,6 +84,7 @@ pub struct RunTimeline {
     curves: ValueCurves,
     marks: Vec<TimelineMark>,
     messages: Vec<NodeMessage>,
+    requests: RequestLog,
     texts: BTreeMap<String, usize>,
     /// The times at which properties failed.
     failures: Vec<u64>,
@@ -97,7 +101,12 @@ impl RunTimeline {
             .filter(|property| property.verdict == Verdict::Fail);
         let points = failed.filter_map(|property| property.moment.as_ref());
         let found = report.findings.iter().map(|finding| &finding.moment);
+        let steps = report
+            .findings
+            .iter()
+            .flat_map(|finding| &finding.faults.steps);
         Self {
+            requests: RequestLog::around(steps.map(|step| step.at_ns).collect()),
             failures: points.chain(found).map(|moment| moment.vtime_ns).collect(),
             ..Self::of_nodes(report.nodes.iter().map(|node| node.name.as_str()))
         }
@@ -116,8 +125,16 @@ impl RunTimeline {
         let at = event.vtime_ns;
         self.end = self.end.max(at);
         let node = event.node.as_deref().and_then(|name| self.node_index(name));
+        if starts_suite_node(event) {
+            self.state(node, at, "ready", "");
+        }
         let (kind, text) = match &event.kind {
             RunEventKind::Console { line } => (MarkKind::Console, line.clone()),
+            RunEventKind::Guest { name, .. }
+                if name.starts_with("chaosrun.") || name.starts_with("process ") =>
+            {
+                (MarkKind::Event, event.summary())
+            }
             RunEventKind::Guest { name, details } => (MarkKind::Event, with_details(name, details)),
             RunEventKind::Published { key, value } => {
                 if let Some(node) = node {
@@ -204,6 +221,7 @@ impl RunTimeline {
     /// first, then those closest to a failure, or to the end if nothing failed.
     pub fn truncate(&mut self, max: usize) {
         self.truncate_messages(max);
+        self.requests.truncate(max.min(MAX_REQUESTS));
         if self.marks.len() <= max {
             return;
         }
@@ -280,6 +298,7 @@ impl RunTimeline {
             "kinds": KINDS,
             "marks": { "at": at, "node": node, "kind": kind, "text": text },
             "messages": messages,
+            "requests": self.requests.to_json(&self.faults.spans),
             "texts": used,
             "left_out": self.left_out,
             "messages_left_out": self.messages_left_out,
@@ -299,6 +318,14 @@ const fn lane(state: NodeLifecycle, before: &'static str) -> (&'static str, &'st
         NodeLifecycle::Panicked => ("down", "panicked"),
         NodeLifecycle::Exited => ("down", "powered itself off"),
     }
+}
+
+/// Whether the node of `load` and `check` commands has booted. It reports no readiness.
+fn starts_suite_node(event: &RunEvent) -> bool {
+    let (RunEventKind::Guest { name, details }, Some(node)) = (&event.kind, &event.node) else {
+        return false;
+    };
+    name == "process started" && node.ends_with("-run") && details["process"] == **node
 }
 
 fn with_details(name: &str, details: &Value) -> String {

@@ -1,0 +1,5 @@
+//! TCP streams, through the decoders of requests.
+
+#![no_main]
+
+chaosrun_fuzz::fuzz_main!(chaosrun_fuzz::files::REQUESTS);
