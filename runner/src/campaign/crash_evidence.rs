@@ -12,16 +12,15 @@ use super::debugger::ReplayInterrupter;
 use super::sweep::Sweep;
 use crate::artifact::node_image::NodeImage;
 use crate::debug::session::{DebugSession, ExplainedCrash};
-use crate::outcome::event::RunEventKind;
 use crate::outcome::model::{Evidence, RunReport};
 use crate::outcome::{Finding, Verdict};
 use crate::plan::Plan;
 use crate::plan::fault::FaultTrigger;
 use crate::plan::model::{EngineSetting, Filesystem};
-use crate::property::{CheckResult, is_error_line};
+use crate::property::CheckResult;
 use crate::report::terminal::TerminalStyle;
 use crate::run::cluster::{self, HostResources};
-use crate::run::{RunOutcome, RunSetup};
+use crate::run::{CachedStart, RunOutcome, RunSetup};
 
 const RAX: usize = 0;
 const SYSCALL_BYTES: u64 = 2;
@@ -61,18 +60,30 @@ pub(super) struct CrashReplayer<'a> {
 }
 
 impl CrashReplayer<'_> {
-    fn setup<'p>(&'p self, plan: &'p Plan) -> Option<RunSetup<'p>> {
-        let resources = HostResources {
+    fn resources(&self) -> HostResources<'static> {
+        HostResources {
             engine_options: self.engine_options,
             boots: self.boots.clone(),
             ..HostResources::default()
-        };
+        }
+    }
+
+    /// The ready cluster, if it is in the cache.
+    pub fn cached_start(&self, jobs: usize) -> Option<CachedStart> {
+        let cache = self.campaign.ready_cache().ok()??;
+        let mut start =
+            CachedStart::load(&cache, self.plan, self.images, &self.tape, self.resources())?;
+        start.world.set_jobs(jobs);
+        Some(start)
+    }
+
+    fn setup<'p>(&'p self, plan: &'p Plan) -> Option<RunSetup<'p>> {
         let is_exact = plan
             .nodes
             .iter()
             .all(|node| node.engine != EngineSetting::Kvm);
         let world = (is_exact && !self.campaign.is_cancelled())
-            .then(|| cluster::world(plan, self.images, &self.tape, resources));
+            .then(|| cluster::world(plan, self.images, &self.tape, self.resources()));
         Some(RunSetup {
             plan,
             tape: &self.tape,
@@ -84,6 +95,7 @@ impl CrashReplayer<'_> {
         let mut observer = ReplayInterrupter(self.campaign.start_running());
         DebugSession::with_lookup(
             self.setup(self.plan)?,
+            self.cached_start(1),
             TerminalStyle::PLAIN,
             Box::new(|_| None),
             &mut observer,
@@ -102,7 +114,7 @@ impl CrashReplayer<'_> {
 
     /// Explains a finding of the run that `session` has replayed. Nothing is added if a replay fails.
     pub fn explain(&self, session: &mut DebugSession<'_>, finding: &mut Finding) -> Option<()> {
-        let plan = self.can_explain(finding).then_some(self.plan)?;
+        self.can_explain(finding).then_some(())?;
         let evidence = finding.evidence.iter().map(|evidence| &*evidence.text);
         let failure = Vec::from_iter([&*finding.summary].into_iter().chain(evidence)).join("\n");
         let crash = session
@@ -117,14 +129,11 @@ impl CrashReplayer<'_> {
         }) {
             cause = format!("{cause}\n{advice}");
         }
-        let error = first_error(session.outcome(), &plan.nodes[crash.node].name, finding);
         let evidence = [
             Evidence::new("cause", cause),
             Evidence::new("file operations", crash.story.picture()),
         ];
-        finding
-            .evidence
-            .splice(..0, evidence.into_iter().chain(error));
+        finding.evidence.splice(..0, evidence);
         Some(())
     }
 
@@ -211,23 +220,4 @@ impl Sweep<'_> {
             .extend(replayer.session()?.durability_warnings().ok()?);
         Some(())
     }
-}
-
-/// The first error on the node's console after its last fault, unless the finding quotes the program already.
-fn first_error(outcome: &RunOutcome, node: &str, finding: &Finding) -> Option<Evidence> {
-    let is_quoted = finding
-        .evidence
-        .iter()
-        .any(|it| ["its output", "last words"].contains(&&*it.label));
-    let since = finding.faults.steps.last().filter(|_| !is_quoted)?.at_ns;
-    let events = outcome
-        .events
-        .iter()
-        .filter(|event| event.vtime_ns >= since && event.node.as_deref() == Some(node));
-    events.into_iter().find_map(|event| match &event.kind {
-        RunEventKind::Console { line } if event.is_notable() && is_error_line(line) => {
-            Some(Evidence::new("first error afterwards", line))
-        }
-        _ => None,
-    })
 }

@@ -121,8 +121,14 @@ impl OpenRecording {
         let setup = self.run_setup(&recording.plan, &recording.tape)?;
         let programs = Box::new(|guest: &str| self.program(guest));
         let mut observer = ReplayInterrupter(campaign.start_running());
-        let mut session = DebugSession::with_lookup(setup, style, programs, &mut observer)
-            .map_err(replay_failed)?;
+        let mut session = DebugSession::with_lookup(
+            setup,
+            self.replayer().cached_start(self.jobs()),
+            style,
+            programs,
+            &mut observer,
+        )
+        .map_err(replay_failed)?;
         session.busybox = self.busybox.as_deref();
         if !campaign.is_cancelled() {
             self.check_replay(session.outcome())?;

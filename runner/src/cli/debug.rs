@@ -110,11 +110,15 @@ impl DebugArgs {
             return serve_gdb(&mut session, listener, &node, symbols).or_exit(Exit::HostCannot);
         }
         if !self.commands.is_empty() {
-            return run_script(&mut session, self.commands.into_iter(), self.json);
+            return Ok(run_script(
+                &mut session,
+                self.commands.into_iter(),
+                self.json,
+            ));
         }
         if !std::io::stdin().is_terminal() {
             let lines = std::io::stdin().lock().lines().map_while(Result::ok);
-            return run_script(&mut session, lines, self.json);
+            return Ok(run_script(&mut session, lines, self.json));
         }
         print_output(&session.position(), self.json);
         say("Type `help` for a list of commands, or `quit` to exit.");
@@ -206,19 +210,24 @@ pub(super) fn print_output(output: &DebugOutput, json: bool) {
     }
 }
 
-/// Runs commands in order, and stops at the first that fails.
+/// Runs commands in order. One that fails is reported, and makes the exit status a usage error.
 fn run_script(
     session: &mut DebugSession<'_>,
     lines: impl Iterator<Item = String>,
     json: bool,
-) -> Result<Exit, Failure> {
+) -> Exit {
+    let mut exit = Exit::Passed;
     for line in lines {
-        match execute(session, &line).or_exit(Exit::Usage)? {
-            Some(output) => print_output(&output, json),
-            None => break,
+        match execute(session, &line) {
+            Ok(Some(output)) => print_output(&output, json),
+            Ok(None) => break,
+            Err(error) => {
+                super::stdio::print_error(&miette::Report::new(error));
+                exit = Exit::Usage;
+            }
         }
     }
-    Ok(Exit::Passed)
+    exit
 }
 
 /// Reads and runs commands until `quit` or end of input.

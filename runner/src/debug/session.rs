@@ -100,18 +100,19 @@ impl<'a> DebugSession<'a> {
         programs: ProgramLookup<'a>,
         watch: &mut dyn RunObserver,
     ) -> Result<Self, RunError> {
-        Self::with_lookup(setup, style, Box::new(programs), watch)
+        Self::with_lookup(setup, None, style, Box::new(programs), watch)
     }
 
-    /// Like [`new`](Self::new), but the session owns the lookup function.
+    /// Like [`new`](Self::new), but the session owns the lookup function, and `start` saves start-up.
     pub(crate) fn with_lookup(
         setup: RunSetup<'a>,
+        start: Option<crate::run::CachedStart>,
         style: TerminalStyle,
         programs: OwnedLookup<'a>,
         watch: &mut dyn RunObserver,
     ) -> Result<Self, RunError> {
         let plan = setup.plan;
-        let (timeline, outcome) = ReplayTimeline::new(setup, watch)?;
+        let (timeline, outcome) = ReplayTimeline::from_cache(setup, start, watch)?;
         let mut session = Self {
             plan,
             outcome,

@@ -18,7 +18,8 @@ use crate::host_memory::{notify, resident_bytes, shortage, snapshot_budget};
 use crate::plan::Plan;
 use crate::run::snapshot::RunSnapshot;
 use crate::run::{
-    NoopObserver, RunEndReason, RunError, RunObserver, RunOutcome, RunSetup, Simulation,
+    CachedStart, NoopObserver, RunEndReason, RunError, RunObserver, RunOutcome, RunSetup,
+    Simulation,
 };
 
 /// The initial number of instructions between snapshots, which take about a quarter of a second to
@@ -65,12 +66,11 @@ impl<'a> TimelineSnapshots<'a> {
             self.capacity = self.capacity.min(self.all.len() - 1).max(2);
         }
         if self.all.len() > self.capacity {
+            // The second may be a cached start, without which seeks would repeat start-up.
             let mut number = 0..;
-            self.all.retain(|_| {
-                number
-                    .next()
-                    .is_some_and(|number: usize| number.is_multiple_of(2))
-            });
+            let keeps =
+                |number: usize| number.is_multiple_of(2) || (number == 1 && self.capacity > 3);
+            self.all.retain(|_| number.next().is_some_and(keeps));
             self.interval = self.interval.saturating_mul(2);
         }
         Ok(())
@@ -85,6 +85,15 @@ impl<'a> TimelineSnapshots<'a> {
     }
 }
 
+/// Appends the time of each node's latest power-on, unless it is known.
+fn note_boots(world: &World, boots: &mut [Vec<u64>]) {
+    for (node, times) in boots.iter_mut().enumerate() {
+        if let Some((count, time)) = world.last_power_on(node) {
+            times.resize(count as usize, time.as_nanos());
+        }
+    }
+}
+
 fn snapshot_time(snapshot: &RunSnapshot<'_>) -> u64 {
     snapshot.world.time().as_nanos()
 }
@@ -94,7 +103,7 @@ pub struct ReplayTimeline<'a> {
     plan: &'a Plan,
     simulation: Simulation<'a>,
     snapshots: TimelineSnapshots<'a>,
-    /// The start time of each window. The last entry is the end of the run.
+    /// The start time of each window that has been executed. The last entry is the end of the run.
     windows: Vec<u64>,
     /// The times at which each node was powered on.
     boots: Vec<Vec<u64>>,
@@ -123,17 +132,35 @@ impl<'a> ReplayTimeline<'a> {
         setup: RunSetup<'a>,
         observer: &mut dyn RunObserver,
     ) -> Result<(Self, RunOutcome), RunError> {
+        Self::from_cache(setup, None, observer)
+    }
+
+    /// Like [`new`](Self::new), but continues from `start` if there is one, and is then positioned there.
+    /// Start-up is executed only if a seek leads into it.
+    #[doc(hidden)]
+    pub fn from_cache(
+        setup: RunSetup<'a>,
+        start: Option<CachedStart>,
+        observer: &mut dyn RunObserver,
+    ) -> Result<(Self, RunOutcome), RunError> {
         let (plan, tape) = (setup.plan, setup.tape);
         let mut simulation = Simulation::new(setup);
         simulation.deliver_events();
         let (mut snapshots, mut windows) = (TimelineSnapshots::new(), Vec::new());
         let mut boots = vec![Vec::new(); plan.nodes.len()];
-        let end = loop {
-            for (node, times) in boots.iter_mut().enumerate() {
-                if let Some((count, time)) = simulation.world.last_power_on(node) {
-                    times.resize(count as usize, time.as_nanos());
-                }
+        if let Some(CachedStart { world, log }) = start {
+            let mut resumed = Simulation::new(RunSetup { plan, tape, world });
+            // This fails if a property ends the run during start-up.
+            if resumed.replay_log(log).is_ok() {
+                note_boots(&simulation.world, &mut boots);
+                snapshots.take_if_due(&mut simulation)?;
+                snapshots.last_retired = u64::MAX;
+                simulation = resumed;
             }
+        }
+        let first_ns = simulation.now();
+        let end = loop {
+            note_boots(&simulation.world, &mut boots);
             snapshots.take_if_due(&mut simulation)?;
             windows.push(simulation.now());
             if let Some(why) = shortage() {
@@ -147,7 +174,7 @@ impl<'a> ReplayTimeline<'a> {
         let (outcome, world) = simulation.conclude(end)?;
         let mut simulation = Simulation::new(RunSetup { plan, tape, world });
         simulation.takes_hashes = false;
-        simulation.restore(&snapshots.all[0], None)?;
+        simulation.restore(snapshots.at_or_before(first_ns), None)?;
         let timeline = Self {
             plan,
             simulation,
@@ -253,6 +280,9 @@ impl<'a> ReplayTimeline<'a> {
             return result;
         }
         let to = to_ns.min(self.end_ns());
+        if to < self.windows[0] {
+            self.cover_startup()?;
+        }
         let begun = self.windows.partition_point(|window| *window <= to);
         let window = self.windows[begun - 1];
         let here = self
@@ -282,6 +312,21 @@ impl<'a> ReplayTimeline<'a> {
             self.simulation.decide(&mut NoopObserver)?;
             self.step_world(to)?;
         }
+        Ok(())
+    }
+
+    /// Executes the start-up that a cached snapshot has skipped, to learn its windows.
+    fn cover_startup(&mut self) -> Result<(), RunError> {
+        self.window_start = None;
+        self.simulation.restore(&self.snapshots.all[0], None)?;
+        let (mut snapshots, mut windows) = (TimelineSnapshots::new(), Vec::new());
+        while self.now_ns() < self.windows[0] {
+            snapshots.take_if_due(&mut self.simulation)?;
+            windows.push(self.now_ns());
+            self.step_window()?;
+        }
+        self.snapshots.all.splice(..1, snapshots.all);
+        self.windows.splice(..0, windows);
         Ok(())
     }
 
