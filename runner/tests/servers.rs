@@ -297,6 +297,7 @@ mod found {
                 ("first-sync", "No entries found"),
             ],
         );
+        assert_fails("redb", &[("redb", "magic number mismatch")]);
         assert_fails("raft-engine", &[("raft-engine", LOST)]);
         assert_fails(
             "sled",
@@ -317,6 +318,7 @@ mod found {
     #[test]
     #[ignore = "needs pip"]
     fn stores_in_python() {
+        assert_fails("diskcache", &[("diskcache", LOST)]);
         assert_fails("unqlite", &[("unqlite", "Page playback error")]);
         assert_fails("zodb", &[("renames", LOST), ("unsynced-pack", LOST)]);
     }
