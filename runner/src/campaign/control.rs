@@ -83,17 +83,21 @@ impl Sweep<'_> {
             }
         }
         if is_broken && report.findings.is_empty() {
-            report.errors.push(ToolError {
-                cause: ErrorCause::Interrupted,
-                code: "chaosrun::run::broken_test".to_owned(),
-                message: "the tests do not pass even without faults, so none were injected".to_owned(),
-                help: Some(
-                    "the commands run on a node of their own: reach services by name, and give slow ones \
-                     a health check"
-                        .to_owned(),
-                ),
-            });
+            report.errors.push(broken_test());
         }
         Ok((is_broken || !report.errors.is_empty()).then(|| report.finish()))
+    }
+}
+
+fn broken_test() -> ToolError {
+    ToolError {
+        cause: ErrorCause::Interrupted,
+        code: "chaosrun::run::broken_test".to_owned(),
+        message: "the tests do not pass even without faults, so none were injected".to_owned(),
+        help: Some(
+            "the commands run on a node of their own: reach services by name, and give slow ones \
+                     a health check"
+                .to_owned(),
+        ),
     }
 }

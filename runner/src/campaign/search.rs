@@ -236,11 +236,8 @@ pub(super) fn run(
         SearchSession::new(sweep, explore, resumed, &dirs, &budget).run(strategies)?;
     // Read before minimizing, whose cancellation does not make the search itself incomplete.
     let was_cancelled = campaign.is_cancelled();
-    if was_cancelled
-        && search
-            .as_ref()
-            .is_some_and(|search| !search.found.is_empty())
-    {
+    let has_findings = search.as_ref().is_some_and(|it| !it.found.is_empty());
+    if was_cancelled && has_findings {
         campaign.note(
             "running each finding once more for the reports; a second Ctrl-C leaves them in \
              findings/",

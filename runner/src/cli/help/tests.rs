@@ -61,7 +61,11 @@ fn the_examples_parse() {
         let example = line.trim().split("  ").next().unwrap();
         // `scenarios` implies `run` only where that directory exists.
         let example = example.replace(" scenarios ", " scenarios.kdl ");
-        let words = example.split(' ').map(Into::into).collect();
+        let words = shlex::split(&example)
+            .unwrap()
+            .into_iter()
+            .map(Into::into)
+            .collect();
         let parsed = super::super::parse(super::super::with_implied_run(words));
         assert!(parsed.is_ok(), "{example}");
     }
