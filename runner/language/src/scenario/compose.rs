@@ -43,7 +43,7 @@ const WITH_CHECKS: &str = r#"
     quiet "5s"
 }
 run duration="23s"
-explore rounds=3 branches=8
+explore rounds=2 branches=12
 "#;
 
 /// Reads Compose files on behalf of the scenario loader.
