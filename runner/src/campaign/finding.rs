@@ -96,9 +96,15 @@ impl FindingCandidate<'_> {
         Reproducer::drawn(plan, self.sweep.seeds[0], &self.forks, &self.redraws)
     }
 
-    /// The signature, with the faults and the site that remain if minimizing was complete.
+    /// The signature, with the faults and the site that remain if minimizing was complete or left one.
     pub fn signature_after(&self, minimized: Option<&Minimized>) -> FailureSignature {
-        match minimized.filter(|minimized| minimized.complete) {
+        let is_single = |it: &Minimized| {
+            it.difference
+                .faults
+                .as_ref()
+                .is_some_and(|all| all.len() == 1)
+        };
+        match minimized.filter(|minimized| minimized.complete || is_single(minimized)) {
             Some(minimized) => FailureSignature {
                 symptom: self.signature.symptom.clone(),
                 faults: minimized.fault_kinds(),
