@@ -102,21 +102,40 @@ fn agreed(op: &WorkloadOp, mut results: Vec<(&str, Value)>) -> Result<Value, Str
         .map_or(String::new(), |key| format!(" on key {key}"));
     let only = |ours: &Value, theirs: &Value| -> Vec<Value> {
         match (ours, theirs) {
-            (Value::Array(ours), Value::Array(theirs)) if !matches!(op.call, Call::ReadBalances) => {
-                ours.iter().filter(|one| !theirs.contains(one)).cloned().collect()
+            (Value::Array(ours), Value::Array(theirs))
+                if !matches!(op.call, Call::ReadBalances) =>
+            {
+                ours.iter()
+                    .filter(|one| !theirs.contains(one))
+                    .cloned()
+                    .collect()
             }
             _ => Vec::new(),
         }
     };
-    let extras = [(first, *second, only(&value, other)), (*second, first, only(other, &value))];
-    let mut extras = extras.iter().flat_map(|(has, lacks, all)| all.iter().map(move |one| (has, lacks, one)));
+    let extras = [
+        (first, *second, only(&value, other)),
+        (*second, first, only(other, &value)),
+    ];
+    let mut extras = extras
+        .iter()
+        .flat_map(|(has, lacks, all)| all.iter().map(move |one| (has, lacks, one)));
     let lost = extras.clone().find_map(|(_, lacks, one)| {
         // A log's record is an offset and a value.
-        let value = if let Call::Poll { .. } = op.call { &one[1] } else { one };
-        Some((lacks, value.as_u64().filter(|value| was_acknowledged(*value))?))
+        let value = if let Call::Poll { .. } = op.call {
+            &one[1]
+        } else {
+            one
+        };
+        Some((
+            lacks,
+            value.as_u64().filter(|value| was_acknowledged(*value))?,
+        ))
     });
     let difference = match (lost, extras.next()) {
-        (Some((lacks, value)), _) => format!("{lacks} lacks the value {value}, whose write was acknowledged"),
+        (Some((lacks, value)), _) => {
+            format!("{lacks} lacks the value {value}, whose write was acknowledged")
+        }
         (_, Some((has, _, extra))) => format!("only {has} has {:.200}", extra.to_string()),
         _ => format!(
             "{:.200} against {:.200}",

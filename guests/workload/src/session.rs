@@ -1,8 +1,8 @@
 //! A connection with timeouts, and the recording of its operations.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, OnceLock};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
 use chaosrun_sdk::history::{self, Open};
@@ -20,7 +20,9 @@ pub static STARTUP_ALLOWANCE: OnceLock<Duration> = OnceLock::new();
 static ACKNOWLEDGED: Mutex<BTreeSet<u64>> = Mutex::new(BTreeSet::new());
 
 pub fn was_acknowledged(value: u64) -> bool {
-    ACKNOWLEDGED.lock().is_ok_and(|values| values.contains(&value))
+    ACKNOWLEDGED
+        .lock()
+        .is_ok_and(|values| values.contains(&value))
 }
 
 pub struct ClientSession<C> {

@@ -37,7 +37,10 @@ impl S3Client {
     }
 
     async fn get(&self, object: &str) -> ClientResult<Option<String>> {
-        let url = self.bucket.get_object(Some(&self.credentials), object).sign(SIGNATURE_LIFETIME);
+        let url = self
+            .bucket
+            .get_object(Some(&self.credentials), object)
+            .sign(SIGNATURE_LIFETIME);
         let reply = send(self.client.get(url)).await?;
         match reply.status == StatusCode::NOT_FOUND && reply.body.contains("NoSuchKey") {
             true => Ok(None),
@@ -48,10 +51,14 @@ impl S3Client {
     /// Lists a set. A final read also fetches all of its objects, and any other the newest.
     async fn read_set(&self, set: &str, codec: ValueCodec) -> ClientResult<Value> {
         let names = self.list(&format!("{set}/")).await?;
-        let mut elements = Vec::from_iter(names.iter().map(|name| ValueCodec::Fixed(0).decode(name)));
+        let mut elements =
+            Vec::from_iter(names.iter().map(|name| ValueCodec::Fixed(0).decode(name)));
         let newest = elements.iter().filter_map(Value::as_u64).max();
         for element in &mut elements {
-            let Some(value) = element.as_u64().filter(|value| self.is_final || Some(*value) == newest) else {
+            let Some(value) = element
+                .as_u64()
+                .filter(|value| self.is_final || Some(*value) == newest)
+            else {
                 continue;
             };
             let why = match self.get(&format!("{set}/{value}")).await {
