@@ -26,7 +26,7 @@ static OPEN_LINE_OWNER: AtomicU32 = AtomicU32::new(0);
 static OUTPUTS: AtomicU32 = AtomicU32::new(0);
 
 /// The stdout and stderr of a service that shares the console. Each line is prefixed with the
-/// service's name.
+/// service's name, unless that is empty.
 #[derive(Debug)]
 pub struct ConsoleOutput {
     pipe: PipeReader,
@@ -156,7 +156,11 @@ struct LinePrefixer {
 impl LinePrefixer {
     fn new(name: &str) -> Self {
         Self {
-            prefix: format!("{name}: "),
+            prefix: if name.is_empty() {
+                String::new()
+            } else {
+                format!("{name}: ")
+            },
             line: Vec::new(),
             begun: false,
         }

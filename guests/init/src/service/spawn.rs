@@ -48,7 +48,10 @@ impl Service {
         command.args(&config.args);
         let mut output = None;
         if self.shares_console {
-            let (ours, writer) = ConsoleOutput::new(&config.name)?;
+            // A container's lines must match the same patterns, whether or not it shares its node.
+            let is_container = matches!(self.container, Some((_, ContainerRole::EntryPoint)));
+            let is_bare = is_container && !self.setup.sidecars.is_empty();
+            let (ours, writer) = ConsoleOutput::new(if is_bare { "" } else { &config.name })?;
             command.stdout(writer.try_clone()?).stderr(writer);
             output = Some(ours);
         }
