@@ -34,7 +34,9 @@ fn is_trouble(line: &str) -> bool {
     let (program, message) = line.split_once(": ").unwrap_or(("", line));
     // A check's errors are the failure itself.
     let is_frame = program.split('-').next() == Some("check")
-        || FRAMES.iter().any(|start| message.starts_with(start));
+        || FRAMES
+            .iter()
+            .any(|start| message.starts_with(start) || line.starts_with(start));
     !is_frame && (TROUBLE.iter().any(|words| line.contains(words)) || is_error_line(line))
 }
 
@@ -125,7 +127,7 @@ mod tests {
             line("api: ERROR no favicon for client 1"),
             fault(pause.clone().at_stage(FaultStage::Begin)),
             line("api: ERROR no favicon for client 22"),
-            line("api:     raise error"),
+            line("    lambda error: fail(error)"),
             line("api: will retry: read timed out"),
             fault(pause.with("lasted_ns", 4).at_stage(FaultStage::End)),
             line("api: ERROR after the failure"),
