@@ -26,9 +26,7 @@ const DOMAIN: &[u8] = b"chaosrun disk 1";
 /// # Errors
 /// The file cannot be read, or is shorter than `size`.
 pub(super) fn hash_content(file: &File, size: u64) -> io::Result<Hash> {
-    let mut hasher = Hasher::new();
-    hasher.update(DOMAIN);
-    hasher.update(&size.to_le_bytes());
+    let mut hasher = start(size);
     let mut buffer = vec![0; READ as usize];
     let mut at = 0;
     while at < size {
@@ -40,15 +38,35 @@ pub(super) fn hash_content(file: &File, size: u64) -> io::Result<Hash> {
         at = data / BLOCK * BLOCK;
         let part = &mut buffer[..READ.min(size - at) as usize];
         file.read_exact_at(part, at)?;
-        for (number, block) in (at / BLOCK..).zip(part.chunks(BLOCK as usize)) {
-            if !is_zeros(block) {
-                hasher.update(&number.to_le_bytes());
-                hasher.update(blake3::hash(block).as_bytes());
-            }
-        }
+        add_blocks(&mut hasher, at / BLOCK, part);
         at += READ;
     }
     Ok(hasher.finalize())
+}
+
+/// The hash that a file with these bytes would have.
+#[doc(hidden)]
+#[must_use]
+pub fn hash_bytes(bytes: &[u8]) -> Hash {
+    let mut hasher = start(bytes.len() as u64);
+    add_blocks(&mut hasher, 0, bytes);
+    hasher.finalize()
+}
+
+fn start(size: u64) -> Hasher {
+    let mut hasher = Hasher::new();
+    hasher.update(DOMAIN);
+    hasher.update(&size.to_le_bytes());
+    hasher
+}
+
+fn add_blocks(hasher: &mut Hasher, first: u64, bytes: &[u8]) {
+    for (number, block) in (first..).zip(bytes.chunks(BLOCK as usize)) {
+        if !is_zeros(block) {
+            hasher.update(&number.to_le_bytes());
+            hasher.update(blake3::hash(block).as_bytes());
+        }
+    }
 }
 
 /// The offset of the first data at or after `offset` (`SEEK_DATA`), or `size` if only a hole

@@ -19,6 +19,8 @@ mod stamp;
 mod tests;
 
 pub use file::DiskFile;
+#[doc(hidden)]
+pub use hash::hash_bytes;
 pub(super) use hash::zeros_until;
 pub(crate) use hash_cache::remember_object;
 pub(crate) use hash_cache::{HashMethod, hash_cached};

@@ -14,6 +14,7 @@ use serde::Serialize;
 use super::branch::ReadySnapshot;
 use super::event_log::EventLog;
 use super::stored::{StoredRun, resume_run};
+use crate::artifact::disk_image::hash_bytes;
 use crate::artifact::node_image::{DiskContent, DiskImage, NodeImage};
 use crate::plan::Plan;
 use crate::plan::model::{EngineSetting, NodeSpec, RunSpec};
@@ -230,7 +231,8 @@ struct BootInputs<'a> {
 fn boot_inputs(image: &NodeImage) -> BootInputs<'_> {
     // The plan covers the disks' sizes and settings.
     let disk = |disk: &DiskImage| match &disk.content {
-        DiskContent::Bytes(bytes) => Some(blake3::hash(bytes).to_hex().to_string()),
+        // A recording has the bytes of what was a file, and must get the same key.
+        DiskContent::Bytes(bytes) => Some(hash_bytes(bytes).to_hex().to_string()),
         DiskContent::Sparse(pages) => Some(blake3::hash(pages.bytes()).to_hex().to_string()),
         DiskContent::File(file) => Some(file.hash().to_owned()),
         DiskContent::Blank => None,
