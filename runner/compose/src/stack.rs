@@ -65,9 +65,12 @@ pub(crate) fn declare(
             .entry(name)
             .map_or(first_use, |network| network.key_span);
         let network = Declaration::text("network", span, &stack.network_names[name]);
-        out.push(network.with(
-            subnet(cx, &project["networks"][name]).or_else(|| implied_subnet(project, name)),
-        ));
+        out.push(
+            network.with(
+                subnet(cx, &project["networks"][name])
+                    .or_else(|| implied_subnet(project, name).filter(|_| cx.has_model_3)),
+            ),
+        );
     }
     [out, nodes, suite.declarations.clone()].concat()
 }
