@@ -280,6 +280,31 @@ fn faults_wait_for_a_job_that_nothing_depends_on() {
 }
 
 #[test]
+fn a_stack_of_one_node_gets_no_network_faults() {
+    let project = stack("");
+    let has_partitions = |services: &str| {
+        write(
+            &project,
+            "compose.yaml",
+            0o644,
+            format!("services: {{{services}}}"),
+        );
+        let mut import = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
+        let output = import
+            .arg("import")
+            .arg(project.path("compose.yaml"))
+            .output()
+            .unwrap();
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8_lossy(&output.stdout).contains("partition")
+    };
+    assert!(!has_partitions("a: {image: localhost/a}"));
+    assert!(has_partitions(
+        "a: {image: localhost/a}, b: {image: localhost/a}"
+    ));
+}
+
+#[test]
 fn a_test_that_fails_without_faults_is_no_finding() {
     let project = store("sync");
     let result = run(&project, &["--check", "tests: echo no such fixture; false"]);
