@@ -19,7 +19,7 @@ use serde_json::Value;
 use self::cases::{CaseOutcome, ReportedCase, cases_in_junit, cases_in_output};
 use super::check_result::{CheckResult, ObservationRef};
 use super::checker::{Checker, RunEnd};
-use super::observation::{Observation, ObservationKind};
+use super::observation::{Observation, ObservationKind, RunPhase};
 use super::pattern::without_colors;
 use crate::outcome::finding::TEST_MESSAGE;
 use crate::outcome::text::clip;
@@ -38,6 +38,7 @@ pub(super) struct SuiteChecker {
     commands: Vec<CommandRecord>,
     /// The names of all properties so far.
     names: Arc<BTreeSet<String>>,
+    has_begun: bool,
     had_fault: bool,
     has_failed: bool,
 }
@@ -101,6 +102,7 @@ impl SuiteChecker {
         Self {
             commands: plan.suite.iter().map(record).collect(),
             names: Arc::new(names.cloned().collect()),
+            has_begun: false,
             had_fault: false,
             has_failed: false,
         }
@@ -277,6 +279,7 @@ fn case_result(name: &str, case: ReportedCase, at: &ObservationRef) -> CheckResu
 
 impl Checker for SuiteChecker {
     fn observe(&mut self, observation: &Observation<'_>) {
+        self.has_begun |= matches!(observation.kind, ObservationKind::Phase(RunPhase::Ready));
         self.had_fault |= matches!(observation.kind, ObservationKind::FaultBegan { .. });
         let ObservationKind::Event { name, details } = &observation.kind else {
             return;
@@ -309,6 +312,9 @@ impl Checker for SuiteChecker {
         let of_command = |record: &CommandRecord| {
             let name = &record.command.name;
             match record.command.role {
+                SuiteRole::Load if !self.has_begun && record.runs == 0 => {
+                    vec![CheckResult::inconclusive(name, KIND, "it never started")]
+                }
                 SuiteRole::Load if self.had_fault || record.successes > 0 || record.runs == 0 => {
                     let runs = counted(record.runs, "finished run", "finished runs");
                     let checked = format!("{runs}, {} without an error", record.successes);

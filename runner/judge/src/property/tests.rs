@@ -282,6 +282,7 @@ fn every_documented_property_gets_a_result() {
                     .iter()
                     .map(|p| expected_results(&p.check))
                     .sum::<usize>()
+                    + plan.suite.len()
             );
             // No property passes without evidence.
             assert!(all.iter().all(|result| result.verdict != Pass), "{all:#?}");

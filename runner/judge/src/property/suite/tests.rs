@@ -13,7 +13,7 @@ fn results(index: u64, had_fault: bool, events: &[Value]) -> BTreeMap<String, Ch
     let mut loaded = load_text(text, ScenarioSyntax::Kdl, "s.kdl", Path::new("."));
     let mut checker =
         SuiteChecker::new(&compile_all(&mut loaded, &NameOnlyResolver).remove(0).plan);
-    checker.had_fault = had_fault;
+    (checker.has_begun, checker.had_fault) = (true, had_fault);
     for mut details in events.iter().cloned() {
         details["command"] = index.into();
         let kind = ObservationKind::Event {
