@@ -103,7 +103,7 @@ pub(super) fn add_untried_faults(search: &Search, reason: &str, report: &mut Run
         .any(|site| site.program != IDLE_PROGRAM && site.syscall != "read");
     let (message, help) = if !search.is_exhausted() {
         (
-            format!("the search ended after {covered}: {reason}"),
+            format!("the search ended early, because {reason}; finished: {covered}"),
             "allow more time, or continue it with `chaosrun resume` and its directory",
         )
     } else if search.has_too_many_sites() {
