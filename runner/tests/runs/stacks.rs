@@ -268,13 +268,13 @@ fn a_check_waits_for_recovery_and_each_of_its_cases_is_a_property() {
 }
 
 #[test]
-fn faults_wait_for_a_job_that_nothing_depends_on() {
+fn faults_wait_for_a_job_that_nothing_marks_as_one() {
     let project = stack(
         r#"faults { at "100ms" { process-kill "seed" restart-after="1ms" } }; run duration="3s""#,
     );
     let services = "services:
-      db: { image: localhost/chaosrun-probe:1, command: sleep 600 }
-      seed: { image: localhost/chaosrun-probe:1, command: sh -c 'mkdir /once && sleep 2', depends_on: [db] }";
+      db: { image: localhost/chaosrun-probe:1, command: sleep 600, depends_on: [seed] }
+      seed: { image: localhost/chaosrun-probe:1, command: sh -c 'mkdir /once && sleep 40' }";
     write(&project, "compose.yaml", 0o644, services);
     run(&project, &[]).has_verdict("exit: seed", "pass");
 }

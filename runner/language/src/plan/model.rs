@@ -121,6 +121,18 @@ impl Plan {
         !node.depends_on.is_empty() || guests.any(GuestSpec::may_complete)
     }
 
+    /// The programs of a node that may end although nothing marks them as jobs. Faults wait for them,
+    /// because a job often cannot run twice.
+    #[doc(hidden)]
+    pub fn possible_jobs<'a>(&'a self, node: &'a NodeSpec) -> impl Iterator<Item = &'a str> {
+        let has_grace =
+            self.ready.job_grace_ns.is_some() && !self.ready.first_setup && !node.runs_suite;
+        let names = node.workloads.iter().map(|process| process.guest.as_str());
+        names.filter(move |name| {
+            has_grace && self.guests.get(*name).is_some_and(GuestSpec::may_complete)
+        })
+    }
+
     /// The networks, without the one for shared volumes.
     #[must_use]
     pub fn selectable_networks(&self) -> &[NetworkSpec] {

@@ -21,7 +21,8 @@ use crate::scenario::vocab;
 
 /// Images that were not made for Antithesis rarely call `setup_complete`, even if tests are added to them.
 const SETUP_GRACE_NS: u64 = 30_000_000_000;
-const JOB_GRACE_NS: u64 = 15_000_000_000;
+/// Set-up jobs often begin with `sleep 30`.
+const JOB_GRACE_NS: u64 = 60_000_000_000;
 
 impl Lowerer<'_> {
     /// The facts of the images that expect Antithesis's protocol.

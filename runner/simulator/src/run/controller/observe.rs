@@ -197,6 +197,10 @@ impl RunController<'_> {
                     self.on_guest_event(time, node, name, details);
                     self.readiness.on_event(node, name)
                 }
+                ObservationKind::Assert(_) => {
+                    self.readiness.rule_out_jobs(node);
+                    false
+                }
                 // Any program can send init's messages, so accept them only from PID 1.
                 ObservationKind::Init(report) if pid == Some(INIT_PID) => {
                     if let InitObservation::Ended { process, .. } = report {

@@ -91,6 +91,15 @@ impl FaultInjector<'_> {
 
     pub(super) fn on_listening_for_suite(&mut self, now: u64, node: usize) {
         if !self.suite.has_started {
+            // A listener shows that a program is a server, so readiness need not wait for it to end.
+            if self
+                .plan
+                .possible_jobs(&self.plan.nodes[node])
+                .next()
+                .is_some()
+            {
+                self.run_built_in(node, WATCH_PORTS, Vec::new());
+            }
             return;
         }
         self.watch_ports(node);

@@ -3,6 +3,8 @@
 
 use std::collections::BTreeSet;
 
+use chaosrun_protocol::setup::PORTS_EVENT;
+
 use crate::plan::Plan;
 use crate::plan::model::ReadySignal;
 use crate::plan::workload::SYSTEM_NODES;
@@ -23,44 +25,11 @@ pub(crate) struct ReadinessMonitor {
     /// How long ready nodes wait for that, and when they began to.
     setup_grace_ns: Option<u64>,
     all_ready_ns: Option<u64>,
-    /// The node and name of each [possible job](possible_jobs) that has not ended, and how long to wait for
+    /// The node and name of each [possible job](Plan::possible_jobs) that has not ended, and how long to wait for
     /// them.
     jobs: BTreeSet<(usize, String)>,
     job_grace_ns: u64,
     within_ns: u64,
-}
-
-/// The programs that nothing marks as jobs, but that start last and may end. Faults must not interrupt a job,
-/// because it often cannot run twice.
-fn possible_jobs(plan: &Plan) -> BTreeSet<(usize, String)> {
-    let awaited = BTreeSet::from_iter(
-        plan.nodes
-            .iter()
-            .flat_map(|node| &node.depends_on)
-            .map(|it| &it.node),
-    );
-    let mut jobs = BTreeSet::new();
-    let has_grace = plan.ready.job_grace_ns.is_some() && !plan.ready.first_setup;
-    for (index, node) in plan
-        .nodes
-        .iter()
-        .enumerate()
-        .filter(|(_, node)| has_grace && !node.runs_suite)
-    {
-        let is_last = !node.depends_on.is_empty() && !awaited.contains(&node.name);
-        let names = node
-            .workloads
-            .iter()
-            .skip(usize::from(!is_last))
-            .map(|process| &process.guest);
-        let may_end = names.filter(|name| {
-            plan.guests
-                .get(*name)
-                .is_some_and(|guest| guest.may_complete())
-        });
-        jobs.extend(may_end.map(|name| (index, name.clone())));
-    }
-    jobs
 }
 
 #[derive(Debug, Clone)]
@@ -85,6 +54,10 @@ impl ReadinessMonitor {
             set_up_pids: BTreeSet::new(),
             ready: node.runs_suite || by_setup && node.workloads.is_empty(),
         });
+        let jobs = plan.nodes.iter().enumerate().flat_map(|(index, node)| {
+            plan.possible_jobs(node)
+                .map(move |name| (index, name.to_owned()))
+        });
         Self {
             signal,
             pattern,
@@ -92,7 +65,7 @@ impl ReadinessMonitor {
             first_setup: plan.ready.first_setup.then_some(false),
             setup_grace_ns: plan.ready.setup_grace_ns,
             all_ready_ns: None,
-            jobs: possible_jobs(plan),
+            jobs: jobs.collect(),
             job_grace_ns: plan.ready.job_grace_ns.unwrap_or(0),
             within_ns: plan.ready.within_ns,
             workload_node: plan.node_sets.get(SYSTEM_NODES).map(Vec::len),
@@ -124,6 +97,10 @@ impl ReadinessMonitor {
 
     /// Handles an SDK event. Returns whether it makes the node ready.
     pub fn on_event(&mut self, node: usize, name: &str) -> bool {
+        // If a node has several programs, it is unknown which of them listens.
+        if name == PORTS_EVENT && self.nodes[node].processes == 1 {
+            self.rule_out_jobs(node);
+        }
         let wanted = matches!(&self.signal, ReadySignal::Event { name: wanted } if wanted == name);
         self.update(node, wanted)
     }
@@ -177,6 +154,11 @@ impl ReadinessMonitor {
 
     pub fn on_program_end(&mut self, node: usize, process: &str) {
         self.jobs.retain(|job| (job.0, &*job.1) != (node, process));
+    }
+
+    /// Stops waiting for the programs of a node to end, because they have turned out to be servers or tests.
+    pub fn rule_out_jobs(&mut self, node: usize) {
+        self.jobs.retain(|job| job.0 != node);
     }
 
     /// Whether the cluster is ready.
