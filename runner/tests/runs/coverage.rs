@@ -133,7 +133,7 @@ fn only_the_coverage_of_chosen_programs_counts_however_they_are_executed() {
             r#"scenario "chosen" schema=1 {{
     kernel "tiny"
     guest "safe" crate="{puzzle}" covered=#{first} {{ args "safe"; }}
-    guest "climb" crate="{puzzle}" covered=#{second} {{ args "climb" "logged"; }}
+    guest "climb" crate="{puzzle}" covered=#{second} {{ args "climb"; }}
     node "n1" {{ guest "safe"; guest "climb"; memory "64MiB"; }}
     run duration="200ms"
     explore rounds=1
