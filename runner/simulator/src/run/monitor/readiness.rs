@@ -25,8 +25,8 @@ pub(crate) struct ReadinessMonitor {
     /// How long ready nodes wait for that, and when they began to.
     setup_grace_ns: Option<u64>,
     all_ready_ns: Option<u64>,
-    /// The node and name of each [possible job](Plan::possible_jobs) that has not ended, and how long to wait for
-    /// them.
+    /// The node and name of each [possible job](Plan::possible_jobs) that has not ended, and how long to wait
+    /// for them.
     jobs: BTreeSet<(usize, String)>,
     job_grace_ns: u64,
     within_ns: u64,
