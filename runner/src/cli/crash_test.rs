@@ -13,6 +13,7 @@ use crate::campaign::{RunResults, SeedChoice};
 use crate::crash_test::{
     CrashTest, CrashTestError, ProgramSource, TestedFilesystem, TestedProgram,
 };
+use crate::outcome::finding::PROGRAM_OUTPUT;
 use crate::outcome::summary::ExhaustiveSummary;
 use crate::outcome::time::counted;
 
@@ -225,7 +226,7 @@ fn require_success_without_faults(results: &RunResults) -> Result<(), CrashTestE
     let output = finding
         .evidence
         .iter()
-        .filter(|evidence| evidence.label == "its output");
+        .filter(|evidence| evidence.label == PROGRAM_OUTPUT);
     let lines = output.flat_map(|evidence| evidence.text.lines()).take(20);
     Err(CrashTestError::Usage {
         problem: lines.fold(

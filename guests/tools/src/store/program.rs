@@ -13,6 +13,7 @@ use crate::sys::{now, time_of};
 
 /// So many bytes from the start of a log, and from its end, go into a report.
 const LOG_BYTES: usize = 1_500;
+const OMISSION: &str = "\n[…]\n";
 /// The limit on a reply. All values together have less than half of it.
 const MAX_LINE: usize = 128 << 20;
 /// The CPU time for one line is limited to this part of the timeout. Waiting costs the host nothing, but an
@@ -41,6 +42,14 @@ fn nonblocking(pipe: Option<impl Into<OwnedFd>>) -> Option<File> {
     // SAFETY: this request takes only integers.
     unsafe { libc::fcntl(file.as_raw_fd(), libc::F_SETFL, libc::O_NONBLOCK) };
     Some(file)
+}
+
+/// Appends `bytes`, and replaces the middle of a long log with a line that says so.
+fn append_to_log(log: &mut Vec<u8>, bytes: &[u8]) {
+    log.extend_from_slice(bytes);
+    if log.len() > 2 * LOG_BYTES + OMISSION.len() {
+        log.splice(LOG_BYTES..log.len() - LOG_BYTES, OMISSION.bytes());
+    }
 }
 
 pub fn describe_exit(status: ExitStatus) -> String {
@@ -116,10 +125,7 @@ impl ChildProgram {
                         continue;
                     }
                     _ = io::stderr().write_all(bytes);
-                    self.log.extend_from_slice(bytes);
-                    if self.log.len() > 2 * LOG_BYTES {
-                        self.log.drain(LOG_BYTES..self.log.len() - LOG_BYTES);
-                    }
+                    append_to_log(&mut self.log, bytes);
                 }
                 _ => {}
             }
@@ -243,5 +249,20 @@ impl Drop for ChildProgram {
         // SAFETY: kill takes only integers.
         unsafe { libc::kill(-self.child.id().cast_signed(), libc::SIGKILL) };
         _ = self.child.wait();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_log_keeps_both_ends_and_marks_the_cut_once() {
+        let mut log = Vec::new();
+        for letter in *b"abcd" {
+            append_to_log(&mut log, &[letter; LOG_BYTES]);
+        }
+        let expected = ["a".repeat(LOG_BYTES), "d".repeat(LOG_BYTES)].join(OMISSION);
+        assert_eq!(log, expected.as_bytes());
     }
 }

@@ -49,6 +49,9 @@ pub struct Finding {
 
 /// The label of the evidence with a failed test's own message.
 pub(crate) const TEST_MESSAGE: &str = "the test's message";
+/// The label of the evidence with what a command or an adapter has printed.
+#[doc(hidden)]
+pub const PROGRAM_OUTPUT: &str = "its output";
 
 impl Finding {
     /// The signature with all faults that preceded the failure, whether or not it needs them.

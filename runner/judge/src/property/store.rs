@@ -17,6 +17,7 @@ use super::checker::{Checker, RunEnd};
 use super::observation::{Observation, ObservationKind, RunPhase};
 use super::recovery::unrecovered;
 use super::symptom::is_error;
+use crate::outcome::finding::PROGRAM_OUTPUT;
 use crate::outcome::signature::short_template;
 use crate::outcome::store::StoreStep;
 use crate::outcome::time::counted;
@@ -100,7 +101,7 @@ impl StoreChecker {
                 let symptom = short_template(&reason);
                 return Some(
                     self.failure(reason, &symptom)
-                        .evidence("its output", output),
+                        .evidence(PROGRAM_OUTPUT, output),
                 );
             }
             StoreStep::Verified => {

@@ -21,7 +21,7 @@ use super::check_result::{CheckResult, ObservationRef};
 use super::checker::{Checker, RunEnd};
 use super::observation::{Observation, ObservationKind, RunPhase};
 use super::pattern::without_colors;
-use crate::outcome::finding::TEST_MESSAGE;
+use crate::outcome::finding::{PROGRAM_OUTPUT, TEST_MESSAGE};
 use crate::outcome::text::clip;
 use crate::outcome::time::{counted, human_duration};
 use crate::outcome::{FindingKind, PropertyKind, Verdict};
@@ -161,7 +161,7 @@ impl CommandRecord {
         };
         let reason = format!("it never succeeded; the last time, {problem}");
         let result = CheckResult::inconclusive(&self.command.name, KIND, reason);
-        self.results = [result.evidence("its output", tail(&without_colors(&output)))].into();
+        self.results = [result.evidence(PROGRAM_OUTPUT, tail(&without_colors(&output)))].into();
     }
 
     /// The reported cases by name, and why there may be more.
@@ -244,7 +244,9 @@ impl CommandRecord {
             Verdict::Pass => result
                 .checked(counted(passed, "test", "tests"))
                 .excusing("skipped tests", skipped),
-            _ => result.observed_at(at).evidence("its output", tail(&output)),
+            _ => result
+                .observed_at(at)
+                .evidence(PROGRAM_OUTPUT, tail(&output)),
         });
         let run = cases
             .into_iter()
@@ -269,7 +271,7 @@ fn case_result(name: &str, case: ReportedCase, at: &ObservationRef) -> CheckResu
                 .observed_at(at)
                 .evidence(TEST_MESSAGE, &*message)
                 .evidence("details", tail(&without_colors(&case.details)))
-                .evidence("its output", tail(&without_colors(&case.output)))
+                .evidence(PROGRAM_OUTPUT, tail(&without_colors(&case.output)))
         }
         _ => CheckResult::pass(name, KIND, "the test passed"),
     };

@@ -30,6 +30,7 @@ pub(super) fn describe(faults: &FaultSchedule) -> (&'static str, String) {
             "reduced fault schedule",
             format!("{share}; not shown to be minimal"),
         ),
+        (1, false) => ("fault schedule", "not shown to be necessary".to_owned()),
         (_, false) => (
             "fault schedule",
             "not minimized; fewer faults may be enough".to_owned(),

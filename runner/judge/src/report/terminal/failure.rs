@@ -3,7 +3,7 @@
 
 use super::style::{TerminalStyle, TextRole};
 use crate::outcome::event::{RunEvent, RunEventKind};
-use crate::outcome::finding::{FaultSchedule, Finding};
+use crate::outcome::finding::{FaultSchedule, Finding, PROGRAM_OUTPUT};
 use crate::outcome::model::{Evidence, FileLocation, RunReport};
 use crate::outcome::{text, time};
 use crate::report::schedule::describe;
@@ -136,16 +136,17 @@ pub(super) fn evidence(
     heading(out, &text::line(&evidence.label, 80), "", style);
     let block = text::block(&evidence.text);
     let bar = style.dim("│");
-    for line in block.lines().take(max_lines) {
-        out.push_str(&format!("    {bar} {}\n", style.fit(line, 6)));
-    }
     let more = block.lines().count().saturating_sub(max_lines);
-    if more > 0 {
-        let more = time::counted(more as u64, "more line", "more lines");
-        out.push_str(&format!(
-            "    {bar} {}\n",
-            style.dim(&format!("{more} in report.json"))
-        ));
+    let note = time::counted(more as u64, "more line", "more lines");
+    let note = (more > 0).then(|| style.dim(&format!("{note} in report.json")));
+    let lines = block.lines().map(|line| style.fit(line, 6));
+    // A program's last words explain its failure.
+    let shown = match evidence.label == PROGRAM_OUTPUT {
+        true => Vec::from_iter(note.into_iter().chain(lines.skip(more))),
+        false => Vec::from_iter(lines.take(max_lines).chain(note)),
+    };
+    for line in shown {
+        out.push_str(&format!("    {bar} {line}\n"));
     }
     out.push('\n');
 }
@@ -247,4 +248,34 @@ fn schedule(out: &mut String, faults: &FaultSchedule, ready_ns: Option<u64>, sty
         out.push_str(&format!("    {}\n", style.dim(&format!("and {more} more"))));
     }
     out.push('\n');
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_output_shows_its_end_and_other_evidence_its_start() {
+        let shown = |label: &str| {
+            let mut out = String::new();
+            evidence(
+                &mut out,
+                &Evidence::new(label, "first\nsecond\nthird"),
+                2,
+                TerminalStyle::PLAIN,
+            );
+            Vec::from_iter(
+                out.lines()
+                    .filter_map(|line| Some(line.split_once("│ ")?.1.to_owned())),
+            )
+        };
+        assert_eq!(
+            shown(PROGRAM_OUTPUT),
+            ["1 more line in report.json", "second", "third"]
+        );
+        assert_eq!(
+            shown("details"),
+            ["first", "second", "1 more line in report.json"]
+        );
+    }
 }
