@@ -17,6 +17,7 @@ use crate::plan::property::{ConsistencyLevel, PropertyCheck};
 use crate::plan::workload::{WORKLOAD_NODE, WorkloadClient, WorkloadSpec};
 use crate::plan::{Plan, PlanOrigins, ScenarioLocation};
 use crate::run::injector::FaultInjector;
+use crate::scenario::annotation::repository_path;
 use crate::scenario::vocab::Family;
 
 /// A `random` block that drew this many faults and injected none was not just unlucky with its seed.
@@ -50,7 +51,7 @@ struct Shortfall<'a> {
 impl Shortfall<'_> {
     fn note(&self) -> String {
         match self.location {
-            Some(at) => format!("{}:{}: {}", at.file, at.line, self.text),
+            Some(at) => format!("{}:{}: {}", repository_path(&at.file), at.line, self.text),
             None => self.text.clone(),
         }
     }

@@ -56,7 +56,7 @@ impl SiteProgress {
             (_, 0) => String::new(),
             (left, done) => {
                 let seconds = elapsed.as_secs().max(1).saturating_mul(left) / done;
-                format!("; the rest takes about {}", rough_time(seconds))
+                format!("; trying the rest would take about {}", rough_time(seconds))
             }
         };
         let transitions = match transitions.all {
@@ -99,7 +99,7 @@ mod tests {
         };
         assert_eq!(
             describe(0, 100),
-            "3 of 40 call sites tried with 100 of 1,000 faults; the rest takes about 9 min"
+            "3 of 40 call sites tried with 100 of 1,000 faults; trying the rest would take about 9 min"
         );
         assert!(describe(99, 100).ends_with("about 15 h"));
         assert!(describe(100, 100).ends_with("faults"));
