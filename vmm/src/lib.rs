@@ -101,6 +101,8 @@ mod validate;
 pub mod world;
 
 pub use chaosrun_x86::{ActivityState, CpuModel, CpuState, WatchSet, Watchpoint};
+#[doc(hidden)]
+pub use chaosrun_x86::{CodeProtection, HostAgreement, InstructionGroup};
 
 #[doc(hidden)]
 pub use crate::compat::root::*;

@@ -1,5 +1,6 @@
-//! `chaosrun doctor`: prints the KVM probes and the state of the sandbox, as a table or as JSON.
+//! `chaosrun doctor`: prints what this host supports of both engines and the sandbox, as a table or as JSON.
 
+mod exact;
 mod full;
 
 use chaosrun_sandbox::{SandboxPolicy, SandboxStatus};
@@ -8,6 +9,7 @@ use chaosrun_vmm::engine::doctor::{self, HostDiagnosis, ProbeGrade, ProbeMeasure
 use miette::Diagnostic;
 use thiserror::Error;
 
+use self::exact::ExactDiagnosis;
 use self::full::FullDiagnosis;
 use super::{Exit, Failure, OrExit};
 use crate::doctor::{current_exe, diagnose};
@@ -15,7 +17,7 @@ use crate::doctor::{current_exe, diagnose};
 /// The column at which the table wraps.
 const WIDTH: usize = 100;
 
-/// Probe this host's KVM and sandbox, and recommend an engine.
+/// Probe this host's CPU, KVM and sandbox, and recommend an engine.
 #[derive(Debug, clap::Args)]
 pub(super) struct DoctorArgs {
     /// Also boot Linux on both engines and compare ten boots, for a bug report. Takes several minutes.
@@ -58,6 +60,7 @@ impl DoctorArgs {
             .full
             .then(|| FullDiagnosis::run(&program, kernel))
             .transpose()?;
+        let exact = ExactDiagnosis::run();
         let sandbox =
             super::files::sandbox().then(|| chaosrun_sandbox::enter(&SandboxPolicy::default()));
         if self.json {
@@ -66,10 +69,11 @@ impl DoctorArgs {
                 let missing = std::collections::BTreeMap::from_iter(status.missing.clone());
                 serde_json::json!({ "enforced": status.enforced, "missing": missing })
             }));
+            all["exact"] = serde_json::json!(exact);
             all["full"] = serde_json::json!(full);
             super::print(&format!("{}\n", json(&all)));
         } else {
-            let text = table(&report) + &describe_sandbox(sandbox);
+            let text = table(&report) + &exact.render() + &describe_sandbox(sandbox);
             super::print(&full.as_ref().map(|full| full.render(&text)).unwrap_or(text));
         }
         Ok(full.map_or(Exit::Passed, |full| full.exit()))

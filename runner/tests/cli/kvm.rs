@@ -53,6 +53,8 @@ fn doctor_reports_every_probe_and_selects_a_matching_engine() {
     let table = dir.run(&["doctor"]);
     assert_exit(&table, 0, &[]);
     assert!(stdout(&table).contains("`auto` chooses"));
+    assert!(stdout(&table).contains("hashes as on others: yes"));
+    assert_eq!(report["exact"]["code_mappings"], 2);
 }
 
 #[test]

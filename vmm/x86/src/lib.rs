@@ -72,7 +72,7 @@
 //!
 //! 1. `word`, `flags`, `state`, `model`, `cpuid`, `exit`: basic types and CPU
 //!    identification. `fpu`, `simd` and `native` implement x87, MMX/SSE and x86-64-v3 arithmetic on
-//!    plain values.
+//!    plain values. `executable`: memory for generated code.
 //! 2. `memory`: guest RAM, with tracking of dirty pages and decoded code. `tlb`: the software TLB.
 //!    `coverage`: edge counters. `bus`: the interface to the rest of the machine.
 //! 3. `cpu`, `mode`, `reset`, `snapshot`: the registers and the state derived from them.
@@ -84,6 +84,7 @@
 //! 8. `code`: the block builder and the block cache.
 //! 9. `jit`: the JIT and the [`CodeCache`].
 //! 10. `run`: the run loop.
+//! 11. `host_check`: a comparison of this host's results with those of other hosts.
 //!
 //! There are two exceptions, because all layers add methods to the one `Cpu` struct. It has fields
 //! for later layers: the current block, the code cache and the JIT's state. And a block's last
@@ -99,9 +100,11 @@ mod cpu;
 mod cpuid;
 mod debug;
 mod exec;
+mod executable;
 mod exit;
 mod flags;
 mod fpu;
+mod host_check;
 mod interrupt;
 mod jit;
 mod lower;
@@ -127,8 +130,12 @@ pub use coverage::ProgramPages;
 pub use coverage::{CoverageScope, EdgeHit};
 pub use cpu::Cpu;
 pub use cpuid::PHYSICAL_BITS;
+#[doc(hidden)]
+pub use executable::CodeProtection;
 pub use exit::{CpuExit, Unimplemented};
 pub use fpu::forms as x87_forms;
+#[doc(hidden)]
+pub use host_check::{HostAgreement, InstructionGroup};
 pub use jit::{CodeCache, CodeStore, JitStats};
 pub use lower::is_implemented;
 pub use memory::{CpuMemory, ExecutedBlock, LineBytes, PAGE_SIZE, PageBytes, PageContent};

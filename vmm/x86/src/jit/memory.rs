@@ -3,13 +3,10 @@
 //! One address range is reserved per process, close enough to chaosrun's own code for 32-bit
 //! relative jumps to reach the handlers. Code stores take chunks of it as they grow, and return
 //! them when they are flushed.
-//!
-//! The range is mapped twice (W^X): the executable mapping is not writable, and the writable one is
-//! not executable.
 
-use std::fs::File;
-use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 use std::sync::{Mutex, OnceLock};
+
+use crate::executable::CodeMapping;
 
 /// The size of a chunk in bytes: one host huge page.
 pub(super) const CHUNK_SIZE: usize = 2 << 20;
@@ -40,10 +37,7 @@ const JUMP_RANGE: usize = (1 << 31) - (1 << 28);
 
 /// The reserved range and its free chunks.
 struct ChunkPool {
-    /// The start of the executable mapping.
-    start: usize,
-    /// The start of the writable mapping.
-    writable: usize,
+    mapping: CodeMapping,
     free: Mutex<Vec<usize>>,
 }
 
@@ -65,7 +59,7 @@ impl CodeChunk {
     pub(super) fn take() -> Option<Self> {
         let pool = POOL.get_or_init(ChunkPool::reserve).as_ref()?;
         let index = pool.free.lock().ok()?.pop()?;
-        let start = (pool.start + index * CHUNK_SIZE) as *mut u8;
+        let start = (pool.mapping.start() + index * CHUNK_SIZE) as *mut u8;
         Some(Self { start, index })
     }
 
@@ -89,94 +83,50 @@ impl Drop for CodeChunk {
         if let Some(Some(pool)) = POOL.get()
             && let Ok(mut free) = pool.free.lock()
         {
-            let written = pool.writable + self.index * CHUNK_SIZE;
-            // SAFETY: the chunk is owned by `self`; the call releases its memory to the host.
-            unsafe { libc::madvise(written as *mut _, CHUNK_SIZE, libc::MADV_REMOVE) };
+            // SAFETY: the chunk is owned by `self`.
+            unsafe { pool.mapping.discard(self.start as usize, CHUNK_SIZE) };
             free.push(self.index);
         }
     }
 }
 
-/// Writes code to the executable address `at`, through the writable mapping.
+/// Writes code to the executable address `at`.
 ///
 /// # Safety
 /// The destination must lie within a chunk, and no thread may be executing it.
 pub(super) unsafe fn write(at: *const u8, bytes: &[u8]) {
     let pool = POOL.get().and_then(Option::as_ref);
     let pool = pool.expect("the pool exists once a chunk has been taken");
-    let written = (at as usize - pool.start + pool.writable) as *mut u8;
-    // SAFETY: guaranteed by the caller; both mappings cover the same memory.
-    unsafe { std::ptr::copy_nonoverlapping(bytes.as_ptr(), written, bytes.len()) };
+    // SAFETY: guaranteed by the caller.
+    unsafe { pool.mapping.write(at as usize, bytes) };
 }
 
 impl ChunkPool {
     /// Reserves the range near chaosrun's code. A hardened host may refuse executable memory, in
     /// which case only the interpreter runs.
     fn reserve() -> Option<Self> {
-        // SAFETY: the descriptor is new and has no other owner. The name only appears in
-        // `/proc/self/maps`.
-        let file = unsafe {
-            let file = libc::memfd_create(c"chaosrun-code".as_ptr(), libc::MFD_CLOEXEC);
-            (file >= 0).then(|| OwnedFd::from_raw_fd(file))?
-        };
-        let file = File::from(file);
         let range = range_within(address_space());
-        file.set_len(range as u64).ok()?;
-        let writable = libc::PROT_READ | libc::PROT_WRITE;
-        let written = map(&file, range, std::ptr::null_mut(), writable, 0)?;
         let program = Self::reserve as *const () as usize;
         // The addresses below the executable are usually free; the heap is above it.
         let below = (1..8).map(|n| program.checked_sub(range + n * (1 << 27)));
         let above = (1..8).map(|n| program.checked_add(n * (1 << 27)));
-        let mut hints = below.chain(above).flatten();
-        let found = hints
-            .find_map(|hint| Self::reserve_at(hint & !(CHUNK_SIZE - 1), range, program, &file));
-        let Some(start) = found else {
-            // SAFETY: the mapping was just created and is unused.
-            unsafe { libc::munmap(written as *mut _, range) };
-            return None;
-        };
+        let hints = below.chain(above).flatten();
+        let mapping = hints
+            .filter_map(|hint| {
+                CodeMapping::new(c"chaosrun-code", range, Some(hint & !(CHUNK_SIZE - 1)))
+            })
+            .find(|mapping| {
+                let first = mapping.start();
+                let far = first
+                    .abs_diff(program)
+                    .max((first + range).abs_diff(program));
+                far <= JUMP_RANGE && first.is_multiple_of(CHUNK_SIZE)
+            })?;
         Some(Self {
-            start,
-            writable: written,
+            mapping,
             free: Mutex::new((0..range / CHUNK_SIZE).rev().collect()),
         })
     }
-
-    /// Tries to create the executable mapping at `hint`, within jump range of `program`.
-    fn reserve_at(hint: usize, range: usize, program: usize, file: &File) -> Option<usize> {
-        let protection = libc::PROT_READ | libc::PROT_EXEC;
-        let first = map(
-            file,
-            range,
-            hint as *mut _,
-            protection,
-            libc::MAP_FIXED_NOREPLACE,
-        )?;
-        let far = first
-            .abs_diff(program)
-            .max((first + range).abs_diff(program));
-        if far > JUMP_RANGE || !first.is_multiple_of(CHUNK_SIZE) {
-            // SAFETY: the mapping was just created and is unused.
-            unsafe { libc::munmap(first as *mut _, range) };
-            return None;
-        }
-        Some(first)
-    }
-}
-
-/// Maps the whole range.
-fn map(
-    file: &File,
-    range: usize,
-    hint: *mut libc::c_void,
-    protection: i32,
-    more: i32,
-) -> Option<usize> {
-    let flags = libc::MAP_SHARED | libc::MAP_NORESERVE | more;
-    // SAFETY: the call creates a new mapping and never replaces an existing one.
-    let start = unsafe { libc::mmap(hint, range, protection, flags, file.as_raw_fd(), 0) };
-    (start != libc::MAP_FAILED).then_some(start as usize)
 }
 
 #[cfg(test)]

@@ -1,17 +1,16 @@
 //! Generated stubs that execute one instruction natively on a [`NativeFrame`].
 //!
 //! A stub is generated once per instruction form and immediate, and lives as long as the process.
-//! The stub memory is mapped twice, so that no address is both writable and executable.
 
 use std::collections::BTreeMap;
 use std::ffi::CStr;
 use std::mem::offset_of;
-use std::ptr::null_mut;
 use std::sync::{Mutex, PoisonError};
 
 use iced_x86::{Encoder, Instruction, Register};
 
 use super::{NativeFrame, NativeOperand};
+use crate::executable::CodeMapping;
 
 /// A stub, using the System V calling convention: RDI holds the frame's address.
 pub(super) type Stub = unsafe extern "sysv64" fn(*mut NativeFrame);
@@ -116,29 +115,25 @@ fn wrap_instruction(instruction: &[u8], operands: &[NativeOperand; 4], is_vector
 }
 
 static STORE: Mutex<StubCache> = Mutex::new(StubCache {
-    writable: null_mut(),
-    executable: null_mut(),
+    mapping: None,
     used: 0,
     known: BTreeMap::new(),
 });
 
 /// All stubs of the process.
 struct StubCache {
-    writable: *mut u8,
-    executable: *const u8,
+    mapping: Option<CodeMapping>,
     used: usize,
     known: BTreeMap<Vec<u8>, usize>,
 }
 
-// SAFETY: the mappings belong to the process, and are written to under the lock only.
-unsafe impl Send for StubCache {}
-
 impl StubCache {
     /// Returns the executable address of `code`, copying it in if it is new.
     fn put(&mut self, code: Vec<u8>) -> Option<*const u8> {
-        if self.writable.is_null() {
-            (self.writable, self.executable) = map()?;
+        if self.mapping.is_none() {
+            self.mapping = CodeMapping::new(NAME, CAPACITY, None);
         }
+        let mapping = self.mapping.as_ref()?;
         let at = match self.known.get(&code) {
             Some(at) => *at,
             None => {
@@ -147,41 +142,13 @@ impl StubCache {
                     return None;
                 }
                 // SAFETY: the range is mapped and unused.
-                unsafe {
-                    std::ptr::copy_nonoverlapping(code.as_ptr(), self.writable.add(at), code.len());
-                }
+                unsafe { mapping.write(mapping.start() + at, &code) };
                 self.used = at + code.len();
                 self.known.insert(code, at);
                 at
             }
         };
-        // SAFETY: the offset is within the mapping.
-        Some(unsafe { self.executable.add(at) })
-    }
-}
-
-/// Maps the stub memory twice. Returns the writable and the executable address.
-fn map() -> Option<(*mut u8, *const u8)> {
-    // SAFETY: these are new mappings of a new, private file.
-    unsafe {
-        let file = libc::memfd_create(NAME.as_ptr(), libc::MFD_CLOEXEC);
-        if file < 0 {
-            return None;
-        }
-        if libc::ftruncate(file, CAPACITY as libc::off_t) != 0 {
-            libc::close(file);
-            return None;
-        }
-        let view = |protection| {
-            let view = libc::mmap(null_mut(), CAPACITY, protection, libc::MAP_SHARED, file, 0);
-            (view != libc::MAP_FAILED).then_some(view.cast::<u8>())
-        };
-        // Map the executable view first: a host may forbid it, and this function is then retried
-        // for every stub.
-        let executable = view(libc::PROT_READ | libc::PROT_EXEC);
-        let writable = executable.and_then(|_| view(libc::PROT_READ | libc::PROT_WRITE));
-        libc::close(file);
-        Some((writable?, executable?.cast_const()))
+        Some((mapping.start() + at) as *const u8)
     }
 }
 
