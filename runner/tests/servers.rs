@@ -373,6 +373,22 @@ mod found {
     }
 
     #[test]
+    #[ignore = "downloads five programs"]
+    fn debian_programs() {
+        assert_fails("beanstalkd", &[("beanstalkd", "job 5 is lost")]);
+        assert_fails("bind", &[("bind", "journal open failed")]);
+        assert_fails("openldap", &[("openldap", "the change is lost")]);
+        assert_fails(
+            "ostree",
+            &[
+                ("commit", "Repository corruption"),
+                ("prune", "Repository corruption"),
+            ],
+        );
+        assert_fails("vim", &[("vim", "the text is lost")]);
+    }
+
+    #[test]
     fn each_is_listed_in_the_manual_and_run_by_a_test() {
         let (page, tests) = (
             include_str!("../../docs/BUGS.md"),
