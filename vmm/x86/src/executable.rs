@@ -1,8 +1,8 @@
 //! Memory for generated code.
 //!
 //! It is mapped twice (W^X): the executable mapping is not writable, and the writable one is not executable.
-//! A host that translates x86 itself, such as `qemu-x86_64`, may miss writes through the second mapping and go
-//! on running the old code. Such a host gets one mapping that is both.
+//! A host that translates x86 itself, such as `qemu-x86_64`, may miss writes through the second mapping and
+//! go on running the old code. Such a host gets one mapping that is both.
 
 use std::arch::x86_64::__cpuid;
 use std::ffi::CStr;
@@ -39,7 +39,7 @@ impl CodeProtection {
 
     /// Whether a function that has run can be rewritten. Returns `None` if the host refuses the memory.
     fn sees_changes(self) -> Option<bool> {
-        let memory = CodeMapping::with(self, c"chaosrun-probe", PROBE_BYTES, None)?;
+        let memory = ExecutableMemory::with(self, c"chaosrun-probe", PROBE_BYTES, None)?;
         Some((1..=3).all(|number| {
             // SAFETY: the mapping is private to this function, and the bytes are MOV EAX and RET.
             unsafe {
@@ -100,12 +100,12 @@ impl Drop for MappedRange {
 }
 
 /// Memory that can be written and executed.
-pub(crate) struct CodeMapping {
+pub(crate) struct ExecutableMemory {
     executable: MappedRange,
     writable: Option<MappedRange>,
 }
 
-impl CodeMapping {
+impl ExecutableMemory {
     /// Maps `size` bytes, which appear under `name` in `/proc/self/maps`. An old kernel or a translator may
     /// ignore `address`.
     pub fn new(name: &CStr, size: usize, address: Option<usize>) -> Option<Self> {
@@ -183,7 +183,7 @@ mod tests {
     fn one_mapping_runs_rewritten_code_and_frees_its_memory() {
         assert_eq!(CodeProtection::OneMapping.sees_changes(), Some(true));
         for protection in [CodeProtection::OneMapping, CodeProtection::TwoMappings] {
-            let memory = CodeMapping::with(protection, c"test", PROBE_BYTES, None).unwrap();
+            let memory = ExecutableMemory::with(protection, c"test", PROBE_BYTES, None).unwrap();
             // SAFETY: the mapping is private to this test.
             let first = || unsafe { (memory.start() as *const u8).read_volatile() };
             // SAFETY: as above.

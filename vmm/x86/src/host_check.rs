@@ -27,8 +27,8 @@ const STACK_TOP: u64 = 0x6000;
 const PROGRAM: u64 = 0x6000;
 const RAM_PAGES: usize = 128;
 
-/// Integers at their limits, and ordinary numbers, NaNs, infinities and denormals in both precisions. A vector
-/// is four neighbours, so the last three are never first.
+/// Integers at their limits, and ordinary numbers, NaNs, infinities and denormals in both precisions. A
+/// vector is four neighbours, so the last three are never first.
 const VALUES: [u64; 19] = [
     0,
     1,

@@ -6,7 +6,7 @@
 
 use std::sync::{Mutex, OnceLock};
 
-use crate::executable::CodeMapping;
+use crate::executable::ExecutableMemory;
 
 /// The size of a chunk in bytes: one host huge page.
 pub(super) const CHUNK_SIZE: usize = 2 << 20;
@@ -37,7 +37,7 @@ const JUMP_RANGE: usize = (1 << 31) - (1 << 28);
 
 /// The reserved range and its free chunks.
 struct ChunkPool {
-    mapping: CodeMapping,
+    mapping: ExecutableMemory,
     free: Mutex<Vec<usize>>,
 }
 
@@ -113,7 +113,7 @@ impl ChunkPool {
         let hints = below.chain(above).flatten();
         let mapping = hints
             .filter_map(|hint| {
-                CodeMapping::new(c"chaosrun-code", range, Some(hint & !(CHUNK_SIZE - 1)))
+                ExecutableMemory::new(c"chaosrun-code", range, Some(hint & !(CHUNK_SIZE - 1)))
             })
             .find(|mapping| {
                 let first = mapping.start();

@@ -10,7 +10,7 @@ use std::sync::{Mutex, PoisonError};
 use iced_x86::{Encoder, Instruction, Register};
 
 use super::{NativeFrame, NativeOperand};
-use crate::executable::CodeMapping;
+use crate::executable::ExecutableMemory;
 
 /// A stub, using the System V calling convention: RDI holds the frame's address.
 pub(super) type Stub = unsafe extern "sysv64" fn(*mut NativeFrame);
@@ -122,7 +122,7 @@ static STORE: Mutex<StubCache> = Mutex::new(StubCache {
 
 /// All stubs of the process.
 struct StubCache {
-    mapping: Option<CodeMapping>,
+    mapping: Option<ExecutableMemory>,
     used: usize,
     known: BTreeMap<Vec<u8>, usize>,
 }
@@ -131,7 +131,7 @@ impl StubCache {
     /// Returns the executable address of `code`, copying it in if it is new.
     fn put(&mut self, code: Vec<u8>) -> Option<*const u8> {
         if self.mapping.is_none() {
-            self.mapping = CodeMapping::new(NAME, CAPACITY, None);
+            self.mapping = ExecutableMemory::new(NAME, CAPACITY, None);
         }
         let mapping = self.mapping.as_ref()?;
         let at = match self.known.get(&code) {
