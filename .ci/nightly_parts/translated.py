@@ -1,4 +1,4 @@
-"""Under `qemu-x86_64`, which translates x86 as Rosetta does, the JIT works and gives the host's state hash."""
+"""Under `qemu-x86_64`, a host that translates x86, the JIT works and gives the native state hash."""
 
 import json
 from pathlib import Path
