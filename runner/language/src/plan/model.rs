@@ -121,15 +121,28 @@ impl Plan {
         !node.depends_on.is_empty() || guests.any(GuestSpec::may_complete)
     }
 
-    /// The programs of a node that may end although nothing marks them as jobs. Faults wait for them,
-    /// because a job often cannot run twice.
+    /// The programs of a node that may be jobs although nothing marks them. Faults wait for them, because a
+    /// job often cannot run twice. Waiting for every program would hide the first work of services.
     #[doc(hidden)]
     pub fn possible_jobs<'a>(&'a self, node: &'a NodeSpec) -> impl Iterator<Item = &'a str> {
+        const JOB_WORDS: [&str; 8] = [
+            "bootstrap",
+            "create",
+            "init",
+            "job",
+            "migrat",
+            "provision",
+            "seed",
+            "setup",
+        ];
         let has_grace =
             self.ready.job_grace_ns.is_some() && !self.ready.first_setup && !node.runs_suite;
         let names = node.workloads.iter().map(|process| process.guest.as_str());
-        names.filter(move |name| {
-            has_grace && self.guests.get(*name).is_some_and(GuestSpec::may_complete)
+        names.enumerate().filter_map(move |(index, name)| {
+            let is_job_word = |word: &str| JOB_WORDS.iter().any(|start| word.starts_with(start));
+            let is_likely =
+                index > 0 || !node.depends_on.is_empty() || name.split('-').any(is_job_word);
+            (has_grace && is_likely && self.guests.get(name)?.may_complete()).then_some(name)
         })
     }
 
