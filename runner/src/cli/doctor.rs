@@ -1,7 +1,7 @@
 //! `chaosrun doctor`: prints what this host supports of both engines and the sandbox, as a table or as JSON.
 
-mod exact;
 mod full;
+mod portability;
 
 use chaosrun_sandbox::{SandboxPolicy, SandboxStatus};
 use chaosrun_vmm::engine::EngineKind;
@@ -9,8 +9,8 @@ use chaosrun_vmm::engine::doctor::{self, HostDiagnosis, ProbeGrade, ProbeMeasure
 use miette::Diagnostic;
 use thiserror::Error;
 
-use self::exact::ExactDiagnosis;
 use self::full::FullDiagnosis;
+use self::portability::PortabilityDiagnosis;
 use super::{Exit, Failure, OrExit};
 use crate::doctor::{current_exe, diagnose};
 
@@ -60,7 +60,7 @@ impl DoctorArgs {
             .full
             .then(|| FullDiagnosis::run(&program, kernel))
             .transpose()?;
-        let exact = ExactDiagnosis::run();
+        let exact = PortabilityDiagnosis::run();
         let sandbox =
             super::files::sandbox().then(|| chaosrun_sandbox::enter(&SandboxPolicy::default()));
         if self.json {

@@ -4,7 +4,7 @@ use chaosrun_vmm::{CodeProtection, HostAgreement, InstructionGroup};
 use serde::Serialize;
 
 #[derive(Debug, Serialize)]
-pub(super) struct ExactDiagnosis {
+pub(super) struct PortabilityDiagnosis {
     /// How many times JIT code is mapped. With 0, only the interpreter runs.
     code_mappings: u8,
     same_hashes: bool,
@@ -14,7 +14,7 @@ pub(super) struct ExactDiagnosis {
     same_when_interpreted: bool,
 }
 
-impl ExactDiagnosis {
+impl PortabilityDiagnosis {
     pub fn run() -> Self {
         Self::new(CodeProtection::of_host(), InstructionGroup::check)
     }
@@ -81,7 +81,7 @@ mod tests {
                 InstructionGroup::FloatingPoint => floats,
                 _ => HostAgreement::Same,
             };
-            ExactDiagnosis::new(Some(CodeProtection::OneMapping), check).render()
+            PortabilityDiagnosis::new(Some(CodeProtection::OneMapping), check).render()
         };
         assert!(render(HostAgreement::Same).ends_with("hashes as on others: yes\n"));
         assert!(render(HostAgreement::OnlyInterpreted).ends_with("use `--interpret`\n"));
