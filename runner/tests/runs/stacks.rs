@@ -267,16 +267,45 @@ fn a_check_waits_for_recovery_and_each_of_its_cases_is_a_property() {
         .has_verdict("nothing is lost", "pass");
 }
 
-#[test]
-fn faults_wait_for_a_job_that_nothing_marks_as_one() {
-    let project = stack(
-        r#"faults { at "100ms" { process-kill "seed" restart-after="1ms" } }; run duration="3s""#,
+/// The time from power-on to readiness, in seconds, with one service and these `ready` settings.
+fn wait_for(name: &str, command: &str, ready: &str) -> u64 {
+    let project = stack(&format!("ready {ready}; run duration=\"100ms\""));
+    let services = format!(
+        "services: {{ {name}: {{ image: localhost/chaosrun-probe:1, command: {command} }} }}"
     );
-    let services = "services:
-      db: { image: localhost/chaosrun-probe:1, command: sleep 600, depends_on: [seed] }
-      seed: { image: localhost/chaosrun-probe:1, command: sh -c 'mkdir /once && sleep 40' }";
     write(&project, "compose.yaml", 0o644, services);
-    run(&project, &[]).has_verdict("exit: seed", "pass");
+    let result = run(&project, &[]);
+    let ready_ns = result.exits(PASSED).report()["run"]["ready_ns"].as_u64();
+    ready_ns.unwrap() / 1_000_000_000
+}
+
+#[test]
+fn readiness_waits_for_possible_jobs() {
+    let any = r#"wait-for-jobs="20s""#;
+    for (name, command, ready, seconds) in [
+        ("worker", "sleep 600", "seed=1", 0..8),
+        ("db-migrate", "sleep 10", "seed=1", 10..18),
+        ("worker", "sleep 600", any, 20..28),
+        ("web", "httpd -f", any, 0..8),
+    ] {
+        let waited = wait_for(name, command, ready);
+        assert!(seconds.contains(&waited), "{name} with {ready}: {waited} s");
+    }
+}
+
+#[test]
+fn the_faults_of_a_compose_file_wait_for_a_job_that_nothing_marks_as_one() {
+    let project = stack("");
+    let scenario = r#"scenario "test" schema=1 {
+        include "compose.yaml" without="faults"
+        faults { at "100ms" { process-kill "tables" restart-after="1ms" } }
+        run duration="3s"
+    }"#;
+    write(&project, "test.kdl", 0o644, scenario);
+    let services = "services:
+      tables: { image: localhost/chaosrun-probe:1, command: sh -c 'mkdir /once && sleep 40' }";
+    write(&project, "compose.yaml", 0o644, services);
+    run(&project, &[]).has_verdict("exit: tables", "pass");
 }
 
 #[test]

@@ -122,7 +122,8 @@ impl Plan {
     }
 
     /// The programs of a node that may be jobs although nothing marks them. Faults wait for them, because a
-    /// job often cannot run twice. Waiting for every program would hide the first work of services.
+    /// job often cannot run twice. Waiting for every program would hide the first work of services from the
+    /// faults that a scenario aims at it, so the name decides unless `wait-for-jobs` is set.
     #[doc(hidden)]
     pub fn possible_jobs<'a>(&'a self, node: &'a NodeSpec) -> impl Iterator<Item = &'a str> {
         const JOB_WORDS: [&str; 8] = [
@@ -138,11 +139,10 @@ impl Plan {
         let has_grace =
             self.ready.job_grace_ns.is_some() && !self.ready.first_setup && !node.runs_suite;
         let names = node.workloads.iter().map(|process| process.guest.as_str());
-        names.enumerate().filter_map(move |(index, name)| {
+        names.filter(move |name| {
             let is_job_word = |word: &str| JOB_WORDS.iter().any(|start| word.starts_with(start));
-            let is_likely =
-                index > 0 || !node.depends_on.is_empty() || name.split('-').any(is_job_word);
-            (has_grace && is_likely && self.guests.get(name)?.may_complete()).then_some(name)
+            let is_likely = self.ready.jobs_have_any_name || name.split('-').any(is_job_word);
+            has_grace && is_likely && self.guests.get(*name).is_some_and(GuestSpec::may_complete)
         })
     }
 
@@ -534,6 +534,9 @@ pub struct ReadySpec {
     /// How long nodes that are all ready wait for programs that may be one-shot jobs to end.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub job_grace_ns: Option<u64>,
+    /// Whether they wait for all programs that may end, and not only for those named like jobs.
+    #[serde(default, skip_serializing_if = "super::compat::is_default")]
+    pub jobs_have_any_name: bool,
     /// Changes to the first start.
     #[serde(default, skip_serializing_if = "super::compat::is_default")]
     pub start: StartSpec,

@@ -20,9 +20,12 @@ use super::{codes, kdl, vocab};
 /// The settings that come with the services. Real stacks are slow to start, so all seeds share one start.
 const DEFAULTS: &str = r#"
 schema 1
-ready on="auto" within="5m" seed=1
 properties { service-checks; }
-"#;
+ready on="auto" within="5m" seed=1"#;
+
+/// Continues the last line of the defaults. Nobody has chosen the targets of the faults below, so they must
+/// not hit a job.
+const WAIT_FOR_JOBS: &str = r#" wait-for-jobs="1m""#;
 
 /// The faults of a Compose file that is run by itself.
 const NETWORK_FAULTS: &str = r#"random "1/3s" from="partition,latency,loss" target="role:service""#;
@@ -184,18 +187,16 @@ impl ComposeLoader<'_> {
         let count = |key| entries.iter().filter(|entry| entry.key == key).count();
         let has_links = scope.model < 3 || count("node") > 1 + count("leave-out");
         let network = if has_links { NETWORK_FAULTS } else { "" };
-        let defaults = match (is_standalone, has_checks) {
-            (false, _) => DEFAULTS.to_owned(),
-            (true, false) => [
-                DEFAULTS,
-                "faults {\n",
-                network,
-                OTHER_FAULTS,
-                WITHOUT_CHECKS,
-            ]
-            .concat(),
-            (true, true) => [DEFAULTS, "faults {\n", network, OTHER_FAULTS, WITH_CHECKS].concat(),
-        };
+        let mut defaults = DEFAULTS.to_owned();
+        if is_standalone {
+            let wait = if scope.model >= 3 { WAIT_FOR_JOBS } else { "" };
+            let rest = if has_checks {
+                WITH_CHECKS
+            } else {
+                WITHOUT_CHECKS
+            };
+            defaults.extend([wait, "\nfaults {\n", network, OTHER_FAULTS, rest]);
+        }
         let mut defaults = kdl::parse(&defaults, at.file, self.diags);
         set_spans(&mut defaults, at);
         entries.extend(defaults);

@@ -90,10 +90,13 @@ impl Lowerer<'_> {
             && self
                 .antithesis_images()
                 .all(|facts| facts.has_only_added_tests);
+        self.require_third_model(block, &["wait-for-jobs"]);
+        let wait_for_jobs = block.amount("wait-for-jobs");
+        let waits_by_name = self.has_third_model() && block.text("on") == Some("auto");
         ReadySpec {
             setup_grace_ns: may_go_on.then_some(SETUP_GRACE_NS),
-            job_grace_ns: (self.model >= 3 && block.text("on") == Some("auto"))
-                .then_some(JOB_GRACE_NS),
+            job_grace_ns: wait_for_jobs.or(waits_by_name.then_some(JOB_GRACE_NS)),
+            jobs_have_any_name: wait_for_jobs.is_some(),
             first_setup,
             within_ns,
             signal,

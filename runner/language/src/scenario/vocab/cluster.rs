@@ -8,7 +8,7 @@ pub static KERNEL: SectionDef = SectionDef {
     name: "kernel",
     doc: "The kernel to boot: `debian` (Debian's unmodified cloud kernel, or another Debian \
      kernel), `tiny` (a minimal kernel that boots faster), `tiny-kcov` (the same with KCOV \
-     coverage), `tiny-kvm` (which never reads the time stamp counter, for the `kvm` engine), \
+     coverage), `tiny-kvm` (which hides the host's time stamp counter, for the `kvm` engine), \
      or a file.",
     args: &["name"],
     variadic: false,

@@ -240,6 +240,12 @@ pub static READY: SectionDef = SectionDef {
         )
         .default("all-nodes"),
         key(
+            "wait-for-jobs",
+            ValueType::Duration,
+            "How long ready nodes wait for programs that may be [one-shot jobs](COMPOSE.md) to end. \
+             Without it, `on=\"auto\"` waits a minute for those that are named like jobs.",
+        ),
+        key(
             "seed",
             ValueType::Int(0, i64::MAX),
             "A fixed seed to use until all nodes are ready, after which the run's own seed \
