@@ -4,6 +4,7 @@ use serde_json::Value;
 
 use super::event::InjectedFault;
 use super::time::human_duration;
+use chaosrun_language::scenario::scalar::signed_duration;
 
 /// Details of a fault that are bookkeeping, or that its sentence has already.
 const UNLISTED: [&str; 10] = [
@@ -37,19 +38,9 @@ fn rough_duration(ns: u64) -> String {
 /// Formats a value without JSON's punctuation, and durations and their ranges in rounded units.
 pub(crate) fn plain_value(value: &Value) -> String {
     let duration = |part: &str| {
-        let units = [
-            ("ns", 1),
-            ("us", 1_000),
-            ("ms", 1_000_000),
-            ("s", 1_000_000_000),
-        ];
-        let in_unit = |(unit, ns): (&str, u64)| {
-            part.strip_suffix(unit)?
-                .parse::<u64>()
-                .ok()?
-                .checked_mul(ns)
-        };
-        units.into_iter().find_map(in_unit).map(rough_duration)
+        let ns = signed_duration(part).ok().filter(|_| part.ends_with('s'))?;
+        let sign = if ns < 0 { "-" } else { "" };
+        Some(format!("{sign}{}", rough_duration(ns.unsigned_abs())))
     };
     match value {
         Value::String(text) => match text.split("..").map(duration).collect::<Option<Vec<_>>>() {
@@ -258,6 +249,7 @@ mod tests {
 
     #[test]
     fn values_lose_their_punctuation() {
+        assert_eq!(plain_value(&json!("-57m8490ms")), "-57 min 10 s");
         let value = json!({
             "a_b": "212000000ns..1500000000ns", "c": [["n1"], ["n2", 5]], "d": false, "e": "../x",
         });
