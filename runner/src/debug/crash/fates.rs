@@ -107,9 +107,20 @@ fn fate(
                 files.ranges.get(&index)?,
                 &Vec::from_iter(hidden),
             )
+            // Other bytes in the place of a durable write have come through a memory mapping.
+            .filter(|fate| *fate == Kept || !is_durable(operations, index))
         }
         _ => None,
     }
+}
+
+/// Whether a sync has stored this write. The last sync of its file may not have finished.
+fn is_durable(operations: &[FileOperation], index: usize) -> bool {
+    let syncs = operations[index + 1..].iter().filter(|it| {
+        it.has_file_of(&operations[index])
+            && matches!(it.action, FileAction::Sync("fsync" | "fdatasync"))
+    });
+    syncs.take(2).filter(|it| it.error.is_none()).count() == 2
 }
 
 /// Compares a write with what is `found` in its place, apart from ranges that later operations changed.

@@ -198,3 +198,18 @@ fn a_creation_is_kept_although_its_trial_made_another_inode() {
         [Kept, Kept, Kept, Lost]
     );
 }
+
+#[test]
+fn a_synced_write_that_a_mapping_has_changed_is_not_lost() {
+    let fate_after = |errors: &[Option<&'static str>]| {
+        let mut operations = vec![on(1, "db", write(0, b"header"))];
+        operations.extend(errors.iter().map(|&error| FileOperation {
+            error,
+            ..on(1, "db", Sync("fdatasync"))
+        }));
+        fates(&judged(operations, &[("db", 1, b"mapped")]))[0]
+    };
+    assert_eq!(fate_after(&[None, None]), None);
+    assert_eq!(fate_after(&[None]), Some(Lost));
+    assert_eq!(fate_after(&[Some("EIO"), None]), Some(Lost));
+}
