@@ -174,9 +174,20 @@ fn difference(a: &KvmEvent, b: &KvmEvent, ignored: &[&str]) -> Option<String> {
     if *kind != b.kind.name {
         return Some(format!("{kind} versus {}", b.kind.name));
     }
+    // Without its valid bit, an exit's interrupt information is left over from an earlier one.
+    let is_stale = |event: &KvmEvent| {
+        event
+            .value("intr_info")
+            .is_some_and(|info| info >> 31 & 1 == 0)
+    };
+    let stale: &[&str] = match is_stale(a) && is_stale(b) {
+        true => &["intr_info", "error_code"],
+        false => &[],
+    };
+    let is_compared = |name: &str| !ignored.contains(&name) && !stale.contains(&name);
     let mut pairs = a.fields().zip(b.fields());
-    let ((field, left), (other, right)) = pairs
-        .find(|((field, left), (_, right))| left != right && !ignored.contains(&&*field.name))?;
+    let ((field, left), (other, right)) =
+        pairs.find(|((field, left), (_, right))| left != right && is_compared(&field.name))?;
     let (left, right) = (a.format_value(field, left), b.format_value(other, right));
     Some(format!("{kind} has {}={left} versus {right}", field.name))
 }

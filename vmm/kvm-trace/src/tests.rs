@@ -107,6 +107,13 @@ different after 2 equal events: pio has val=0x61 versus 0x62
 }
 
 #[test]
+fn interrupt_information_counts_only_if_it_is_valid() {
+    let with = |info| trace(&[("exit", &[12, 1, info, 0])]);
+    assert_verdict(&with(0), &with(0xb0d), Equal, "equal");
+    assert_verdict(&with(0xb0d), &with(0x8000_0b0d), Different, "intr_info");
+}
+
+#[test]
 fn ignoring_payloads_still_compares_addresses() {
     for (values, verdict) in [([0x3f8, 0], Equal), ([0x80, 0x61], Different)] {
         let found = verify(
