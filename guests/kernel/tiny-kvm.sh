@@ -1,12 +1,8 @@
 #!/bin/bash
 # Prepares the source of `tiny-kvm` for build.sh, whose arguments it takes, and goes on with that.
 #
-# The kvm engine cannot keep RDTSC from a guest, so that this kernel must not execute it. Its
-# configuration is not enough, so that four places of the source are changed:
-# - On x86-64 Kconfig insists on CONFIG_X86_TSC, with which get_cycles() reads the time stamp counter
-#   without asking CPUID.
-# - What is left as a clock is the interval timer, which is no clock source on x86-64 (two places).
-# - A kernel on hardware-reduced ACPI ignores the interval timer, which the machine does have.
+# KVM cannot trap RDTSC, but RDMSR of the same counter exits to chaosrun, which answers with virtual time.
+# So the kernel uses RDMSR, makes RDTSC fault in programs, and emulates it for them.
 set -euo pipefail
 source_archive=$(realpath -- "$1")
 mkdir -p -- "$2"
@@ -26,10 +22,41 @@ change() {
     fi
     rm -- "$file.before"
 }
-change '/^config X86_TSC$/,/^$/ s/ || X86_64$//' arch/x86/Kconfig.cpu
-change '/^config X86_64$/ a\	select CLKSRC_I8253' arch/x86/Kconfig
-change '/^#ifndef CONFIG_X86_64$/d; /^#endif .*CONFIG_X86_64/d' arch/x86/kernel/i8253.c
-change '/^void __init acpi_generic_reduced_hw_init/,/^}/ { /x86_init_noop;/d; /null_legacy_pic;/d }' \
-    arch/x86/kernel/acpi/boot.c
+change '/asm volatile(ALTERNATIVE_2("rdtsc",/,/"ecx");/ c\	asm volatile("rdtsc" : EAX_EDX_RET(val, low, high));' \
+    arch/x86/include/asm/msr.h
+change '/asm volatile("rdtsc"/ { s/rdtsc/rdmsr/; s/);$/ : "c" (MSR_IA32_TSC));/ }' arch/x86/include/asm/msr.h
+# The vDSO can execute neither instruction, so it falls back to the system call.
+change 's/= VDSO_CLOCKMODE_TSC,/= VDSO_CLOCKMODE_NONE,/' arch/x86/kernel/tsc.c
+# CR4.TSD stays set, whatever a program asks of prctl(PR_SET_TSC).
+change 's/\(cr4_clear_bits(.*\)|X86_CR4_TSD\(.*;\)/\1\2 cr4_set_bits(X86_CR4_TSD);/' arch/x86/kernel/cpu/common.c
+change 's/cr4_[a-z_]*(X86_CR4_TSD);/{}/' arch/x86/kernel/process.c
+cat >"$tree/arch/x86/kernel/emulate_rdtsc.h" <<'SOURCE'
+static bool emulate_rdtsc(struct pt_regs *regs)
+{
+	u8 __user *code = (u8 __user *)regs->ip;
+	u16 opcode;
+	u8 last;
+	u64 now;
+
+	if (test_thread_flag(TIF_NOTSC) || get_user(opcode, (u16 __user *)code))
+		return false;
+	if (opcode == 0x310f) {
+		regs->ip += 2;
+	} else if (opcode == 0x010f && !get_user(last, code + 2) && last == 0xf9) {
+		/* RDTSCP also returns the number of the processor. */
+		regs->cx = 0;
+		regs->ip += 3;
+	} else {
+		return false;
+	}
+	now = rdtsc();
+	regs->ax = (u32)now;
+	regs->dx = now >> 32;
+	return true;
+}
+SOURCE
+change '/^DEFINE_IDTENTRY_ERRORCODE(exc_general_protection)/ i\#include "emulate_rdtsc.h"' arch/x86/kernel/traps.c
+change 's/if (fixup_iopl_exception(regs))/if (emulate_rdtsc(regs) || fixup_iopl_exception(regs))/' \
+    arch/x86/kernel/traps.c
 : >"$tree/.unpacked"
 exec bash "$(dirname -- "$0")/build.sh" "$@"

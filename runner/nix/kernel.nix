@@ -6,7 +6,7 @@
   virtioNet ? true,
   # Whether to include kernel coverage (KCOV).
   kcov ? false,
-  # Whether to build for the kvm engine, without the time stamp counter.
+  # Whether to build for the kvm engine, without RDTSC.
   kvm ? false,
   # Extra Kconfig lines, such as `CONFIG_BTRFS_FS=y`.
   extraConfig ? "",

@@ -99,7 +99,7 @@ impl ArtifactStore {
     ///
     /// The names are `debian` (Debian's current cloud kernel, unmodified), `debian:suite=sid` and
     /// similar (see [`DebianKernel`]), `tiny` (a minimal kernel built from Debian's source),
-    /// `tiny-kcov` (with kernel coverage) and `tiny-kvm` (without the TSC).
+    /// `tiny-kcov` (with kernel coverage) and `tiny-kvm` (without RDTSC).
     ///
     /// # Errors
     /// There is no such kernel, or it could not be fetched or built.

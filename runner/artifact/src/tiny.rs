@@ -53,7 +53,7 @@ pub(super) const TINY_KCOV: TinyKernel = TinyKernel {
 /// The kernel `tiny-kvm`.
 pub(super) const TINY_KVM: TinyKernel = TinyKernel {
     name: "tiny-kvm",
-    description: "tiny without the time stamp counter, for the kvm engine",
+    description: "tiny without access to the host's time stamp counter, for the kvm engine",
     fragments: &[TINY_FRAGMENT, KVM_FRAGMENT],
     prepare: Some(KVM_SCRIPT),
 };
