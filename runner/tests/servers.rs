@@ -319,6 +319,8 @@ mod found {
     #[ignore = "needs pip"]
     fn stores_in_python() {
         assert_fails("diskcache", &[("diskcache", LOST)]);
+        assert_fails("ladybug", &[("ladybug", "the WAL file is corrupted")]);
+        assert_fails("lsm", &[("lsm", LOST)]);
         assert_fails("unqlite", &[("unqlite", "Page playback error")]);
         assert_fails("zodb", &[("renames", LOST), ("unsynced-pack", LOST)]);
     }
@@ -385,7 +387,9 @@ mod found {
                 ("prune", "Repository corruption"),
             ],
         );
+        assert_fails("tdb", &[("tdb", "beyond eof")]);
         assert_fails("vim", &[("vim", "the text is lost")]);
+        assert_fails("xapian", &[("unsynced-rename", "Block overwritten"), ("creation", "DatabaseNotFoundError")]);
     }
 
     #[test]
