@@ -111,6 +111,12 @@ impl MachineModel {
         !matches!(self, Self::V1 | Self::V2)
     }
 
+    /// Whether there is an [HPET counter](crate::devices::hpet), and the ACPI registers that Linux needs to
+    /// use it. Only guests on KVM are told of them.
+    pub const fn has_hpet(self) -> bool {
+        !matches!(self, Self::V1 | Self::V2)
+    }
+
     pub(crate) fn is_implied(&self) -> bool {
         *self == Self::V1
     }

@@ -4,7 +4,9 @@ use std::fs::File;
 use std::io::{BufWriter, Read};
 use std::path::{Path, PathBuf};
 
+use chaosrun_language::plan::kernel::KernelName;
 use chaosrun_vmm::affinity::{self, AffinityError};
+use chaosrun_vmm::devices::hpet;
 use chaosrun_vmm::dlog::DlogError;
 use chaosrun_vmm::engine::{EngineError, EngineKind, EngineOptions};
 use chaosrun_vmm::machine::{Interleaving, Machine, MachineError};
@@ -226,10 +228,18 @@ impl LoadedGuest {
     /// The machine's configuration, with the kernel and initrd identified by hash.
     pub(super) fn spec(&self) -> MachineSpec {
         let hash = |bytes| blake3::hash(bytes).to_hex().to_string();
+        let mut cmdline = self.options.cmdline.clone();
+        if self.engine == EngineKind::Kvm
+            && self.options.model.has_hpet()
+            && self.options.kernel != KernelName::TinyKvm.name()
+            && is_linux(&self.kernel_bytes)
+        {
+            cmdline = format!("{} {cmdline}", hpet::LINUX_PARAMETER);
+        }
         MachineSpec {
             kernel: self.kernel.hash.clone(),
             initrd: self.initrd.as_deref().map(hash),
-            cmdline: self.options.cmdline.clone(),
+            cmdline,
             memory: self.options.memory,
             vcpus: self.options.vcpus,
             avx2: self

@@ -12,8 +12,9 @@ mod start;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use chaosrun_language::plan::kernel::KernelName;
 use chaosrun_sandbox::SandboxPolicy;
-use chaosrun_vmm::engine::EngineKind;
+use chaosrun_vmm::engine::{EngineKind, HOST_COUNTER_CAVEAT};
 
 use self::guest::{MachineRunError, engine_failed, start_log};
 use self::start::BootSession;
@@ -84,6 +85,7 @@ pub fn boot(
 ) -> Result<BootResult, CampaignError> {
     // A determinism log has to cover every instruction, so it cannot start from a cached snapshot.
     let use_cache = campaign.options().boot == BootMode::Once && outputs.dlog.is_none();
+    let hides_counter = options.kernel == KernelName::TinyKvm.name();
     let mut session = BootSession::new(campaign, options, limits, use_cache)?;
     if let Some(path) = &outputs.dlog {
         start_log(&mut session.machine, path, &session.spec.title()).classify(ErrorClass::Usage)?;
@@ -120,6 +122,8 @@ pub fn boot(
     let log_error = log_error.map(|(source, path)| {
         CampaignError::new(ErrorClass::Host, MachineRunError::Log { path, source })
     });
+    let mut caveats = machine.caveats();
+    caveats.retain(|caveat| !(hides_counter && caveat == HOST_COUNTER_CAVEAT));
     Ok(BootResult {
         summary: result.map_err(engine_failed)?,
         virtual_time_ns: machine.now().as_nanos(),
@@ -127,7 +131,7 @@ pub fn boot(
         restored_instructions,
         wall_time,
         console_bytes_lost: machine.console_lost(),
-        caveats: machine.caveats(),
+        caveats,
         unwritten: saved.err().or(log_error),
     })
 }

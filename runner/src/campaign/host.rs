@@ -155,6 +155,14 @@ fn check_pinning(plan: &Plan) -> Result<(), CampaignError> {
     Ok(())
 }
 
+/// The first node whose kernel is known to read the host's time stamp counter, so that no two runs are equal.
+pub(super) fn host_counter_reader(plan: &Plan) -> Option<&NodeSpec> {
+    plan.nodes.iter().find(|node| {
+        node.engine == EngineSetting::Kvm
+            && !matches!(node.kernel.name, KernelName::TinyKvm | KernelName::File)
+    })
+}
+
 /// Whether a kernel is Linux: either a compressed image, or an ELF file that contains the Linux
 /// version banner.
 pub(crate) fn is_linux(kernel: &[u8]) -> bool {

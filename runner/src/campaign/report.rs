@@ -9,9 +9,12 @@ use chaosrun_simulator::internal::{
     with_startup_details,
 };
 
+use crate::plan::kernel::KernelName;
 use crate::replay::compare::{HashDivergence, ReplayResult};
 use crate::run::{RunEndReason, RunOutcome};
 use chaosrun_vmm::engine::EngineError;
+
+use chaosrun_vmm::engine::HOST_COUNTER_CAVEAT;
 
 use super::fault_steps::{fault_schedule, first_errors};
 use crate::executor::TaskError;
@@ -145,8 +148,16 @@ fn engine(plan: &Plan) -> &'static str {
 fn caveats(plan: &Plan, outcome: &RunOutcome) -> Vec<String> {
     let mut nodes: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for (node, caveat) in &outcome.caveats {
-        let about = nodes.entry(caveat).or_default();
-        about.extend(plan.nodes.get(*node).map(|node| node.name.as_str()));
+        let node = plan.nodes.get(*node);
+        if caveat == HOST_COUNTER_CAVEAT
+            && node.is_some_and(|node| node.kernel.name == KernelName::TinyKvm)
+        {
+            continue;
+        }
+        nodes
+            .entry(caveat)
+            .or_default()
+            .extend(node.map(|node| node.name.as_str()));
     }
     let describe = |(caveat, nodes): (&str, Vec<&str>)| format!("{}: {caveat}", nodes.join(", "));
     nodes.into_iter().map(describe).collect()

@@ -14,6 +14,7 @@ use chaosrun_vmm::world::BootCache;
 use super::bundler::ImageBundler;
 use super::context::Campaign;
 use super::error::{CampaignError, Classify, ErrorClass};
+use super::host::host_counter_reader;
 use super::known::KnownFindings;
 use super::merge::SavedRuns;
 use super::monitor::{BatchMonitor, MonitorOptions};
@@ -31,6 +32,7 @@ use crate::outcome::Verdict;
 use crate::outcome::model::{ErrorCause, HostTiming, RunReport, SkippedProperty, ToolError};
 use crate::outcome::text::{path_argument, shell_line};
 use crate::outcome::time::{counted, human_duration};
+use crate::plan::Plan;
 use crate::property::{CheckResult, ReachabilityTally};
 use crate::recording::{Recording, RunInputs, SnapshotFile};
 use crate::replay::compare::{ReplayPairs, ReplayResult, keep_reported_links};
@@ -202,7 +204,8 @@ impl Sweep<'_> {
                     .replay_task
                     .map(|replay_task| finished[replay_task].take());
                 let wall = wall_times.get(run.task).copied().unwrap_or_default();
-                let replay = replay_result(&first.outcome, second, pairs.take(run.task));
+                let plan = &self.selected.compiled.plan;
+                let replay = replay_result(plan, &first.outcome, second, pairs.take(run.task));
                 reports.push(self.report(run, first, replay, wall));
             }
         }
@@ -306,12 +309,13 @@ impl Sweep<'_> {
     /// is a repeat.
     fn runs(&self) -> Result<(Vec<SeedRun>, Vec<Option<usize>>), CampaignError> {
         let (mut runs, mut tasks) = (Vec::new(), Vec::new());
+        let can_repeat = host_counter_reader(&self.selected.compiled.plan).is_none();
         for (index, &seed) in self.seeds.iter().enumerate() {
             let mut dir = self.out_dir.path().to_owned();
             dir.extend(self.subdirectory(seed));
             let first = tasks.len();
             tasks.push(Some(index));
-            let replay_task = self.replays.includes(index).then(|| {
+            let replay_task = (can_repeat && self.replays.includes(index)).then(|| {
                 tasks.push(None);
                 first + 1
             });
@@ -564,11 +568,18 @@ pub(super) fn mark_interrupted(report: &mut RunReport, what: &str) {
 /// The result of the determinism check, or why it was skipped. `second` is `None` if no repeat was
 /// requested, and `Some(None)` if the repeat never started.
 fn replay_result(
+    plan: &Plan,
     first: &Result<RunOutcome, TaskError>,
     second: Option<Option<FinishedRun>>,
     compared: Option<ReplayResult>,
 ) -> Result<ReplayResult, String> {
     let stopped = |outcome: &RunOutcome| matches!(outcome.end, RunEndReason::Stopped(_));
+    if let Some(node) = host_counter_reader(plan) {
+        return Err(format!(
+            "`{}` reads the host's clock; on KVM, only `tiny-kvm` repeats",
+            node.name
+        ));
+    }
     let Some(second) = second else {
         return Err("determinism check skipped (use `--replay all`)".to_owned());
     };

@@ -179,7 +179,9 @@ impl ExploreArgs {
         let campaign = self.options.campaign();
         let scenarios = self.options.load(
             &campaign,
-            &self.suite.apply(&self.files, options.out.as_deref())?,
+            &self
+                .suite
+                .apply(&self.files, None, options.out.as_deref())?,
         )?;
         options.canaries = self.canaries;
         let results = campaign.search(scenarios, &search, &options)?;

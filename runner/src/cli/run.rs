@@ -13,6 +13,7 @@ use super::remote::RemoteArgs;
 use super::seeds::SeedsArg;
 use super::suite::SuiteArgs;
 use super::{Exit, Failure, OrExit, print, stdio};
+use crate::boot::MachineEngine;
 use crate::campaign::{
     BootMode, Campaign, CampaignOptions, FindingsStore, ReplayMode, RunOptions, RunResults,
     SeedChoice, SelectedScenario,
@@ -32,11 +33,14 @@ pub(super) struct RunArgs {
     /// Resume a snapshot from `chaosrun snapshot take` instead of booting.
     #[arg(long, value_name = "SNAPSHOT",
           conflicts_with_all = ["files", "seed", "seeds", "filtersets", "partition", "on", "findings",
-                                "load", "check"])]
+                                "load", "check", "default_engine"])]
     from: Option<PathBuf>,
     /// After a pass, show that the scenario can fail: inject faults that no system survives.
     #[arg(long, conflicts_with = "partition")]
     canaries: bool,
+    /// The execution engine of the nodes that do not name their own.
+    #[arg(long = "engine", value_enum, value_name = "ENGINE")]
+    default_engine: Option<MachineEngine>,
     #[command(flatten)]
     suite: SuiteArgs,
     #[command(flatten)]
@@ -102,7 +106,9 @@ impl RunArgs {
         }
         let scenarios = self.options.load(
             &campaign,
-            &self.suite.apply(&self.files, options.out.as_deref())?,
+            &self
+                .suite
+                .apply(&self.files, self.default_engine, options.out.as_deref())?,
         )?;
         if let Some(hint) = self.options.seeds.and_then(SeedsArg::hint) {
             say(&hint);

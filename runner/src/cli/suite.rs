@@ -1,18 +1,20 @@
-//! `--load` and `--check`: they become a scenario that includes the given file.
+//! `--load`, `--check` and `--engine`: they become a scenario that includes the given file.
 
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
 use chaosrun_simulator::internal::{NodeBuilder, relative_path};
+use clap::ValueEnum;
 use miette::Diagnostic;
 use thiserror::Error;
 
 use super::{Exit, Failure, OrExit, files};
 use crate::artifact::DEFAULT_OUTPUT_DIR;
+use crate::boot::MachineEngine;
 use crate::scenario::load_found;
 
-const HEADER: &str = "Written for `--load` and `--check`. Findings include this file.";
+const HEADER: &str = "Written for options of the command line. Findings include this file.";
 
 #[derive(Debug, clap::Args)]
 pub(super) struct SuiteArgs {
@@ -26,10 +28,10 @@ pub(super) struct SuiteArgs {
 
 #[derive(Debug, Error, Diagnostic)]
 enum SuiteError {
-    #[error("`--load` and `--check` {0}")]
+    #[error("`--load`, `--check` and `--engine` {0}")]
     #[diagnostic(
         code(chaosrun::run::suite),
-        help("`x-chaosrun` in a Compose file says the same")
+        help("a scenario has keys of the same names, and a Compose file has `x-chaosrun`")
     )]
     Usage(&'static str),
     #[error("cannot write `{}`", path.display())]
@@ -53,10 +55,17 @@ fn service_and_command(text: &str) -> Result<(String, String), &'static str> {
 }
 
 impl SuiteArgs {
-    /// The files to load: `files`, or one that adds the commands to the only one of them.
-    pub fn apply(&self, files: &[PathBuf], out: Option<&Path>) -> Result<Vec<PathBuf>, Failure> {
+    /// The files to load: `files`, or one that adds the commands and the engine to the only one of them.
+    pub fn apply(
+        &self,
+        files: &[PathBuf],
+        engine: Option<MachineEngine>,
+        out: Option<&Path>,
+    ) -> Result<Vec<PathBuf>, Failure> {
         let file = match files {
-            _ if self.load.is_empty() && self.check.is_empty() => return Ok(files.to_vec()),
+            _ if self.load.is_empty() && self.check.is_empty() && engine.is_none() => {
+                return Ok(files.to_vec());
+            }
             _ if files::no_build() => {
                 Err(SuiteError::Usage("cannot be combined with `--no-build`"))
             }
@@ -80,7 +89,10 @@ impl SuiteArgs {
                     "it exists, and chaosrun has not written it",
                 ));
             }
-            fs::write(&path, self.scenario(name, &relative_path(file, &dir)))
+            fs::write(
+                &path,
+                self.scenario(name, &relative_path(file, &dir), engine),
+            )
         });
         written
             .map_err(|source| SuiteError::File {
@@ -91,7 +103,7 @@ impl SuiteArgs {
         Ok(vec![path])
     }
 
-    fn scenario(&self, name: &str, included: &Path) -> String {
+    fn scenario(&self, name: &str, included: &Path, engine: Option<MachineEngine>) -> String {
         let commands = [("load", &self.load), ("check", &self.check)]
             .into_iter()
             .flat_map(|(key, all)| {
@@ -99,10 +111,12 @@ impl SuiteArgs {
                     NodeBuilder::new(key).arg(&**command).prop("in", &**service)
                 })
             });
+        let engine = engine.and_then(|engine| engine.to_possible_value());
         NodeBuilder::new("scenario")
             .arg(name)
             .prop("schema", 1)
             .child(NodeBuilder::new("include").arg(included.to_string_lossy()))
+            .children(engine.map(|engine| NodeBuilder::new("engine").arg(engine.get_name())))
             .children(commands)
             .into_file(HEADER)
     }

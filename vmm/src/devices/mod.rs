@@ -6,6 +6,7 @@
 
 use crate::time::VirtTime;
 
+pub mod hpet;
 pub mod ioapic;
 pub mod lapic;
 pub mod pic;

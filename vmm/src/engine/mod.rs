@@ -35,6 +35,11 @@ pub enum EngineKind {
     Kvm,
 }
 
+/// The [caveat](Engine::caveats) of every machine on KVM.
+#[doc(hidden)]
+pub const HOST_COUNTER_CAVEAT: &str =
+    "RDTSC reads the host's time stamp counter: stock KVM can't trap it";
+
 /// Engine settings other than the CPU model.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EngineOptions {
@@ -115,7 +120,8 @@ pub enum EngineError {
     /// The watchdog stopped the guest at a nondeterministic point.
     #[error(
         "vCPU {vcpu} ran for {ran_ms} ms without an exit and was stopped at {rip:#x}; from here on the \
-         run is not deterministic"
+         run is not deterministic. On KVM, time stands still while a guest spins: use the exact engine or \
+         `--allow-nondeterminism`"
     )]
     NotDeterministic {
         /// The index of the vCPU.

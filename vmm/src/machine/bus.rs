@@ -8,11 +8,11 @@ use chaosrun_x86::{Bus, BusAccess, UserContext};
 use super::platform::{MachinePlatform, PlatformState};
 use crate::devices::pic::PicState;
 use crate::devices::pit::PitState;
-use crate::devices::reset::ResetState;
+use crate::devices::reset::{ResetState, pm1};
 use crate::devices::rtc::RtcState;
 use crate::devices::sdk::SdkState;
 use crate::devices::serial::SerialState;
-use crate::devices::{DeviceEffect, ioapic, lapic};
+use crate::devices::{DeviceEffect, hpet, ioapic, lapic};
 use crate::dlog::{BusTransfer, DlogEvent};
 use crate::ram::map;
 use crate::time::VirtTime;
@@ -21,6 +21,7 @@ use crate::time::VirtTime;
 enum MmioTarget {
     Lapic(u32),
     Ioapic(u32),
+    Hpet(u64),
     /// A virtio slot and the offset.
     Virtio(usize, u64),
 }
@@ -39,6 +40,12 @@ impl MachinePlatform {
             && offset < ioapic::PAGE_SIZE
         {
             return Some(MmioTarget::Ioapic(offset as u32));
+        }
+        if let Some(offset) = gpa.checked_sub(hpet::BASE)
+            && offset < hpet::SIZE
+            && self.tape.model().has_hpet()
+        {
+            return Some(MmioTarget::Hpet(offset));
         }
         let offset = gpa.checked_sub(map::VIRTIO_MMIO)?;
         let slot = usize::try_from(offset / map::VIRTIO_MMIO_STRIDE).ok()?;
@@ -122,6 +129,7 @@ impl Bus for MachinePlatform {
             Some(MmioTarget::Ioapic(offset)) => self.serve(at, |state, _, _| {
                 u64::from(state.ioapic.read(offset & !3)) >> (8 * (offset & 3))
             }),
+            Some(MmioTarget::Hpet(offset)) => hpet::read(offset, self.access_time(at)),
             Some(MmioTarget::Virtio(slot, offset)) => {
                 self.serve(at, |state, _, _| state.virtio.read(slot, offset, size))
             }
@@ -158,6 +166,7 @@ impl Bus for MachinePlatform {
             Some(MmioTarget::Virtio(slot, offset)) => self.serve(at, |state, _, effects| {
                 state.virtio.write(slot, offset, size, value, effects);
             }),
+            Some(MmioTarget::Hpet(_)) => {}
             Some(_) if !aligned => self.state.unclaimed += 1,
             Some(MmioTarget::Lapic(offset)) => self.serve(at, |state, now, effects| {
                 state.lapics[vcpu].write(offset, value as u32, now, effects);
@@ -171,9 +180,11 @@ impl Bus for MachinePlatform {
 
     fn read_port(&mut self, at: &mut BusAccess, port: u16, size: u8) -> u32 {
         let mut value = 0;
+        let has_pm1 = self.tape.model().has_hpet();
         for index in 0..u16::from(size.min(4)) {
-            let byte = self.serve(at, |state, now, effects| {
-                read_byte(state, port.wrapping_add(index), now, effects)
+            let byte = self.serve(at, |state, now, effects| match port.wrapping_add(index) {
+                port if has_pm1 && pm1::owns(port) => state.reset.read_pm1(port),
+                port => read_byte(state, port, now, effects),
             });
             value |= u32::from(byte) << (8 * index);
         }
@@ -203,9 +214,11 @@ impl Bus for MachinePlatform {
             });
             return;
         }
+        let has_pm1 = self.tape.model().has_hpet();
         for (index, byte) in (0..).zip(value.to_le_bytes()).take(size.into()) {
-            self.serve(at, |state, now, effects| {
-                write_byte(state, port.wrapping_add(index), byte, now, effects);
+            self.serve(at, |state, now, effects| match port.wrapping_add(index) {
+                port if has_pm1 && pm1::owns(port) => state.reset.write_pm1(port, byte, effects),
+                port => write_byte(state, port, byte, now, effects),
             });
         }
     }

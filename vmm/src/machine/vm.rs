@@ -70,6 +70,17 @@ fn boot_seed(config: &MachineConfig<'_>) -> [u8; 32] {
     seed
 }
 
+/// Enables all state components, as firmware may. QEMU 7.2's AMD-V does not intercept XSETBV, so KVM would
+/// undo the guest's own setting at the next exit, and Linux would stop saving SSE registers.
+fn preset_xcr0(engine: &mut dyn Engine, model: &CpuModel) -> Result<(), EngineError> {
+    for vcpu in 0..model.cpus {
+        let mut state = engine.state(vcpu)?;
+        state.xcr0 = model.cpuid(vcpu, 0xd, 0, false)[0].into();
+        engine.set_state(vcpu, &state)?;
+    }
+    Ok(())
+}
+
 impl Machine {
     /// Creates a machine and loads its kernel, without executing anything.
     ///
@@ -78,7 +89,8 @@ impl Machine {
     pub fn new(config: &MachineConfig<'_>) -> Result<Self, MachineError> {
         config.check_vcpus()?;
         let mut ram = GuestRam::new(config.memory)?;
-        let rsdp = acpi::install(&mut ram, config.vcpus, &config.virtio())?;
+        let adapts_to_kvm = config.engine == EngineKind::Kvm && config.tape.model().has_hpet();
+        let rsdp = acpi::install(&mut ram, config.vcpus, &config.virtio(), adapts_to_kvm)?;
         let source = BootSource {
             kernel: config.kernel,
             initrd: config.initrd,
@@ -90,6 +102,9 @@ impl Machine {
         let model = config.cpu_model();
         let mut engine =
             engine::build(config.engine, &model, &config.engine_options, &config.code)?;
+        if adapts_to_kvm {
+            preset_xcr0(&mut *engine, &model)?;
+        }
         let entry = booted.entry_state(engine.state(0)?);
         engine.set_state(0, &entry)?;
         Ok(Self::assemble(config, engine, ram, booted))

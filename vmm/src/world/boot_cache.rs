@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use chaosrun_x86::ProgramPages;
 
 use super::code_pool::CodeStorePool;
+use crate::engine::EngineKind;
 use crate::machine::{BootSnapshot, ImageId, MachineConfig, MachineError};
 use crate::model::MachineModel;
 
@@ -110,6 +111,13 @@ impl BootCache {
         self.1.clone()
     }
 
+    /// An image's id leaves out the engine, but only the exact engine can share its boots.
+    fn serving(&self, config: &MachineConfig<'_>) -> Option<&Arc<BootCacheInner>> {
+        self.0
+            .as_ref()
+            .filter(|_| config.engine == EngineKind::Exact)
+    }
+
     /// The boot snapshot of `image`, recorded now if necessary. `None` if the cache is disabled or
     /// the image cannot have one.
     pub(super) fn snapshot(
@@ -117,7 +125,7 @@ impl BootCache {
         config: &MachineConfig<'_>,
         image: ImageId,
     ) -> Option<Arc<BootSnapshot>> {
-        let inner = self.0.as_ref()?;
+        let inner = self.serving(config)?;
         let snapshot = inner.get(config, image);
         inner.begun.fetch_add(snapshot.is_some().into(), Relaxed);
         snapshot
@@ -126,7 +134,7 @@ impl BootCache {
     /// Loads or records a boot snapshot ahead of use, unless another thread has claimed it. Threads
     /// that need the same images thus split them instead of queuing for each.
     pub(super) fn prepare(&self, config: &MachineConfig<'_>, image: ImageId) {
-        if let Some(inner) = &self.0
+        if let Some(inner) = self.serving(config)
             && !inner.slot(config, image).is_claimed.swap(true, Relaxed)
         {
             inner.get(config, image);

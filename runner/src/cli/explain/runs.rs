@@ -58,9 +58,9 @@ codes! {
         "An interrupt, the wall-clock limit or a memory shortage ended the run. Its report covers \
          only the time until then.",
         "Raise `wall-limit` or free memory, as the message indicates, and run again.";
-    "run::suite", "cannot apply `--load` or `--check`",
+    "run::suite", "cannot apply `--load`, `--check` or `--engine`",
         "These options need exactly one scenario or Compose file, and a writable output directory.",
-        "Give one file, or write `load` and `check` into each scenario.";
+        "Give one file, or write `load`, `check` and `engine` into each scenario.";
     "run::too_many", "too many runs",
         "The seed range has more than a million seeds.",
         "Use a smaller range.";

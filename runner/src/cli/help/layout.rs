@@ -138,7 +138,7 @@ const LAYOUTS: &[(&str, &[Section], &str)] = &[
             REPORTS,
             (
                 "Execution",
-                "jobs replay boot interpret allow-nondeterminism no-build no-sandbox",
+                "jobs replay boot engine interpret allow-nondeterminism no-build no-sandbox",
             ),
         ],
         "",

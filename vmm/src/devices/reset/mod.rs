@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::DeviceEffect;
 
+pub(crate) mod pm1;
 #[cfg(test)]
 mod tests;
 
@@ -50,7 +51,8 @@ const FLOATING: u8 = 0xff;
 pub struct ResetState {
     /// The reset control register.
     control: u8,
-    /// SLEEP_CONTROL_REG without SLP_EN, which is write-only.
+    /// SLEEP_CONTROL_REG without SLP_EN, which is write-only. A guest that is shown the [`pm1`] registers
+    /// instead keeps the upper byte of their enable register here.
     sleep_control: u8,
 }
 

@@ -82,6 +82,8 @@ fn leaf(model: &CpuModel, id: u32, function: u32, index: u32) -> [u32; 4] {
             registers[1] &= !NOT_OF_ALL_HOSTS[0];
             registers[2] &= !NOT_OF_ALL_HOSTS[1];
         }
+        // Not every host has XSAVEC, and what XSAVEOPT writes depends on when the host last interrupted.
+        0xd if index == 1 => registers = [0; 4],
         0x8000_0001 => registers[3] &= !RDTSCP,
         _ => {}
     }
@@ -234,6 +236,9 @@ mod tests {
         let model = CpuModel::v3();
         assert_eq!(extras(model.cpuid(0, 7, 0, false)), [1; 3]);
         assert_eq!(extras(leaf(&model, 0, 7, 0)), [0; 3]);
+        // XSAVEOPT, XSAVEC and XGETBV with ECX = 1.
+        assert_ne!(model.cpuid(0, 0xd, 1, false)[0], 0);
+        assert_eq!(leaf(&model, 0, 0xd, 1)[0], 0);
     }
 
     #[test]

@@ -1,5 +1,4 @@
-//! The KVM engine: the host CPU executes the guest, while all devices stay in user space. It has
-//! not been tested with Linux guests.
+//! The KVM engine: the host CPU executes the guest, while all devices stay in user space.
 //!
 //! It uses no in-kernel interrupt controller, timer or clock, so every access to a device, an
 //! emulated MSR or an interrupt controller exits. Exits are the only countable events, so they
@@ -190,7 +189,7 @@ impl Engine for KvmEngine {
     }
 
     fn caveats(&self) -> Vec<String> {
-        let mut caveats: Vec<String> = probe::NATIVE.iter().map(|&line| line.to_owned()).collect();
+        let mut caveats = vec![super::HOST_COUNTER_CAVEAT.to_owned()];
         let late: u64 = self.vcpus.iter().map(|vcpu| vcpu.counters.late_stops).sum();
         if late > 0 {
             caveats.push(format!(

@@ -3,6 +3,8 @@
 //! KVM holds the general and special registers, x87, SSE and AVX state, the debug registers and a
 //! few MSRs. The engine holds the rest: progress, activity state and the other MSRs.
 
+use std::sync::LazyLock;
+
 use chaosrun_x86::{CpuState, SegmentRegister, TableRegister};
 use kvm_bindings::{
     KVM_VCPUEVENT_VALID_NMI_PENDING, KVM_VCPUEVENT_VALID_SHADOW, KVM_X86_SHADOW_INT_MOV_SS,
@@ -16,6 +18,9 @@ use super::{fpu, host::errno_message, msr};
 /// The IA32_APIC_BASE given to KVM, only so that it assumes a local APIC. The machine emulates the
 /// real one.
 const APIC_BASE: u64 = 0xfee0_0800;
+const TSS_BUSY: u8 = 2;
+/// EFER.LMA.
+const LONG_MODE_ACTIVE: u64 = 1 << 10;
 /// The interrupt shadows of [`CpuState::interrupt_shadow`].
 const AFTER_STI: u8 = 1;
 const AFTER_MOV_SS: u8 = 2;
@@ -150,6 +155,9 @@ fn load_sregs(sregs: &kvm_sregs, state: &mut CpuState) {
     state.segments = kvm.map(segment_from);
     state.ldtr = segment_from(&sregs.ldt);
     state.tr = segment_from(&sregs.tr);
+    if host_has_amd_v() && state.tr.access != 0 {
+        state.tr.access |= u16::from(TSS_BUSY);
+    }
     state.gdtr = table_from(&sregs.gdt);
     state.idtr = table_from(&sregs.idt);
     state.cr0 = sregs.cr0;
@@ -159,8 +167,24 @@ fn load_sregs(sregs: &kvm_sregs, state: &mut CpuState) {
     state.msrs.efer = sregs.efer;
 }
 
+fn host_has_amd_v() -> bool {
+    static HAS: LazyLock<bool> =
+        LazyLock::new(|| core::arch::x86_64::__cpuid(0x8000_0001).ecx & 1 << 2 != 0);
+    *HAS
+}
+
 fn store_sregs(state: &CpuState, boots: bool) -> kvm_sregs {
-    let [es, cs, ss, ds, fs, gs] = state.segments.each_ref().map(segment_to);
+    let [es, cs, mut ss, ds, fs, gs] = state.segments.each_ref().map(segment_to);
+    // KVM takes the privilege level from SS, which SYSRET can leave unusable on AMD.
+    if ss.unusable != 0 {
+        ss.dpl = (ss.selector & 3) as u8;
+    }
+    let mut tr = segment_to(&state.tr);
+    // AMD-V keeps the task register available, and KVM adds the busy bit when it is read. With a busy one,
+    // QEMU's AMD-V refuses all port accesses from user mode.
+    if host_has_amd_v() {
+        tr.type_ &= !TSS_BUSY;
+    }
     kvm_sregs {
         cs,
         ds,
@@ -168,7 +192,7 @@ fn store_sregs(state: &CpuState, boots: bool) -> kvm_sregs {
         fs,
         gs,
         ss,
-        tr: segment_to(&state.tr),
+        tr,
         ldt: segment_to(&state.ldtr),
         gdt: table_to(&state.gdtr),
         idt: table_to(&state.idtr),
@@ -222,8 +246,16 @@ pub(super) fn store(fd: &VcpuFd, state: &CpuState, boots: bool) -> Result<(), St
     if state.pending_breakpoints != 0 {
         return Err("KVM can't represent breakpoints that are pending after MOV SS".to_owned());
     }
-    fd.set_sregs(&store_sregs(state, boots))
-        .map_err(errno_message)?;
+    // Older kernels flush the TLB only if the paging state changes, but RAM may hold other page tables now.
+    let sregs = store_sregs(state, boots);
+    let other_root = kvm_sregs {
+        cr3: sregs.cr3 ^ 0x1000,
+        ..sregs
+    };
+    if state.msrs.efer & LONG_MODE_ACTIVE != 0 {
+        fd.set_sregs(&other_root).map_err(errno_message)?;
+    }
+    fd.set_sregs(&sregs).map_err(errno_message)?;
     fd.set_regs(&store_regs(state)).map_err(errno_message)?;
     let mut xcrs = kvm_xcrs {
         nr_xcrs: 1,

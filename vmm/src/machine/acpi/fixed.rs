@@ -1,11 +1,12 @@
-//! The tables of fixed layout: FADT (ACPI 6.5, 5.2.9) and MADT (5.2.12).
+//! The tables of fixed layout: FADT (ACPI 6.5, 5.2.9), MADT (5.2.12) and HPET.
 
 use acpi_tables::fadt::{FADTBuilder, Flags};
 use acpi_tables::gas::{AccessSize, AddressSpace, GAS};
 use acpi_tables::sdt::Sdt;
 
 use super::{OEM_ID, OEM_REVISION, OEM_TABLE, bytes_of};
-use crate::devices::{ioapic, lapic, reset, rtc};
+use crate::devices::reset::pm1;
+use crate::devices::{hpet, ioapic, lapic, reset, rtc};
 use crate::ram::map;
 
 /// The ID of the I/O APIC, which no local APIC has.
@@ -41,18 +42,24 @@ fn port(port: u16) -> GAS {
 }
 
 /// The fixed description table, which points at the DSDT.
-pub(super) fn fadt(dsdt: u64) -> Vec<u8> {
+pub(super) fn fadt(dsdt: u64, is_reduced: bool) -> Vec<u8> {
     let mut fadt = FADTBuilder::new(OEM_ID, OEM_TABLE, OEM_REVISION)
         .dsdt_64(dsdt)
-        .flag(Flags::HwReducedAcpi)
         .flag(Flags::ResetRegSup)
         .flag(Flags::Wbinvd)
         .flag(Flags::PwrButton)
         .flag(Flags::SlpButton);
     fadt.reset_reg = port(reset::RESET_PORT);
     fadt.reset_value = reset::RESET_VALUE;
-    fadt.sleep_control_reg = port(reset::SLEEP_CONTROL_PORT);
-    fadt.sleep_status_reg = port(reset::SLEEP_STATUS_PORT);
+    if is_reduced {
+        fadt = fadt.flag(Flags::HwReducedAcpi);
+        fadt.sleep_control_reg = port(reset::SLEEP_CONTROL_PORT);
+        fadt.sleep_status_reg = port(reset::SLEEP_STATUS_PORT);
+    } else {
+        fadt.sci_int = pm1::SCI_IRQ.into();
+        (fadt.pm1a_evt_blk, fadt.pm1_evt_len) = (u32::from(pm1::EVENT_PORT).into(), 4);
+        (fadt.pm1a_cnt_blk, fadt.pm1_cnt_len) = (u32::from(pm1::CONTROL_PORT).into(), 2);
+    }
     fadt.century = rtc::CENTURY;
     fadt.iapc_boot_arch = BOOT_ARCH.into();
     bytes_of(&fadt.finalize())
@@ -89,6 +96,15 @@ pub(super) fn madt(vcpus: u32) -> Vec<u8> {
         &[&[EVERY_PROCESSOR], &conforming, &[lint]],
     ));
     bytes_of(&madt)
+}
+
+/// The location of the HPET (IA-PC HPET specification 1.0a, 3.2.4).
+pub(super) fn hpet() -> Vec<u8> {
+    let mut table = Sdt::new(*b"HPET", 56, 1, OEM_ID, OEM_TABLE, OEM_REVISION);
+    table.write_u32(36, hpet::BLOCK_ID);
+    // The address space at offset 40 stays 0, which is memory.
+    table.write_u64(44, hpet::BASE);
+    bytes_of(&table)
 }
 
 /// An entry of the MADT: its kind, its length and its fields.

@@ -1,7 +1,8 @@
-//! The ACPI tables that describe the machine to the guest: RSDP, XSDT, FADT, MADT and DSDT.
+//! The ACPI tables that describe the machine to the guest: RSDP, XSDT, FADT, MADT, DSDT and HPET.
 //!
 //! The machine is *hardware-reduced* (ACPI 6.5, 4.1): its only ACPI registers are those for sleep
-//! and reset, so power-off and reset are single port writes.
+//! and reset, so power-off and reset are single port writes. Linux ignores the HPET of such a
+//! machine, so one that shows its HPET has the PM1 registers instead.
 
 mod dsdt;
 mod fixed;
@@ -53,6 +54,7 @@ pub(super) fn install(
     ram: &mut GuestRam,
     vcpus: u32,
     virtio: &[VirtioSlot],
+    has_hpet: bool,
 ) -> Result<u64, AcpiError> {
     if let Some(slot) = virtio
         .iter()
@@ -60,7 +62,7 @@ pub(super) fn install(
     {
         return Err(AcpiError::VirtioIndex { index: slot.index });
     }
-    let bytes = tables(vcpus, virtio);
+    let bytes = tables(vcpus, virtio, has_hpet);
     let room = (map::ACPI_TABLES_END - map::ACPI_TABLES) as usize;
     if bytes.len() > room || !ram.write(map::ACPI_TABLES, &bytes) {
         return Err(AcpiError::TooLarge {
@@ -72,14 +74,17 @@ pub(super) fn install(
 }
 
 /// The memory image of all tables, to be placed at [`map::ACPI_TABLES`].
-fn tables(vcpus: u32, virtio: &[VirtioSlot]) -> Vec<u8> {
+fn tables(vcpus: u32, virtio: &[VirtioSlot], has_hpet: bool) -> Vec<u8> {
     let mut area = vec![0; Rsdp::len()];
     let dsdt = append(&mut area, &dsdt::dsdt(virtio));
-    let fadt = append(&mut area, &fixed::fadt(dsdt));
+    let fadt = append(&mut area, &fixed::fadt(dsdt, !has_hpet));
     let madt = append(&mut area, &fixed::madt(vcpus));
     let mut xsdt = XSDT::new(OEM_ID, OEM_TABLE, OEM_REVISION);
     xsdt.add_entry(fadt);
     xsdt.add_entry(madt);
+    if has_hpet {
+        xsdt.add_entry(append(&mut area, &fixed::hpet()));
+    }
     let xsdt = append(&mut area, &bytes_of(&xsdt));
     let rsdp = bytes_of(&Rsdp::new(OEM_ID, xsdt));
     area[..rsdp.len()].copy_from_slice(&rsdp);
@@ -152,13 +157,13 @@ mod tests {
     fn checksums_and_pointers_are_right_for_every_machine() {
         for vcpus in 1..=8 {
             let slots: Vec<_> = (0..vcpus).map(|index| VirtioSlot { index }).collect();
-            walk(&tables(vcpus, &slots));
+            walk(&tables(vcpus, &slots, vcpus == 1));
         }
     }
 
     #[test]
     fn fadt_is_hardware_reduced_with_reset_and_sleep_registers() {
-        let (fadt, ..) = walk(&tables(1, &[]));
+        let (fadt, ..) = walk(&tables(1, &[], false));
         let flags = u32_at(&fadt, 112);
         assert_eq!(flags & (1 << 20 | 1 << 10), 1 << 20 | 1 << 10);
         // Address space 1 is I/O; the address follows four bytes into the structure.
@@ -170,7 +175,7 @@ mod tests {
 
     #[test]
     fn madt_lists_every_vcpu_the_ioapic_and_the_timer_override() {
-        let (_, madt, _) = walk(&tables(3, &[]));
+        let (_, madt, _) = walk(&tables(3, &[], false));
         assert_eq!(u32_at(&madt, 36), 0xfee0_0000);
         let mut entries = Vec::new();
         let mut at = 44;
@@ -190,12 +195,12 @@ mod tests {
     #[test]
     fn dsdt_has_power_off_serial_clock_and_the_virtio_devices_asked_for() {
         let contains = |dsdt: &[u8], text: &[u8]| dsdt.windows(text.len()).any(|w| w == text);
-        let (.., plain) = walk(&tables(1, &[]));
+        let (.., plain) = walk(&tables(1, &[], false));
         assert!(
             contains(&plain, b"_S5_") && contains(&plain, b"COM1") && contains(&plain, b"RTC_")
         );
         assert!(!contains(&plain, b"LNRO0005"));
-        let (.., dsdt) = walk(&tables(1, &[VirtioSlot { index: 2 }]));
+        let (.., dsdt) = walk(&tables(1, &[VirtioSlot { index: 2 }], false));
         assert!(contains(&dsdt, b"LNRO0005"));
         assert!(contains(&dsdt, &0xd000_2000u32.to_le_bytes()));
     }
@@ -204,10 +209,10 @@ mod tests {
     fn most_virtio_devices_fit_and_one_more_is_refused() {
         let mut ram = GuestRam::new(4 << 20).unwrap();
         let mut slots: Vec<_> = (0..64).map(|index| VirtioSlot { index }).collect();
-        assert_eq!(install(&mut ram, 8, &slots), Ok(map::ACPI_TABLES));
+        assert_eq!(install(&mut ram, 8, &slots, true), Ok(map::ACPI_TABLES));
         slots.push(VirtioSlot { index: 64 });
         assert_eq!(
-            install(&mut ram, 8, &slots),
+            install(&mut ram, 8, &slots, true),
             Err(AcpiError::VirtioIndex { index: 64 })
         );
     }

@@ -1,7 +1,7 @@
 //! Probe of KVM's dirty page log.
 
 use super::vm::{ProbeOutcome, ProbeVm, guest};
-use super::{answer, good};
+use super::{answer, good, limited};
 use crate::engine::kvm::host::KvmHostError;
 use crate::engine::probe::{BlockedFeature, ProbeGrade, ProbeResult};
 
@@ -27,19 +27,45 @@ fn pages() -> Result<Vec<u64>, KvmHostError> {
     Ok(pages.filter(|page| *page >= 0x100).collect())
 }
 
-/// Checks that the log has exactly the written pages.
+const WRITTEN: [u64; 3] = [0x100, 0x103, 0x104];
+
+/// Checks that the log has the written pages.
 pub(super) fn dirty() -> ProbeResult {
-    match pages() {
-        Err(error) => error.into(),
-        Ok(pages) if pages == [0x100, 0x103, 0x104] => good(
+    pages().map_or_else(ProbeResult::from, |pages| judge(&pages))
+}
+
+fn judge(pages: &[u64]) -> ProbeResult {
+    let measured = format!("pages 100, 103 and 104 were written, the log has {pages:x?}");
+    if pages == WRITTEN {
+        good(
             "exactly the pages that were written",
             "state hashes and snapshots only process changed pages",
-        ),
-        Ok(pages) => answer(
+        )
+    } else if WRITTEN.iter().all(|page| pages.contains(page)) {
+        limited(
+            measured,
+            "state hashes and snapshots also process unchanged pages",
+        )
+    } else {
+        answer(
             ProbeGrade::Bad,
-            format!("pages 100, 103 and 104 were written, the log has {pages:x?}"),
+            measured,
             "state hashes and snapshots would be wrong",
             &[BlockedFeature::Everything],
-        ),
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_missing_page_rules_the_host_out() {
+        assert_eq!(judge(&[0x100, 0x103, 0x104, 0x200]).blocks, []);
+        assert_eq!(
+            judge(&[0x100, 0x103, 0x200]).blocks,
+            [BlockedFeature::Everything]
+        );
     }
 }

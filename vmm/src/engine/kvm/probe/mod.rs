@@ -15,10 +15,6 @@ use std::sync::OnceLock;
 
 use crate::engine::probe::{BlockedFeature, HostProbe, ProbeGrade, ProbeResult};
 
-/// Host state that reaches a guest on this engine on every host; reported as caveats.
-pub(super) const NATIVE: [&str; 1] =
-    ["RDTSC reads the host's time stamp counter: stock KVM can't trap it"];
-
 fn answer(
     grade: ProbeGrade,
     measured: String,

@@ -25,17 +25,11 @@ guest!(
     "jnz 2b",
     "out 0x10, al"
 );
-guest!(
-    user_loop,
-    "mov ecx, 50000000",
-    "2: dec ecx",
-    "jnz 2b",
-    "ud2"
-);
+guest!(user_loop, "mov ecx, 2000000", "2: dec ecx", "jnz 2b", "ud2");
 
 /// Loop iterations of the two guests.
 const KERNEL_PASSES: u64 = 100_000;
-const USER_PASSES: u64 = 50_000_000;
+const USER_PASSES: u64 = 2_000_000;
 const EXITS: u32 = 2_000;
 /// Loop iterations per second below which the host is assumed to emulate the code.
 const EMULATED: u64 = 50_000_000;
@@ -123,11 +117,9 @@ pub(super) fn kernel() -> ProbeResult {
     match kernel_rate() {
         Err(error) => error.into(),
         Ok(Some(rate)) if rate >= EMULATED => good(pace(rate), "kernel code runs natively"),
-        Ok(Some(rate)) => answer(
-            ProbeGrade::Bad,
+        Ok(Some(rate)) => limited(
             pace(rate),
-            "kernel code is emulated: a kernel takes minutes to boot, if it boots at all",
-            &[BlockedFeature::Linux],
+            "kernel code is emulated: a kernel takes minutes to boot",
         ),
         Ok(None) => answer(
             ProbeGrade::Bad,
