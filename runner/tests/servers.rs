@@ -389,7 +389,13 @@ mod found {
         );
         assert_fails("tdb", &[("tdb", "beyond eof")]);
         assert_fails("vim", &[("vim", "the text is lost")]);
-        assert_fails("xapian", &[("unsynced-rename", "Block overwritten"), ("creation", "DatabaseNotFoundError")]);
+        assert_fails(
+            "xapian",
+            &[
+                ("unsynced-rename", "Block overwritten"),
+                ("creation", "DatabaseNotFoundError"),
+            ],
+        );
     }
 
     #[test]
