@@ -18,7 +18,7 @@ TIME_LIMIT_S = 2 * 3600
 
 INIT = """#!/busybox sh
 set -e
-/busybox mkdir -p /bin /proc /lower /changes /root
+/busybox mkdir -p /bin /proc /lower /changes /merged
 /busybox --install -s /bin
 mount -t proc proc /proc
 for module in /modules/*; do insmod "$module"; done
@@ -26,13 +26,13 @@ nine=trans=virtio,version=9p2000.L,msize=512000
 mount -t 9p -o "$nine,ro,cache=loose" host /lower
 mount -t tmpfs changes /changes
 mkdir /changes/upper /changes/work
-mount -t overlay -o lowerdir=/lower,upperdir=/changes/upper,workdir=/changes/work root /root
-mount -t proc proc /root/proc
-mount -t sysfs sys /root/sys
-mount -t devtmpfs dev /root/dev
-mount -t 9p -o "$nine" folder "/root$folder"
+mount -t overlay -o lowerdir=/lower,upperdir=/changes/upper,workdir=/changes/work root /merged
+mount -t proc proc /merged/proc
+mount -t sysfs sys /merged/sys
+mount -t devtmpfs dev /merged/dev
+mount -t 9p -o "$nine" folder "/merged$folder"
 # The pipe keeps progress bars out of the log.
-(chroot /root /bin/bash "$folder/script.sh" && touch "/root$folder/finished") 2>&1 | cat
+(chroot /merged /bin/bash "$folder/script.sh" && touch "/merged$folder/finished") 2>&1 | cat
 poweroff -f
 """
 
