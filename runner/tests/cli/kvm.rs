@@ -153,7 +153,7 @@ fn linux_is_refused_where_kvm_cannot_run_it() {
     let dir = TestDir::new();
     let report = doctor(&dir);
     if report["runs_linux"] == true {
-        not_checked(HostFeature::Kvm, "this host's KVM runs Linux");
+        not_checked(HostFeature::LimitedKvm, "this host's KVM runs Linux");
         return;
     }
     let guest = dir.guest(&[bare::power_off(), b"Linux version 6.12".to_vec()]);
@@ -272,7 +272,7 @@ fn a_linux_plan_is_refused_where_kvm_cannot_run_it() {
     let dir = TestDir::new();
     let report = doctor(&dir);
     if report["runs_linux"] == true {
-        not_checked(HostFeature::Kvm, "this host's KVM runs Linux");
+        not_checked(HostFeature::LimitedKvm, "this host's KVM runs Linux");
         return;
     }
     // If KVM is missing or not accessible, the message is a different one.

@@ -9,6 +9,8 @@ pub enum HostFeature {
     Kvm,
     /// Landlock of Linux 6.7 or later.
     Landlock,
+    /// No KVM, or one that cannot run Linux.
+    LimitedKvm,
     /// The privileges and tracepoints that `chaosrun trace` needs.
     Tracing,
 }
