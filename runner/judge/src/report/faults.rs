@@ -29,8 +29,6 @@ pub struct FaultSpan {
     pub to: Option<u64>,
     /// The fault's parameters, formatted for display.
     pub about: String,
-    /// The fault as a sentence.
-    pub description: String,
     /// The reason why the fault had no effect on a node, if that happened.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub nothing: Option<String>,
@@ -112,7 +110,6 @@ fn span(fault: &InjectedFault, nodes: Vec<usize>, from: u64, to: Option<u64>) ->
         from,
         to,
         about: text::line(&about.join(" · "), MAX_CHARS),
-        description: text::line(&fault.in_words(None), MAX_CHARS),
         nothing: None,
     }
 }

@@ -21,7 +21,7 @@
  */
 
 /**
- * @typedef {{ from: number, to: ?number, name: string, nodes: number[], description: string }} FaultSpan
+ * @typedef {{ from: number, to: ?number, name: string, nodes: number[] }} FaultSpan
  * @typedef {{ rows: NodeRequest[], left_out: number, nodes: string[], faults: FaultSpan[] }} Traffic
  * @typedef {{ nodes: string[], faults: { spans: FaultSpan[] }, requests: Traffic }} TrafficTimeline
  */

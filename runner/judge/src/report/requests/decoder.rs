@@ -2,6 +2,7 @@
 
 use std::fmt::Debug;
 use std::hash::{DefaultHasher, Hasher};
+use std::panic::{RefUnwindSafe, UnwindSafe};
 
 use super::{http, mysql, postgres, redis};
 
@@ -96,8 +97,8 @@ impl MessageText {
     }
 }
 
-/// The decoder of both directions of one connection.
-pub(super) trait Decoder: Debug + Send + Sync {
+/// The decoder of both directions of one connection. The public `RunTimeline` has its auto traits.
+pub(super) trait Decoder: Debug + Send + Sync + UnwindSafe + RefUnwindSafe {
     fn protocol(&self) -> &'static str;
 
     /// Decodes the start of `bytes`, which is not empty. It must not change `text` if it waits.
