@@ -112,7 +112,7 @@ impl MachineModel {
     }
 
     /// Whether there is an [HPET counter](crate::devices::hpet), and the ACPI registers that Linux needs to
-    /// use it. Only guests on KVM are told of them.
+    /// use it. The ACPI tables declare them only on KVM.
     pub const fn has_hpet(self) -> bool {
         !matches!(self, Self::V1 | Self::V2)
     }
