@@ -2,7 +2,7 @@
 //! applied directly to the guest operands.
 
 use super::access::MemAccess;
-use super::emit::{Emitter, RCX, RDX, dest_register, pinned_whole};
+use super::emit::{Emitter, RCX, RDX};
 use super::encode::HostOperand;
 use crate::lower::OperandForm;
 
@@ -142,7 +142,7 @@ impl Emitter<'_> {
         size: u64,
         change: impl FnOnce(&mut Self, HostOperand),
     ) {
-        if let Some(pinned) = pinned_whole(register) {
+        if let Some(pinned) = self.pinned_whole(register) {
             return change(self, HostOperand::Host(pinned));
         }
         self.get(RDX, register, size);
@@ -197,7 +197,7 @@ impl Emitter<'_> {
 
     /// Zeroes a guest register.
     pub(super) fn zero(&mut self, dst: u8, flags: bool) {
-        let host = dest_register(dst, 8, RDX);
+        let host = self.dest_register(dst, 8, RDX);
         self.instruction(4, &[0x31], host, HostOperand::Host(host));
         self.put(dst, host, 8);
         if flags {

@@ -53,7 +53,7 @@ pub(super) fn compile(
         entry: emitter.entry(),
     };
     let jit_ops = select_ops(ops, request.code);
-    let liveness = liveness::analyze(&jit_ops, ops, &|_| false);
+    let liveness = liveness::analyze(&jit_ops, ops, &[]);
     emitter.begin(request);
     let compiled_ops = emitter.body(&jit_ops, &liveness, buffers.1);
     let fallback =
@@ -186,7 +186,8 @@ impl Emitter<'_> {
         jit_ops: &[Option<JitOp>],
         flag_liveness: FlagLiveness,
     ) -> usize {
-        self.flags_in_host &= jit_ops[index].is_some_and(JitOp::preserves_host_flags);
+        self.flags_in_host &=
+            self.host_flags.preserves || jit_ops[index].is_some_and(JitOp::preserves_host_flags);
         if let Some(run) = StackRun::at_start(&jit_ops[index..], &self.ops[index..]) {
             self.stack_run(index, run);
             return run.len();

@@ -10,10 +10,10 @@ use dynasmrt::{DynasmApi, VecAssembler};
 
 use super::access::MemAccess;
 use super::encode::{self, HostOperand};
-use super::pinned::pinned_register;
+use super::pinned::RegisterMap;
 use super::state::JitFeature;
 use super::stubs::SharedStubs;
-use super::trace::SharedLookup;
+use super::trace::{HostFlagUse, SharedLookup};
 use super::{PatchSite, field};
 use crate::cpu::{seg, slot};
 use crate::memory::PAGE_SIZE;
@@ -146,8 +146,10 @@ pub(super) struct Emitter<'a> {
     pub lookups: &'a [Option<SharedLookup>],
     /// The number of the cached host pointer that RAX currently holds.
     pub in_rax: Option<u8>,
-    /// Whether the op's flags are used only by a branch that reads the host flags, and so need not
-    /// be stored.
+    pub registers: RegisterMap,
+    /// The op's part in passing flags within a trace.
+    pub host_flags: HostFlagUse,
+    /// Whether the op's flags are read only from the host flags, and so need not be stored.
     pub skip_flag_store: bool,
     /// The ops being compiled.
     pub ops: &'a [Op],
@@ -184,6 +186,8 @@ impl<'a> Emitter<'a> {
             counter: None,
             lookups: &[],
             in_rax: None,
+            registers: RegisterMap::DEFAULT,
+            host_flags: HostFlagUse::default(),
             skip_flag_store: false,
             ops,
             jumps: Vec::with_capacity(8 + ops.len()),
@@ -201,10 +205,29 @@ impl<'a> Emitter<'a> {
         self.asm.offset().0
     }
 
+    /// The host register pinned to the guest register that contains byte offset `offset`, if any.
+    fn pinned_register(&self, offset: u8) -> Option<u8> {
+        self.registers.host(usize::from(offset / 8))
+    }
+
+    /// Like [`Self::pinned_register`], but `None` for a high byte register.
+    pub(super) fn pinned_whole(&self, offset: u8) -> Option<u8> {
+        self.pinned_register(offset)
+            .filter(|_| offset.is_multiple_of(8))
+    }
+
+    /// The best host register in which to compute `size` bytes for guest register `to`: its pinned
+    /// register if possible, otherwise `scratch`.
+    pub(super) fn dest_register(&self, to: u8, size: u64, scratch: u8) -> u8 {
+        self.pinned_whole(to)
+            .filter(|_| size >= 4)
+            .unwrap_or(scratch)
+    }
+
     /// Returns the host operand that holds the guest register (or high byte register) at byte
     /// offset `from`.
     pub(super) fn guest_operand(&mut self, from: u8) -> HostOperand {
-        match pinned_register(from) {
+        match self.pinned_register(from) {
             None => slot_of(from),
             Some(host) if from.is_multiple_of(8) => HostOperand::Host(host),
             Some(host) => {
@@ -230,7 +253,7 @@ impl<'a> Emitter<'a> {
     /// Returns a host register whose low `size` bytes hold the guest register: its pinned register,
     /// or `scratch` after a load.
     pub(super) fn source(&mut self, from: u8, size: u64, scratch: u8) -> u8 {
-        pinned_whole(from).unwrap_or_else(|| {
+        self.pinned_whole(from).unwrap_or_else(|| {
             self.get(scratch, from, size);
             scratch
         })
@@ -239,7 +262,7 @@ impl<'a> Emitter<'a> {
     /// Writes `host` to a guest register. For a 4-byte write, the upper half of `host` must be
     /// zero.
     pub(super) fn put(&mut self, to: u8, host: u8, size: u64) {
-        match pinned_register(to) {
+        match self.pinned_register(to) {
             None => self.save(host, if size == 4 { 8 } else { size }, slot_of(to)),
             Some(own) if !to.is_multiple_of(8) => {
                 let feature = self.guest_operand(to);
@@ -426,16 +449,4 @@ impl<'a> Emitter<'a> {
 /// The location of a guest register, or part of one, in the `Cpu` struct.
 fn slot_of(offset: u8) -> HostOperand {
     HostOperand::At(field::CPU, field::register(offset).into())
-}
-
-/// The pinned host register for the guest register at a byte offset. `None` if it is not pinned or
-/// is a high byte register.
-pub(super) fn pinned_whole(offset: u8) -> Option<u8> {
-    pinned_register(offset).filter(|_| offset.is_multiple_of(8))
-}
-
-/// The best host register in which to compute `size` bytes for guest register `to`: its pinned
-/// register if possible, otherwise `scratch`.
-pub(super) fn dest_register(to: u8, size: u64, scratch: u8) -> u8 {
-    pinned_whole(to).filter(|_| size >= 4).unwrap_or(scratch)
 }

@@ -30,9 +30,8 @@ impl Emitter<'_> {
         match from {
             RegOrMem::Register(register) => self.get(host, register, size),
             RegOrMem::Memory(op) => {
-                self.address(&op, true);
-                self.translate(index, MemAccess::Read, size);
-                self.read(host, size);
+                let operand = self.operand(index, MemOperand::new(op, MemAccess::Read, size));
+                self.load(host, size, operand);
             }
         }
     }
@@ -176,18 +175,33 @@ impl Emitter<'_> {
         self.put(dst, sum, 4);
     }
 
-    /// Emits ADOX or ADCX using ADC, so that the host need not support ADX. In the
-    /// [stored flags](super::eflags), OF and CF are bit 0 of separate bytes, so the two carry chains
-    /// do not depend on each other.
+    /// Emits ADOX or ADCX.
     pub(super) fn add_by_flag(
         &mut self,
         index: usize,
         overflow: bool,
         (dst, from): (u8, RegOrMem),
         size: u64,
+        flags: bool,
     ) {
         self.require(index, JitFeature::V3);
         self.load_operand(index, RCX, from, size);
+        if self.host_flags.consumes || self.host_flags.produces {
+            if !self.flags_in_host {
+                self.restore_flags();
+            }
+            let sum = self.source(dst, size, RDX);
+            self.asm.push(if overflow { 0xf3 } else { 0x66 });
+            self.instruction(size, &[0x0f, 0x38, 0xf6], sum, HostOperand::Host(RCX));
+            self.put(dst, sum, size);
+            if flags {
+                self.capture_flags();
+            }
+            return;
+        }
+        // ADC works on any host. In the stored flags, OF and CF are bit 0 of separate bytes, so the
+        // two carry chains do not depend on each other.
+        self.flags_in_host = false;
         let flag = field::FLAGS + i8::from(!overflow);
         asm!(self, movzx eax, BYTE [BYTE rdi + flag]; shr eax, 1);
         self.change_register(dst, size, |this, first| {

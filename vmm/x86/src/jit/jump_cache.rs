@@ -25,6 +25,8 @@ pub(crate) struct JumpCache {
     /// [`Self::slot`]). A hit must be verified against the store address that is currently mapped
     /// at that linear address.
     pub(super) targets: [JumpTarget; Self::TARGETS],
+    /// For each pair of neighboring slots, whether the odd one holds the newer entry.
+    odd_is_newer: [bool; Self::TARGETS / 2],
 }
 
 /// A compiled block in the code store. Only 64-bit code is compiled.
@@ -62,6 +64,7 @@ impl JumpCache {
             last: NO_TARGET,
             returns: [std::ptr::null(); Self::RETURNS],
             targets: [NO_TARGET; Self::TARGETS],
+            odd_is_newer: [false; _],
         }
     }
 
@@ -100,8 +103,12 @@ impl JumpCache {
     /// Caches a block of the guest page at linear address `page`.
     pub(crate) fn insert(&mut self, page: u64, target: JumpTarget) {
         let slot = Self::slot(page | (u64::from(target.store_addr) % PAGE_SIZE));
-        // Keep the previous entry in the neighboring slot, so that two hot targets cannot evict each other.
-        self.targets[slot ^ 1] = std::mem::replace(&mut self.targets[slot], target);
+        // Evict the older entry of the pair, so that two hot targets never evict each other.
+        let is_odd = slot & 1 != 0;
+        if std::mem::replace(&mut self.odd_is_newer[slot / 2], is_odd) == is_odd {
+            self.targets[slot ^ 1] = self.targets[slot];
+        }
+        self.targets[slot] = target;
     }
 
     /// Looks up the block at `linear`, and returns it if its store address is `store_addr`.
@@ -118,5 +125,38 @@ impl JumpCache {
     /// The jump cache slot of a linear address. JIT code computes the same hash.
     fn slot(linear: u64) -> usize {
         (linear as u32).wrapping_mul(Self::HASH) as usize >> (32 - Self::TARGETS.ilog2())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_last_two_targets_of_a_pair_of_slots_are_both_cached() {
+        let addresses = (PAGE_SIZE..).filter(|linear| JumpCache::slot(*linear) / 2 == 7);
+        let (mut cache, mut previous) = (JumpCache::new(), None);
+        let mut orders = std::collections::BTreeSet::new();
+        for linear in addresses
+            .filter(|linear| linear.count_ones() % 2 == 0)
+            .take(100)
+        {
+            cache.insert(
+                linear & !(PAGE_SIZE - 1),
+                JumpTarget {
+                    store_addr: linear as u32,
+                    ..NO_TARGET
+                },
+            );
+            if let Some(previous) = previous.replace(linear) {
+                assert!(
+                    [previous, linear]
+                        .iter()
+                        .all(|at| cache.target(*at, *at).is_some())
+                );
+                orders.insert([previous, linear].map(JumpCache::slot));
+            }
+        }
+        assert_eq!(orders.len(), 4);
     }
 }

@@ -8,7 +8,7 @@
 use super::arith::ShiftKind;
 use super::binary::BinaryKind;
 use super::select::JitOp;
-use super::trace::TraceGuard;
+use super::trace::{HostFlagUse, TraceGuard};
 use crate::cpu::{Cpu, gpr};
 use crate::exec::{alu, shift};
 use crate::flags::LazyFlags;
@@ -41,12 +41,11 @@ fn register(offset: u8) -> RegisterSet {
     1 << (offset / 8)
 }
 
-/// Computes the flag liveness of a sequence of ops. `is_safe` identifies ops that never fall back,
-/// even though their kind can.
+/// Computes the flag liveness of a sequence of ops. `uses` is empty except for a trace.
 pub(super) fn analyze(
     jit_ops: &[Option<JitOp>],
     ops: &[Op],
-    is_safe: &dyn Fn(usize) -> bool,
+    uses: &[HostFlagUse],
 ) -> Vec<FlagLiveness> {
     let mut liveness = vec![FlagLiveness::Live; jit_ops.len()];
     let mut live = true;
@@ -56,9 +55,9 @@ pub(super) fn analyze(
             continue;
         };
         if !live && (jit_op.sets_flags() || jit_op.changes_flags()) {
-            liveness[index] = classify(index, jit_ops, ops, is_safe);
+            liveness[index] = classify(index, jit_ops, ops, uses);
         }
-        if jit_op.reads_flags() {
+        if jit_op.reads_flags() && !uses.get(index).is_some_and(|it| it.consumes) {
             live = true;
         } else if jit_op.sets_flags() {
             live = false;
@@ -76,7 +75,7 @@ fn classify(
     index: usize,
     jit_ops: &[Option<JitOp>],
     ops: &[Op],
-    is_safe: &dyn Fn(usize) -> bool,
+    uses: &[HostFlagUse],
 ) -> FlagLiveness {
     let needed = jit_ops[index].and_then(|jit_op| recovery_registers(jit_op, &ops[index]));
     let (mut changed, mut result) = (0, FlagLiveness::Dead);
@@ -84,7 +83,7 @@ fn classify(
         let Some(jit_op) = jit_op else {
             return FlagLiveness::Live;
         };
-        if jit_op.may_fall_back() && !is_safe(later) {
+        if jit_op.may_fall_back() && !uses.get(later).is_some_and(|it| it.is_safe) {
             result = FlagLiveness::Deferred;
             if needed.is_none_or(|needed| needed & changed != 0) {
                 return FlagLiveness::Live;

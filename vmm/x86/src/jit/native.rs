@@ -73,6 +73,11 @@ impl NativeOp {
         self.effects.flags.0 != 0
     }
 
+    /// Whether the instruction uses no vector state, so that it needs only [`JitFeature::V3`].
+    pub(super) fn is_general(&self) -> bool {
+        matches!(self.effects.needs, RequiredFeature::Nothing) && !self.effects.floats
+    }
+
     /// One bit per general register that the instruction may change.
     pub(super) fn changed_registers(&self) -> u16 {
         let operands = (0..).zip(self.effects.operands);

@@ -4,7 +4,7 @@ use dynasmrt::{DynasmApi, DynasmLabelApi};
 
 use super::access::MemAccess;
 use super::arith::BitOp;
-use super::emit::{AT_RAX, Emitter, R11, RAX, RCX, RDX, asm, dest_register, pinned_whole};
+use super::emit::{AT_RAX, Emitter, R11, RAX, RCX, RDX, asm};
 use super::encode::HostOperand;
 use super::field;
 use super::integer::POPCNT;
@@ -48,7 +48,7 @@ impl Emitter<'_> {
                 from,
             } => self.extend(index, signed, memory, to, from),
             JitOp::Lea(size) => {
-                let to = dest_register(op.dst, size, RAX);
+                let to = self.dest_register(op.dst, size, RAX);
                 self.effective(&op, to, size);
                 self.put(op.dst, to, size);
             }
@@ -120,7 +120,9 @@ impl Emitter<'_> {
                 }
             }
             JitOp::Not(size) => self.unary(op.dst, size, (0xf6, 2)),
-            JitOp::WithCarry { add, form, size } => self.add_with_carry(index, add, form, size),
+            JitOp::WithCarry { add, form, size } => {
+                self.add_with_carry(index, add, form, size, flags)
+            }
             JitOp::Multiply(form, size) => {
                 if form == OperandForm::RM {
                     self.load_own_host_address(index, MemAccess::Read, size);
@@ -194,7 +196,7 @@ impl Emitter<'_> {
                 let to = if flags {
                     R11
                 } else {
-                    dest_register(op.dst, size, R11)
+                    self.dest_register(op.dst, size, R11)
                 };
                 if to == R11 {
                     self.get(R11, op.dst, size);
@@ -238,7 +240,7 @@ impl Emitter<'_> {
                 dst,
                 from,
                 size,
-            } => self.add_by_flag(index, overflow, (dst, from), size),
+            } => self.add_by_flag(index, overflow, (dst, from), size, flags),
             JitOp::CompareExchangePair(op) => self.compare_exchange_pair(index, &op, flags),
             JitOp::ReadSegment { dst, segment, size } => self.read_segment(dst, segment, size),
             JitOp::Native(op) => self.native(index, &op, flags),
@@ -350,7 +352,14 @@ impl Emitter<'_> {
         }
     }
 
-    fn add_with_carry(&mut self, index: usize, add: bool, form: OperandForm, size: u64) {
+    fn add_with_carry(
+        &mut self,
+        index: usize,
+        add: bool,
+        form: OperandForm,
+        size: u64,
+        flags: bool,
+    ) {
         let op = self.ops[index];
         match form {
             OperandForm::RM => {
@@ -365,7 +374,10 @@ impl Emitter<'_> {
         self.change_register(op.dst, size, |this, first| {
             this.instruction(size, &[opcode], RCX, first)
         });
-        self.capture_flags();
+        self.flags_in_host = false;
+        if flags {
+            self.capture_flags();
+        }
     }
 
     /// Loads the bit index into RCX.
@@ -439,9 +451,9 @@ impl Emitter<'_> {
 
     fn r#move(&mut self, index: usize, form: OperandForm, size: u64) {
         let op = self.ops[index];
-        let to = dest_register(op.dst, size, RCX);
+        let to = self.dest_register(op.dst, size, RCX);
         match form {
-            OperandForm::RR => match pinned_whole(op.src) {
+            OperandForm::RR => match self.pinned_whole(op.src) {
                 Some(own) if size == 8 => self.put(op.dst, own, 8),
                 _ => {
                     self.get(to, op.src, size);
@@ -481,7 +493,7 @@ impl Emitter<'_> {
         } else {
             self.guest_operand(op.src)
         };
-        let host = dest_register(op.dst, to, RCX);
+        let host = self.dest_register(op.dst, to, RCX);
         if signed {
             self.load_signed(host, to.max(4), from, operand);
         } else {
@@ -537,7 +549,7 @@ impl Emitter<'_> {
             operand = HostOperand::Host(RAX);
         }
         let code = self.condition(op.aux);
-        let to = dest_register(op.dst, size, RCX);
+        let to = self.dest_register(op.dst, size, RCX);
         if to == RCX {
             self.get(RCX, op.dst, size);
         }

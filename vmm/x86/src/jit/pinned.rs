@@ -36,11 +36,40 @@ const PINNED: [(usize, u8); 8] = [
     (gpr::RSP, STACK),
 ];
 
-/// The host register pinned to the guest register that contains byte offset `offset`, if any.
-pub(super) fn pinned_register(offset: u8) -> Option<u8> {
-    let mut pairs = PINNED.iter();
-    let found = pairs.find(|(register, _)| *register == usize::from(offset / 8));
-    found.map(|(_, host)| *host)
+/// The host register of each guest register that is not in memory. Only a loop's
+/// [trace](super::trace) departs from the default.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct RegisterMap([Option<u8>; 16]);
+
+impl RegisterMap {
+    pub(super) const DEFAULT: Self = {
+        let (mut hosts, mut index) = ([None; 16], 0);
+        while index < PINNED.len() {
+            hosts[PINNED[index].0] = Some(PINNED[index].1);
+            index += 1;
+        }
+        Self(hosts)
+    };
+
+    pub(super) fn host(&self, register: usize) -> Option<u8> {
+        self.0.get(register).copied().flatten()
+    }
+
+    /// Exchanges the places of a pinned register and one in memory.
+    pub(super) fn exchange(&mut self, one: usize, other: usize) {
+        self.0.swap(one, other);
+    }
+
+    /// Emits the moves from this map to `next`. They preserve the host flags.
+    pub(super) fn switch_to(self, next: Self, asm: &mut Asm) {
+        for (map, opcode) in [(self, 0x89), (next, 0x8b)] {
+            for register in (0..16).filter(|register| self.0[*register] != next.0[*register]) {
+                if let Some(host) = map.0[register] {
+                    instruction(asm, 8, &[opcode], host, slot(register));
+                }
+            }
+        }
+    }
 }
 
 /// The number of host pointers that a [trace](super::trace) can cache. It is even, to keep the

@@ -179,13 +179,16 @@ pub(super) enum JitOp {
 }
 
 impl JitOp {
-    /// Whether the op overwrites all arithmetic flags without reading them.
+    /// Whether the op overwrites all arithmetic flags. ADCX and ADOX count, because they
+    /// [read](Self::reads_flags) the flags that they keep.
     pub(super) fn sets_flags(self) -> bool {
         matches!(
             self,
             Self::Binary(..)
                 | Self::Zero
                 | Self::Negate(_)
+                | Self::WithCarry { .. }
+                | Self::AddByFlag { .. }
                 | Self::Shift(..)
                 | Self::ShiftMemory(..)
                 | Self::Multiply(..)
@@ -238,13 +241,7 @@ impl JitOp {
                 | Self::Cmov { .. }
                 | Self::PushFlags
                 | Self::Branch { .. }
-                | Self::Guard(
-                    TraceGuard::Charge(_)
-                        | TraceGuard::Branch {
-                            host_flags: false,
-                            ..
-                        }
-                )
+                | Self::Guard(TraceGuard::Charge(_) | TraceGuard::Branch { .. })
         )
     }
 

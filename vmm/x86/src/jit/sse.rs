@@ -10,7 +10,7 @@ use iced_x86::{
 };
 
 use super::access::{MemAccess, MemOperand};
-use super::emit::{Emitter, R11, RAX, RCX, RDX, dest_register};
+use super::emit::{Emitter, R11, RAX, RCX, RDX};
 use super::encode::HostOperand;
 use super::state::JitFeature;
 use crate::cpu::gpr;
@@ -179,7 +179,7 @@ impl Emitter<'_> {
             let result = if op.gives_index {
                 RCX
             } else {
-                dest_register(to, 8, RCX)
+                self.dest_register(to, 8, RCX)
             };
             self.put(to, result, 8);
         }
@@ -207,7 +207,7 @@ impl Emitter<'_> {
         match field {
             ModRmField::Number(number) => number,
             ModRmField::From(from) => self.source(from, 8, RCX),
-            ModRmField::To(to) => dest_register(to, 8, RCX),
+            ModRmField::To(to) => self.dest_register(to, 8, RCX),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Consecutive pushes or pops, as in function prologues and epilogues, compiled with a single TLB
 //! lookup.
 
-use super::emit::{Emitter, RCX, dest_register};
+use super::emit::{Emitter, RCX};
 use super::select::JitOp;
 use crate::cpu::gpr;
 use crate::op::Op;
@@ -62,7 +62,7 @@ impl Emitter<'_> {
             StackRun::Pops(len) => {
                 let slots = self.release_pop_slots(index, len);
                 for (position, op) in ops.iter().enumerate() {
-                    let to = dest_register(op.dst, 8, RCX);
+                    let to = self.dest_register(op.dst, 8, RCX);
                     self.load(to, 8, slots.plus(8 * position));
                     self.put(op.dst, to, 8);
                 }

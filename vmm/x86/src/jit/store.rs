@@ -464,7 +464,7 @@ impl StoreInner {
     /// No thread may be executing JIT code.
     unsafe fn apply_patches(&mut self) {
         // SAFETY: guaranteed by the caller. Sites live as long as their code, and each entry point
-        // starts with a budget charge, which no jump enters in the middle.
+        // starts with a budget charge or an exchange of registers, which no jump enters in the middle.
         unsafe {
             for (number, old) in self.pending_traces.drain(..) {
                 let CompiledBlock {

@@ -105,6 +105,11 @@ pub(crate) fn host_has_v3() -> bool {
     *HAS
 }
 
+/// Whether ADCX and ADOX can run natively.
+pub(crate) fn host_has_adx() -> bool {
+    host_has_v3() && is_x86_feature_detected!("adx")
+}
+
 /// Whether `ins` runs natively. Many hosts have everything except SHA.
 pub(crate) fn host_has(ins: &Instruction) -> bool {
     static SHA: LazyLock<bool> =

@@ -6,6 +6,7 @@ use dynasmrt::{DynasmApi, DynasmLabelApi};
 
 use super::bailout::{AfterBailout, TraceBailout};
 use super::guards::{GuardExit, OpSource, Trace, TraceGuard};
+use super::host_flags::{HostFlagUse, plan_host_flags};
 use super::lookups::plan_lookups;
 use super::profile::GuardFailure;
 use crate::jit::JumpTarget;
@@ -17,7 +18,7 @@ use crate::jit::emit::{BlockExit, ColdPath, Emitter, JMP, JNE, RCX, aside, asm};
 use crate::jit::link::Fallback;
 use crate::jit::liveness::{self, FlagLiveness};
 use crate::jit::patch::to_page_end;
-use crate::jit::pinned::STACK;
+use crate::jit::pinned::{RegisterMap, STACK};
 use crate::jit::select::JitOp;
 use crate::jit::store::StoreInner;
 use crate::memory::PAGE_SIZE;
@@ -32,20 +33,15 @@ pub(super) fn compile(
     buffers: (*mut u8, *mut u8),
 ) -> Option<(AssembledCode, JumpTarget, Vec<Arc<TraceBailout>>)> {
     let lookups = plan_lookups(trace);
-    let is_safe = |index: usize| {
-        let asks_more = matches!(
-            trace.jit_ops[index],
-            Some(JitOp::Sse(_) | JitOp::Native(_) | JitOp::Guard(TraceGuard::Return { .. }))
-        );
-        !asks_more && lookups[index].is_some_and(|lookup| !lookup.is_first)
-    };
-    let liveness = liveness::analyze(&trace.jit_ops, &trace.ops, &is_safe);
+    let uses = plan_host_flags(trace, &lookups);
+    let liveness = liveness::analyze(&trace.jit_ops, &trace.ops, &uses);
     let mut emitter = Emitter::new(&trace.ops, trace.sources[0].block.origin, buffers)?;
     emitter.lookups = &lookups;
-    emitter.trace(trace, &liveness);
+    emitter.trace(trace, &liveness, &uses);
     let mut exits = TraceExits {
         trace,
         liveness: &liveness,
+        uses: &uses,
         store,
         bailouts: Vec::new(),
     };
@@ -64,56 +60,64 @@ fn off_trace_target(branch: &Op, taken: bool) -> i64 {
     }
 }
 
-/// A side exit of a loop: the end of the jump to it, the index of its branch guard, whether the
-/// flags are in the host, and the distance of its target.
-type SideExit = (usize, usize, bool, i64);
+/// A side exit of a loop: the end of the jump to it, the index of its branch guard, and the
+/// distance of its target.
+type SideExit = (usize, usize, i64);
 
 impl Emitter<'_> {
-    fn trace(&mut self, trace: &Trace, liveness: &[FlagLiveness]) {
+    fn trace(&mut self, trace: &Trace, liveness: &[FlagLiveness], uses: &[HostFlagUse]) {
+        self.registers.switch_to(trace.registers, &mut self.asm);
+        self.registers = trace.registers;
+        let head = self.base + self.here();
         let (mut index, mut side_exits) = (0, Vec::new());
         while let Some(&jit_op) = trace.jit_ops.get(index) {
             let source = trace.sources[index];
             self.origin = source.block.origin;
-            self.skip_flag_store = source.feeds_branch && liveness[index] != FlagLiveness::Live;
+            self.host_flags = uses[index];
+            assert!(
+                self.flags_in_host || !uses[index].consumes,
+                "the op needs host flags that were clobbered"
+            );
+            self.skip_flag_store = uses[index].produces && liveness[index] != FlagLiveness::Live;
             index += match jit_op {
                 Some(JitOp::Guard(guard)) => {
-                    self.trace_guard(index, guard, &mut side_exits);
+                    self.trace_guard(index, guard, head, &mut side_exits);
                     1
                 }
-                _ if source.feeds_branch => self.emit(index, &trace.jit_ops, FlagLiveness::Live),
+                _ if uses[index].produces => self.emit(index, &trace.jit_ops, FlagLiveness::Live),
                 _ => self.emit(index, &trace.jit_ops, liveness[index]),
             };
             if !jit_op.is_some_and(tracks_rax) {
                 self.in_rax = None;
             }
         }
-        for (jump_end, index, by_host, distance) in side_exits {
+        for (jump_end, index, distance) in side_exits {
             let source = trace.sources[index];
             self.patches.push((jump_end, self.here()));
-            if by_host {
+            if uses[index].consumes {
                 store_flags(&mut self.asm);
             }
+            trace
+                .registers
+                .switch_to(RegisterMap::DEFAULT, &mut self.asm);
             asm!(self, add r9, BYTE source.precharged as i8);
             self.origin = source.block.origin;
             self.chain(JMP, distance);
         }
     }
 
-    fn trace_guard(&mut self, index: usize, guard: TraceGuard, side_exits: &mut Vec<SideExit>) {
+    fn trace_guard(
+        &mut self,
+        index: usize,
+        guard: TraceGuard,
+        head: usize,
+        side_exits: &mut Vec<SideExit>,
+    ) {
         let op = self.ops[index];
         self.flags_in_host &= JitOp::Guard(guard).preserves_host_flags();
         match guard {
             TraceGuard::Charge(len) => self.charge(index, len),
-            TraceGuard::Branch {
-                code,
-                taken,
-                host_flags: by_host,
-                exit,
-            } => {
-                assert!(
-                    self.flags_in_host || !by_host,
-                    "the guard needs host flags that were clobbered"
-                );
+            TraceGuard::Branch { code, taken, exit } => {
                 let code = self.condition(code);
                 self.count_edge(index, code);
                 let (leaves, distance) = (code ^ u8::from(taken), off_trace_target(&op, taken));
@@ -123,14 +127,12 @@ impl Emitter<'_> {
                         ColdPath::Exit(BlockExit::GuardFailed(index)),
                     ),
                     GuardExit::Jump => self.chain_if(leaves, distance),
-                    GuardExit::SideExit => side_exits.push((
-                        self.jump_unresolved(&jump_if(leaves)),
-                        index,
-                        by_host,
-                        distance,
-                    )),
+                    GuardExit::SideExit => {
+                        side_exits.push((self.jump_unresolved(&jump_if(leaves)), index, distance))
+                    }
                 }
             }
+            TraceGuard::Repeat => asm!(self, jmp extern head),
             TraceGuard::Call => self.push_return(index),
             TraceGuard::Return { to } => {
                 let top = self.operand(index, MemOperand::stack(&op, MemAccess::Read, 1));
@@ -170,6 +172,7 @@ fn tracks_rax(jit_op: JitOp) -> bool {
 struct TraceExits<'a> {
     trace: &'a Trace<'a>,
     liveness: &'a [FlagLiveness],
+    uses: &'a [HostFlagUse],
     store: &'a StoreInner,
     bailouts: Vec<Arc<TraceBailout>>,
 }
@@ -192,6 +195,9 @@ impl TraceExits<'_> {
     }
 
     fn emit(&mut self, emitter: &mut Emitter<'_>, out: BlockExit) {
+        emitter
+            .registers
+            .switch_to(RegisterMap::DEFAULT, &mut emitter.cold);
         let bailout = match out {
             BlockExit::Hot => unreachable!("traces have no execution counter"),
             BlockExit::OutOfBudget(index) => {
@@ -265,12 +271,8 @@ impl TraceExits<'_> {
     fn guard_failure(&self, emitter: &mut Emitter<'_>, index: usize) -> TraceBailout {
         let (bailout, block) = (self.to_handler(index), self.trace.sources[index].block);
         match self.trace.jit_ops[index] {
-            Some(JitOp::Guard(TraceGuard::Branch {
-                taken,
-                host_flags: by_host,
-                ..
-            })) => {
-                if by_host {
+            Some(JitOp::Guard(TraceGuard::Branch { taken, .. })) => {
+                if self.uses[index].consumes {
                     store_flags(&mut emitter.cold);
                 }
                 let then = AfterBailout::Block(

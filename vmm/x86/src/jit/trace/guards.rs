@@ -1,8 +1,10 @@
 //! The op sequence of a trace: the ops of its blocks, with guards in place of their terminators.
 
 use super::path::{PathBlock, TracePath};
+use super::registers::RegisterCosts;
 use crate::code;
 use crate::cpu::Cpu;
+use crate::jit::pinned::RegisterMap;
 use crate::jit::select::JitOp;
 use crate::jit::{MODE, compile};
 use crate::memory::PAGE_SIZE;
@@ -18,8 +20,6 @@ pub(in crate::jit) enum TraceGuard {
     Branch {
         code: u8,
         taken: bool,
-        /// Whether the branch reads the host flags, which may not have been stored.
-        host_flags: bool,
         exit: GuardExit,
     },
     /// An inlined call: pushes the return address.
@@ -28,6 +28,8 @@ pub(in crate::jit) enum TraceGuard {
     Return { to: i64 },
     /// Checks that the fast TLB maps the store page of `store_addr` at distance `to`.
     Page { to: i64, store_addr: u32 },
+    /// The back edge of a loop that has its own registers.
+    Repeat,
 }
 
 /// How the trace is left when a branch guard fails.
@@ -50,19 +52,17 @@ pub(super) struct OpSource<'a> {
     pub index: usize,
     /// Instructions of later blocks that have already been charged.
     pub precharged: u8,
-    /// Whether a branch guard reads this op's flags directly from the host.
-    pub feeds_branch: bool,
 }
 
 /// The ops of a trace, as three parallel vectors. The last op is a terminator or falls back to the
 /// interpreter.
-#[derive(Default)]
 pub(super) struct Trace<'a> {
     pub ops: Vec<Op>,
     pub jit_ops: Vec<Option<JitOp>>,
     pub sources: Vec<OpSource<'a>>,
     /// Whether the trace usually jumps back to its start.
     pub is_loop: bool,
+    pub registers: RegisterMap,
 }
 
 impl<'a> Trace<'a> {
@@ -73,14 +73,23 @@ impl<'a> Trace<'a> {
             _ if path.is_loop => GuardExit::SideExit,
             _ => GuardExit::Jump,
         };
-        let (mut trace, mut guarded, mut precharged) = (Self::default(), Vec::new(), 0);
+        let mut trace = Self {
+            ops: Vec::new(),
+            jit_ops: Vec::new(),
+            sources: Vec::new(),
+            is_loop: path.is_loop,
+            registers: RegisterMap::DEFAULT,
+        };
+        let (mut guarded, mut precharged, mut costs) = (Vec::new(), 0, RegisterCosts::default());
         for (number, path_block) in path.blocks.iter().enumerate() {
-            let (ops, jit_ops) = decode(path_block, cpu);
+            let (code, ops, jit_ops) = decode(path_block, cpu);
+            if path.is_loop {
+                costs.add_block(code, &ops, &jit_ops);
+            }
             let source = |index, precharged| OpSource {
                 block: path_block,
                 index,
                 precharged,
-                feeds_branch: false,
             };
             if precharged == 0 {
                 let mut stretches = path.blocks[number..]
@@ -107,7 +116,8 @@ impl<'a> Trace<'a> {
             });
             let (op, source) = (ops[last], source(last, precharged));
             let Some(next) = path.blocks.get(number + 1) else {
-                trace.push(op, jit_ops[last], source);
+                trace.registers = costs.choose(path.exit_percent());
+                trace.finish(op, jit_ops[last], source);
                 break;
             };
             let to = next.start() - path_block.start();
@@ -124,10 +134,17 @@ impl<'a> Trace<'a> {
                 );
             }
         }
-        Self {
-            is_loop: path.is_loop,
-            ..trace
+        trace
+    }
+
+    /// Adds the last block's terminator.
+    fn finish(&mut self, op: Op, jit_op: Option<JitOp>, source: OpSource<'a>) {
+        if self.registers == RegisterMap::DEFAULT {
+            return self.push(op, jit_op, source);
         }
+        let to = self.sources[0].block.start() - source.block.start();
+        self.join(op, jit_op, source, to, GuardExit::SideExit);
+        self.push(op, Some(JitOp::Guard(TraceGuard::Repeat)), source);
     }
 
     fn push(&mut self, op: Op, jit_op: Option<JitOp>, source: OpSource<'a>) {
@@ -162,15 +179,11 @@ impl<'a> Trace<'a> {
                 self.push(compare, Some(JitOp::Binary(kind, form, size)), source);
                 return self.join(op, Some(JitOp::Branch { code }), source, to, exit);
             }
-            Some(JitOp::Branch { code }) => {
-                let by_host = exit != GuardExit::Jump && self.mark_flag_producer();
-                TraceGuard::Branch {
-                    code,
-                    taken: source.block.profile.is_taken(),
-                    host_flags: by_host,
-                    exit,
-                }
-            }
+            Some(JitOp::Branch { code }) => TraceGuard::Branch {
+                code,
+                taken: source.block.profile.is_taken(),
+                exit,
+            },
             Some(JitOp::Call) => TraceGuard::Call,
             Some(JitOp::Return) => TraceGuard::Return { to },
             // The NOP keeps runs of pushes or pops from spanning blocks.
@@ -179,31 +192,10 @@ impl<'a> Trace<'a> {
         };
         self.push(op, Some(JitOp::Guard(guard)), source);
     }
-
-    /// Whether the host flags still hold those of a preceding binary op. If so, marks that op as
-    /// feeding the branch.
-    fn mark_flag_producer(&mut self) -> bool {
-        let passes = |jit_op: JitOp| {
-            matches!(
-                jit_op,
-                JitOp::Guard(TraceGuard::Branch {
-                    host_flags: true,
-                    ..
-                })
-            ) || jit_op.preserves_host_flags() && !jit_op.uses_host_flags()
-        };
-        let last = self
-            .jit_ops
-            .iter()
-            .rposition(|jit_op| !jit_op.is_some_and(passes));
-        let last = last.filter(|last| matches!(self.jit_ops[*last], Some(JitOp::Binary(..))));
-        last.inspect(|last| self.sources[*last].feeds_branch = true)
-            .is_some()
-    }
 }
 
 /// Decodes a block again, since this machine may not have it cached, and selects its [`JitOp`]s.
-fn decode(path_block: &PathBlock, cpu: &mut Cpu) -> (Vec<Op>, Vec<Option<JitOp>>) {
+fn decode<'c>(path_block: &PathBlock, cpu: &'c mut Cpu) -> (&'c [u8], Vec<Op>, Vec<Option<JitOp>>) {
     let mode = cpu.mode;
     let bytes = &cpu.memory().page(path_block.offset & !(PAGE_SIZE - 1))
         [(path_block.offset % PAGE_SIZE) as usize..];
@@ -211,6 +203,7 @@ fn decode(path_block: &PathBlock, cpu: &mut Cpu) -> (Vec<Op>, Vec<Option<JitOp>>
     let block = block
         .filter(|block| block.len == path_block.profile.len)
         .expect("a bound page contains the code that was compiled");
-    let jit_ops = compile::select_ops(&block.ops, &bytes[..block.bytes.into()]);
-    (block.ops, jit_ops)
+    let code = &bytes[..block.bytes.into()];
+    let jit_ops = compile::select_ops(&block.ops, code);
+    (code, block.ops, jit_ops)
 }

@@ -11,6 +11,7 @@ use super::profile::GuardFailure;
 use crate::cpu::{gpr, seg, slot};
 use crate::jit::access::{MemAccess, MemOperand};
 use crate::jit::binary::BinaryKind;
+use crate::jit::decoded::RegOrMem;
 use crate::jit::liveness;
 use crate::jit::pinned::POINTERS;
 use crate::jit::select::JitOp;
@@ -213,6 +214,16 @@ fn mem_operand(jit_op: JitOp, op: &Op, count: usize) -> Option<MemOperand> {
         JitOp::Pop | JitOp::Guard(TraceGuard::Return { .. }) => {
             return Some(MemOperand::stack(op, MemAccess::Read, count));
         }
+        JitOp::AddByFlag {
+            from: RegOrMem::Memory(at),
+            size,
+            ..
+        }
+        | JitOp::MultiplyPair {
+            by: RegOrMem::Memory(at),
+            size,
+            ..
+        } => return Some(MemOperand::new(at, MemAccess::Read, size)),
         JitOp::Sse(op) => return op.mem,
         JitOp::Native(op) => return op.mem,
         _ => return None,

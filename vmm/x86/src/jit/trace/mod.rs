@@ -4,7 +4,8 @@
 //! Each compiled block counts its executions and branch directions. When a block becomes hot, the
 //! likely [`path`] from it, with short callees inlined, becomes a trace. [`guards`] between the
 //! blocks check that execution follows the path. A trace charges the budget once, stores only live
-//! flags, and shares TLB [`lookups`] between nearby accesses.
+//! flags, and shares TLB [`lookups`] between nearby accesses. It passes flags in the [`host_flags`], and
+//! a loop chooses its own [`registers`].
 //!
 //! A trace is entered only at its start. When a guard fails, a [`bailout`] restores the state that
 //! block-by-block execution would have had, and execution continues in the blocks. If that happens
@@ -13,12 +14,15 @@
 mod bailout;
 mod code;
 mod guards;
+mod host_flags;
 mod lookups;
 mod path;
 mod profile;
+mod registers;
 
 pub(super) use bailout::{BailoutCounts, TraceBailout, bail_out};
 pub(super) use guards::TraceGuard;
+pub(super) use host_flags::HostFlagUse;
 pub(super) use lookups::SharedLookup;
 pub(super) use profile::BranchProfile;
 

@@ -164,16 +164,18 @@ impl TraceSelector<'_> {
 }
 
 impl TracePath {
-    /// Marks the path as a loop and unrolls it.
-    fn close(&mut self) {
-        self.is_loop = true;
-        // Unroll less the more often the loop is left, in percent of iterations.
-        let most = match self
-            .blocks
+    /// The percentage of passes through the blocks that leave the path.
+    pub(super) fn exit_percent(&self) -> u64 {
+        self.blocks
             .iter()
             .map(|block| block.profile.miss_percent())
-            .sum::<u64>()
-        {
+            .sum()
+    }
+
+    /// Marks the path as a loop, and unrolls it unless it is often left.
+    fn close(&mut self) {
+        self.is_loop = true;
+        let most = match self.exit_percent() {
             0..=3 => 8,
             4..=10 => 4,
             _ => 1,
