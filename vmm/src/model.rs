@@ -117,6 +117,12 @@ impl MachineModel {
         !matches!(self, Self::V1 | Self::V2)
     }
 
+    /// Whether the KVM engine hides XSAVEC, which some hosts lack, and XSAVEOPT, whose writes depend on when
+    /// the host last interrupted the guest.
+    pub(crate) const fn hides_xsave_variants(self) -> bool {
+        !matches!(self, Self::V1 | Self::V2)
+    }
+
     pub(crate) fn is_implied(&self) -> bool {
         *self == Self::V1
     }

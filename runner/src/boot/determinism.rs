@@ -7,6 +7,7 @@ use std::path::Path;
 
 use chaosrun_simulator::internal::{push_link, same_link};
 use chaosrun_vmm::dlog::{self, DlogIgnore, DlogReader};
+use chaosrun_vmm::engine::EngineKind;
 use chaosrun_vmm::machine::StateHash;
 use miette::Diagnostic;
 use thiserror::Error;
@@ -14,6 +15,7 @@ use thiserror::Error;
 use super::guest::{LoadedGuest, MachineOptions, engine_failed, start_log};
 use super::run_loop::{self, MachineEnd, MachineLimits, MachineListener, MachineSummary};
 use crate::campaign::error::Classify;
+use crate::campaign::host::divergence_help;
 use crate::campaign::{Campaign, CampaignError, ErrorClass};
 use crate::debug::dlog_diff;
 use crate::replay::compare::{MachineRun, MachineRunDifference};
@@ -24,9 +26,13 @@ enum VerifyKernelError {
     #[error("run {run} differs from run 1: {difference}")]
     #[diagnostic(
         code(chaosrun::verify::nondeterminism),
-        help("this is a bug in chaosrun; please report it with the kernel and the options")
+        help("{}", divergence_help(*on_kvm))
     )]
-    Differs { run: u32, difference: String },
+    Differs {
+        run: u32,
+        difference: String,
+        on_kvm: bool,
+    },
     #[error("cannot create a temporary directory")]
     #[diagnostic(
         code(chaosrun::verify::temporary),
@@ -95,6 +101,7 @@ pub fn verify(
                 let clause = difference.describe(|summary| summary.end.to_string());
                 let error = VerifyKernelError::Differs {
                     run: number,
+                    on_kvm: guest.engine == EngineKind::Kvm,
                     difference: clause + &log_difference(&first_log, &log),
                 };
                 return Err(error).classify(ErrorClass::Nondeterminism);

@@ -187,7 +187,7 @@ pub(super) struct LoadedGuest {
     kernel: KernelArtifact,
     kernel_bytes: Vec<u8>,
     initrd: Option<Vec<u8>>,
-    engine: EngineKind,
+    pub engine: EngineKind,
     engine_options: EngineOptions,
     options: MachineOptions,
 }

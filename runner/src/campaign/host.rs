@@ -163,6 +163,25 @@ pub(super) fn host_counter_reader(plan: &Plan) -> Option<&NodeSpec> {
     })
 }
 
+/// The likely cause if two runs on KVM differ.
+pub(crate) const KVM_DIVERGENCE: &str = "on KVM, a guest can read the host's time stamp counter unless \
+    its kernel is `tiny-kvm`; the exact engine always repeats";
+
+/// Whether any node runs on KVM.
+pub(super) fn uses_kvm(plan: &Plan) -> bool {
+    plan.nodes
+        .iter()
+        .any(|node| node.engine == EngineSetting::Kvm)
+}
+
+/// The help text for two runs with the same inputs that differ.
+pub(crate) fn divergence_help(on_kvm: bool) -> &'static str {
+    match on_kvm {
+        true => KVM_DIVERGENCE,
+        false => "this is a bug in chaosrun; please report it with the command and its inputs",
+    }
+}
+
 /// Whether a kernel is Linux: either a compressed image, or an ELF file that contains the Linux
 /// version banner.
 pub(crate) fn is_linux(kernel: &[u8]) -> bool {

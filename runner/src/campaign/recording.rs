@@ -16,6 +16,7 @@ use super::context::Campaign;
 use super::edits::describe_edits;
 use super::error::{CampaignError, Classify, ErrorClass, ReportedError};
 use super::files::is_scenario;
+use super::host::{divergence_help, uses_kvm};
 use super::inputs::RecordedInputs;
 use super::monitor::{BatchMonitor, MonitorOptions};
 use super::output::RECORDING_FILE;
@@ -62,11 +63,13 @@ enum ReproduceError {
     #[error("the replay diverges from the recording at {}", human_duration(*time_ns))]
     #[diagnostic(
         code(chaosrun::recording::diverged),
-        help(
-            "the recording was made by chaosrun {version}; this is a bug in chaosrun, please report it"
-        )
+        help("the recording was made by chaosrun {version}; {}", divergence_help(*on_kvm))
     )]
-    Diverged { time_ns: u64, version: String },
+    Diverged {
+        time_ns: u64,
+        version: String,
+        on_kvm: bool,
+    },
     /// The replay diverges under an unreleased machine model.
     #[error("machine model {model} has changed since chaosrun {version} recorded this run")]
     #[diagnostic(
@@ -453,7 +456,11 @@ fn diverged(recording: &Recording, time_ns: u64) -> CampaignError {
         ),
         false => CampaignError::new(
             ErrorClass::Nondeterminism,
-            ReproduceError::Diverged { time_ns, version },
+            ReproduceError::Diverged {
+                time_ns,
+                version,
+                on_kvm: uses_kvm(&recording.plan),
+            },
         ),
     }
 }

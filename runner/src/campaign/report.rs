@@ -17,6 +17,7 @@ use chaosrun_vmm::engine::EngineError;
 use chaosrun_vmm::engine::HOST_COUNTER_CAVEAT;
 
 use super::fault_steps::{fault_schedule, first_errors};
+use super::host::KVM_DIVERGENCE;
 use crate::executor::TaskError;
 use crate::outcome::event::{RunEvent, RunEventKind};
 use crate::outcome::excerpt::{lead_up, may_explain_failure};
@@ -317,7 +318,7 @@ fn add_replay_property(report: &mut RunReport, outcome: &RunOutcome, context: &R
             return;
         }
     };
-    let property = match replay {
+    let mut property = match replay {
         ReplayResult::Identical { hashes } => PropertyResult {
             reason: format!(
                 "a second run gave the same {hashes} state hashes up to {}",
@@ -350,6 +351,16 @@ fn add_replay_property(report: &mut RunReport, outcome: &RunOutcome, context: &R
             ..PropertyResult::new(kind.name(), kind, Verdict::Fail)
         },
     };
+    if property.verdict == Verdict::Fail
+        && outcome
+            .caveats
+            .iter()
+            .any(|(_, caveat)| caveat == HOST_COUNTER_CAVEAT)
+    {
+        property
+            .evidence
+            .push(Evidence::new("likely cause", KVM_DIVERGENCE));
+    }
     report.properties.push(property);
 }
 

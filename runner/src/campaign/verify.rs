@@ -7,6 +7,7 @@ use thiserror::Error;
 use super::context::Campaign;
 use super::error::{CampaignError, Classify, ErrorClass};
 use super::event::CampaignEvent;
+use super::host::{divergence_help, uses_kvm};
 use super::monitor::{BatchMonitor, MonitorOptions};
 use super::remote::{Dispatcher, WorkerFleet};
 use super::scenario::SelectedScenario;
@@ -21,12 +22,13 @@ enum VerifyScenarioError {
     #[error("run {run} of `{scenario}` differs from run 1: {difference}")]
     #[diagnostic(
         code(chaosrun::verify::nondeterminism),
-        help("this is a bug in chaosrun; please report it with the scenario and the seed")
+        help("{}", divergence_help(*on_kvm))
     )]
     Differs {
         scenario: String,
         run: usize,
         difference: String,
+        on_kvm: bool,
     },
     #[error("failed to run `{scenario}`")]
     #[diagnostic(code(chaosrun::verify::failed))]
@@ -151,6 +153,7 @@ impl Campaign {
                 let error = VerifyScenarioError::Differs {
                     scenario,
                     run: number,
+                    on_kvm: uses_kvm(plan),
                     difference,
                 };
                 return Err(error).classify(ErrorClass::Nondeterminism);

@@ -15,6 +15,7 @@ use chaosrun_x86::{
     WatchSet,
 };
 
+use crate::model::MachineModel;
 use crate::ram::WarmCaches;
 #[doc(hidden)]
 pub use chaosrun_x86::ProgramPages;
@@ -377,12 +378,23 @@ pub fn build(
     options: &EngineOptions,
     code: &CodeStore,
 ) -> Result<Box<dyn Engine>, EngineError> {
+    build_for(MachineModel::NEWEST, kind, model, options, code)
+}
+
+/// Like [`build`], for a given machine model.
+pub(crate) fn build_for(
+    machine: MachineModel,
+    kind: EngineKind,
+    model: &CpuModel,
+    options: &EngineOptions,
+    code: &CodeStore,
+) -> Result<Box<dyn Engine>, EngineError> {
     match kind {
         EngineKind::Exact => {
             let exact = exact::ExactEngine::new(model, code, options.compile_after);
             Ok(Box::new(exact))
         }
-        EngineKind::Kvm => build_kvm(model, options),
+        EngineKind::Kvm => build_kvm(machine, model, options),
     }
 }
 
@@ -399,12 +411,20 @@ pub(crate) fn build_from_warm_caches(
 }
 
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
-fn build_kvm(model: &CpuModel, options: &EngineOptions) -> Result<Box<dyn Engine>, EngineError> {
-    Ok(Box::new(kvm::KvmEngine::new(model, options)?))
+fn build_kvm(
+    machine: MachineModel,
+    model: &CpuModel,
+    options: &EngineOptions,
+) -> Result<Box<dyn Engine>, EngineError> {
+    Ok(Box::new(kvm::KvmEngine::new(machine, model, options)?))
 }
 
 #[cfg(not(all(target_os = "linux", target_arch = "x86_64")))]
-fn build_kvm(_model: &CpuModel, _options: &EngineOptions) -> Result<Box<dyn Engine>, EngineError> {
+fn build_kvm(
+    _machine: MachineModel,
+    _model: &CpuModel,
+    _options: &EngineOptions,
+) -> Result<Box<dyn Engine>, EngineError> {
     Err(EngineError::Unavailable {
         engine: "kvm",
         why: "it requires x86-64 Linux".to_owned(),

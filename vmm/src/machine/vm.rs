@@ -100,8 +100,13 @@ impl Machine {
         };
         let booted = boot::load(&mut ram, &source)?;
         let model = config.cpu_model();
-        let mut engine =
-            engine::build(config.engine, &model, &config.engine_options, &config.code)?;
+        let mut engine = engine::build_for(
+            config.tape.model(),
+            config.engine,
+            &model,
+            &config.engine_options,
+            &config.code,
+        )?;
         if adapts_to_kvm {
             preset_xcr0(&mut *engine, &model)?;
         }
@@ -221,7 +226,7 @@ impl Machine {
         };
         // The dirty log belongs to the old engine.
         self.engine.collect_dirty(&mut self.ram)?;
-        let mut engine = engine::build(kind, &model, options, &self.code)?;
+        let mut engine = engine::build_for(self.machine_model, kind, &model, options, &self.code)?;
         for vcpu in 0..self.engine.vcpus() {
             engine.set_state(vcpu, &self.engine.state(vcpu)?)?;
         }

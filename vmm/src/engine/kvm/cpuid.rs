@@ -8,6 +8,7 @@ use kvm_bindings::{
 use kvm_ioctls::{Kvm, VcpuFd};
 
 use super::host::KvmHostError;
+use crate::model::MachineModel;
 
 /// The CPUID leaves to install, each with its number of subleaves (0 if it is not indexed).
 const LEAVES: [(u32, u32); 26] = [
@@ -74,7 +75,7 @@ const ADVERTISED: FeatureBits = &[
 ];
 
 /// One leaf as a guest on this engine reads it.
-fn leaf(model: &CpuModel, id: u32, function: u32, index: u32) -> [u32; 4] {
+fn leaf(machine: MachineModel, model: &CpuModel, id: u32, function: u32, index: u32) -> [u32; 4] {
     let mut registers = model.cpuid(id, function, index, false);
     match function {
         1 => registers[2] &= !TSC_DEADLINE,
@@ -82,8 +83,7 @@ fn leaf(model: &CpuModel, id: u32, function: u32, index: u32) -> [u32; 4] {
             registers[1] &= !NOT_OF_ALL_HOSTS[0];
             registers[2] &= !NOT_OF_ALL_HOSTS[1];
         }
-        // Not every host has XSAVEC, and what XSAVEOPT writes depends on when the host last interrupted.
-        0xd if index == 1 => registers = [0; 4],
+        0xd if index == 1 && machine.hides_xsave_variants() => registers = [0; 4],
         0x8000_0001 => registers[3] &= !RDTSCP,
         _ => {}
     }
@@ -91,14 +91,14 @@ fn leaf(model: &CpuModel, id: u32, function: u32, index: u32) -> [u32; 4] {
 }
 
 /// All leaves of the vCPU with APIC ID `id`.
-fn table(model: &CpuModel, id: u32) -> Vec<kvm_cpuid_entry2> {
+fn table(machine: MachineModel, model: &CpuModel, id: u32) -> Vec<kvm_cpuid_entry2> {
     LEAVES
         .into_iter()
         .flat_map(|(function, subleaves)| {
             (0..subleaves.max(1)).map(move |index| (function, index, subleaves > 0))
         })
         .map(|(function, index, indexed)| {
-            let [eax, ebx, ecx, edx] = leaf(model, id, function, index);
+            let [eax, ebx, ecx, edx] = leaf(machine, model, id, function, index);
             kvm_cpuid_entry2 {
                 function,
                 index,
@@ -118,8 +118,13 @@ fn table(model: &CpuModel, id: u32) -> Vec<kvm_cpuid_entry2> {
 }
 
 /// Installs a vCPU's CPUID table.
-pub(super) fn install(fd: &VcpuFd, model: &CpuModel, id: u32) -> Result<(), KvmHostError> {
-    let entries = table(model, id);
+pub(super) fn install(
+    fd: &VcpuFd,
+    machine: MachineModel,
+    model: &CpuModel,
+    id: u32,
+) -> Result<(), KvmHostError> {
+    let entries = table(machine, model, id);
     let list = CpuId::from_entries(&entries).expect("forty leaves fit in a list");
     fd.set_cpuid2(&list)
         .map_err(KvmHostError::call("set a vCPU's CPUID"))
@@ -187,7 +192,7 @@ mod tests {
     #[test]
     fn host_dependent_features_are_hidden() {
         let model = CpuModel::default();
-        let entries = table(&model, 0);
+        let entries = table(MachineModel::NEWEST, &model, 0);
         let find = |function| {
             *entries
                 .iter()
@@ -211,7 +216,7 @@ mod tests {
                 avx2,
                 ..CpuModel::default()
             };
-            let entries = table(&model, 0);
+            let entries = table(MachineModel::NEWEST, &model, 0);
             let find = |function, index| {
                 let is_it =
                     |entry: &&kvm_cpuid_entry2| entry.function == function && entry.index == index;
@@ -235,10 +240,14 @@ mod tests {
         let extras = |[_, ebx, ecx, _]: [u32; 4]| [ebx >> 19, ebx >> 29, ecx >> 22].map(|n| n & 1);
         let model = CpuModel::v3();
         assert_eq!(extras(model.cpuid(0, 7, 0, false)), [1; 3]);
-        assert_eq!(extras(leaf(&model, 0, 7, 0)), [0; 3]);
+        assert_eq!(extras(leaf(MachineModel::NEWEST, &model, 0, 7, 0)), [0; 3]);
         // XSAVEOPT, XSAVEC and XGETBV with ECX = 1.
         assert_ne!(model.cpuid(0, 0xd, 1, false)[0], 0);
-        assert_eq!(leaf(&model, 0, 0xd, 1)[0], 0);
+        assert_eq!(leaf(MachineModel::NEWEST, &model, 0, 0xd, 1)[0], 0);
+        assert_eq!(
+            leaf(MachineModel::V2, &model, 0, 0xd, 1),
+            model.cpuid(0, 0xd, 1, false)
+        );
     }
 
     #[test]
@@ -248,7 +257,7 @@ mod tests {
             ..CpuModel::default()
         };
         for id in 0..4 {
-            let entries = table(&model, id);
+            let entries = table(MachineModel::NEWEST, &model, id);
             let topology: Vec<u32> = entries
                 .iter()
                 .filter(|entry| entry.function == 0xb)

@@ -30,6 +30,7 @@ use chaosrun_x86::{ActivityState, Bus, CpuExit, CpuMemory, CpuModel, CpuState};
 use kvm_ioctls::VmFd;
 
 use super::{Engine, EngineError, EngineOptions};
+use crate::model::MachineModel;
 #[cfg(test)]
 pub(crate) use tests::has_kvm;
 use vcpu::KvmVcpu;
@@ -51,7 +52,11 @@ impl KvmEngine {
     ///
     /// # Errors
     /// If this host's KVM is unusable.
-    pub(super) fn new(model: &CpuModel, options: &EngineOptions) -> Result<Self, EngineError> {
+    pub(super) fn new(
+        machine: MachineModel,
+        model: &CpuModel,
+        options: &EngineOptions,
+    ) -> Result<Self, EngineError> {
         let unavailable = |why: host::KvmHostError| EngineError::Unavailable {
             engine: NAME,
             why: why.to_string(),
@@ -64,7 +69,7 @@ impl KvmEngine {
         let exact_windows = probe::windows_are_exact();
         let vm = host::create_vm(&kvm).map_err(unavailable)?;
         let vcpus = (0..model.cpus)
-            .map(|id| KvmVcpu::new(&kvm, &vm, model, id, exact_windows))
+            .map(|id| KvmVcpu::new(&kvm, &vm, machine, model, id, exact_windows))
             .collect::<Result<_, _>>()
             .map_err(unavailable)?;
         Ok(Self {

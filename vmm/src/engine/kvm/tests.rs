@@ -30,7 +30,12 @@ fn exact_preemption_stops_at_the_budget() {
         patience_ms: 20,
         ..EngineOptions::default()
     };
-    let mut engine = KvmEngine::new(&CpuModel::default(), &options).unwrap();
+    let mut engine = KvmEngine::new(
+        crate::model::MachineModel::NEWEST,
+        &CpuModel::default(),
+        &options,
+    )
+    .unwrap();
     engine.vcpus[0].preemption = Box::new(PreemptAnywhere::new());
     let mut ram = GuestRam::new(4 << 20).unwrap();
     // `jmp .` at the reset vector F000:FFF0, with the CS base moved into RAM.

@@ -11,6 +11,7 @@ use super::kick::ExitWatchdog;
 use super::preempt::{ExactPreemption, NoPreemption};
 use super::{cpuid, msr, state};
 use crate::engine::{EngineError, EngineOptions};
+use crate::model::MachineModel;
 
 /// The longest instruction of the architecture, in bytes.
 const CODE_BYTES: u64 = 15;
@@ -60,6 +61,7 @@ impl KvmVcpu {
     pub(super) fn new(
         kvm: &Kvm,
         vm: &VmFd,
+        machine: MachineModel,
         model: &CpuModel,
         id: u32,
         exact_windows: bool,
@@ -70,7 +72,7 @@ impl KvmVcpu {
         let mapping = kvm
             .get_vcpu_mmap_size()
             .map_err(KvmHostError::call("report the size of `kvm_run`"))?;
-        cpuid::install(&fd, model, id)?;
+        cpuid::install(&fd, machine, model, id)?;
         let mut cpu = Cpu::new(id, model.clone());
         if id > 0 {
             cpu.init();
