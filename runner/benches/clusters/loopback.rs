@@ -113,25 +113,28 @@ impl LoopbackCluster {
         self.measure(bench::qemu(2560, true, "init_on_alloc=0 psi=0").args(bench::ICOUNT))
     }
 
-    /// The operations per CPU second between the two counts that `command` prints.
+    /// The operations per CPU second between the two counts that `command` prints, if the cluster
+    /// was healthy.
     fn measure(&self, command: &mut Command) -> Option<f64> {
-        let (mut samples, mut output) = (Vec::new(), String::new());
+        let (mut samples, mut output, mut is_healthy) = (Vec::new(), String::new(), false);
         bench::follow(command.current_dir(&self.dir), TIMEOUT, |pid, line| {
             if let Some(count) = line.trim_end().strip_prefix("[operations] ") {
                 samples.push((count.parse::<f64>().expect("a count"), cpu_seconds(pid)));
-                if samples.len() == 2 {
-                    // QEMU often hangs when its guest reboots.
-                    let pid = Pid::from_raw(pid as i32).expect("a process ID");
-                    kill_process(pid, Signal::KILL).expect("kill the cluster");
-                }
+            } else if line.trim_end() == "[healthy]" {
+                is_healthy = true;
+                // QEMU often hangs when its guest reboots.
+                let pid = Pid::from_raw(pid as i32).expect("a process ID");
+                kill_process(pid, Signal::KILL).expect("kill the cluster");
             }
             output.extend([line, "\n"]);
         });
         match samples[..] {
-            [from, to] if to.0 > from.0 && to.1 > from.1 => Some((to.0 - from.0) / (to.1 - from.1)),
+            [from, to] if is_healthy && to.0 > from.0 && to.1 > from.1 => {
+                Some((to.0 - from.0) / (to.1 - from.1))
+            }
             _ => {
                 eprintln!(
-                    "{} is missing or failed\n{output}",
+                    "{} is missing, or its cluster was unhealthy\n{output}",
                     command.get_program().display()
                 );
                 None

@@ -1,7 +1,7 @@
 #!/busybox sh
 # shellcheck shell=sh
 # Runs the cluster $1 and its workload on loopback, configured as in its scenario. Prints the number of
-# successful operations after $2 seconds of load, and again $3 seconds later.
+# successful operations after $2 seconds of load, and again $3 seconds later. Then checks the cluster.
 set -e
 cd /tmp
 /busybox mkdir bin
@@ -38,16 +38,41 @@ start_zookeeper() {
     done
 }
 
+# A cluster that lacks a member still serves requests, with less work.
+check_etcd() {
+    for n in 1 2 3; do
+        wget -qO- "http://127.1.0.$n:2379/health" | grep -q '"health":"true"' || return
+    done
+}
+
+check_postgresql() {
+    psql -h 127.1.0.1 -U postgres -Atc 'select sync_state from pg_stat_replication' | grep -qx sync
+}
+
+check_zookeeper() {
+    for n in 1 2 3; do
+        { echo srvr && sleep 0.5; } | nc "127.1.0.$n" 2181 | grep -qE 'Mode: (leader|follower)' || return
+    done
+}
+
 trap 'tail servers.log' EXIT
 "start_$1" >servers.log 2>&1
 # The program creates a socket beside itself.
 cp /workload /workload.json .
 CHAOSRUN_SDK_LOCAL_OUTPUT=sdk.jsonl CHAOSRUN_SDK_LOCAL_SEED=1 ./workload &
 until grep -qs antithesis_setup sdk.jsonl; do sleep 0.2; done
+attempts=0
+until "check_$1"; do
+    [ $((attempts += 1)) -lt 50 ]
+    sleep 0.2
+done
 ./workload start
 for seconds in "$2" "$3"; do
     sleep "$seconds"
     echo "[operations] $(grep -c '"op":"ok"' sdk.jsonl)"
 done
-# Keep the processes alive while their CPU time is read.
+# The check must not count as CPU time of the load.
 sleep 0.5
+"check_$1"
+# An operation of unknown outcome has timed out or lost its connection.
+grep -m 3 '"op":"info"' sdk.jsonl || echo '[healthy]'

@@ -3,7 +3,7 @@
 //! docs/SPEED.md.
 //!
 //! All backends run the same programs, and all VMs the same kernel. A workload is timed between two
-//! marker lines on the console, which excludes the boot. Each figure is the median of several runs,
+//! marker lines on the console, which excludes the boot. Each figure is the median of its runs,
 //! interleaved across the backends.
 
 use std::collections::BTreeMap;
@@ -27,8 +27,9 @@ const RUNS: usize = 3;
 
 /// Workload names and shell commands. The commands run in a directory that holds `work` and
 /// `busybox`.
-const WORKLOADS: [(&str, &str); 13] = [
+const WORKLOADS: [(&str, &str); 14] = [
     ("integer loop", "./work loop"),
+    ("loop with R12 and CMOV", "./work select"),
     ("pointer chase over 8 MiB", "./work chase"),
     ("matrix product, doubles", "./work matrix"),
     ("a million system calls", "./work syscalls"),
@@ -55,21 +56,20 @@ const WORKLOADS: [(&str, &str); 13] = [
     ),
 ];
 
-/// The argument that selects an x86-64-v3 guest CPU and compiles `work.c` for it.
-const V3: &str = "v3";
+/// The arguments that select the guest CPU, for which `work.c` is compiled. Nodes have v3 by default.
+const CPUS: [&str; 2] = ["v2", "v3"];
 
 /// The table row for a boot up to init, followed by an immediate reboot.
 const BOOT: &str = "boot and restart";
-
-/// The boot and the first eight workloads get their own geometric mean, on which the JIT's speed
-/// targets are defined.
-const FIRST_ROWS: usize = 9;
 
 /// QEMU counts as hung if one workload takes longer than this.
 const QEMU_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// The measured backends. `QEMU` uses `-icount`; `TCG` is QEMU without it.
 const BACKENDS: [&str; 5] = ["chaosrun", "interpreted", "QEMU", "native", "TCG"];
+
+/// The backends that run [`RUNS`] times. The others take minutes, and run once.
+const FAST_BACKENDS: [&str; 2] = ["chaosrun", "native"];
 
 /// The workload directory's name in the guest.
 const GUEST_DIR: &str = "works";
@@ -84,20 +84,20 @@ fn main() {
     let words = std::env::args()
         .skip(1)
         .filter(|word| !word.starts_with('-'));
-    let (v3, words): (Vec<String>, Vec<String>) = words.partition(|word| word == V3);
+    let (cpus, words): (Vec<String>, Vec<String>) =
+        words.partition(|word| CPUS.contains(&word.as_str()));
+    let v3 = cpus.last().is_none_or(|cpu| cpu == CPUS[1]);
     let (backends, wanted): (Vec<String>, Vec<String>) =
         (words.into_iter()).partition(|word| BACKENDS.contains(&word.as_str()));
     let is_wanted = |name: &str| wanted.is_empty() || wanted.iter().any(|word| name.contains(word));
     let workloads = WORKLOADS.into_iter().chain(programs::WORKLOADS);
     let workloads: Vec<Workload> = workloads.filter(|(name, _)| is_wanted(name)).collect();
-    let (setup, bare) = (
-        Suite::new(workloads, !v3.is_empty()),
-        Suite::new(Vec::new(), !v3.is_empty()),
-    );
+    let (setup, bare) = (Suite::new(workloads, v3), Suite::new(Vec::new(), v3));
     let mut all: [Vec<Times>; BACKENDS.len()] = Default::default();
-    for _ in 0..RUNS {
+    for run in 0..RUNS {
         for (backend, runs) in BACKENDS.into_iter().zip(&mut all) {
-            if backends.is_empty() || backends.iter().any(|name| name == backend) {
+            let is_selected = backends.is_empty() || backends.iter().any(|name| name == backend);
+            if is_selected && (run == 0 || FAST_BACKENDS.contains(&backend)) {
                 let mut times = setup.measure(backend).unwrap_or_default();
                 if is_wanted(BOOT) && backend != "native" {
                     let start = now();
@@ -111,7 +111,7 @@ fn main() {
     let rows = boot
         .into_iter()
         .chain(setup.workloads.iter().map(|workload| workload.0));
-    table(rows, wanted.is_empty(), &all);
+    table(rows, &all);
 }
 
 /// The selected workloads, and a directory with the programs, kernel and initrd that they need.
@@ -249,28 +249,14 @@ fn now() -> Instant {
 
 /// Prints seconds per backend and chaosrun's ratios to QEMU and native, followed by the geometric
 /// means of the available ratios.
-fn table<'a>(
-    rows: impl Iterator<Item = &'a str>,
-    unfiltered: bool,
-    all: &[Vec<Times>; BACKENDS.len()],
-) {
+fn table<'a>(rows: impl Iterator<Item = &'a str>, all: &[Vec<Times>; BACKENDS.len()]) {
     println!(
-        "| workload | {} | to QEMU | to native |",
+        "| workload | {} | ÷ QEMU | ÷ native |",
         BACKENDS.join(" | ")
     );
     println!("|---|---|---|---|---|---|---|---|");
     let (mut to_qemu, mut to_native) = (Vec::new(), Vec::new());
-    let print_means = |of: &str, both: [&Vec<f64>; 2]| {
-        let resources = both.map(|ratios| {
-            let logarithms = ratios.iter().map(|ratio| ratio.ln()).sum::<f64>();
-            format_cell((!ratios.is_empty()).then(|| (logarithms / ratios.len() as f64).exp()))
-        });
-        println!(
-            "| geometric mean {of} | | | | | | {} |",
-            resources.join(" | ")
-        );
-    };
-    for (number, name) in (1..).zip(rows) {
+    for name in rows {
         let seconds = all.each_ref().map(|runs| median(runs, name));
         let ratio = |to: usize| Some(seconds[0]? / seconds[to]?);
         to_qemu.extend(ratio(2));
@@ -278,11 +264,12 @@ fn table<'a>(
         let cells = seconds.map(format_cell).join(" | ");
         let ratios = [ratio(2), ratio(3)].map(format_cell).join(" | ");
         println!("| {name} | {cells} | {ratios} |");
-        if unfiltered && number == FIRST_ROWS {
-            print_means("of the above", [&to_qemu, &to_native]);
-        }
     }
-    print_means("of all", [&to_qemu, &to_native]);
+    let means = [to_qemu, to_native].map(|ratios| {
+        let logarithms = ratios.iter().map(|ratio| ratio.ln()).sum::<f64>();
+        format_cell((!ratios.is_empty()).then(|| (logarithms / ratios.len() as f64).exp()))
+    });
+    println!("| **geometric mean** | | | | | | {} |", means.join(" | "));
 }
 
 fn format_cell(ratio: Option<f64>) -> String {

@@ -24,6 +24,18 @@ static uint64_t loop(void) {
     return sum;
 }
 
+/* A loop whose state is in registers that the JIT does not pin by default. */
+static uint64_t select_sum(void) {
+    register uint64_t sum asm("r12") = 0, value asm("r13") = 1;
+    for (uint64_t i = 0; i < 100000000; i++) {
+        value = value * 5 + i;
+        uint64_t other = sum ^ value >> 9;
+        asm("cmp %1, %0; cmovb %2, %0" : "+r"(sum), "+r"(value) : "r"(other) : "cc");
+        sum += i;
+    }
+    return sum;
+}
+
 /* Pointer chasing through 8 MiB in random order. */
 static uint64_t chase(void) {
     enum { COUNT = 1 << 20 };
@@ -126,7 +138,7 @@ int main(int count, char **words) {
         uint64_t (*work)(void);
     } all[] = {
         {"loop", loop}, {"chase", chase}, {"matrix", matrix}, {"syscalls", syscalls}, {"pipes", pipes},
-        {"faults", faults}, {"forks", forks}, {"sort", sort}, {"strings", strings},
+        {"faults", faults}, {"forks", forks}, {"sort", sort}, {"strings", strings}, {"select", select_sum},
     };
     for (size_t i = 0; count == 2 && i < sizeof all / sizeof *all; i++) {
         if (strcmp(words[1], all[i].name) == 0) {

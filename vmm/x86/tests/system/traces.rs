@@ -57,7 +57,7 @@ impl TraceProgramWriter {
     fn instruction(&mut self, a: &mut CodeAssembler) -> Done {
         let (value, other, at) = (self.one_of(&VALUES), self.one_of(&VALUES), self.memory());
         let (pointer, vector) = (self.one_of(&POINTERS), self.one_of(&[xmm0, xmm1, xmm9]));
-        match self.below(30) {
+        match self.below(36) {
             0..=2 => a.mov(value, qword_ptr(at)),
             3..=5 => a.mov(qword_ptr(at), value),
             6 | 7 => a.add(value, qword_ptr(at)),
@@ -86,8 +86,43 @@ impl TraceProgramWriter {
                 a.swapgs()?;
                 a.add(other, qword_ptr(0x1018).gs())
             }
+            30.. => self.flag_chain(a),
             _ => a.cmovl(value, qword_ptr(at)),
         }
+    }
+
+    /// Instructions that pass flags to each other, and others that must leave them alone.
+    fn flag_chain(&mut self, a: &mut CodeAssembler) -> Done {
+        let at = self.memory();
+        (0..2 + self.below(7)).try_for_each(|_| {
+            let (value, other) = (self.one_of(&VALUES), self.one_of(&VALUES));
+            let at = qword_ptr(at + 8 * self.below(3) as i32);
+            match self.below(23) {
+                0 => a.adc(value, at),
+                1 => a.sbb(value, other),
+                2 => a.adcx(value, other),
+                3 => a.adox(value, at),
+                4 => a.adcx(r10d, edx),
+                5 => a.adox(value, other),
+                6 => a.mulx(value, other, at),
+                7 => a.cmovb(value, other),
+                8 => a.cmovg(value, at),
+                9 => a.seto(self.one_of(&[al, ah, r8b])),
+                10 => a.lea(value, other + value * 2 + 1),
+                11 => a.mov(value, at),
+                12 => a.mov(at, value),
+                13 => a.dec(value),
+                14 => a.neg(value),
+                15 => a.not(value),
+                16 => a.bswap(value),
+                17 => a.xor(r8d, r8d),
+                18 => a.mul(at),
+                19 => a.andn(value, other, value),
+                20 => a.rorx(value, other, 9),
+                21 => a.add(value, other),
+                _ => a.cmp(value, other),
+            }
+        })
     }
 
     fn straight(&mut self, a: &mut CodeAssembler) -> Done {
