@@ -42,10 +42,11 @@ fuzz *arguments:
 hunt seconds='7200':
     CHAOSRUN_HUNT_SECONDS={{ seconds }} cargo test --release --test system -- jit_fuzz --ignored --nocapture
 
-# Regenerate the schemas and the reference in docs/SCENARIOS.md.
+# Regenerate the schemas and the references in docs/SCENARIOS.md and docs/COMMANDS.md.
 docs:
     cargo run --release -- schema --write schemas
     UPDATE_DOCS=1 cargo test --release --test scenario reference
+    UPDATE_DOCS=1 cargo test --release -p chaosrun --lib command_reference
 
 # Regenerate the golden hash chains that all hosts must agree on. Say in the commit why they changed.
 golden:

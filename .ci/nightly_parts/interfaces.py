@@ -44,8 +44,9 @@ def accepts(program: Path, words: tuple[str, ...]) -> bool:
     ended = subprocess.run([program, *words, "--help"], capture_output=True, text=True)
     if re.search("unexpected argument|unrecognized subcommand", ended.stderr):
         return False
-    # An unknown first word is taken for a file, and then the help is that of `run`.
-    return words[-1].startswith("-") or f"Usage: chaosrun {' '.join(words)}" in ended.stdout
+    # An unknown first word is taken for a file, and then the help is that of `run`. An alias has the help of
+    # its replacement.
+    return words[-1].startswith("-") or ("Usage: chaosrun run " in ended.stdout) == (words == ("run",))
 
 
 def fields(schema: Any, node: Any, path: str, within: frozenset[str]) -> Iterator[str]:

@@ -1,4 +1,4 @@
-//! Running a single machine without a scenario, as `chaosrun boot` and `chaosrun verify KERNEL` do.
+//! Runs a single machine without a scenario, as `chaosrun boot` and `chaosrun check-determinism KERNEL` do.
 //!
 //! [`boot`] runs a kernel or resumes a machine snapshot, and streams its console to a
 //! [`MachineListener`]. [`verify`] boots a kernel several times and compares the state hashes. Both take

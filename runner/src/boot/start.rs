@@ -31,7 +31,7 @@ enum SavedMachineError {
     #[error("cannot load the machine snapshot `{path}`")]
     #[diagnostic(
         code(chaosrun::boot::unusable),
-        help("create one with `chaosrun boot KERNEL --for 5s --keep FILE`")
+        help("create one with `chaosrun boot KERNEL --for 5s --save FILE`")
     )]
     Unusable {
         path: String,
@@ -40,7 +40,7 @@ enum SavedMachineError {
     #[error("cannot resume the machine snapshot `{path}`")]
     #[diagnostic(
         code(chaosrun::boot::unusable),
-        help("create one with `chaosrun boot KERNEL --for 5s --keep FILE`")
+        help("create one with `chaosrun boot KERNEL --for 5s --save FILE`")
     )]
     ResumeFailed {
         path: String,

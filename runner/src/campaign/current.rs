@@ -23,13 +23,17 @@ enum CurrentError {
     #[error("cannot find the current version of scenario `{name}`, which was in `{file}`")]
     #[diagnostic(
         code(chaosrun::recording::no_scenario),
-        help("run this command in the project directory, or name the file with `--current=FILE`")
+        help(
+            "run this command in the project directory, or use `chaosrun check-fix --scenario FILE`"
+        )
     )]
     NoScenario { name: String, file: String },
     #[error("the recorded faults need {what}, which `{}` no longer has", file.display())]
     #[diagnostic(
         code(chaosrun::recording::other_cluster),
-        help("omit `--current` to replay the recording unchanged, or search the new scenario")
+        help(
+            "replay the recording unchanged with `chaosrun reproduce`, or search the new scenario"
+        )
     )]
     OtherCluster { what: String, file: PathBuf },
 }

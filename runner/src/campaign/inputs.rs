@@ -45,12 +45,7 @@ impl Diagnostic for InputsUnavailable {
     }
 
     fn help(&self) -> Option<Box<dyn Display + '_>> {
-        let current = shell_line(&[
-            "chaosrun",
-            "reproduce",
-            "--current",
-            &path_argument(&self.path),
-        ]);
+        let current = shell_line(&["chaosrun", "check-fix", &path_argument(&self.path)]);
         Some(Box::new(format!(
             "{}`{current}` runs the recorded faults against the current build instead",
             self.advice

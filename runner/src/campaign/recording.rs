@@ -76,7 +76,7 @@ enum ReproduceError {
         code(chaosrun::recording::other_build),
         help(
             "the model is unreleased, so only that build can replay the run; `chaosrun \
-             reproduce --current` runs its faults with this build"
+             check-fix` runs its faults with this build"
         )
     )]
     OtherBuild { model: u32, version: String },

@@ -581,7 +581,7 @@ fn replay_result(
         ));
     }
     let Some(second) = second else {
-        return Err("determinism check skipped (use `--replay all`)".to_owned());
+        return Err("determinism check skipped (use `--check-determinism all`)".to_owned());
     };
     match (first, second.map(|finished| finished.outcome)) {
         (Ok(first), Some(Ok(second))) if stopped(first) || stopped(&second) => {

@@ -39,7 +39,7 @@ pub(super) struct BootArgs {
     #[arg(long, value_name = "FILE")]
     dlog: Option<PathBuf>,
     /// Save a snapshot of the machine at the end. `chaosrun boot FILE` resumes it.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long = "save", alias = "keep", value_name = "FILE")]
     keep: Option<PathBuf>,
     /// Whether to resume from a cached snapshot of an identical boot. Does not affect results.
     #[arg(long, value_enum, default_value_t, value_name = "HOW")]
@@ -131,7 +131,7 @@ impl MachineListener for TerminalListener {
 }
 
 impl BootArgs {
-    /// The arguments for `boot --for AT --keep FILE`, as `snapshot take` uses them. `at_ns` is
+    /// The arguments for `boot --for AT --save FILE`, as `snapshot take` uses them. `at_ns` is
     /// virtual time since power-on.
     pub(super) fn for_snapshot(
         guest: MachineArgs,

@@ -263,7 +263,7 @@ fn describe_end(outcome: &Result<RunOutcome, TaskError>) -> String {
     }
 }
 
-/// The line that `chaosrun verify` prints for each run of a scenario.
+/// The line that `chaosrun check-determinism` prints for each run of a scenario.
 fn summary_line(plan: &Plan, number: usize, outcome: &RunOutcome) -> String {
     let chain = outcome.chain.last().map_or(0, |hash| hash.chain);
     format!(

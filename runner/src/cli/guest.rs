@@ -1,4 +1,4 @@
-//! The command-line options of the single machine that `boot` and `verify` create.
+//! The command-line options of the single machine that `boot` and `check-determinism` create.
 
 use std::path::PathBuf;
 
@@ -45,7 +45,8 @@ pub(super) struct MachineArgs {
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     avx2: Option<bool>,
     /// The machine model. Model 1 reproduces the state hashes of chaosrun 678e370.
-    #[arg(long, value_name = "N", default_value_t = MachineModel::NEWEST, value_parser = parse_model)]
+    #[arg(long = "machine-model", alias = "model", value_name = "N",
+          default_value_t = MachineModel::NEWEST, value_parser = parse_model)]
     pub(super) model: MachineModel,
     #[command(flatten)]
     engine_args: EngineArgs,

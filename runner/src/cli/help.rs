@@ -7,31 +7,27 @@
 
 mod layout;
 #[cfg(test)]
+mod reference_tests;
+#[cfg(test)]
 mod tests;
 
 use std::fmt::Write;
 
 use clap::{Arg, ArgAction, Command, CommandFactory};
 
-use self::layout::{GROUPS, OptionLayout, REWORDED};
+use self::layout::{GROUPS, OptionLayout, REWORDED, SHORT_GROUPS, SHORT_OPTIONS};
 use super::{Cli, exit};
 
-const USAGE: &str = "\
-chaosrun [OPTIONS] <COMMAND>
-       chaosrun <FILE>... [OPTIONS]    (short for `chaosrun run`)";
+const USAGE: &str = "chaosrun <COMMAND>, or chaosrun <FILE>... for `run`";
 
 const EXAMPLES: &str = "\
 Examples:
-  chaosrun new demo                     Create a starter project
-  chaosrun raft.kdl                     Run a scenario
-  chaosrun scenarios --seeds 1..20      Run every scenario in a directory with 20 seeds
+  chaosrun scenario.kdl --seeds 1..20
   chaosrun compose.yaml --load 'api: python load.py' --check 'tests: pytest'
-                                        Run your own tests against a Compose stack, under faults
-  chaosrun explore raft.kdl             Search for failures
-  chaosrun minimize chaosrun-out/raft   Reduce a failure to the faults that it needs
-  chaosrun debug chaosrun-out/raft      Step through a failure
+  chaosrun crash-test --setup './app init' --run './app save' --check './app fsck'";
 
-See `chaosrun <COMMAND> --help` for a command's options.";
+const MORE_COMMANDS: &str =
+    "See `chaosrun <COMMAND> -h` for options, and `chaosrun --help` for all commands.";
 
 const ENVIRONMENT: &str = "\
 Environment:
@@ -43,30 +39,48 @@ pub(super) fn command() -> Command {
     let globals = root.get_arguments().filter(|arg| arg.is_global_set());
     let globals: Vec<Arg> = globals.cloned().collect();
     let root = root.mut_subcommands(|command| arrange(command, "", &globals));
-    let template = template(&root);
-    root.help_template(template)
+    let header = root.get_styles().get_header();
+    let short = format!(
+        "{}\n{EXAMPLES}\n\n{MORE_COMMANDS}",
+        list_commands(&root, SHORT_GROUPS)
+    );
+    let options = root.clone().help_template("{options}").render_help();
+    let long = format!(
+        "{}\n{header}Options:{header:#}\n{}\n{EXAMPLES}\n\n{ENVIRONMENT}\n\n{}",
+        list_commands(&root, GROUPS),
+        options.ansi(),
+        exit::HELP
+    );
+    root.help_template("{about-with-newline}\n{usage-heading} {usage}{after-help}")
         .override_usage(USAGE)
-        .after_help(format!("{EXAMPLES}\n\n{ENVIRONMENT}\n\n{}", exit::HELP))
+        .after_help(short.trim_start().to_owned())
+        .after_long_help(long.trim_start().to_owned())
 }
 
-/// The top-level help template. Clap has only one heading for subcommands, so the groups are
-/// rendered here.
-fn template(root: &Command) -> String {
+/// Like [`command`], for man pages, which list the commands and options themselves.
+pub(super) fn manual() -> Command {
+    command().after_long_help(format!("{EXAMPLES}\n\n{ENVIRONMENT}\n\n{}", exit::HELP))
+}
+
+/// Clap has only one heading for subcommands, so the groups are rendered here.
+fn list_commands(root: &Command, groups: &[(&str, &[&str])]) -> String {
     let header = root.get_styles().get_header();
     let literal = root.get_styles().get_literal();
-    let mut text = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();
-    for (heading, names) in GROUPS {
+    let width = groups
+        .iter()
+        .flat_map(|group| group.1)
+        .map(|name| name.len())
+        .max()
+        .unwrap_or(0);
+    let mut text = String::new();
+    for (heading, names) in groups {
         let _ = writeln!(text, "\n{header}{heading}:{header:#}");
         for command in names.iter().filter_map(|name| root.find_subcommand(name)) {
             let about = command.get_about().map(ToString::to_string);
             let (name, about) = (command.get_name(), about.unwrap_or_default());
-            let _ = writeln!(text, "  {literal}{name:<12}{literal:#} {about}");
+            let _ = writeln!(text, "  {literal}{name:<width$}{literal:#}  {about}");
         }
     }
-    let _ = write!(
-        text,
-        "\n{header}Options:{header:#}\n{{options}}{{after-help}}"
-    );
     text
 }
 
@@ -84,14 +98,22 @@ fn arrange(command: Command, parent: &str, globals: &[Arg]) -> Command {
     let OptionLayout { sections, hidden } = layout::options_of(path);
     // Only the commands that execute guests list it.
     command = with_option(command, "no-sandbox", |arg| arg.hide(true));
+    command = with_option(command, "verbose", |arg| arg.hide_short_help(true));
     let listed = sections
         .iter()
         .flat_map(|(heading, names)| names.split_whitespace().map(move |name| (*heading, name)));
+    let short = SHORT_OPTIONS.iter().find(|entry| entry.0 == path);
     // `mut_arg` moves an option to the end, which also determines the order of the headings.
     for (order, (heading, name)) in listed.enumerate() {
         let heading = Some(heading).filter(|heading| *heading != layout::MAIN);
+        let is_short = short.map_or(heading.is_none(), |(_, names)| {
+            names.split(' ').any(|it| it == name)
+        });
         command = with_option(command, name, |arg| {
-            arg.help_heading(heading).display_order(order).hide(false)
+            arg.help_heading(heading)
+                .display_order(order)
+                .hide(false)
+                .hide_short_help(!is_short)
         });
     }
     for name in hidden.split_whitespace() {

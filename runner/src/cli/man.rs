@@ -30,7 +30,7 @@ impl ManArgs {
     pub(super) fn run(self) -> Result<Exit, Failure> {
         let Self { dir } = self;
         std::fs::create_dir_all(&dir)
-            .and_then(|()| clap_mangen::generate_to(help::command(), &dir))
+            .and_then(|()| clap_mangen::generate_to(help::manual(), &dir))
             .map_err(|source| ManError { dir, source })
             .or_exit(Exit::Usage)?;
         Ok(Exit::Passed)

@@ -18,6 +18,7 @@ mod boot;
 mod campaign;
 mod causes;
 mod check;
+mod check_fix;
 mod color;
 mod completions;
 mod coverage;
@@ -112,6 +113,7 @@ enum CliCommand {
     Dashboard(dashboard::DashboardArgs),
     Minimize(minimize::MinimizeArgs),
     Check(check::CheckArgs),
+    CheckFix(check_fix::CheckFixArgs),
     Plan(plan::PlanArgs),
     Fmt(fmt::FmtArgs),
     Explain(explain::ExplainArgs),
@@ -121,8 +123,10 @@ enum CliCommand {
     Completions(completions::CompletionsArgs),
     Man(man::ManArgs),
     Boot(boot::BootArgs),
+    #[command(name = "check-determinism", alias = "verify")]
     Verify(verify::VerifyArgs),
     Reproduce(reproduce::ReproduceArgs),
+    #[command(name = "events", alias = "replay")]
     Replay(replay::ReplayArgs),
     Debug(debug::DebugArgs),
     Shell(shell::ShellArgs),
@@ -137,6 +141,7 @@ enum CliCommand {
     Snapshot(snapshot::SnapshotArgs),
     Artifact(artifact::ArtifactArgs),
     Dlog(dlog::DlogArgs),
+    #[command(name = "kvm-trace", alias = "trace")]
     Trace(trace::TraceArgs),
     History(history::HistoryArgs),
     Doctor(doctor::DoctorArgs),
@@ -157,6 +162,7 @@ impl CliCommand {
             Self::Dashboard(args) => args.run(),
             Self::Minimize(args) => args.run(),
             Self::Check(args) => args.run(),
+            Self::CheckFix(args) => args.run(),
             Self::Plan(args) => args.run(),
             Self::Fmt(args) => args.run(),
             Self::Explain(args) => args.run(),
@@ -277,7 +283,7 @@ fn parse(args: Vec<OsString>) -> Result<Cli, clap::Error> {
     {
         match name {
             "boot" => boot::check_options(subcommand, given)?,
-            "verify" => verify::check_options(subcommand, given)?,
+            "check-determinism" => verify::check_options(subcommand, given)?,
             _ => {}
         }
     }
@@ -291,9 +297,9 @@ fn terminal_width() -> Option<usize> {
 }
 
 /// Makes `chaosrun FILE...` mean `chaosrun run FILE...`. Inserts `run` if the first argument after any
-/// global flags is a scenario file, or a directory that is not named like a subcommand.
+/// options is a scenario file, or a directory that is not named like a subcommand.
 fn with_implied_run(mut args: Vec<OsString>) -> Vec<OsString> {
-    let first = args.iter().skip(1).find(|word| !is_global_flag(word));
+    let first = first_operand(args.get(1..).unwrap_or_default());
     let is_scenario = first.is_some_and(|first| {
         is_loadable(Path::new(first))
             || (files::is_directory(Path::new(first)) && !is_subcommand(first))
@@ -304,15 +310,38 @@ fn with_implied_run(mut args: Vec<OsString>) -> Vec<OsString> {
     args
 }
 
-fn is_global_flag(word: &OsStr) -> bool {
-    let word = word.to_str().unwrap_or_default();
-    let is_verbose = word.starts_with("-v") && word[1..].bytes().all(|byte| byte == b'v');
-    is_verbose || ["--verbose", "--no-build", "--no-sandbox"].contains(&word)
+/// The first word that is neither an option nor the value of one of `run`'s.
+fn first_operand(words: &[OsString]) -> Option<&OsString> {
+    let mut words = words.iter();
+    loop {
+        let word = words.next()?;
+        match word.to_string_lossy().strip_prefix('-') {
+            Some(option) if takes_next_word(option) => _ = words.next(),
+            Some(_) => {}
+            None => return Some(word),
+        }
+    }
+}
+
+/// Whether the next word is the value of this option of `run`, which is given without its first dash.
+fn takes_next_word(option: &str) -> bool {
+    let run = <run::RunArgs as clap::Args>::augment_args(clap::Command::new("run"));
+    let mut with_value = run
+        .get_arguments()
+        .filter(|arg| arg.get_action().takes_values() && !arg.is_require_equals_set());
+    with_value.any(|arg| match option.strip_prefix('-') {
+        Some(long) => {
+            arg.get_long() == Some(long)
+                || arg.get_all_aliases().is_some_and(|all| all.contains(&long))
+        }
+        None => arg
+            .get_short()
+            .is_some_and(|short| option.trim_start_matches('v').chars().eq([short])),
+    })
 }
 
 fn is_subcommand(word: &OsStr) -> bool {
-    let command = Cli::command();
-    word == "help" || command.get_subcommands().any(|c| word == c.get_name())
+    word == "help" || Cli::command().find_subcommand(word).is_some()
 }
 
 #[cfg(test)]
@@ -358,6 +387,53 @@ mod tests {
         );
         assert!(is_subcommand(OsStr::new("run")) && is_subcommand(OsStr::new("help")));
         assert!(!is_subcommand(OsStr::new("./run")));
+    }
+
+    #[test]
+    fn options_may_precede_a_scenario() {
+        for options in [
+            "-j 1",
+            "-j1",
+            "-vj 1",
+            "--jobs=1",
+            "--out run --record",
+            "--dashboard",
+            "--replay none",
+        ] {
+            let parsed = parse(with_implied_run(words(&format!(
+                "chaosrun {options} a.kdl"
+            ))));
+            assert!(
+                matches!(parsed.unwrap().command, CliCommand::Run(_)),
+                "{options}"
+            );
+        }
+    }
+
+    #[test]
+    fn released_names_mean_the_same_as_their_replacements() {
+        for (old, new) in [
+            ("replay r", "events r"),
+            (
+                "verify debian --model 1",
+                "check-determinism debian --machine-model 1",
+            ),
+            ("trace verify a b", "kvm-trace diff a b"),
+            (
+                "run --from s --json f --replay all",
+                "run --snapshot s --json-report f --check-determinism all",
+            ),
+            ("boot debian --keep f", "boot debian --save f"),
+            ("pack r --output f", "pack r --out f"),
+            ("profile r n --to 1s", "profile r n --until 1s"),
+        ] {
+            let parsed = |line| format!("{:?}", parse(words(&format!("chaosrun {line}"))).unwrap());
+            assert_eq!(parsed(old), parsed(new));
+            assert!(
+                is_subcommand(&words(old)[0]),
+                "a directory must not hide `{old}`"
+            );
+        }
     }
 
     #[test]

@@ -19,7 +19,12 @@ pub(super) struct ProfileArgs {
     #[arg(long, value_name = "TIME", default_value = "ready")]
     from: String,
     /// The end of the interval.
-    #[arg(long, value_name = "TIME", default_value = "end")]
+    #[arg(
+        long = "until",
+        alias = "to",
+        value_name = "TIME",
+        default_value = "end"
+    )]
     to: String,
     /// Write folded stacks, which flame graph tools read.
     #[arg(long, value_name = "FILE")]

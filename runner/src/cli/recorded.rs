@@ -9,8 +9,7 @@ use crate::export::ExportedFiles;
 /// Selects a recording and how to replay it.
 #[derive(Debug, clap::Args)]
 pub(super) struct RecordingArgs {
-    /// A recording, a run's output directory, or a scenario (which is first run with its first
-    /// seed).
+    /// The directory of a finding or a run, a recording, or a scenario to run first.
     pub recording: PathBuf,
     /// Number of threads [default: one per CPU]. Does not affect results.
     #[arg(short, long, value_name = "N")]

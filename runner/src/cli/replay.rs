@@ -1,4 +1,4 @@
-//! `chaosrun replay RECORDING`: replays a recording and prints its events.
+//! `chaosrun events RECORDING`: replays a recording and prints its events.
 
 use chaosrun_simulator::internal::is_shortage;
 
@@ -14,11 +14,10 @@ use crate::report::terminal;
 use crate::run::RunEndReason;
 use crate::scenario::scalar;
 
-/// Replay a recording and print its events.
+/// Print the events of a recorded run.
 ///
 /// Times are virtual and count from power-on, as in reports.
 #[derive(Debug, clap::Args)]
-#[command(visible_alias = "events")]
 pub(super) struct ReplayArgs {
     #[command(flatten)]
     recorded: RecordingArgs,

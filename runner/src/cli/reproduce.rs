@@ -3,6 +3,7 @@
 
 use std::path::PathBuf;
 
+use super::check_fix::CheckFixArgs;
 use super::diagnostics::MessageArgs;
 use super::outputs::ReportArgs;
 use super::recorded::RecordingArgs;
@@ -13,17 +14,16 @@ use crate::outcome::model::Verdict;
 use crate::outcome::text::{self, short_line};
 use crate::outcome::time::{counted, human_duration};
 use crate::recording::Recording;
-/// Replay a recording and check that it gives the recorded result.
+
+/// Replay a failure exactly, with the programs that were recorded.
 #[derive(Debug, clap::Args)]
 pub(super) struct ReproduceArgs {
     #[command(flatten)]
     recorded: RecordingArgs,
-    /// Run the recorded faults against the current programs and scenario instead, to check a fix.
-    ///
-    /// FILE is the scenario, if it has moved. The exit code is that of `chaosrun run`.
-    #[arg(long, value_name = "FILE", num_args = 0..=1, require_equals = true)]
+    /// The released spelling of `chaosrun check-fix [--scenario FILE]`.
+    #[arg(long, hide = true, value_name = "FILE", num_args = 0..=1, require_equals = true)]
     current: Option<Option<PathBuf>>,
-    /// Print JSON. With `--current`, read `current/report.json` instead.
+    /// Print JSON.
     #[arg(long, conflicts_with = "current")]
     json: bool,
 }
@@ -39,7 +39,7 @@ pub(super) struct InfoArgs {
     /// Print the scenario's text and the files that it includes.
     #[arg(long, conflicts_with = "json")]
     scenario: bool,
-    /// Print the last recorded events as in `events.jsonl`, without replaying. `chaosrun replay`
+    /// Print the last recorded events as in `events.jsonl`, without replaying. `chaosrun events`
     /// shows all events.
     #[arg(long, conflicts_with_all = ["json", "scenario"])]
     events: bool,
@@ -47,12 +47,14 @@ pub(super) struct InfoArgs {
 
 impl ReproduceArgs {
     pub(super) fn run(self) -> Result<Exit, Failure> {
-        if let Some(file) = self.current {
-            let results = self
-                .recorded
-                .campaign(ReportArgs::default().exports())
-                .run_current(&self.recorded.recording, file.as_deref())?;
-            return super::run::publish(results, &ReportArgs::default(), &MessageArgs::default());
+        if let Some(scenario) = self.current {
+            let args = CheckFixArgs {
+                recorded: self.recorded,
+                scenario,
+                outputs: ReportArgs::default(),
+                messages: MessageArgs::default(),
+            };
+            return args.run();
         }
         let opened = self.recorded.open()?;
         let recording = &opened.recording;

@@ -31,7 +31,7 @@ pub(super) struct RunArgs {
     #[arg(required_unless_present = "from")]
     files: Vec<PathBuf>,
     /// Resume a snapshot from `chaosrun snapshot take` instead of booting.
-    #[arg(long, value_name = "SNAPSHOT",
+    #[arg(long = "snapshot", alias = "from", value_name = "SNAPSHOT",
           conflicts_with_all = ["files", "seed", "seeds", "filtersets", "partition", "on", "findings",
                                 "load", "check", "default_engine"])]
     from: Option<PathBuf>,
@@ -73,8 +73,14 @@ pub(super) struct CommonRunArgs {
     /// Start no more runs after the first failure.
     #[arg(long)]
     fail_fast: bool,
-    /// Which seeds to run twice to verify determinism.
-    #[arg(long, value_enum, default_value = "first", value_name = "WHICH")]
+    /// Which seeds to run twice, to compare their state hashes.
+    #[arg(
+        long = "check-determinism",
+        alias = "replay",
+        value_enum,
+        default_value = "first",
+        value_name = "WHICH"
+    )]
     replay: ReplayMode,
     /// Write a recording of every run, not only of runs that do not pass.
     #[arg(long)]

@@ -19,7 +19,7 @@ use crate::outcome::time::human_duration;
 use crate::recording::MachineSnapshot;
 use crate::scenario::source::is_loadable;
 
-/// Save a run to a snapshot file, which `chaosrun run --from` resumes.
+/// Save a run to a snapshot file, which `chaosrun run --snapshot` resumes.
 #[derive(Debug, clap::Args)]
 pub(super) struct SnapshotArgs {
     #[command(subcommand)]
@@ -44,7 +44,7 @@ enum SnapshotAction {
 struct TakeArgs {
     /// A scenario file (KDL or TOML), or a kernel to boot on a single machine.
     ///
-    /// For a machine with non-default hardware, use `chaosrun boot --keep`.
+    /// For a machine with non-default hardware, use `chaosrun boot --save`.
     #[arg(value_name = "SCENARIO|KERNEL")]
     scenario: PathBuf,
     /// The kernel's initrd: a file, or a directory to pack into one.
@@ -56,7 +56,7 @@ struct TakeArgs {
     #[arg(long, value_name = "TIME", value_parser = units::duration)]
     at: u64,
     /// The snapshot file to write.
-    #[arg(short, long, value_name = "FILE")]
+    #[arg(short, long = "out", alias = "output", value_name = "FILE")]
     output: PathBuf,
     /// The seed [default: the scenario's first].
     #[arg(long, value_name = "SEED")]
@@ -175,7 +175,7 @@ fn info(file: &Path, json: bool) -> Result<Exit, Failure> {
     Ok(Exit::Passed)
 }
 
-/// Describes the snapshot of a single machine, as saved by `chaosrun boot --keep`.
+/// Describes the snapshot of a single machine, as saved by `chaosrun boot --save`.
 fn print_machine_info(machine: &MachineSnapshot, json: bool) -> Exit {
     if json {
         let json = serde_json::to_string_pretty(machine).unwrap_or_default();

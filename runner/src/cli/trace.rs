@@ -1,4 +1,4 @@
-//! `chaosrun trace live|verify|stats|dump|export`: eBPF traces of the host's KVM.
+//! `chaosrun kvm-trace live|diff|stats|dump|export`: eBPF traces of the host's KVM.
 
 use std::ffi::OsString;
 use std::io::{self, BufWriter, Write};
@@ -22,12 +22,13 @@ pub(super) struct TraceArgs {
     action: TraceCommand,
 }
 
-/// The subcommands of `chaosrun trace`.
+/// The subcommands of `chaosrun kvm-trace`.
 #[derive(Debug, clap::Subcommand)]
 enum TraceCommand {
     /// Record the KVM events of a process or a command. Needs root.
     Live(TraceLiveArgs),
     /// Find the first difference between two traces. Exits with 6 if there is one.
+    #[command(name = "diff", alias = "verify")]
     Verify(TraceVerifyArgs),
     /// Count the events of each kind, and the exits by reason.
     Stats {
@@ -44,7 +45,7 @@ enum TraceCommand {
         #[command(flatten)]
         input: TraceInputArgs,
         /// The JSON file to write.
-        #[arg(short, long, value_name = "FILE")]
+        #[arg(short, long = "out", alias = "output", value_name = "FILE")]
         output: PathBuf,
     },
 }
@@ -59,7 +60,7 @@ struct TraceLiveArgs {
     #[arg(short, long)]
     pid: Option<u32>,
     /// The trace file to write.
-    #[arg(short, long, value_name = "FILE")]
+    #[arg(short, long = "out", alias = "output", value_name = "FILE")]
     output: PathBuf,
     /// Stop after this much time, such as `10s`, and terminate the command.
     #[arg(long, value_parser = units::duration)]
@@ -100,7 +101,7 @@ struct TraceVerifyArgs {
 
 #[derive(Debug, clap::Args)]
 struct TraceInputArgs {
-    /// A file written by `chaosrun trace live`.
+    /// A file written by `chaosrun kvm-trace live`.
     trace: PathBuf,
     #[command(flatten)]
     filter: TraceFilterArgs,
@@ -210,7 +211,7 @@ impl TraceInputArgs {
     ) -> Result<Exit, KvmTraceError> {
         let mut trace = self.filter.open(&self.trace)?;
         match consume(&mut trace) {
-            // As in `trace dump | head`.
+            // As in `kvm-trace dump | head`.
             Err(KvmTraceError::Unwritable(_, error))
                 if error.kind() == io::ErrorKind::BrokenPipe => {}
             Err(error) => return Err(error),

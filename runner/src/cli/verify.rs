@@ -1,4 +1,4 @@
-//! `chaosrun verify`: checks determinism by running a scenario or a kernel several times.
+//! `chaosrun check-determinism`: checks determinism by running a scenario or a kernel several times.
 
 use std::path::Path;
 

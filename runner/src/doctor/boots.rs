@@ -1,6 +1,7 @@
 //! The checks of `chaosrun doctor --full`: Linux boots on each engine, and ten boots are identical.
 //!
-//! Each is an ordinary `chaosrun boot` or `chaosrun verify` in a child process, because KVM can hang one.
+//! Each is an ordinary `chaosrun boot` or `chaosrun check-determinism` in a child process, because
+//! KVM can hang one.
 //! The exact engine is the control: if it fails too, KVM is not the cause.
 
 use std::fs::{self, File};

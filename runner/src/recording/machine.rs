@@ -1,4 +1,4 @@
-//! The snapshot file of a single machine, which `chaosrun boot --keep` writes.
+//! The snapshot file of a single machine, which `chaosrun boot --save` writes.
 //!
 //! The file holds the machine's configuration as JSON, followed by its console output so far and
 //! its complete state. Resuming needs neither the kernel nor the initrd.

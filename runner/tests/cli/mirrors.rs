@@ -307,7 +307,7 @@ fn a_recording_names_debians_files_and_gets_them_back_after_an_update() {
     assert_exit(
         &reproduce("out"),
         69,
-        &["does not have tool 1", "--current"],
+        &["does not have tool 1", "check-fix"],
     );
     let snapshot = |package: &Package, hash: &str, deb: Vec<u8>| {
         let files = format!(

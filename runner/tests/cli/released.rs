@@ -245,7 +245,7 @@ fn a_plain_recording_names_the_file_that_changed_and_offers_current() {
         &["reproduce", "plain.crr"][..],
         &["run", "--from", "run.snap"],
     ] {
-        let expected = ["`guest.elf` has changed", "reproduce --current"];
+        let expected = ["`guest.elf` has changed", "check-fix"];
         assert_exit(&dir.run(args), 69, &expected);
         let output = dir.run(&["reproduce", "--current", args[args.len() - 1]]);
         assert_exit(&output, 0, &["against the current scenario.kdl"]);
@@ -364,7 +364,7 @@ fn a_search_whose_program_changed_keeps_its_findings() {
     let finding = || fs::read(dir.path("search/findings/001/recording.crr")).unwrap();
     let before = finding();
     let output = dir.run(&["resume", "search", "--rounds", "3"]);
-    assert_exit(&output, 69, &["other_scenario", "reproduce --current"]);
+    assert_exit(&output, 69, &["other_scenario", "check-fix"]);
     assert!(finding() == before);
 }
 
@@ -386,14 +386,14 @@ fn new_files_outlive_their_project() {
     assert_exit(&dir.run(&take), 0, &[]);
     dir.fix_the_guest();
     assert_replayed(&dir.run(&["reproduce", "out"]));
-    assert_exit(&dir.run(&["reproduce", "--current", "out"]), 0, &[]);
+    assert_exit(&dir.run(&["check-fix", "out"]), 0, &["no longer cause"]);
 
     dir.remove_the_project();
     assert_replayed(&dir.run(&["reproduce", "out"]));
     assert_exit(
         &dir.run(&["reproduce", "--current", "out"]),
         69,
-        &["--current=FILE"],
+        &["--scenario FILE"],
     );
     assert_exit(&dir.run(&["minimize", "out"]), 1, &["needs"]);
     let changed = [

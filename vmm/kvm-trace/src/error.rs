@@ -40,7 +40,7 @@ pub enum KvmTraceError {
     #[error("cannot read the KVM trace `{}`: {}", .0.display(), .1)]
     #[diagnostic(
         code(chaosrun::trace::unreadable),
-        help("give an unmodified file from `chaosrun trace live --output FILE`")
+        help("give an unmodified file from `chaosrun kvm-trace live --out FILE`")
     )]
     Unreadable(PathBuf, String),
     /// The output cannot be written.

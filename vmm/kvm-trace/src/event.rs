@@ -26,7 +26,7 @@ pub(crate) struct KvmEventField {
     pub symbols: Vec<BTreeMap<u64, String>>,
 }
 
-/// One hit of a tracepoint. It displays as a line of `trace dump`.
+/// One hit of a tracepoint. It displays as a line of `kvm-trace dump`.
 #[derive(Debug, Clone)]
 pub struct KvmEvent {
     /// The position in the trace, from 1.

@@ -1,4 +1,4 @@
-//! Restore stress test for `verify --restore`: a run that repeatedly restores earlier snapshots
+//! Restore stress test for `check-determinism --restore`: a run that repeatedly restores earlier snapshots
 //! must have the same outcome as an uninterrupted one.
 
 use chaosrun_vmm::tape::Stream;

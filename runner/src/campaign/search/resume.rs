@@ -57,7 +57,7 @@ enum ResumeError {
         code(chaosrun::resume::other_scenario),
         help(
             "this search has no `{START_FILE}`, so it needs the original scenario, programs and kernel. Its \
-             findings are untouched, and `chaosrun reproduce --current` checks each against the current build"
+             findings are untouched, and `chaosrun check-fix` checks each against the current build"
         )
     )]
     ScenarioChanged { scenario: String, file: String },

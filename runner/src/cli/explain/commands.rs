@@ -43,9 +43,9 @@ codes! {
         "This is a limitation of chaosrun. Please report the message.";
     "boot::unusable", "not a usable machine snapshot",
         "The file is damaged, from a newer version, or cannot be restored.",
-        "Create a new one with `chaosrun boot KERNEL --for 5s --keep FILE`.";
+        "Create a new one with `chaosrun boot KERNEL --for 5s --save FILE`.";
     "boot::unwritable", "cannot write the machine snapshot",
-        "The file for `--keep` cannot be written.",
+        "The file for `--save` cannot be written.",
         "Check the path, its permissions and the free space.";
     "dlog::unreadable", "cannot read a determinism log",
         "The file is missing, damaged or not a determinism log.",
@@ -166,7 +166,7 @@ codes! {
         "Give a process id from chaosrun's own PID namespace. Note that `sudo` changes `PATH`.";
     "trace::unreadable", "cannot read a KVM trace",
         "The file is missing, malformed, not a KVM trace, or from a newer chaosrun.",
-        "Give a file from `chaosrun trace live`. An export for Perfetto cannot be read back.";
+        "Give a file from `chaosrun kvm-trace live`. An export for Perfetto cannot be read back.";
     "trace::unsupported", "the host cannot trace KVM",
         "The kernel lacks tracefs, a KVM tracepoint or an eBPF feature.",
         "Load the kvm module, and use Linux 5.11 or later with CONFIG_BPF_EVENTS.";

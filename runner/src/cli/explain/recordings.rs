@@ -11,16 +11,16 @@ codes! {
         "The cluster could not be created, or the engine failed.",
         "Fix the cause in the message, which is often a limit of the host.";
     "recording::no_scenario", "the recorded scenario cannot be found",
-        "`reproduce --current` needs today's version of the scenario, which has moved or been \
+        "`check-fix` needs today's version of the scenario, which has moved or been \
          renamed.",
-        "Run the command in the project's directory, or use `--current=FILE`.";
+        "Run the command in the project's directory, or use `--scenario FILE`.";
     "recording::other_artifacts", "the nodes would boot other files than recorded",
         "The recording refers to a program, kernel or file by its hash, and this host's copy differs.",
         "Restore the original, use a packed recording, or run the faults against today's build with \
-         `chaosrun reproduce --current`.";
+         `chaosrun check-fix`.";
     "recording::other_build", "the recording needs another development build",
         "Its machine model is unreleased and has changed since the run was recorded.",
-        "Use the build that recorded it, or `chaosrun reproduce --current`.";
+        "Use the build that recorded it, or `chaosrun check-fix`.";
     "recording::other_cluster", "the recorded faults do not fit today's scenario",
         "A node, network or disk that the faults target has been removed.",
         "Run or search the current scenario instead.";
@@ -38,7 +38,7 @@ codes! {
         "A scenario defines what its nodes boot; the initrd argument is only for a kernel.",
         "Omit the second argument.";
     "snapshot::machine", "the snapshot is of a single machine",
-        "The file comes from `chaosrun boot --keep` or from a kernel, not from a scenario.",
+        "The file comes from `chaosrun boot --save` or from a kernel, not from a scenario.",
         "Resume it with `chaosrun boot FILE`.";
     "snapshot::no_scenario", "selection options were given with a kernel",
         "`--filterset` and `--partition` apply only to scenarios, whose names end in `.kdl` or \
@@ -80,7 +80,7 @@ codes! {
          time.",
         "Follow the message. `nodes`, `threads` and `where` show what is available.";
     "debug::unwritable", "an output file cannot be written",
-        "The file that `--output`, `--lcov` or `--folded` names could not be created or filled.",
+        "The file that `--out`, `--lcov` or `--folded` names could not be created or filled.",
         "Name a file, not a directory, and check the permissions and the free space.";
     "debug::unknown", "invalid debugger command",
         "The command or one of its arguments is not recognized.",

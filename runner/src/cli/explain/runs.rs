@@ -1,4 +1,4 @@
-//! Explanations of the diagnostic codes for runs, searches, minimization and `verify`.
+//! Explanations of the diagnostic codes for runs, searches, minimization and `check-determinism`.
 
 codes! {
     "files::none", "no scenario found",
@@ -117,7 +117,7 @@ codes! {
     "resume::other_scenario", "the scenario differs from the one that was searched",
         "The search has no matching `start.snap`, so it needs the original scenario, programs and \
          kernel.",
-        "Restore them, or start a new search. `chaosrun reproduce --current` checks each finding \
+        "Restore them, or start a new search. `chaosrun check-fix` checks each finding \
          against today's build.";
     "resume::unusable", "no search to resume",
         "The directory's `checkpoint.json` is missing, damaged or from a newer version.",
@@ -139,6 +139,6 @@ codes! {
         "On the exact engine this is a bug in chaosrun. Please report it with the scenario and seed, \
          or the kernel and options.";
     "verify::temporary", "cannot create a temporary directory",
-        "`verify` needs one for its determinism logs.",
+        "`check-determinism` needs one for its determinism logs.",
         "Set TMPDIR to a writable directory.";
 }

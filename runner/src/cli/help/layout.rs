@@ -2,6 +2,41 @@
 //!
 //! A test fails until a new command or option has a place here.
 
+/// The headings of `chaosrun -h`, with their commands in order.
+pub(super) const SHORT_GROUPS: &[(&str, &[&str])] = &[
+    (
+        "Find failures",
+        &["new", "check", "run", "explore", "crash-test", "resume"],
+    ),
+    (
+        "Fix them",
+        &[
+            "findings",
+            "triage",
+            "minimize",
+            "reproduce",
+            "debug",
+            "check-fix",
+        ],
+    ),
+];
+
+/// The options that `-h` lists, for the commands where those are not the section [`MAIN`].
+pub(super) const SHORT_OPTIONS: &[(&str, &str)] = &[
+    (
+        "run",
+        "seed seeds out fail-fast canaries record load check filterset junit jobs",
+    ),
+    (
+        "explore",
+        "for cpu stop-after out dashboard discard-findings load check filterset junit jobs",
+    ),
+    (
+        "crash-test",
+        "setup run check adapter for out packages file env filesystem discard-findings",
+    ),
+];
+
 /// The headings of `chaosrun --help`, with their commands in order.
 pub(super) const GROUPS: &[(&str, &[&str])] = &[
     (
@@ -16,15 +51,17 @@ pub(super) const GROUPS: &[(&str, &[&str])] = &[
             "explore",
             "resume",
             "dashboard",
-            "verify",
+            "check-determinism",
         ],
     ),
-    ("Large campaigns", &["worker", "merge", "findings"]),
+    ("Large campaigns", &["worker", "merge"]),
     (
         "Investigate failures",
         &[
+            "findings",
             "reproduce",
-            "replay",
+            "check-fix",
+            "events",
             "minimize",
             "triage",
             "causes",
@@ -40,7 +77,7 @@ pub(super) const GROUPS: &[(&str, &[&str])] = &[
     ("Recordings and snapshots", &["info", "pack", "snapshot"]),
     (
         "Machines and the host",
-        &["boot", "dlog", "trace", "artifact", "doctor"],
+        &["boot", "dlog", "kvm-trace", "artifact", "doctor"],
     ),
     (
         "Reference",
@@ -65,21 +102,24 @@ const SUITE: Section = ("Your own tests", "load check");
 const SELECTION: Section = ("Scenario selection", "filterset partition");
 const REPORTS: Section = (
     "Reports",
-    "junit junit-strict junit-undecided-is-error json ctrf message-format color",
+    "junit junit-strict junit-undecided-is-error json-report ctrf message-format color",
 );
 const WORKERS: Section = ("Workers", "on lease audit creds tls-ca tls-cert tls-key");
 const SEARCH_EXECUTION: Section = (
     "Execution",
-    "jobs replay boot interpret no-build no-sandbox",
+    "jobs check-determinism boot interpret no-build no-sandbox",
 );
 const REPLAY_EXECUTION: Section = ("Execution", "jobs boot no-build no-sandbox");
 const TRACE_FILTERS: Section = ("Filters", "events exclude thread ignore-host-exits");
-const MACHINE: Section = ("Machine", "memory vcpus cmdline interleave avx2 model");
+const MACHINE: Section = (
+    "Machine",
+    "memory vcpus cmdline interleave avx2 machine-model",
+);
 
 /// Shared arguments that mean something else in one command: command, id, value name and help.
 pub(super) const REWORDED: &[(&str, &str, &str, &str)] = &[
     (
-        "verify",
+        "check-determinism",
         "kernel",
         "SCENARIO|KERNEL",
         "A scenario file, a directory of scenarios, or a kernel as for `chaosrun boot`",
@@ -130,7 +170,7 @@ const LAYOUTS: &[(&str, &[Section], &str)] = &[
         &[
             (
                 MAIN,
-                "seed seeds out fail-fast canaries record from dashboard findings discard-findings",
+                "seed seeds out fail-fast canaries record snapshot dashboard findings discard-findings",
             ),
             SUITE,
             SELECTION,
@@ -138,7 +178,7 @@ const LAYOUTS: &[(&str, &[Section], &str)] = &[
             REPORTS,
             (
                 "Execution",
-                "jobs replay boot engine interpret allow-nondeterminism no-build no-sandbox",
+                "jobs check-determinism boot engine interpret allow-nondeterminism no-build no-sandbox",
             ),
         ],
         "",
@@ -200,10 +240,10 @@ const LAYOUTS: &[(&str, &[Section], &str)] = &[
                 "jobs boot interpret allow-nondeterminism no-build no-sandbox",
             ),
         ],
-        "seed seeds filterset partition fail-fast replay record dashboard findings",
+        "seed seeds filterset partition fail-fast check-determinism record dashboard findings",
     ),
     (
-        "verify",
+        "check-determinism",
         &[
             (MAIN, "runs seed"),
             (
@@ -212,7 +252,7 @@ const LAYOUTS: &[(&str, &[Section], &str)] = &[
             ),
             (
                 "Kernels",
-                "until for hash-every memory vcpus cmdline interleave avx2 model engine pin",
+                "until for hash-every memory vcpus cmdline interleave avx2 machine-model engine pin",
             ),
             ("Workers", "on lease creds tls-ca tls-cert tls-key"),
             ("Execution", "interpret allow-nondeterminism no-sandbox"),
@@ -240,7 +280,7 @@ const LAYOUTS: &[(&str, &[Section], &str)] = &[
     (
         "boot",
         &[
-            (MAIN, "until for seed keep dlog hash-every"),
+            (MAIN, "until for seed save dlog hash-every"),
             MACHINE,
             (
                 "Execution",
@@ -267,9 +307,14 @@ const LAYOUTS: &[(&str, &[Section], &str)] = &[
         "",
     ),
     ("dashboard", &[(MAIN, "listen")], "no-build"),
-    ("reproduce", &[(MAIN, "current json"), REPLAY_EXECUTION], ""),
     (
-        "replay",
+        "check-fix",
+        &[(MAIN, "scenario"), REPORTS, REPLAY_EXECUTION],
+        "",
+    ),
+    ("reproduce", &[(MAIN, "json"), REPLAY_EXECUTION], ""),
+    (
+        "events",
         &[
             (MAIN, "from until node grep all json color"),
             REPLAY_EXECUTION,
@@ -303,7 +348,7 @@ const LAYOUTS: &[(&str, &[Section], &str)] = &[
         "",
     ),
     ("shell", &[(MAIN, "at json"), REPLAY_EXECUTION], ""),
-    ("files", &[(MAIN, "at output json"), REPLAY_EXECUTION], ""),
+    ("files", &[(MAIN, "at out json"), REPLAY_EXECUTION], ""),
     (
         "coverage",
         &[(MAIN, "lcov runs include json"), REPLAY_EXECUTION],
@@ -311,14 +356,14 @@ const LAYOUTS: &[(&str, &[Section], &str)] = &[
     ),
     (
         "profile",
-        &[(MAIN, "from to folded json"), REPLAY_EXECUTION],
+        &[(MAIN, "from until folded json"), REPLAY_EXECUTION],
         "",
     ),
     ("info", &[(MAIN, "scenario events json")], "no-build"),
-    ("pack", &[(MAIN, "output"), REPLAY_EXECUTION], ""),
+    ("pack", &[(MAIN, "out"), REPLAY_EXECUTION], ""),
     (
         "snapshot take",
-        &[(MAIN, "at output seed"), SELECTION, REPLAY_EXECUTION],
+        &[(MAIN, "at out seed"), SELECTION, REPLAY_EXECUTION],
         "",
     ),
     ("snapshot info", &[(MAIN, "json")], "no-build"),
@@ -329,26 +374,30 @@ const LAYOUTS: &[(&str, &[Section], &str)] = &[
         "no-build",
     ),
     (
-        "trace live",
+        "kvm-trace live",
         &[
-            (MAIN, "output pid duration buffer"),
+            (MAIN, "out pid duration buffer"),
             ("Filters", "events exclude no-children"),
         ],
         "no-build",
     ),
     (
-        "trace verify",
+        "kvm-trace diff",
         &[
             (MAIN, "trace-a trace-b ignore-payloads context"),
             TRACE_FILTERS,
         ],
         "no-build",
     ),
-    ("trace stats", &[(MAIN, "json"), TRACE_FILTERS], "no-build"),
-    ("trace dump", &[TRACE_FILTERS], "no-build"),
     (
-        "trace export",
-        &[(MAIN, "output"), TRACE_FILTERS],
+        "kvm-trace stats",
+        &[(MAIN, "json"), TRACE_FILTERS],
+        "no-build",
+    ),
+    ("kvm-trace dump", &[TRACE_FILTERS], "no-build"),
+    (
+        "kvm-trace export",
+        &[(MAIN, "out"), TRACE_FILTERS],
         "no-build",
     ),
     (

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::*;
 
 /// Every subcommand of `command` at any depth, with its path.
-fn subcommands(command: &Command, parent: &str) -> Vec<(String, Command)> {
+pub(super) fn subcommands(command: &Command, parent: &str) -> Vec<(String, Command)> {
     let mut all = Vec::new();
     for inner in command.get_subcommands() {
         let path = format!("{parent} {}", inner.get_name()).trim().to_owned();
@@ -15,17 +15,17 @@ fn subcommands(command: &Command, parent: &str) -> Vec<(String, Command)> {
     all
 }
 
-/// The output of `chaosrun PATH -h`.
-fn help_of(path: &str) -> String {
-    let words = format!("chaosrun {path} -h");
+/// The output of `chaosrun PATH FLAG`.
+fn help_of(path: &str, flag: &str) -> String {
+    let words = format!("chaosrun {path} {flag}");
     let help = command().try_get_matches_from(words.split_whitespace());
     help.expect_err("help is returned as an error").to_string()
 }
 
-/// The long names of the options that `chaosrun PATH -h` lists, in order.
-fn listed(path: &str) -> Vec<String> {
+/// The long names of the options that `chaosrun PATH FLAG` lists, in order.
+fn listed(path: &str, flag: &str) -> Vec<String> {
     let option = regex::Regex::new(r"(?m)^ {2}(?:-\w, | {4})--([\w-]+)").unwrap();
-    let help = help_of(path);
+    let help = help_of(path, flag);
     let found = option.captures_iter(&help);
     found.map(|found| found[1].to_owned()).collect()
 }
@@ -43,10 +43,10 @@ fn every_command_is_in_exactly_one_group_and_fits_one_line() {
     defined.sort_unstable();
     grouped.sort_unstable();
     assert_eq!(grouped, defined);
-    let help = help_of("");
+    let help = help_of("", "--help");
     for inner in root.get_subcommands() {
         let about = inner.get_about().expect("a command has a summary");
-        let line = format!("\n  {:<12} {about}\n", inner.get_name());
+        let line = format!("\n  {:<17}  {about}\n", inner.get_name());
         assert!(help.contains(&line), "{line} is missing in {help}");
     }
     assert!(help.contains("chaosrun <FILE>..."), "{help}");
@@ -58,16 +58,13 @@ fn the_examples_parse() {
         .lines()
         .filter(|line| line.starts_with("  chaosrun "));
     for line in lines {
-        let example = line.trim().split("  ").next().unwrap();
-        // `scenarios` implies `run` only where that directory exists.
-        let example = example.replace(" scenarios ", " scenarios.kdl ");
-        let words = shlex::split(&example)
+        let words = shlex::split(line)
             .unwrap()
             .into_iter()
             .map(Into::into)
             .collect();
         let parsed = super::super::parse(super::super::with_implied_run(words));
-        assert!(parsed.is_ok(), "{example}");
+        assert!(parsed.is_ok(), "{line}");
     }
 }
 
@@ -92,7 +89,7 @@ fn help_lists_the_options_of_the_sections_in_order() {
     for (path, _) in subcommands(&Cli::command(), "") {
         let sections = layout::options_of(&path).sections.iter();
         let expected: Vec<&str> = sections.flat_map(|s| s.1.split_whitespace()).collect();
-        let mut shown = listed(&path);
+        let mut shown = listed(&path, "--help");
         shown.retain(|name| !["verbose", "help"].contains(&name.as_str()));
         assert_eq!(shown, expected, "chaosrun {path}");
     }
@@ -101,7 +98,7 @@ fn help_lists_the_options_of_the_sections_in_order() {
 #[test]
 fn reworded_arguments_exist() {
     for (path, _, _, help) in REWORDED {
-        let shown = help_of(path)
+        let shown = help_of(path, "--help")
             .split_whitespace()
             .collect::<Vec<_>>()
             .join(" ");
@@ -121,13 +118,13 @@ fn options_without_effect_are_accepted_but_not_listed() {
         ),
         (
             "minimize",
-            "out --dashboard --record --replay=all --filterset=all()",
+            "out --dashboard --record --check-determinism=all --filterset=all()",
         ),
     ] {
         let line = format!("chaosrun {path} {arguments}");
         let parsed = super::super::parse(line.split(' ').map(Into::into).collect());
         assert!(parsed.is_ok(), "{line}");
-        let shown: BTreeSet<String> = listed(path).into_iter().collect();
+        let shown: BTreeSet<String> = listed(path, "--help").into_iter().collect();
         for option in arguments
             .split(' ')
             .filter_map(|word| word.strip_prefix("--"))
@@ -135,5 +132,29 @@ fn options_without_effect_are_accepted_but_not_listed() {
             let name = option.split('=').next().unwrap();
             assert!(!shown.contains(name), "`chaosrun {path}` lists --{name}");
         }
+    }
+}
+
+#[test]
+fn short_help_fits_one_screen() {
+    let help = help_of("", "-h");
+    assert!(help.lines().count() <= 26, "{help}");
+    assert!(
+        SHORT_GROUPS
+            .iter()
+            .flat_map(|group| group.1)
+            .all(|name| help.contains(&format!("\n  {name} ")))
+    );
+    for (path, _) in subcommands(&Cli::command(), "") {
+        assert!(listed(&path, "-h").len() <= 12, "chaosrun {path}");
+    }
+    for (path, names) in SHORT_OPTIONS {
+        let shown = listed(path, "-h");
+        assert!(
+            names
+                .split(' ')
+                .all(|name| shown.iter().any(|it| it == name)),
+            "chaosrun {path}"
+        );
     }
 }

@@ -194,7 +194,13 @@ pub struct StraceOptions {
     #[arg(long, default_value = "-100ms", allow_hyphen_values = true)]
     pub from: String,
     /// The end of the interval.
-    #[arg(long, default_value = "+0s", allow_hyphen_values = true)]
+    #[arg(
+        long = "until",
+        alias = "to",
+        value_name = "UNTIL",
+        default_value = "+0s",
+        allow_hyphen_values = true
+    )]
     pub to: String,
     /// A process ID, a thread ID or the file name of a program.
     #[arg(short, long)]

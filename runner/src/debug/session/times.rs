@@ -61,7 +61,9 @@ impl DebugSession<'_> {
     ) -> Result<Range<u64>, DebugError> {
         let span = self.parse_time(from)?..self.parse_time(to)?.min(self.timeline.end_ns());
         Some(span).filter(|span| !span.is_empty()).ok_or_else(|| {
-            DebugError::unavailable("`--from` must be earlier than `--to` and the end of the run")
+            DebugError::unavailable(
+                "`--from` must be earlier than `--until` and the end of the run",
+            )
         })
     }
 

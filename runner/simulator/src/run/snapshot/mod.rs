@@ -12,8 +12,8 @@
 //! | [`BranchSnapshot`] | a `RunSnapshot` and its state hash | memory | searches |
 //! | [`ReadySnapshot`] | a ready world and its start-up events | memory | variants of a plan |
 //! | [`StoredRun`] | a world and its `EventLog` | memory, [cache](ReadyCache) | other processes |
-//! | `SnapshotFile` | a `StoredRun` and a `Recording` | file | `snapshot take`, `run --from` |
-//! | `MachineSnapshot` | a `VmSnapshot` and its console output | file | `boot --keep` |
+//! | `SnapshotFile` | a `StoredRun` and a `Recording` | file | `snapshot take`, `run --snapshot` |
+//! | `MachineSnapshot` | a `VmSnapshot` and its console output | file | `boot --save` |
 //! | `Recording` | a run's inputs and results, without state | file | `reproduce`, `debug` |
 //!
 //! A run is a world plus its controller. `RunSnapshot` clones the controller, which is fast but ties
