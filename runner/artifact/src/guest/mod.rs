@@ -4,6 +4,10 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use object::LittleEndian;
+use object::elf::{EM_X86_64, FileHeader64};
+use object::read::elf::{FileHeader, ProgramHeader};
+
 use crate::cache::ProducedArtifact;
 use crate::error::ArtifactError;
 use crate::node_image::GuestSymbols;
@@ -164,8 +168,6 @@ pub(super) fn check_program(
 /// A program's interpreter: the first word after `#!` for a script, `PT_INTERP` for a dynamically
 /// linked ELF-64 file, and `None` for a static one.
 fn interpreter(program: &[u8]) -> Result<Option<String>, &'static str> {
-    const EM_X86_64: u64 = 62;
-    const PT_INTERP: u64 = 3;
     if let Some(line) = program.strip_prefix(b"#!") {
         let line = String::from_utf8_lossy(&line[..line.len().min(256)]).into_owned();
         let line = line.lines().next().unwrap_or_default();
@@ -177,35 +179,23 @@ fn interpreter(program: &[u8]) -> Result<Option<String>, &'static str> {
     if !program.starts_with(b"\x7fELF\x02\x01") {
         return Err("it is neither a 64-bit ELF file nor a script");
     }
-    let number = |at: usize, length: usize| -> Option<u64> {
-        let bytes = program.get(at..at.checked_add(length)?)?;
-        Some(
-            bytes
-                .iter()
-                .rev()
-                .fold(0, |all, &byte| all << 8 | u64::from(byte)),
-        )
-    };
-    if number(0x12, 2) != Some(EM_X86_64) {
+    let damaged = |_| "its ELF headers are damaged";
+    let header = FileHeader64::<LittleEndian>::parse(program).map_err(damaged)?;
+    if header.e_machine(LittleEndian) != EM_X86_64 {
         return Err("it is not built for x86-64");
     }
-    let find = || -> Option<Option<String>> {
-        let table = usize::try_from(number(0x20, 8)?).ok()?;
-        let (size, count) = (number(0x36, 2)? as usize, number(0x38, 2)? as usize);
-        for index in 0..count {
-            let at = table.checked_add(index * size)?;
-            if number(at, 4)? != PT_INTERP {
-                continue;
-            }
-            let offset = usize::try_from(number(at.checked_add(8)?, 8)?).ok()?;
-            let length = usize::try_from(number(at.checked_add(32)?, 8)?).ok()?;
-            let text = program.get(offset..offset.checked_add(length)?)?;
-            let text = text.split(|&byte| byte == 0).next()?;
-            return Some(Some(String::from_utf8_lossy(text).into_owned()));
+    for segment in header
+        .program_headers(LittleEndian, program)
+        .map_err(damaged)?
+    {
+        if let Some(path) = segment
+            .interpreter(LittleEndian, program)
+            .map_err(damaged)?
+        {
+            return Ok(Some(String::from_utf8_lossy(path).into_owned()));
         }
-        Some(None)
-    };
-    find().ok_or("its ELF headers are damaged")
+    }
+    Ok(None)
 }
 
 /// The directories that are searched for a program named without a path.

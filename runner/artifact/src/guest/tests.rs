@@ -194,7 +194,7 @@ fn a_directory_without_a_manifest_is_refused() {
 
 /// An ELF file with a program header of this type and text.
 fn elf(kind: u8, text: &str) -> Vec<u8> {
-    let mut file = b"\x7fELF\x02\x01".to_vec();
+    let mut file = b"\x7fELF\x02\x01\x01".to_vec();
     file.resize(64 + 56, 0);
     file[0x12] = 62;
     file[0x20] = 64;

@@ -8,6 +8,10 @@ use std::fs;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
+use object::LittleEndian;
+use object::elf::FileHeader64;
+use object::read::elf::{FileHeader, SectionHeader};
+
 use crate::error::ArtifactError;
 
 /// The largest module that is read, in bytes after decompression.
@@ -189,33 +193,10 @@ fn depends(elf: &[u8]) -> Option<Vec<String>> {
 }
 
 fn modinfo(elf: &[u8]) -> Option<&[u8]> {
-    if !elf.starts_with(b"\x7fELF\x02\x01") {
-        return None;
-    }
-    let number = |at: usize, length: usize| -> Option<usize> {
-        let bytes = elf.get(at..at.checked_add(length)?)?;
-        let value = bytes
-            .iter()
-            .rev()
-            .fold(0u64, |all, &byte| all << 8 | u64::from(byte));
-        usize::try_from(value).ok()
-    };
-    let (table, size) = (number(0x28, 8)?, number(0x3a, 2)?);
-    let (count, names) = (number(0x3c, 2)?, number(0x3e, 2)?);
-    let header = |index: usize| table.checked_add(index.checked_mul(size)?);
-    let content = |index: usize| -> Option<&[u8]> {
-        let at = header(index)?;
-        let (offset, length) = (
-            number(at.checked_add(0x18)?, 8)?,
-            number(at.checked_add(0x20)?, 8)?,
-        );
-        elf.get(offset..offset.checked_add(length)?)
-    };
-    let names = content(names)?;
-    (0..count).find_map(|index| {
-        let name = names.get(number(header(index)?, 4)?..)?;
-        name.starts_with(b".modinfo\0").then(|| content(index))?
-    })
+    let header = FileHeader64::<LittleEndian>::parse(elf).ok()?;
+    let sections = header.sections(LittleEndian, elf).ok()?;
+    let (_, section) = sections.section_by_name(LittleEndian, b".modinfo")?;
+    section.data(LittleEndian, elf).ok()
 }
 
 #[cfg(test)]
@@ -226,7 +207,7 @@ mod tests {
     fn elf(depends: &str) -> Vec<u8> {
         let info = format!("license=GPL\0depends={depends}\0name=x\0");
         let names = b"\0.modinfo\0";
-        let mut file = b"\x7fELF\x02\x01".to_vec();
+        let mut file = b"\x7fELF\x02\x01\x01".to_vec();
         file.resize(64, 0);
         let info_at = file.len();
         file.extend(info.bytes());

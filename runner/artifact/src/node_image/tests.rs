@@ -29,7 +29,7 @@ fn dir() -> tempfile::TempDir {
 
 /// The smallest file that counts as a static executable.
 fn static_program() -> Vec<u8> {
-    let mut file = b"\x7fELF\x02\x01".to_vec();
+    let mut file = b"\x7fELF\x02\x01\x01".to_vec();
     file.resize(64, 0);
     file[0x12] = 62;
     file

@@ -1,5 +1,7 @@
 //! Formatting of durations, timestamps and counts, using only integer arithmetic.
 
+use chrono::{DateTime, SecondsFormat, Utc};
+
 /// Nanoseconds in one second.
 const SECOND_NS: u64 = 1_000_000_000;
 
@@ -86,40 +88,13 @@ pub fn counted(number: u64, singular: &str, plural: &str) -> String {
 
 /// Formats Unix time in milliseconds as an RFC 3339 UTC date, such as `2026-03-01T12:00:00.250Z`.
 ///
-/// Uses the proleptic Gregorian calendar. Years after 9999 get more than four digits.
+/// Years after 9999 get a sign and more digits, up to chrono's last date.
 pub fn rfc3339_utc(unix_ms: u64) -> String {
-    let (days, ms_of_day) = (unix_ms / 86_400_000, unix_ms % 86_400_000);
-    let (year, month, day) = civil_date(days);
-    let seconds = ms_of_day / 1_000;
-    format!(
-        "{year:04}-{month:02}-{day:02}T{:02}:{:02}:{:02}.{:03}Z",
-        seconds / 3_600,
-        seconds / 60 % 60,
-        seconds % 60,
-        ms_of_day % 1_000,
-    )
-}
-
-/// Converts days since 1970-01-01 to year, month and day.
-///
-/// The calculation starts years in March and groups them into 400-year eras, so that the leap day
-/// ends a year and all eras have the same length.
-fn civil_date(days_since_1970: u64) -> (u64, u64, u64) {
-    let days = days_since_1970 + 719_468;
-    let (era, day_of_era) = (days / 146_097, days % 146_097);
-    let leap_corrected =
-        day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096;
-    let year_of_era = leap_corrected / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let march_month = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * march_month + 2) / 5 + 1;
-    let month = if march_month < 10 {
-        march_month + 3
-    } else {
-        march_month - 9
-    };
-    let year = era * 400 + year_of_era + u64::from(month <= 2);
-    (year, month, day)
+    let time = i64::try_from(unix_ms)
+        .ok()
+        .and_then(DateTime::from_timestamp_millis);
+    time.unwrap_or(DateTime::<Utc>::MAX_UTC)
+        .to_rfc3339_opts(SecondsFormat::Millis, true)
 }
 
 #[cfg(test)]
