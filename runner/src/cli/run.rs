@@ -21,6 +21,7 @@ use crate::campaign::{
 use crate::export::ExportedFiles;
 use crate::filter::SelectionArgs;
 use crate::outcome::model::{ReportDocument, ReportExitStatus};
+use crate::outcome::text::{path_argument, shell_line};
 use crate::report::terminal;
 use crate::scenario::vocab::NEWEST_MODEL;
 
@@ -119,9 +120,25 @@ impl RunArgs {
         if let Some(hint) = self.options.seeds.and_then(SeedsArg::hint) {
             say(&hint);
         }
-        self.options
-            .publish_results(campaign.run(&scenarios, &options)?)
+        let results = campaign.run(&scenarios, &options)?;
+        let next = next_command(&results.document)
+            .filter(|_| scenarios.len() == 1 && !self.options.messages.is_json());
+        let exit = self.options.publish_results(results)?;
+        if let (Exit::Passed, Some(next)) = (exit, next) {
+            say(&format!("        to search other timelines: {next}"));
+        }
+        Ok(exit)
     }
+}
+
+/// The search to suggest after plain runs with faults.
+fn next_command(document: &ReportDocument) -> Option<String> {
+    let report = document.reports.first()?;
+    let file = path_argument(&report.run.scenario_file);
+    (report.exploration.is_none()
+        && report.run.engine == "exact"
+        && !report.faults_injected.is_empty())
+    .then(|| shell_line(&["chaosrun", "explore", &file, "--for", "10m"]))
 }
 
 impl CommonRunArgs {

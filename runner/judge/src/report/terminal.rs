@@ -20,6 +20,8 @@ pub use crate::compat::report_terminal::*;
 
 /// Maximum number of properties listed per verdict.
 const MAX_LISTED: usize = 40;
+/// If more properties passed, the terminal only counts them.
+const MAX_PASSED: usize = 8;
 /// Maximum number of failures described in full.
 const MAX_FAILURES: usize = 20;
 /// The indentation of lines under a run's heading.
@@ -61,7 +63,7 @@ pub(super) fn render_listing(
         let max_passed = match detail {
             TerminalDetail::Full => usize::MAX,
             TerminalDetail::Grouped if group.len() > 1 && report.verdict == Verdict::Fail => 0,
-            TerminalDetail::Grouped if titles.insert(report.title()) => MAX_LISTED,
+            TerminalDetail::Grouped if titles.insert(report.title()) => MAX_PASSED,
             TerminalDetail::Grouped => 0,
         };
         summary(&mut out, report, name, style, max_passed);
@@ -286,7 +288,7 @@ fn reason(property: &PropertyResult, report: &RunReport) -> String {
     }
 }
 
-/// Appends the count of passed properties, and a line for each with the amount of evidence checked.
+/// Appends the count of passed properties, and the amount of evidence for each if they are few.
 fn passed(out: &mut String, report: &RunReport, style: TerminalStyle, max_listed: usize) {
     let passing = (report.properties.iter()).filter(|property| property.verdict == Verdict::Pass);
     let (measured, others): (Vec<&PropertyResult>, Vec<&PropertyResult>) =
@@ -301,6 +303,10 @@ fn passed(out: &mut String, report: &RunReport, style: TerminalStyle, max_listed
         "{INDENT}{}",
         style.paint(TextRole::Good, &format!("✓ {count}"))
     ));
+    if max_listed > 0 && measured.len() > max_listed {
+        out.push_str(&format!("  {}\n", style.dim("listed in report.txt")));
+        return;
+    }
     if !others.is_empty() {
         let names: Vec<String> = others.iter().map(name).collect();
         let used = INDENT.len() + 4 + count.chars().count();
@@ -319,10 +325,6 @@ fn passed(out: &mut String, report: &RunReport, style: TerminalStyle, max_listed
         );
         let line = style.dim(&style.fit(&line, INDENT.len() + 2));
         out.push_str(&format!("{INDENT}  {line}\n"));
-    }
-    if !listed.is_empty() && listed.len() < measured.len() {
-        let more = format!("and {} more in report.txt", measured.len() - listed.len());
-        out.push_str(&format!("{INDENT}  {}\n", style.dim(&more)));
     }
 }
 

@@ -215,6 +215,18 @@ mod tests {
     }
 
     #[test]
+    fn many_passed_properties_are_listed_only_in_the_text_file() {
+        for (count, shown) in [(3, 3), (39, 0)] {
+            let mut report = sample::passing();
+            report.properties[0].checked = "7 samples".to_owned();
+            report.properties = vec![report.properties[0].clone(); count];
+            let document = ReportDocument::new("0.1.0", vec![report]);
+            assert_eq!(render(&document).matches("7 samples").count(), shown);
+            assert!(plain::render(&document).matches("7 samples").count() >= count);
+        }
+    }
+
+    #[test]
     fn findings_are_equal_only_with_the_same_signature() {
         let mut document = sweep(3);
         document.reports[2].findings[0].signature.symptom = "panic at a.rs:6:1".to_owned();
