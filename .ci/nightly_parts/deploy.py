@@ -138,7 +138,7 @@ def slurm() -> None:
 
 
 def workflow() -> None:
-    (snippet,) = re.findall(r"```yaml\n(.*?)```", (ROOT / "docs/DEPLOYING.md").read_text(), re.DOTALL)
+    (snippet,) = re.findall(r"```yaml\n(.*?)```", (ROOT / "docs/DISTRIBUTED.md").read_text(), re.DOTALL)
     (FOLDER / "workflow.yml").write_text(snippet)
     run("actionlint", FOLDER / "workflow.yml")
 

@@ -2,7 +2,7 @@
 //!
 //! [`record`] writes the KVM tracepoints that one process hits to a file. A [`KvmTraceReader`] streams that
 //! file to [`compare`], [`KvmTraceStats`] or [`export_perfetto`], none of which needs privileges.
-//! docs/TRACING.md describes the commands and the file format.
+//! docs/KVM.md describes the commands and the file format.
 
 mod compare;
 mod error;

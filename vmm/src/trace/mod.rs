@@ -1,7 +1,7 @@
 //! Tracing of the system calls of unmodified Linux programs, and traps that stop a machine at one.
 //!
 //! The tracer only reads the guest until a trap fires. The machine then stands still, and the caller
-//! decides what happens to the call. See docs/design/calls.md.
+//! decides what happens to the call. See docs/design/world.md.
 
 mod call;
 mod edges;

@@ -160,7 +160,7 @@ codes! {
         "Change the option that the message describes.";
     "trace::privilege", "tracing KVM needs privileges",
         "The kernel denied access to tracefs, eBPF or the process. Root in a container is often not enough.",
-        "Use `sudo`, or grant the capabilities that docs/TRACING.md lists.";
+        "Use `sudo`, or grant the capabilities that docs/KVM.md lists.";
     "trace::target", "cannot trace the process or command",
         "No process has the id in `--pid`, or the command cannot be started.",
         "Give a process id from chaosrun's own PID namespace. Note that `sudo` changes `PATH`.";

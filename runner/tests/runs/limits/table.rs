@@ -236,9 +236,11 @@ const REFUSALS: &[Refusal] = &[
     beyond("`--seeds`", "seeds", |project, seeds| {
         with_scenario(project, "run", ["--seeds", &format!("1..{seeds}")])
     }),
-    beyond("`verify --runs`", "is not in", |project, runs| {
-        with_scenario(project, "verify", ["--runs", &runs.to_string()])
-    }),
+    beyond(
+        "`check-determinism --runs`",
+        "is not in",
+        |project, runs| with_scenario(project, "check-determinism", ["--runs", &runs.to_string()]),
+    ),
     beyond("`explore --branches`", "is not in", |project, branches| {
         with_scenario(project, "explore", ["--branches", &branches.to_string()])
     }),

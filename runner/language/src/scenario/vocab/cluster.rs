@@ -218,8 +218,8 @@ pub static GUEST: SectionDef = SectionDef {
             key(
                 "image",
                 ValueType::Path,
-                "An x86-64 [container image](CONTAINERS.md): an archive, an OCI layout, or a reference such \
-             as `postgres:16`. `command`, `args`, `env`, `user` and `cwd` override its \
+                "An x86-64 [container image](COMPOSE.md#images): an archive, an OCI layout, or a reference \
+             such as `postgres:16`. `command`, `args`, `env`, `user` and `cwd` override its \
              entry point, arguments, environment, user and working directory.",
             ),
             key(

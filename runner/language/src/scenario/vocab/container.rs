@@ -127,7 +127,7 @@ pub(crate) const IMAGE_KEYS: &[KeyDef] = &[
     key(
         "pull",
         ValueType::Choice(&["missing", "always", "never"]),
-        "Where an image comes from that is not [pinned](CONTAINERS.md#registries): the local Docker or \
+        "Where an image comes from that is not [pinned](COMPOSE.md#registries): the local Docker or \
          podman and then its registry, only its registry, or only the local engine.",
     )
     .default("missing"),
@@ -174,7 +174,7 @@ static DEPENDS_ON: SectionDef = SectionDef {
 
 static VOLUME: SectionDef = SectionDef {
     name: "volume",
-    doc: "Mounts a [shared volume](CONTAINERS.md#shared-volumes). All nodes that name it see the same files.",
+    doc: "Mounts a [shared volume](COMPOSE.md#shared-volumes). All nodes that name it see the same files.",
     args: &["source"],
     variadic: false,
     groups: &[&[
@@ -227,7 +227,7 @@ static TMPFS: SectionDef = SectionDef {
 static BIND: SectionDef = SectionDef {
     name: "bind",
     doc: "Mounts a directory of the node at a second path, such as one in a \
-         [sidecar](CONTAINERS.md#sidecars).",
+         [sidecar](COMPOSE.md#sidecars).",
     args: &["mount"],
     variadic: false,
     groups: &[&[

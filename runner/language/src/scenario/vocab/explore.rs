@@ -24,7 +24,7 @@ pub static LOG: SectionDef = SectionDef {
 
 static SITES: SectionDef = SectionDef {
     name: "sites",
-    doc: "Restricts the faults that a search aims at [call sites](EXPLORING.md#call-sites), flushes and \
+    doc: "Restricts the faults that a search aims at [call sites](design/search.md#call-sites), flushes and \
      transitions. A call must match all keys of one `sites` block.",
     args: &[],
     variadic: false,

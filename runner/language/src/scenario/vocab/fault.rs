@@ -245,7 +245,7 @@ pub static AFTER: SectionDef = SectionDef {
             key(
                 "edge",
                 ValueType::Int(1 << 18, u32::MAX as i64),
-                "The ID of a [coverage edge](EXPLORING.md#edges) to wait for, from a finding.",
+                "The ID of a [coverage edge](design/search.md#edges) to wait for, from a finding.",
             ),
         ],
         CALL,
@@ -378,7 +378,7 @@ pub static FAULTS: SectionDef = SectionDef {
         key(
             "vary",
             ValueType::Bool,
-            "Whether each seed draws its own [environment](EXPLORING.md#environment).",
+            "Whether each seed draws its own [environment](design/search.md#environment).",
         )
         .default("false"),
         key(
@@ -390,7 +390,8 @@ pub static FAULTS: SectionDef = SectionDef {
         key(
             "random-actions",
             ValueType::Bool,
-            "Whether [actions](ACTIONS.md) start four times a second if no `random` block draws them.",
+            "Whether [actions](WORKLOADS.md#actions) start four times a second if no `random` block \
+             draws them.",
         )
         .default("true"),
         key(

@@ -409,7 +409,7 @@ section!(
     "custom",
     &["name"],
     false,
-    "A checker that a Rust program has [registered](LIBRARY.md#custom-checkers) must pass. Under any \
+    "A checker that a Rust program has [registered](CI.md#custom-checkers) must pass. Under any \
      other program, such as the `chaosrun` command, the property is inconclusive.",
     [&[key("name", ValueType::Text, "The checker's registered name.").required()]]
 );

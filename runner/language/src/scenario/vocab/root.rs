@@ -236,7 +236,7 @@ pub static READY: SectionDef = SectionDef {
             ValueType::Choice(&["all-nodes", "first-setup", "auto"]),
             "Whether the cluster is ready when all nodes are, or at the first \
              `setup_complete` of any program. `auto` is the latter if an image was made for \
-             [Antithesis](ANTITHESIS.md), and then also adds the `assertions` property.",
+             [Antithesis](SDK.md#antithesis), and then also adds the `assertions` property.",
         )
         .default("all-nodes"),
         key(
@@ -259,7 +259,7 @@ pub static READY: SectionDef = SectionDef {
 static START: SectionDef = SectionDef {
     name: "start",
     doc: "Changes to the first start of the cluster. A search writes this block into the findings of its \
-     [first starts](EXPLORING.md#first-start) and [environments](EXPLORING.md#environment).",
+     [first starts](design/search.md#first-start) and [environments](design/search.md#environment).",
     args: &[],
     variadic: false,
     groups: &[&[
@@ -477,17 +477,17 @@ pub static FORK: SectionDef = SectionDef {
         key(
             "vary",
             ValueType::Bool,
-            "Whether an [environment](EXPLORING.md#environment) is drawn.",
+            "Whether an [environment](design/search.md#environment) is drawn.",
         ),
         key(
             "sequences",
             ValueType::Bool,
-            "Whether faults come in [sequences](EXPLORING.md#sequences).",
+            "Whether faults come in [sequences](design/search.md#sequences).",
         ),
         key(
             "calm",
             ValueType::Bool,
-            "Whether the run is [calm](EXPLORING.md#calm-runs). Requires this fork's `faults` key.",
+            "Whether the run is [calm](design/search.md#calm-runs). Requires this fork's `faults` key.",
         ),
         key(
             "probe",
@@ -498,7 +498,7 @@ pub static FORK: SectionDef = SectionDef {
         key(
             "quiet-after",
             ValueType::Duration,
-            "Makes this a [short timeline](EXPLORING.md#short-timelines), whose quiet period begins this \
+            "Makes this a [short timeline](design/search.md#short-timelines), whose quiet period begins this \
              long after the fork. Requires this fork's `faults` key.",
         ),
     ]],

@@ -4,7 +4,7 @@ use super::{NameKind, SectionDef, ValueType, key};
 
 pub(super) static SETTING: SectionDef = SectionDef {
     name: "setting",
-    doc: "Alternatives for a flag or variable, of which a seed [draws](ACTIONS.md#settings) one. The value \
+    doc: "Alternatives for a flag or variable, of which a seed [draws](WORKLOADS.md#settings) one. The value \
      replaces `{setting:NAME}` in any text of the scenario.",
     args: &["name", "values"],
     variadic: true,

@@ -127,7 +127,7 @@ pub(super) static WORKLOAD: SectionDef = SectionDef {
         key(
             "maintenance",
             ValueType::Bool,
-            "Adds the client's [actions, wider data and the server's own check](ACTIONS.md#maintenance).",
+            "Adds the client's [actions, wider data and the server's own check](WORKLOADS.md#maintenance).",
         )
         .default("false"),
         key(

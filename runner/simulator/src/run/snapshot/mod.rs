@@ -20,7 +20,7 @@
 //! the snapshot to one plan and one process. `ReadySnapshot` and `StoredRun` hold the controller's
 //! input events instead, and restoring replays them into a new controller.
 //!
-//! docs/design/snapshots.md describes the file formats.
+//! docs/design/simulation.md describes the file formats.
 //!
 //! [`VmSnapshot`]: chaosrun_vmm::machine::VmSnapshot
 //! [`BootSnapshot`]: chaosrun_vmm::machine::BootSnapshot

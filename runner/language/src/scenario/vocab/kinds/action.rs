@@ -4,7 +4,7 @@ use super::{COMMON, NameKind, SectionDef, TARGET, ValueType, key};
 
 pub(in crate::scenario::vocab) static DECLARATION: SectionDef = SectionDef {
     name: "scenario.action",
-    doc: "Declares a command as an [action](ACTIONS.md), which runs at random times and may fail.",
+    doc: "Declares a command as an [action](WORKLOADS.md#actions), which runs at random times and may fail.",
     args: &["name"],
     variadic: false,
     groups: &[&[
@@ -46,7 +46,8 @@ fault!(
     "action",
     &["id", "target"],
     true,
-    "Starts an [action](ACTIONS.md) of the scenario or of a workload. Without a target, it picks one node.",
+    "Starts an [action](WORKLOADS.md#actions) of the scenario or of a workload. Without a target, it \
+     picks one node.",
     [
         &[
             key("id", ValueType::Text, "The action's name.").required(),

@@ -32,7 +32,7 @@ fault!(
         &[key(
             "guest",
             ValueType::Name(NameKind::Guest),
-            "A guest that replaces the nodes' first guest from now on: an [upgrade](CONTAINERS.md#upgrades) \
+            "A guest that replaces the nodes' first guest from now on: an [upgrade](COMPOSE.md#upgrades) \
              or a downgrade."
         )],
         COMMON
