@@ -3,6 +3,7 @@
 
 mod adopt;
 pub(crate) mod finding_dirs;
+pub(crate) mod findings;
 pub(super) mod job_files;
 mod manifest;
 mod run_files;

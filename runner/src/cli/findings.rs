@@ -4,16 +4,20 @@ use std::path::PathBuf;
 
 use clap::builder::NonEmptyStringValueParser;
 
-use super::{Exit, Failure, print};
+use super::{Exit, Failure, OrExit, print};
+use crate::artifact::DEFAULT_OUTPUT_DIR;
+use crate::campaign::output::findings::{ListedFinding, list_findings};
 use crate::campaign::{FindingsStore, StoredFinding};
 use crate::outcome::text::short_line;
+use crate::outcome::time::counted;
 
-/// List or suppress the findings that `--findings` has stored.
+/// List the findings of a run, a search or a findings store.
 #[derive(Debug, clap::Args)]
 pub(super) struct FindingsArgs {
-    /// The findings store.
+    /// An output directory, or a store that `--findings` has filled.
+    #[arg(default_value = DEFAULT_OUTPUT_DIR)]
     dir: PathBuf,
-    /// Keep failures with this finding's signature from failing later runs of its scenario.
+    /// Keep failures with this stored finding's signature from failing later runs of its scenario.
     #[arg(long, value_name = "ID", requires = "reason")]
     suppress: Option<String>,
     /// Why the finding is suppressed, such as a link to its ticket.
@@ -29,18 +33,36 @@ pub(super) struct FindingsArgs {
 
 impl FindingsArgs {
     pub(super) fn run(self) -> Result<Exit, Failure> {
-        let store = FindingsStore::new(self.dir);
+        let store = FindingsStore::new(&self.dir);
         if let Some(id) = self.suppress.or(self.unsuppress) {
             store.suppress(&id, self.reason.as_deref())?;
         }
-        let findings = store.list()?;
-        print(&match self.json {
-            true => serde_json::to_string_pretty(&findings).unwrap_or_default() + "\n",
-            false if findings.is_empty() => "no findings\n".to_owned(),
-            false => findings.iter().map(describe).collect(),
+        let stored = store.list()?;
+        print(&match stored.is_empty() {
+            true => render(
+                &list_findings(&self.dir).or_exit(Exit::Usage)?,
+                self.json,
+                describe_listed,
+            ),
+            false => render(&stored, self.json, describe),
         });
         Ok(Exit::Passed)
     }
+}
+
+fn render<T: serde::Serialize>(findings: &[T], json: bool, describe: fn(&T) -> String) -> String {
+    match json {
+        true => serde_json::to_string_pretty(findings).unwrap_or_default() + "\n",
+        false if findings.is_empty() => "no findings\n".to_owned(),
+        false => findings.iter().map(describe).collect(),
+    }
+}
+
+fn describe_listed(ListedFinding { directory, finding }: &ListedFinding) -> String {
+    let faults = counted(finding.faults.steps.len() as u64, "fault", "faults");
+    let [directory, property, summary] =
+        [directory, &finding.property, &finding.summary].map(|text| short_line(text));
+    format!("{directory}  `{property}` after {faults}\n    {summary}\n")
 }
 
 fn describe(finding: &StoredFinding) -> String {

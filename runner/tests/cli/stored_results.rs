@@ -111,3 +111,19 @@ fn the_dashboard_serves_a_finished_search() {
         );
     }
 }
+
+#[test]
+fn findings_lists_directories_that_other_commands_take() {
+    let dir = results();
+    assert_exit(&dir.run(&["merge", "search-shards", "--out=out"]), 1, &[]);
+    let listed = stdout(&dir.run(&["findings", "out"]));
+    assert!(
+        listed.contains("out/findings/001  `never: prints bug`"),
+        "{listed}"
+    );
+    assert_exit(&dir.run(&["check-fix", "out/findings/001"]), 1, &[]);
+    assert_eq!(stdout(&dir.run(&["findings", "out"])), listed);
+
+    fs::write(dir.path("out/findings/001/findings/001.json"), "{").unwrap();
+    assert_exit(&dir.run(&["findings", "out"]), 2, &["001.json"]);
+}

@@ -58,6 +58,9 @@ codes! {
     "findings::store", "cannot use the findings store",
         "The directory cannot be read or written, or a `finding.json` is damaged.",
         "Restore the file from version control, or delete that finding's directory.";
+    "findings::unreadable", "cannot list the findings of an output directory",
+        "A directory below it cannot be read, or a file such as `findings/001.json` is damaged.",
+        "Check the permissions, or name the directory of one run.";
     "findings::undecided", "a stored finding could not be checked",
         "Its reproducer gave no verdict, for example because it names a node that no longer exists.",
         "Update its `scenario.kdl` in the store, suppress it, or delete its directory.";
