@@ -12,6 +12,7 @@ use super::load::SeedChoice;
 use super::run::{RunOptions, RunResults};
 use super::sweep::ReplayMode;
 use super::{files, recording, snapshot};
+use crate::crash_test::{self, CrashTest, CrashTestError};
 use crate::outcome::text::short_line;
 use crate::plan::Plan;
 use crate::plan::model::{DecisionSpec, StartCrash, StartSpec};
@@ -59,6 +60,9 @@ impl Campaign {
             let (name, file) = (recording.plan.name.clone(), file.display().to_string());
             CampaignError::new(ErrorClass::Host, CurrentError::NoScenario { name, file })
         };
+        if file.is_none() {
+            self.refresh_crash_test(&recording)?;
+        }
         let file = file
             .map(Path::to_owned)
             .or_else(|| locate(&recording, self.options().no_build));
@@ -88,6 +92,24 @@ impl Campaign {
         ));
         copy_faults(&mut scenario.compiled.plan, &recording);
         self.run(&[scenario], &options)
+    }
+
+    /// A crash test's scenario has copies of the programs, which lack the fix.
+    fn refresh_crash_test(&self, recording: &Recording) -> Result<(), CampaignError> {
+        let mut files = recording
+            .texts
+            .keys()
+            .map(|name| resolve_path(&recording.folder, name));
+        match files.find(|file| crash_test::is_generated(file)) {
+            None => Ok(()),
+            Some(_) if self.options().no_build => Err(CrashTestError::Usage {
+                problem: "`--no-build` forbids copying a crash test's programs from this host"
+                    .to_owned(),
+                help: "omit it if you trust the output directory",
+            }),
+            Some(file) => CrashTest::refresh(&file),
+        }
+        .classify(ErrorClass::Usage)
     }
 }
 

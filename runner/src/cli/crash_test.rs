@@ -172,6 +172,7 @@ impl CrashTestArgs {
             filesystems,
             has_large_sectors: self.sector_size == "4096",
             timeout_ns: self.timeout,
+            directory: std::env::current_dir().unwrap_or_default(),
             seed: match seeds {
                 SeedChoice::Many(_) => {
                     return usage("a crash test takes no range of seeds", "use `--seed`");

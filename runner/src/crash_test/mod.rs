@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use miette::Diagnostic;
+use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use programs::ProgramCollector;
@@ -19,9 +20,11 @@ pub(crate) use scenario::TestedFilesystem;
 /// The first line of a generated scenario. Only a directory that has it is replaced.
 const HEADER: &str = "Written by `chaosrun crash-test`, which replaces this directory.";
 const SCENARIO: &str = "scenario.kdl";
+/// The [`CrashTest`] from which the scenario beside it was written.
+const OPTIONS: &str = "options.json";
 
 /// What a crash test drives.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) enum TestedProgram {
     Commands {
         setup: Option<String>,
@@ -35,14 +38,14 @@ pub(crate) enum TestedProgram {
 }
 
 /// Where the programs that commands name come from. Those given by path always come from the host.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) enum ProgramSource {
     Host,
     Packages(Vec<String>),
     Image(String),
 }
 
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct CrashTest {
     pub program: TestedProgram,
     pub source: ProgramSource,
@@ -55,6 +58,8 @@ pub(crate) struct CrashTest {
     pub has_large_sectors: bool,
     pub timeout_ns: Option<u64>,
     pub seed: u64,
+    /// The working directory, to which the paths in the commands are relative.
+    pub directory: PathBuf,
 }
 
 #[derive(Debug, Error, Diagnostic)]
@@ -76,7 +81,33 @@ impl CrashTestError {
     }
 }
 
+/// Whether a scenario file was written by a crash test, so that its programs are copies.
+pub(crate) fn is_generated(file: &Path) -> bool {
+    let header = format!("// {HEADER}");
+    file.ends_with(SCENARIO)
+        && file.is_file()
+        && root::start_of(file, header.len() as u64) == header.as_bytes()
+}
+
 impl CrashTest {
+    /// Writes a generated scenario again, with new copies of the host's programs.
+    pub fn refresh(file: &Path) -> Result<(), CrashTestError> {
+        let refuse = |problem| CrashTestError::Usage {
+            problem,
+            help: "repeat the `chaosrun crash-test` command instead",
+        };
+        let options = file.with_file_name(OPTIONS);
+        let test: Self = serde_json::from_slice(&root::start_of(&options, 16 << 20))
+            .map_err(|_| refuse(format!("`{}` is missing or damaged", options.display())))?;
+        if !std::env::current_dir().is_ok_and(|here| here == test.directory) {
+            return Err(refuse(format!(
+                "this crash test finds its programs only from the directory `{}`",
+                test.directory.display()
+            )));
+        }
+        test.write(file.parent().unwrap_or(file)).map(drop)
+    }
+
     /// Replaces `input` with the scenario and its files, and returns the scenario's path. Also returns its
     /// text for a file in the working directory.
     pub fn write(mut self, input: &Path) -> Result<(PathBuf, String), CrashTestError> {
@@ -96,6 +127,10 @@ impl CrashTest {
         }
         fs::create_dir_all(&root).map_err(CrashTestError::at(&root))?;
         fs::write(&file, format!("// {HEADER}\n")).map_err(CrashTestError::at(&file))?;
+        // Without it, as for a path that is not UTF-8, `refresh` refuses.
+        if let Ok(json) = serde_json::to_vec(&self) {
+            fs::write(input.join(OPTIONS), json).map_err(CrashTestError::at(input))?;
+        }
         let mut programs =
             ProgramCollector::new(&root, matches!(self.source, ProgramSource::Host), &self.env)?;
         for path in &self.files {

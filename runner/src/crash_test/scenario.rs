@@ -14,7 +14,9 @@ const HOST_ROOT: &str = "/host";
 /// Each seed draws other requests.
 const ADAPTER_SEEDS: u64 = 3;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum, serde::Serialize, serde::Deserialize,
+)]
 pub(crate) enum TestedFilesystem {
     /// ext4 with its defaults.
     Ext4,

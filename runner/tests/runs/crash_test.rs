@@ -665,3 +665,27 @@ fn git_keeps_a_repository_whole_only_if_it_syncs_what_is_committed() {
     test("").expect(PROPERTY_FAILED, &["Power failed", "is empty"]);
     test("&& git config core.fsync all").expect(PASSED, &[]);
 }
+
+#[test]
+#[ignore = "merge: boots two images of the host's programs"]
+fn check_fix_uses_the_changed_program() {
+    let project = Project::new("");
+    add_script(&project, "save", "#!/bin/sh\necho 1 > counter\n");
+    let options = [
+        "--setup=echo 0 > counter",
+        "--run=./save",
+        "--check=grep . counter",
+        "--faults=process-kill",
+        "--out=out",
+    ];
+    crash_test(&project, &options).expect(PROPERTY_FAILED, &[]);
+    let check = ["check-fix", "out/findings/001"];
+    chaosrun(&project, &check).expect(PROPERTY_FAILED, &[]);
+    add_script(
+        &project,
+        "save",
+        "#!/bin/sh\necho 1 > new && mv new counter\n",
+    );
+    chaosrun(&project, &[check[0], check[1], "--no-build"]).expect(USAGE, &["forbids copying"]);
+    chaosrun(&project, &check).expect(PASSED, &[]);
+}
