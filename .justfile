@@ -45,8 +45,8 @@ hunt seconds='7200':
 # Regenerate the schemas and the references in docs/SCENARIOS.md and docs/COMMANDS.md.
 docs:
     cargo run --release -- schema --write schemas
-    UPDATE_DOCS=1 cargo test --release --test scenario reference
-    UPDATE_DOCS=1 cargo test --release -p chaosrun --lib command_reference
+    CHAOSRUN_WRITE_DOCS=1 cargo test --release --test scenario reference
+    CHAOSRUN_WRITE_DOCS=1 cargo test --release -p chaosrun --lib command_reference
 
 # Regenerate the golden hash chains that all hosts must agree on. Say in the commit why they changed.
 golden:

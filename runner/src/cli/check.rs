@@ -13,7 +13,7 @@ use crate::scenario::diag::DiagSeverity;
 /// files that it reads from outside its directory.
 #[derive(Debug, clap::Args)]
 pub(super) struct CheckArgs {
-    /// Scenario files (KDL or TOML), or directories to search for them.
+    /// Scenario files (KDL or TOML), Compose files, or directories to search for them.
     #[arg(required = true)]
     files: Vec<PathBuf>,
     /// Treat warnings as errors.

@@ -364,7 +364,7 @@ fn a_search_whose_program_changed_keeps_its_findings() {
     let finding = || fs::read(dir.path("search/findings/001/recording.crr")).unwrap();
     let before = finding();
     let output = dir.run(&["resume", "search", "--rounds", "3"]);
-    assert_exit(&output, 69, &["other_scenario", "check-fix"]);
+    assert_exit(&output, 69, &["other_scenario", "checks each against"]);
     assert!(finding() == before);
 }
 

@@ -1,6 +1,6 @@
 //! The generator of `docs/SCENARIOS.md`, and tests of its examples. The page is built from
 //! `tests/reference/parts/introduction.md`, the vocabulary, and the examples in `tests/reference`.
-//! After changing any of them, regenerate it with `UPDATE_DOCS=1 cargo test --release
+//! After changing any of them, regenerate it with `CHAOSRUN_WRITE_DOCS=1 cargo test --release
 //! --test scenario reference`.
 
 use std::collections::BTreeSet;
@@ -128,14 +128,14 @@ fn every_key_has_an_example() {
 fn the_reference_is_up_to_date() {
     let path = root().join("docs/SCENARIOS.md");
     let wanted = reference();
-    if std::env::var_os("UPDATE_DOCS").is_some() {
+    if std::env::var_os("CHAOSRUN_WRITE_DOCS").is_some() {
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
         std::fs::write(&path, &wanted).unwrap();
     }
     let found = std::fs::read_to_string(&path).unwrap_or_default();
     assert!(
         found == wanted,
-        "docs/SCENARIOS.md is stale: run UPDATE_DOCS=1 cargo test --release \
+        "docs/SCENARIOS.md is stale: run CHAOSRUN_WRITE_DOCS=1 cargo test --release \
          --test scenario reference"
     );
 }

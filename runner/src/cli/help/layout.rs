@@ -33,7 +33,7 @@ pub(super) const SHORT_OPTIONS: &[(&str, &str)] = &[
     ),
     (
         "crash-test",
-        "setup run check adapter for out packages file env filesystem discard-findings",
+        "setup run check adapter for out packages file env filesystem jobs",
     ),
 ];
 
@@ -123,6 +123,12 @@ pub(super) const REWORDED: &[(&str, &str, &str, &str)] = &[
         "kernel",
         "SCENARIO|KERNEL",
         "A scenario file, a directory of scenarios, or a kernel as for `chaosrun boot`",
+    ),
+    (
+        "check-fix",
+        "recording",
+        "RECORDING",
+        "The directory of a finding or a run, or a recording",
     ),
     (
         "explore",

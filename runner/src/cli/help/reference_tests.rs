@@ -1,4 +1,4 @@
-//! Generates `docs/COMMANDS.md` from the help. With `UPDATE_DOCS=1`, the test rewrites the page.
+//! Generates `docs/COMMANDS.md` from the help. `just docs` rewrites the page.
 
 use std::collections::BTreeMap;
 
@@ -103,7 +103,7 @@ fn page() -> String {
 #[test]
 fn the_command_reference_is_current() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/COMMANDS.md");
-    if std::env::var_os("UPDATE_DOCS").is_some() {
+    if std::env::var_os("CHAOSRUN_WRITE_DOCS").is_some() {
         std::fs::write(path, page()).unwrap();
     }
     assert!(
