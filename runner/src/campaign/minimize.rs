@@ -130,6 +130,10 @@ impl Campaign {
         let keep = minimize.keep.as_deref().map(|file| KeptScenario {
             file,
             original: &original,
+            original_text: recording
+                .texts
+                .get(&recording.file)
+                .map_or("", String::as_str),
         });
         let reports = minimize_all(&sweep, &dirs, &properties, (seed, keep))?;
         let unwritten = out_dir

@@ -42,6 +42,7 @@ pub(crate) mod host;
 mod images;
 pub(crate) mod inputs;
 mod json_file;
+mod kept_scenario;
 mod known;
 mod load;
 mod merge;

@@ -127,3 +127,16 @@ fn findings_lists_directories_that_other_commands_take() {
     fs::write(dir.path("out/findings/001/findings/001.json"), "{").unwrap();
     assert_exit(&dir.run(&["findings", "out"]), 2, &["001.json"]);
 }
+
+#[test]
+fn a_kept_finding_outlives_the_output_directory() {
+    let dir = results();
+    assert_exit(&dir.run(&["merge", "search-shards", "--out=out"]), 1, &[]);
+    assert_exit(
+        &dir.run(&["minimize", "out/findings/001", "--keep=bug.kdl"]),
+        1,
+        &[],
+    );
+    fs::remove_dir_all(dir.path("out")).unwrap();
+    assert_exit(&dir.run(&["bug.kdl"]), 1, &[]);
+}
