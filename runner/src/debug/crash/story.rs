@@ -182,8 +182,9 @@ impl CrashStory {
                 _ => self.describe(next),
             };
             let after = self.describe(&self.operations[last]);
+            let order = self.sync_before_rename(&lost).unwrap_or_default();
             let text = format!(
-                "Sync {targets} after {after} and before {before}. A replay with a sync there passes."
+                "Sync {targets} after {after} and before {before}. A replay with a sync there passes.{order}"
             );
             Some((last, wrapped(&text)))
         };
@@ -192,6 +193,27 @@ impl CrashStory {
             .flatten()
             .filter_map(advice)
             .collect()
+    }
+
+    /// Further advice if a lost write precedes its file's rename. A sync after both cures only this crash.
+    fn sync_before_rename(&self, lost: &[usize]) -> Option<String> {
+        let (mut written, operations) = (
+            BTreeSet::new(),
+            lost.iter().map(|index| &self.operations[*index]),
+        );
+        for it in operations.filter(|it| it.handle.is_some()) {
+            match &it.action {
+                FileAction::Write { .. } => _ = written.insert(&it.handle),
+                FileAction::Rename { from, .. } if written.contains(&it.handle) => {
+                    return Some(format!(
+                        " To survive an earlier crash too, sync `{}` before it gets its new name.",
+                        line(from, 80)
+                    ));
+                }
+                _ => {}
+            }
+        }
+        None
     }
 
     fn headline(&self) -> String {

@@ -213,3 +213,18 @@ fn a_synced_write_that_a_mapping_has_changed_is_not_lost() {
     assert_eq!(fate_after(&[None]), Some(Lost));
     assert_eq!(fate_after(&[Some("EIO"), None]), Some(Lost));
 }
+
+#[test]
+fn a_file_is_to_be_synced_before_its_rename() {
+    let operations = vec![
+        on(1, "new", write(0, b"1")),
+        on(1, "state", rename("new")),
+        FileOperation::new(Tell(Some("saved".to_owned())), ""),
+    ];
+    let story = story(judged(operations, &[("state", 2, b"0")]), "");
+    let advice = story.missing_syncs().remove(0).1.replace('\n', " ");
+    assert!(
+        advice.contains("sync `new` before it gets its new name"),
+        "{advice}"
+    );
+}

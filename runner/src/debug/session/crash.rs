@@ -128,6 +128,12 @@ fn own_frame(frames: &[StackFrame]) -> Option<String> {
             .map(|it| it.0)
             .filter(|name| !name.is_empty())
             .unwrap_or(function);
+        // C++ names include their parameters. In Go's, parentheses enclose the receiver.
+        let function = function
+            .split('(')
+            .next()
+            .filter(|name| name.contains("::") && !name.ends_with(':'))
+            .unwrap_or(function);
         match place {
             Some(place) => Some(format!("`{}`, {}", line(function, 80), line(place, 80))),
             // The symbols of C are mostly those of its library.
