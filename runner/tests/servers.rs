@@ -399,6 +399,17 @@ mod found {
     }
 
     #[test]
+    #[ignore = "downloads six programs"]
+    fn debian_tools() {
+        assert_fails("bup", &[("bup", "hash mismatch")]);
+        assert_fails("gnupg", &[("gnupg", "No public key")]);
+        assert_fails("logrotate", &[("logrotate", "the log is lost")]);
+        assert_fails("mbsync", &[("mbsync", "incomplete journal entry")]);
+        assert_fails("ssh-keygen", &[("ssh-keygen", "key: No such file")]);
+        assert_fails("tkrzw", &[("tkrzw", "NOT_FOUND_ERROR")]);
+    }
+
+    #[test]
     fn each_is_listed_in_the_manual_and_run_by_a_test() {
         let (page, tests) = (
             include_str!("../../docs/BUGS.md"),
