@@ -199,8 +199,15 @@ impl Suite {
     /// next workload.
     fn qemu(&self, more: &[&str]) -> Option<Times> {
         let (mut watch, mut first) = (Stopwatch::new(&self.workloads), 0);
+        // Without `-icount`, the boot can hang on a busy host unless Linux is told a TSC frequency.
+        let clock = if more.is_empty() {
+            "tsc_early_khz=2000000"
+        } else {
+            ""
+        };
         loop {
-            let mut command = bench::qemu(self.memory(), self.v3, &format!("FIRST={first}"));
+            let mut command =
+                bench::qemu(self.memory(), self.v3, &format!("FIRST={first} {clock}"));
             command.args(more).current_dir(&self.dir);
             if watch.follow(&mut command)? {
                 // QEMU also exits with 0 after a failed workload or a kernel panic.
