@@ -60,9 +60,7 @@ impl Campaign {
             let (name, file) = (recording.plan.name.clone(), file.display().to_string());
             CampaignError::new(ErrorClass::Host, CurrentError::NoScenario { name, file })
         };
-        if file.is_none() {
-            self.refresh_crash_test(&recording)?;
-        }
+        self.refresh_crash_test(&recording, file)?;
         let file = file
             .map(Path::to_owned)
             .or_else(|| locate(&recording, self.options().no_build));
@@ -95,11 +93,20 @@ impl Campaign {
     }
 
     /// A crash test's scenario has copies of the programs, which lack the fix.
-    fn refresh_crash_test(&self, recording: &Recording) -> Result<(), CampaignError> {
-        let mut files = recording
-            .texts
-            .keys()
-            .map(|name| resolve_path(&recording.folder, name));
+    fn refresh_crash_test(
+        &self,
+        recording: &Recording,
+        moved: Option<&Path>,
+    ) -> Result<(), CampaignError> {
+        // An included file's name starts with the directory of the recorded scenario.
+        let recorded_dir = Path::new(&recording.file).parent().unwrap_or(Path::new(""));
+        let included = recording.texts.keys().filter_map(|name| match moved {
+            Some(file) => {
+                Some(file.with_file_name(Path::new(name).strip_prefix(recorded_dir).ok()?))
+            }
+            None => Some(resolve_path(&recording.folder, name)),
+        });
+        let mut files = moved.map(Path::to_owned).into_iter().chain(included);
         match files.find(|file| crash_test::is_generated(file)) {
             None => Ok(()),
             Some(_) if self.options().no_build => Err(CrashTestError::Usage {

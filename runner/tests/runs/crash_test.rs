@@ -688,4 +688,13 @@ fn check_fix_uses_the_changed_program() {
     );
     chaosrun(&project, &[check[0], check[1], "--no-build"]).expect(USAGE, &["forbids copying"]);
     chaosrun(&project, &check).expect(PASSED, &[]);
+
+    fs::rename(project.path("out/findings"), project.path("out/moved")).unwrap();
+    add_script(&project, "save", "#!/bin/sh\necho 1 > counter\n");
+    let check = [
+        "check-fix",
+        "out/moved/001",
+        "--scenario=out/moved/001/scenario.kdl",
+    ];
+    chaosrun(&project, &check).expect(PROPERTY_FAILED, &[]);
 }
