@@ -305,7 +305,7 @@ impl<'a> BranchRunner<'a> {
             simulation.world.observe_calls(observes);
             simulation
                 .world
-                .observe_optional_calls(simulation.controller.injector().is_exhaustive());
+                .observe_optional_calls(simulation.controller.injector().index.is_exhaustive());
             simulation.controller.rare_activity = observes.then(Vec::new);
             if simulation
                 .controller

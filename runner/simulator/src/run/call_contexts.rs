@@ -67,7 +67,7 @@ impl ContextTracker {
         controller: &RunController<'_>,
     ) -> Option<CallContext> {
         let (injector, call) = (controller.injector(), &event.call);
-        if !injector.is_exhaustive() || mounted_disk(controller.plan, event).is_none() {
+        if !injector.index.is_exhaustive() || mounted_disk(controller.plan, event).is_none() {
             return None;
         }
         let (stage, is_idle) = (injector.stage, &*call.program == IDLE_PROGRAM);

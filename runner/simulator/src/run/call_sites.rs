@@ -153,7 +153,7 @@ impl SiteSampler {
 
     pub fn add(&mut self, event: &CallEvent, controller: &RunController<'_>) {
         self.sample(event, None, controller);
-        if controller.injector().is_exhaustive()
+        if controller.injector().index.is_exhaustive()
             || matches!(event.phase, CallPhase::Flush(_))
             || event.call.kind == CallKind::Edge
         {

@@ -66,7 +66,7 @@ impl RunController<'_> {
     ) -> Vec<CheckResult> {
         let is_complete = *end == RunEndReason::Complete;
         if is_complete {
-            let wrecked = self.injector.defer_recovery(&mut results);
+            let wrecked = self.injector.control.defer_recovery(&mut results);
             results.extend(self.startup.check_starts(&wrecked));
             results.extend(self.injector.check_tests());
             self.injector.explain_missing_checks(&mut results);

@@ -189,6 +189,7 @@ impl<'a> RunController<'a> {
     pub fn describe_failure(&self, violation: &CheckResult) -> ObservedFailure {
         let strength = self
             .injector
+            .index
             .is_exhaustive()
             .then_some(self.faults.strength);
         ObservedFailure {
@@ -209,12 +210,12 @@ impl<'a> RunController<'a> {
 
     /// The count of triggers and faults, which the run loop completes with the world's counters.
     pub fn ledger(&mut self) -> &mut FaultLedger {
-        &mut self.injector.ledger
+        &mut self.injector.control.ledger
     }
 
     /// Starts the account of a branch.
     pub fn restart_account(&mut self) {
-        self.injector.ledger.restart();
+        self.injector.control.ledger.restart();
         self.operations.restart();
     }
 
@@ -346,7 +347,7 @@ impl<'a> RunController<'a> {
         if all {
             tracing::debug!(at_ns = self.now_ns, "all nodes are ready");
             self.ready_ns = Some(self.now_ns);
-            self.injector.sync_containers();
+            self.injector.control.sync_containers();
             let kind = ObservationKind::Phase(RunPhase::Ready);
             self.emit(self.now_ns, None, None, kind);
         }
@@ -367,14 +368,14 @@ impl<'a> RunController<'a> {
         let mut commands = self.apply_actions(crash);
         commands.extend(self.due_reboots());
         for node in self.start_order.take_due(self.plan, self.now_ns) {
-            self.injector.start_programs(node);
+            self.injector.control.start_programs(node);
         }
         if let Some(health) = self.health.as_ref().filter(|_| self.quiet) {
             self.injector.health_problem = health.problem(self.now_ns);
         }
         let actions = match self.ready_ns {
             Some(_) => self.injector.advance(self.since_ready()),
-            None => self.injector.take_startup_actions(),
+            None => self.injector.control.take_startup_actions(),
         };
         commands.extend(self.apply_actions(actions));
         commands

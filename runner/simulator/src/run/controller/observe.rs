@@ -112,7 +112,7 @@ impl RunController<'_> {
     fn on_console_line(&mut self, time: u64, node: usize, line: &ConsoleLine<'_>) {
         self.lifecycles[node].on_console_line(line.text);
         self.lost.console_line(node, line);
-        self.injector.watch_for_wreck(node, line.text);
+        self.injector.control.watch_for_wreck(node, line.text);
         if self.readiness.on_console_line(node, line) {
             self.emit_node_change(time, node, NodeChange::Ready);
         }
@@ -279,7 +279,7 @@ impl RunController<'_> {
                 self.injector.on_disks_mounted(node)
             }
             InitObservation::Stage(name) if name == CHOOSING_STAGE => {
-                self.injector.choose_guest(node)
+                self.injector.control.choose_guest(node)
             }
             // From this stage on, init accepts requests.
             InitObservation::Stage(name) if name == "workloads" => {

@@ -12,6 +12,7 @@
 
 use super::FaultInjector;
 use super::budget::FaultCost;
+use super::prepare::FaultResolver;
 use super::queue::ScheduledEvent;
 use crate::plan::fault::{FaultEffect, FaultSpec};
 use crate::run::TapePolicy;
@@ -116,9 +117,9 @@ impl FaultInjector<'_> {
                 .any(|spared| *spared == node)
             && silence > RARE_NS / 8
             && !self.pending_crashes(now, node).is_empty()
-            && self.stream(STREAM).below(2 * RARE_NS) < silence.min(RARE_NS)
+            && self.random.stream(STREAM).below(2 * RARE_NS) < silence.min(RARE_NS)
         {
-            let delay = self.stream(STREAM).range(0, MAX_DELAY_NS);
+            let delay = self.random.stream(STREAM).range(0, MAX_DELAY_NS);
             self.schedule_ambush_crash(now.saturating_add(delay), node);
         }
     }
@@ -148,24 +149,28 @@ impl FaultInjector<'_> {
             )
         });
         self.ambush.trigger = None;
-        if !self.tape.ambushes_enabled() {
+        if !self.random.tape.ambushes_enabled() {
             return;
         }
         self.ambush.crashes_left = MAX_CRASHES;
-        self.ambush.exempt = (self.stream(STREAM).below(4) > 0).then(Vec::new);
+        self.ambush.exempt = (self.random.stream(STREAM).below(4) > 0).then(Vec::new);
         self.choose_ambush_trigger(7);
         let nodes = 0..self.plan.nodes.len();
         let eligible: Vec<usize> = nodes
             .filter(|node| !self.pending_crashes(now, *node).is_empty())
             .collect();
-        if let Some(&node) = eligible.get(self.stream(STREAM).below(eligible.len() as u64) as usize)
+        if let Some(&node) =
+            eligible.get(self.random.stream(STREAM).below(eligible.len() as u64) as usize)
         {
             self.queue.add(
                 now.saturating_add(TRIGGER_TIMEOUT_NS),
                 ScheduledEvent::AmbushCrash(node),
             );
         }
-        let interval = self.stream(STREAM).range(INTERVAL_NS.0, INTERVAL_NS.1);
+        let interval = self
+            .random
+            .stream(STREAM)
+            .range(INTERVAL_NS.0, INTERVAL_NS.1);
         self.queue
             .add(now.saturating_add(interval), ScheduledEvent::ArmAmbush);
     }
@@ -174,7 +179,7 @@ impl FaultInjector<'_> {
     /// disk, and otherwise rare activity.
     fn choose_ambush_trigger(&mut self, writes: u64) {
         let has_disks = self.plan.nodes.iter().any(|node| !node.disks.is_empty());
-        let stream = self.stream(STREAM);
+        let stream = self.random.stream(STREAM);
         self.ambush.trigger = Some(match has_disks && stream.below(8) < writes {
             true => AmbushTrigger::Writes {
                 samples: stream.below(MAX_SAMPLES),
@@ -195,7 +200,7 @@ impl FaultInjector<'_> {
     pub(super) fn inject_ambush_crash(&mut self, at: u64, node: usize) {
         let candidates = self.pending_crashes(at, node);
         if let Some(&item) =
-            candidates.get(self.stream(STREAM).below(candidates.len() as u64) as usize)
+            candidates.get(self.random.stream(STREAM).below(candidates.len() as u64) as usize)
         {
             self.ambush.crashes_left -= 1;
             self.ambush.victim = Some(node);
@@ -212,15 +217,6 @@ impl FaultInjector<'_> {
         }
     }
 
-    /// Draws whether the node being crashed restarts as early as the plan allows, while its peers
-    /// still rely on its earlier state. This applies only from the second crash on: the peers must
-    /// notice the first one.
-    pub(super) fn draw_fast_restart(&mut self) -> bool {
-        self.ambush.victim.is_some()
-            && self.ambush.crashes_left + 1 < MAX_CRASHES
-            && self.stream(STREAM).below(2) == 0
-    }
-
     /// The scheduled events that could crash `node` at time `at`.
     fn pending_crashes(&self, at: u64, node: usize) -> Vec<ScheduledEvent> {
         let faults = &self.plan.faults;
@@ -230,14 +226,19 @@ impl FaultInjector<'_> {
         };
         if at >= self.quiet_from_ns
             || self.holds_faults()
-            || !self.nodes.is_up(node)
+            || !self.control.nodes.is_up(node)
             || !self
                 .budget
-                .allows(at, &cost, self.active.len(), &self.nodes.down())
+                .allows(at, &cost, self.active.len(), &self.control.nodes.down())
         {
             return Vec::new();
         }
-        let is_in = |set: &str| self.sets.get(set).is_some_and(|set| set.contains(&node));
+        let is_in = |set: &str| {
+            self.index
+                .sets
+                .get(set)
+                .is_some_and(|set| set.contains(&node))
+        };
         let hits = |fault: &FaultSpec| match &fault.action {
             action if !is_crash(action.kind()) => false,
             FaultEffect::Node(action) => is_in(&action.target().from),
@@ -256,6 +257,17 @@ impl FaultInjector<'_> {
         };
         let candidates = self.queue.iter().filter(|item| self.could_be_at(at, *item));
         candidates.filter(crashes).collect()
+    }
+}
+
+impl FaultResolver<'_> {
+    /// Draws whether the node being crashed restarts as early as the plan allows, while its peers
+    /// still rely on its earlier state. This applies only from the second crash on: the peers must
+    /// notice the first one.
+    pub(super) fn draw_fast_restart(&mut self) -> bool {
+        self.ambush.victim.is_some()
+            && self.ambush.crashes_left + 1 < MAX_CRASHES
+            && self.random.stream(STREAM).below(2) == 0
     }
 }
 

@@ -164,26 +164,26 @@ pub(super) fn hold(name: &str, ns: u64) -> FaultSpec {
 impl FaultInjector<'_> {
     /// Takes the commands that must be executed before the actions of [`Self::advance`].
     pub fn take_operations(&mut self) -> Vec<OperationCommand> {
-        std::mem::take(&mut self.operations)
+        std::mem::take(&mut self.control.operations)
     }
 
     /// Reports that a trap stopped a node at time `at`.
     pub fn on_trap(&mut self, at: u64, event: CallEvent) {
         self.queue.add(
-            at.saturating_add(TRAP_STOP_NS).max(self.now),
+            at.saturating_add(TRAP_STOP_NS).max(self.control.now),
             ScheduledEvent::Trapped(event.node),
         );
         self.calls.stopped.insert(event.node, event);
     }
 
     pub(super) fn arm_trap(&mut self, nodes: &[usize], trap: CallTrap, purpose: TrapPurpose) {
-        let id = self.fresh_host_id();
+        let id = self.control.fresh_host_id();
         let arm = |&node| OperationCommand::ArmTrap {
             node,
             id,
             trap: trap.clone(),
         };
-        self.operations.extend(nodes.iter().map(arm));
+        self.control.operations.extend(nodes.iter().map(arm));
         self.calls.armed.insert(id, (trap, purpose));
     }
 
@@ -194,7 +194,9 @@ impl FaultInjector<'_> {
             .armed
             .extract_if(.., |_, (_, purpose)| which(purpose));
         for (id, (_, purpose)) in Vec::from_iter(traps) {
-            self.operations.push(OperationCommand::Disarm { id });
+            self.control
+                .operations
+                .push(OperationCommand::Disarm { id });
             let unused = match &purpose {
                 TrapPurpose::Trigger { index, fired: 0 } => {
                     &self.plan.faults.schedule[*index].faults[..]
@@ -204,7 +206,7 @@ impl FaultInjector<'_> {
             };
             unused
                 .iter()
-                .for_each(|fault| self.record_skipped(&fault.name, &fault.action));
+                .for_each(|fault| self.control.record_skipped(&fault.name, &fault.action));
         }
     }
 
@@ -218,7 +220,7 @@ impl FaultInjector<'_> {
             return;
         };
         self.arm_trap(
-            &self.node_set(&call.on),
+            &self.index.node_set(&call.on),
             trap_for(call),
             TrapPurpose::Trigger { index, fired: 0 },
         );
@@ -235,6 +237,7 @@ impl FaultInjector<'_> {
             _ => return false,
         };
         let nodes = self
+            .resolver()
             .pick_targets(&fault.name, target, |_, _| true)
             .unwrap_or_default();
         let mut trap = CallTrap::default();
@@ -280,7 +283,8 @@ impl FaultInjector<'_> {
         }
         (self.calls.trapped, self.victim) = (None, None);
         let fate = std::mem::take(&mut self.calls.fate);
-        self.operations
+        self.control
+            .operations
             .push(OperationCommand::Release { node, fate });
     }
 
@@ -292,7 +296,7 @@ impl FaultInjector<'_> {
         match purpose {
             TrapPurpose::Trigger { index, fired } => {
                 let (scheduled, fired) = (&self.plan.faults.schedule[index], fired + 1);
-                self.ledger.count_firing(&scheduled.name);
+                self.control.ledger.count_firing(&scheduled.name);
                 scheduled
                     .faults
                     .iter()
@@ -323,7 +327,7 @@ impl FaultInjector<'_> {
             }
             TrapPurpose::Sequence => self.inject_sequence_step(at, event),
         }
-        self.operations.push(next);
+        self.control.operations.push(next);
     }
 
     /// Arms the traps again that had stopped a node when it went down.
@@ -336,7 +340,8 @@ impl FaultInjector<'_> {
             .flat_map(|event| event.traps)
         {
             if let Some((trap, _)) = self.calls.armed.get(&id).cloned() {
-                self.operations
+                self.control
+                    .operations
                     .push(OperationCommand::ArmTrap { node, id, trap });
             }
         }
@@ -344,10 +349,10 @@ impl FaultInjector<'_> {
 
     /// Holds the trapped call for `ns` including the stop, but not into the quiet period.
     pub(super) fn hold_trapped_call(&mut self, ns: u64) {
-        let left = self.quiet_from_ns.saturating_sub(self.now);
+        let left = self.quiet_from_ns.saturating_sub(self.control.now);
         let fate = &mut self.calls.fate;
         fate.hold_ns = fate.hold_ns.max(ns.saturating_sub(TRAP_STOP_NS).min(left));
-        self.calls.held_until = self.calls.held_until.max(self.now + fate.hold_ns);
+        self.calls.held_until = self.calls.held_until.max(self.control.now + fate.hold_ns);
     }
 
     /// Adds the trapped call, if there is one, to the event of a fault that starts.

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use chaosrun_protocol::control::Role;
 use serde_json::{Value, json};
 
-use super::kinds::{RunningAction, process_name, shell_line};
+use super::kinds::{RunningAction, process_name};
 use super::{FaultAction, FaultInjector};
 use crate::plan::fault::{FaultEffect, ProcessAction};
 use crate::property::observation::{InitObservation, ProcessExitStatus};
@@ -80,7 +80,10 @@ impl FaultInjector<'_> {
         {
             // Use the command before placeholders are filled in, so that all nodes share one
             // property.
-            let message = format!("`{}` ends with code 0", shell_line(command));
+            // Recordings store this name, so it cannot use the quoting of reports.
+            let line = shlex::try_join(command.iter().map(String::as_str));
+            let line = line.unwrap_or_else(|_| command.join(" "));
+            let message = format!("`{line}` ends with code 0");
             for node in nodes {
                 self.track_command(*node, &process_name(command), Some(message.clone()), None);
             }
@@ -138,7 +141,7 @@ impl FaultInjector<'_> {
         let ended = command_result(report).filter(|_| !self.is_killed_for_memory(node, report));
         self.composer.count_end(&command, ended.is_some());
         if let Some(action) = &command.action {
-            self.end_action(action, ended.as_ref());
+            self.control.end_action(action, ended.as_ref());
         }
         if let Some(index) = command.suite {
             self.on_suite_command_end(now, index, ended.is_some());
@@ -147,7 +150,7 @@ impl FaultInjector<'_> {
             if let Some(output) = command.output {
                 ended.details["output"] = output.into();
             }
-            self.actions.push(FaultAction::Assert {
+            self.control.actions.push(FaultAction::Assert {
                 node,
                 message,
                 ended: Some(ended),
@@ -172,11 +175,11 @@ impl FaultInjector<'_> {
         let lost = self.commands.extract_if(.., |command| command.node == node);
         let mut lost: Vec<OneShotCommand> = lost.collect();
         for action in lost.iter().flat_map(|command| &command.action) {
-            self.end_action(action, None);
+            self.control.end_action(action, None);
         }
         if lost.iter().any(|command| command.suite.is_some()) {
             self.give_up_checks(
-                self.now,
+                self.control.now,
                 format!("{} went down", self.plan.nodes[node].name),
             );
         }
@@ -185,7 +188,7 @@ impl FaultInjector<'_> {
             self.composer.count_end(command, false);
         }
         if !lost.is_empty() {
-            self.step_ended(self.now);
+            self.step_ended(self.control.now);
         }
     }
 

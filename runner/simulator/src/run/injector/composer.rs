@@ -104,7 +104,7 @@ impl TestComposer {
 impl FaultInjector<'_> {
     /// Reports the test commands that a node has.
     pub fn on_test_commands(&mut self, node: usize, commands: TestCommands) {
-        self.on_test_listing(self.now, node, commands.into());
+        self.on_test_listing(self.control.now, node, commands.into());
     }
 
     /// Reports that a guest has listed its test directory.
@@ -118,11 +118,12 @@ impl FaultInjector<'_> {
             paths.truncate(MAX_COMMANDS);
         }
         let like = listing.commands.like.clone();
-        if !self.protects_test_commands() {
+        if !self.rules.protects_test_commands() {
             self.composer
                 .listings
                 .retain(|(other, _), _| *other != node);
         } else if !self
+            .index
             .guests_with_tests()
             .any(|(on, guest)| on == node && lists_for_guest(&like, guest))
         {
@@ -132,22 +133,9 @@ impl FaultInjector<'_> {
         self.retry_test(now);
     }
 
-    /// The guests that have test commands, with their nodes.
-    fn guests_with_tests(&self) -> impl Iterator<Item = (usize, &str)> {
-        let nodes = self.plan.nodes.iter().enumerate();
-        let all =
-            nodes.flat_map(|(index, node)| node.workloads.iter().map(move |w| (index, &*w.guest)));
-        all.filter(|(_, name)| {
-            self.plan
-                .guests
-                .get(*name)
-                .is_some_and(|guest| guest.tests.is_some())
-        })
-    }
-
     /// The guests that have test commands but have not listed them yet.
     fn unlisted_guests(&self) -> impl Iterator<Item = (usize, &str)> {
-        self.guests_with_tests().filter(|(node, guest)| {
+        self.index.guests_with_tests().filter(|(node, guest)| {
             let mut listed = self.composer.listings.keys();
             !listed.any(|(on, like)| on == node && lists_for_guest(like, guest))
         })
@@ -156,7 +144,7 @@ impl FaultInjector<'_> {
     /// Whether faults have to wait, because `first_` runs or may be about to.
     pub(super) fn is_setting_up_test(&self) -> bool {
         matches!(self.composer.stage, TestStage::Listing | TestStage::First)
-            && self.protects_test_commands()
+            && self.rules.protects_test_commands()
     }
 
     /// Retries starting a test that is waiting for its nodes.
@@ -177,9 +165,10 @@ impl FaultInjector<'_> {
         }
         let can_begin = self.unlisted_guests().next().is_none()
             && self
+                .index
                 .guests_with_tests()
-                .all(|(node, _)| self.nodes.accepts_requests(node));
-        if !can_begin && self.protects_test_commands() {
+                .all(|(node, _)| self.control.nodes.accepts_requests(node));
+        if !can_begin && self.rules.protects_test_commands() {
             self.composer.stage = TestStage::Listing;
             return;
         }
@@ -268,7 +257,7 @@ impl FaultInjector<'_> {
             for (node, process) in running {
                 let process = Some(process);
                 let restart_after_ns = None;
-                self.send_to_init(
+                self.control.send_to_init(
                     node,
                     GuestAction::ProcessKill {
                         process,
@@ -285,7 +274,7 @@ impl FaultInjector<'_> {
     fn may_end_test(&self, step: &TestStep) -> bool {
         step.role != Role::Finally
             || self.composer.audit.killed_driver.is_none()
-            || !self.protects_test_commands()
+            || !self.rules.protects_test_commands()
     }
 
     /// Starts the final command once no other command is running and its node accepts requests.
@@ -297,13 +286,13 @@ impl FaultInjector<'_> {
             return self.end_test();
         }
         let runs = self.commands.iter().any(|command| command.role.is_some());
-        if runs || !self.nodes.accepts_requests(step.node) || self.suite.holds_last_step {
+        if runs || !self.control.nodes.accepts_requests(step.node) || self.suite.holds_last_step {
             return;
         }
         let step = step.clone();
         // Declare the assertion now, so that the run cannot pass unless the command finishes.
-        if self.has_quiet_period() {
-            self.actions.push(FaultAction::Assert {
+        if self.index.has_quiet_period() {
+            self.control.actions.push(FaultAction::Assert {
                 node: step.node,
                 message: success_message(&step),
                 ended: None,
@@ -312,10 +301,6 @@ impl FaultInjector<'_> {
         self.composer.audit.last = Some(step.clone());
         self.run_step(&step);
         self.composer.stage = TestStage::Done;
-    }
-
-    fn has_quiet_period(&self) -> bool {
-        self.plan.faults.quiet_from_ns < self.plan.run.duration_ns
     }
 
     /// Starts the next command, if the scheduling rules allow one now.
@@ -334,13 +319,14 @@ impl FaultInjector<'_> {
             return self.run_step(&step);
         }
         if let Some(only) = &mut self.composer.singleton {
-            if let Some(step) = only.take_if(|step| self.nodes.accepts_requests(step.node)) {
+            if let Some(step) = only.take_if(|step| self.control.nodes.accepts_requests(step.node))
+            {
                 self.run_step(&step);
             }
             return;
         }
         let next = self.composer.next.take();
-        let next = next.filter(|(step, _)| self.nodes.accepts_requests(step.node));
+        let next = next.filter(|(step, _)| self.control.nodes.accepts_requests(step.node));
         let Some((step, concurrency)) = next.or_else(|| self.next_driver()) else {
             return;
         };
@@ -363,7 +349,7 @@ impl FaultInjector<'_> {
     /// Draws a command with one of `roles` from the nodes that accept requests.
     fn draw_step(&mut self, roles: &[Role]) -> Option<TestStep> {
         let mut steps = self.composer.steps(roles);
-        steps.retain(|step| self.nodes.accepts_requests(step.node));
+        steps.retain(|step| self.control.nodes.accepts_requests(step.node));
         match steps.len() {
             0 => None,
             1 => steps.pop(),
@@ -385,15 +371,13 @@ impl FaultInjector<'_> {
             Some(success_message(step)),
             Some(step.role),
         );
-        let command = self.send_to_init(step.node, action);
+        let command = self.control.send_to_init(step.node, action);
         self.assign_request_id(step.node, step.name(), command);
     }
 
     fn draw_for_test(&mut self, end: u64) -> u64 {
-        let tape = &self.tape;
-        let stream = self.streams.entry(sdk_stream(STREAM_OWNER));
-        stream
-            .or_insert_with_key(|name| tape.stream(name))
+        self.random
+            .other_stream(sdk_stream(STREAM_OWNER))
             .below(end)
     }
 }

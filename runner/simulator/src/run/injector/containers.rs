@@ -1,27 +1,13 @@
 //! The injector's part in running containers: requests to a booting init, and pauses that guests ask for.
 
-use chaosrun_protocol::control::Action;
 use chaosrun_protocol::setup::{BOOT_GUEST, START_PROGRAMS, SYNC_DISKS};
 
+use super::control::NodeControl;
 use super::queue::ScheduledEvent;
 use super::{FaultAction, FaultInjector};
 use crate::plan::model::{DiskSpec, GuestSource};
 
-impl FaultInjector<'_> {
-    /// Has a node's init run one of its built-in programs, and returns the request's ID.
-    pub(super) fn run_built_in(&mut self, node: usize, program: &str, args: Vec<String>) -> u64 {
-        let (process, program) = (String::new(), program.to_owned());
-        self.send_to_init(
-            node,
-            Action::Run {
-                process,
-                program,
-                args,
-                like: None,
-            },
-        )
-    }
-
+impl NodeControl<'_> {
     /// Tells a node's init which of its guests to boot.
     pub(crate) fn choose_guest(&mut self, node: usize) {
         let guest = self.nodes.get_mut(node).guest.clone();
@@ -36,7 +22,7 @@ impl FaultInjector<'_> {
     /// Takes the requests to init that are pending before the cluster is ready.
     pub(crate) fn take_startup_actions(&mut self) -> Vec<FaultAction> {
         let is_request = |action: &mut FaultAction| matches!(action, FaultAction::World(_));
-        match self.has_containers() {
+        match self.rules.has_containers() {
             true => self.actions.extract_if(.., is_request).collect(),
             false => Vec::new(),
         }
@@ -51,7 +37,7 @@ impl FaultInjector<'_> {
                 .workloads
                 .iter()
                 .filter_map(|process| plan.guests.get(&process.guest));
-            if self.has_containers()
+            if self.rules.has_containers()
                 && node.disks.iter().any(DiskSpec::is_root_overlay)
                 && guests.any(|guest| matches!(guest.program, GuestSource::Image { .. }))
                 && self.nodes.accepts_requests(index)
@@ -60,10 +46,12 @@ impl FaultInjector<'_> {
             }
         }
     }
+}
 
+impl FaultInjector<'_> {
     /// Handles `ANTITHESIS_STOP_FAULTS`: heals the cluster, and starts no fault for `duration_ns`.
     pub(crate) fn stop_faults(&mut self, now: u64, duration_ns: u64) {
-        if self.has_containers() && duration_ns > 0 {
+        if self.rules.has_containers() && duration_ns > 0 {
             self.stopped_until = self.stopped_until.max(now.saturating_add(duration_ns));
             self.queue.add(now, ScheduledEvent::HealAll);
             self.queue.add(self.stopped_until, ScheduledEvent::Retry);

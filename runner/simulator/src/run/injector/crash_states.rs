@@ -4,7 +4,7 @@ use chaosrun_chance::Chance;
 use chaosrun_vmm::trace::{CallEvent, CallPhase};
 use twox_hash::XxHash3_64;
 
-use super::FaultInjector;
+use super::model::InjectorRules;
 use crate::plan::fault::{CrashState, FaultEffect, FaultSpec, NodeAction};
 
 /// The `torn` and `keep` of a power loss.
@@ -102,7 +102,7 @@ fn mixed_count(pages: u64, phase: CallPhase) -> u64 {
     }
 }
 
-impl FaultInjector<'_> {
+impl InjectorRules {
     pub(super) fn crash_state_count(&self, event: &CallEvent) -> u64 {
         match self.scatters_crash_states() {
             true => mixed_count(event.unflushed_pages, event.phase),

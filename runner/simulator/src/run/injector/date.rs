@@ -8,11 +8,11 @@
 use chaosrun_protocol::control::Action as GuestAction;
 use chaosrun_vmm::world::WorldCommand;
 
-use super::FaultInjector;
+use super::control::NodeControl;
 use super::init_requests::RequestPurpose;
 use super::nodes::ActiveSkew;
 
-impl FaultInjector<'_> {
+impl NodeControl<'_> {
     /// Starts a clock skew.
     pub(super) fn begin_skew(&mut self, id: u64, node: usize, by_ns: i64) {
         let skew = ActiveSkew {

@@ -13,9 +13,11 @@
 use chaosrun_protocol::control::Action as GuestAction;
 
 use super::FaultInjector;
+use super::control::NodeControl;
+use super::prepare::FaultResolver;
 use crate::plan::fault::DiskOpFilter;
 
-impl FaultInjector<'_> {
+impl FaultResolver<'_> {
     /// Whether a fault fills the file system on a disk instead of failing the disk's operations.
     pub(super) fn fills_filesystem(&self, node: usize, disk: usize, ops: &DiskOpFilter) -> bool {
         let DiskOpFilter {
@@ -31,7 +33,9 @@ impl FaultInjector<'_> {
         let disk = &self.plan.nodes[node].disks[disk];
         chance.is_certain() && disk.mount.is_some() && !disk.read_only
     }
+}
 
+impl NodeControl<'_> {
     /// Marks a disk as full on behalf of the fault `id`.
     pub(super) fn begin_disk_full(&mut self, id: u64, node: usize, disk: usize) {
         self.nodes.get_mut(node).full.insert((id, disk));
@@ -41,17 +45,6 @@ impl FaultInjector<'_> {
     /// Ends the effect of the fault `id` on a disk.
     pub(super) fn end_disk_full(&mut self, id: u64, node: usize, disk: usize) {
         if self.nodes.get_mut(node).full.remove(&(id, disk)) {
-            self.send_full_disks(node);
-        }
-    }
-
-    /// Reports that a node's init has mounted its disks. Init then waits briefly for the set of
-    /// full disks.
-    pub fn on_disks_mounted(&mut self, node: usize) {
-        let status = self.nodes.get_mut(node);
-        status.mounted = Some(status.boot);
-        self.send_file_damage(node);
-        if !self.nodes.get_mut(node).full.is_empty() {
             self.send_full_disks(node);
         }
     }
@@ -70,5 +63,18 @@ impl FaultInjector<'_> {
             .map(|(_, disk)| disk.name.clone())
             .collect();
         self.send_to_init(node, GuestAction::DisksFull { disks });
+    }
+}
+
+impl FaultInjector<'_> {
+    /// Reports that a node's init has mounted its disks. Init then waits briefly for the set of
+    /// full disks.
+    pub fn on_disks_mounted(&mut self, node: usize) {
+        let status = self.control.nodes.get_mut(node);
+        status.mounted = Some(status.boot);
+        self.control.send_file_damage(node);
+        if !self.control.nodes.get_mut(node).full.is_empty() {
+            self.control.send_full_disks(node);
+        }
     }
 }

@@ -2,14 +2,15 @@
 //! [`kinds`](super::kinds).
 
 use chaosrun_protocol::control::Action as GuestAction;
-use chaosrun_vmm::world::{OperationCommand, WorldCommand};
+use chaosrun_vmm::world::OperationCommand;
 
+use super::FaultInjector;
+use super::control::NodeControl;
 use super::init_requests::RequestPurpose;
 use super::kinds::{
     ActionEffect, ClockEffect, ClockUndo, DiskEffect, DiskUndo, InterruptEffect, InterruptUndo,
     NetworkEffect, NetworkUndo, NodeEffect, NodeUndo, OperationFault,
 };
-use super::{FaultAction, FaultInjector};
 
 /// One effect of a fault, with all random parameters resolved.
 #[derive(Debug, Clone, PartialEq)]
@@ -50,9 +51,9 @@ impl FaultInjector<'_> {
     pub(super) fn perform(&mut self, at: u64, id: u64, effect: ResolvedEffect) -> Option<UndoStep> {
         match effect {
             ResolvedEffect::Network(effect) => self.perform_on_network(effect),
-            ResolvedEffect::Disk(effect) => Some(self.perform_on_disk(id, effect)),
+            ResolvedEffect::Disk(effect) => Some(self.control.perform_on_disk(id, effect)),
             ResolvedEffect::Node(effect) => self.perform_on_node(at, id, effect),
-            ResolvedEffect::Clock(effect) => self.perform_on_clock(id, effect),
+            ResolvedEffect::Clock(effect) => self.control.perform_on_clock(id, effect),
             ResolvedEffect::Interrupt(effect) => self.perform_interrupt(at, id, effect),
             ResolvedEffect::Operation(effect) => self.perform_operation(id, effect),
             ResolvedEffect::Action(effect) => {
@@ -60,20 +61,6 @@ impl FaultInjector<'_> {
                 None
             }
             ResolvedEffect::Guest { node, action } => self.perform_in_guest(at, id, node, action),
-        }
-    }
-
-    pub(super) fn undo(&mut self, id: u64, undo: UndoStep) {
-        match undo {
-            UndoStep::Network(undo) => self.undo_on_network(undo),
-            UndoStep::Disk(undo) => self.undo_on_disk(id, undo),
-            UndoStep::Node(undo) => self.undo_on_node(id, undo),
-            UndoStep::Clock(undo) => self.undo_on_clock(id, undo),
-            UndoStep::Interrupt(undo) => self.undo_interrupt(id, undo),
-            UndoStep::Operation => self.operations.push(OperationCommand::Disarm { id }),
-            UndoStep::Guest { node, action } => {
-                self.send_fault_request(id, node, RequestPurpose::End, action)
-            }
         }
     }
 
@@ -87,24 +74,20 @@ impl FaultInjector<'_> {
             self.retire_fault(id);
         }
     }
+}
 
-    pub(super) fn command_world(&mut self, command: WorldCommand) {
-        self.actions.push(FaultAction::World(command));
-    }
-
-    /// An ID for something that no guest may notice, such as a trap or a skipped fault. Requests to init
-    /// carry an ordinary ID, whose length changes the guest's timing.
-    pub(super) fn fresh_host_id(&mut self) -> u64 {
-        if self.plan.model == 1 {
-            return self.fresh_id();
+impl NodeControl<'_> {
+    pub(super) fn undo(&mut self, id: u64, undo: UndoStep) {
+        match undo {
+            UndoStep::Network(undo) => self.undo_on_network(undo),
+            UndoStep::Disk(undo) => self.undo_on_disk(id, undo),
+            UndoStep::Node(undo) => self.undo_on_node(id, undo),
+            UndoStep::Clock(undo) => self.undo_on_clock(id, undo),
+            UndoStep::Interrupt(undo) => self.undo_interrupt(id, undo),
+            UndoStep::Operation => self.operations.push(OperationCommand::Disarm { id }),
+            UndoStep::Guest { node, action } => {
+                self.send_fault_request(id, node, RequestPurpose::End, action)
+            }
         }
-        self.host_ids += 1;
-        1 << 48 | self.host_ids
-    }
-
-    pub(super) fn fresh_id(&mut self) -> u64 {
-        let id = self.next_id;
-        self.next_id += 1;
-        id
     }
 }

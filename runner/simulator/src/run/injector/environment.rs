@@ -14,7 +14,6 @@ use crate::plan::fault::{
     DiskAction, DiskOpFilter, FaultEffect, FaultSpec, FaultTarget, FrameFilter, NetworkAction,
     NodeAction, NodePick,
 };
-use crate::plan::workload::SYSTEM_NODES;
 
 /// The source of the environment's faults, and the name of its stream.
 pub(crate) const ENVIRONMENT: &str = "varied environment";
@@ -30,16 +29,7 @@ const SLOW_LINK_US: u64 = 10_000;
 
 impl FaultInjector<'_> {
     pub(super) fn varies(&self) -> bool {
-        self.plan.faults.vary || self.tape.hints().vary
-    }
-
-    /// The name of the set of all nodes but the workload's.
-    pub(super) fn system_nodes(&self) -> &'static str {
-        if self.sets.contains_key(SYSTEM_NODES) {
-            SYSTEM_NODES
-        } else {
-            "all"
-        }
+        self.plan.faults.vary || self.random.tape.hints().vary
     }
 
     pub(super) fn draw_environment(&mut self, at: u64) {
@@ -48,17 +38,17 @@ impl FaultInjector<'_> {
                 .queue
                 .add(at + 10_000 * US, ScheduledEvent::DrawEnvironment);
         }
-        let (plan, set) = (self.plan, self.system_nodes());
+        let (plan, set) = (self.plan, self.index.system_nodes());
         let all = FaultTarget {
             from: set.to_owned(),
             pick: NodePick::All,
         };
         let mut disk_ns = 0;
-        for node in self.node_set(set) {
+        for node in self.index.node_set(set) {
             self.victim = Some(node);
             // Most clusters have the same disks in all nodes.
-            if disk_ns == 0 || self.stream(ENVIRONMENT).below(4) == 0 {
-                disk_ns = log_uniform_over(self.stream(ENVIRONMENT), 50, 50_000) * US;
+            if disk_ns == 0 || self.random.stream(ENVIRONMENT).below(4) == 0 {
+                disk_ns = log_uniform_over(self.random.stream(ENVIRONMENT), 50, 50_000) * US;
             }
             for disk in plan.nodes[node]
                 .disks
@@ -76,8 +66,8 @@ impl FaultInjector<'_> {
                 let by = (disk_ns / 2, disk_ns).into();
                 self.add_to_environment(at, FaultEffect::Disk(DiskAction::DiskSlow { disks, by }));
             }
-            if self.stream(ENVIRONMENT).below(SLOW_CPU_ODDS) == 0 {
-                let to = Chance::new(1, 1 << self.stream(ENVIRONMENT).range(1, 3));
+            if self.random.stream(ENVIRONMENT).below(SLOW_CPU_ODDS) == 0 {
+                let to = Chance::new(1, 1 << self.random.stream(ENVIRONMENT).range(1, 3));
                 self.add_to_environment(
                     at,
                     FaultEffect::Node(NodeAction::Throttle {
@@ -119,10 +109,10 @@ impl FaultInjector<'_> {
     }
 
     fn draw_added_latency_ns(&mut self) -> Option<u64> {
-        let has_slow_links = self.tape.hints().sequences
-            && self.slows_links_of_sequences()
-            && self.node_set(self.system_nodes()).len() > 2;
-        let (stream, (least_us, most_us)) = (self.stream(ENVIRONMENT), ADDED_LATENCY_US);
+        let has_slow_links = self.random.tape.hints().sequences
+            && self.rules.slows_links_of_sequences()
+            && self.index.node_set(self.index.system_nodes()).len() > 2;
+        let (stream, (least_us, most_us)) = (self.random.stream(ENVIRONMENT), ADDED_LATENCY_US);
         if has_slow_links {
             return Some(stream.range(SLOW_LINK_US, most_us) * US);
         }
@@ -131,7 +121,7 @@ impl FaultInjector<'_> {
 
     /// Restores the speed of a node that goes down, because a slow boot cannot be replayed from the cache.
     pub(super) fn end_drawn_throttle(&mut self, at: u64, node: usize) {
-        for id in self.nodes.get_mut(node).throttles.keys() {
+        for id in self.control.nodes.get_mut(node).throttles.keys() {
             if self
                 .active
                 .get(id)

@@ -98,10 +98,6 @@ fn faults_before(event: &CallEvent) -> Vec<ExhaustiveFault> {
 }
 
 impl FaultInjector<'_> {
-    pub(crate) fn is_exhaustive(&self) -> bool {
-        !self.plan.faults.exhaustive.is_empty()
-    }
-
     /// Btrfs never shows a torn page of a file, but a torn superblock needs an operator's repair.
     fn may_tear(&self, event: &CallEvent) -> bool {
         mounted_disk(self.plan, event)
@@ -126,7 +122,7 @@ impl FaultInjector<'_> {
             // This is the file system's own commit record. Without it, the disk is as after the first flush.
             CallPhase::Flush(2..) if event.unflushed_pages == 1 => vec![ExhaustiveFault::Flush(0)],
             CallPhase::Flush(_) => {
-                let states = (0..self.crash_state_count(event).min(MAX_CRASH_STATES))
+                let states = (0..self.rules.crash_state_count(event).min(MAX_CRASH_STATES))
                     .map(ExhaustiveFault::Flush);
                 (event.unflushed_pages > 0 && self.may_tear(event))
                     .then_some(ExhaustiveFault::Holes)
@@ -167,7 +163,7 @@ impl FaultInjector<'_> {
             duration: None,
         };
         if let ExhaustiveFault::Flush(state) = chosen {
-            self.set_crash_state(&mut fault, event, state);
+            self.rules.set_crash_state(&mut fault, event, state);
         }
         if let FaultEffect::Node(NodeAction::PowerLoss { torn, .. }) = &mut fault.action
             && !self.may_tear(event)
@@ -177,7 +173,7 @@ impl FaultInjector<'_> {
         match chosen {
             _ if !self.try_start(at, &fault) => {
                 let kind = fault.action.kind().name();
-                self.unhealed.push(format!(
+                self.control.unhealed.push(format!(
                     "{kind} could not be injected at a call of {}",
                     event.call.program
                 ));

@@ -23,6 +23,7 @@ impl FaultInjector<'_> {
         // point.
         let least = now.saturating_sub(since).max(1);
         let wait = self
+            .random
             .stream(&generator.name)
             .range(least, mean.saturating_mul(2).max(least));
         let at = since.saturating_add(wait);
@@ -40,15 +41,15 @@ impl FaultInjector<'_> {
                 .any(|event| event == ScheduledEvent::Generator(index))
         };
         let generators = self.plan.faults.random.iter().enumerate();
-        let lost =
-            generators.filter(|(index, _)| !self.redraws_all_generators() && !is_queued(*index));
+        let lost = generators
+            .filter(|(index, _)| !self.rules.redraws_all_generators() && !is_queued(*index));
         lost.map(|(_, generator)| generator.name.as_str()).collect()
     }
 
     /// Draws a fault, tries to start it, and schedules the next one.
     pub(super) fn generate(&mut self, at: u64, index: usize) {
         let generator = &self.plan.faults.random[index];
-        let is_calm = self.tape.hints().calm;
+        let is_calm = self.random.tape.hints().calm;
         let kinds = generator.kinds.iter().copied();
         let kinds =
             kinds.filter(|kind| !is_calm || !self.enabled_actions(generator, *kind).is_empty());
@@ -57,10 +58,13 @@ impl FaultInjector<'_> {
         let is_replaced =
             is_calm && possible.is_empty() || self.gives_way_to_search(&generator.kinds);
         if !is_replaced {
-            self.ledger.count_firing(&generator.name);
+            self.control.ledger.count_firing(&generator.name);
         }
         if !possible.is_empty() && !is_replaced {
-            let choice = self.stream(&generator.name).below(possible.len() as u64);
+            let choice = self
+                .random
+                .stream(&generator.name)
+                .below(possible.len() as u64);
             let kind = possible[choice as usize];
             if let Some(fault) = self.draw_fault(generator, kind)
                 && !self.skips_rare_action(&fault)
@@ -108,10 +112,10 @@ impl FaultInjector<'_> {
         if kind.family() != Family::Action {
             return Vec::new();
         }
-        let all = self.actions_on(&generator.target.from);
+        let all = self.index.actions_on(&generator.target.from);
         // Read the stream from its start each time, so that the subset is constant for a seed.
-        let mut swarm = self.tape.stream(&fault_stream("enabled actions"));
-        let is_calm = self.tape.hints().calm;
+        let mut swarm = self.random.tape.stream(&fault_stream("enabled actions"));
+        let is_calm = self.random.tape.hints().calm;
         let one_in = match (is_calm, self.varies()) {
             (true, _) => swarm.range(1, 5),
             (false, true) => swarm.range(1, 2),
@@ -153,7 +157,7 @@ impl FaultInjector<'_> {
             .map(|node| node.memory_bytes)
             .min();
         // A partition needs at least two nodes.
-        let among = match self.node_set(&all.from).len() {
+        let among = match self.index.node_set(&all.from).len() {
             0 | 1 => "all".to_owned(),
             _ => all.from.clone(),
         };
@@ -161,7 +165,7 @@ impl FaultInjector<'_> {
             model: self.plan.model,
             varies: self.varies(),
             actions: self.enabled_actions(generator, kind),
-            stream: self.stream(&generator.name),
+            stream: self.random.stream(&generator.name),
             all,
             among,
             target,

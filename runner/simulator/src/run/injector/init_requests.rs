@@ -1,15 +1,15 @@
 //! Requests from the fault injector to the nodes' init processes, and their replies.
 //!
 //! Init accepts requests from the time it has started its programs until the node goes down. Faults
-//! that need init wait for that; see [`FaultInjector::is_eligible`]. If init cannot apply a fault,
+//! that need init wait for that. If init cannot apply a fault,
 //! the fault is recorded as having had no effect. If init cannot undo one, the run is inconclusive.
 
 use std::collections::BTreeSet;
 
-use chaosrun_protocol::control::{Action as GuestAction, Command as GuestCommand};
-use chaosrun_vmm::world::WorldCommand;
+use chaosrun_protocol::control::Action as GuestAction;
 
 use super::calls::INIT_HOLD_NS;
+use super::control::NodeControl;
 use super::effect::{ResolvedEffect, UndoStep};
 use super::kinds::{ClockEffect, ClockUndo, OperationFault};
 use super::prepare::PreparedFault;
@@ -73,7 +73,7 @@ impl FaultInjector<'_> {
                 event: event.clone(),
                 effective_on: prepared.targets.clone(),
             };
-            self.init_faults.insert(id, sent);
+            self.control.init_faults.insert(id, sent);
         }
     }
 
@@ -86,7 +86,7 @@ impl FaultInjector<'_> {
         action: GuestAction,
     ) -> Option<UndoStep> {
         // The ID that the request below will get.
-        let of = self.next_id;
+        let of = self.control.next_id;
         let undo = match action {
             GuestAction::ProcessPause { .. } => Some(GuestAction::ProcessResume { of }),
             GuestAction::MemoryTake { .. } => Some(GuestAction::MemoryRelease { of }),
@@ -113,49 +113,14 @@ impl FaultInjector<'_> {
             | GuestAction::ClockFollow {}
             | GuestAction::DisksFull { .. } => None,
         };
-        self.send_fault_request(id, node, RequestPurpose::Begin, action);
+        self.control
+            .send_fault_request(id, node, RequestPurpose::Begin, action);
         undo.map(|action| UndoStep::Guest { node, action })
-    }
-
-    /// Sends a node's init a request on behalf of a fault, and tracks the reply.
-    pub(super) fn send_fault_request(
-        &mut self,
-        fault: u64,
-        node: usize,
-        purpose: RequestPurpose,
-        action: GuestAction,
-    ) {
-        let id = self.send_to_init(node, action);
-        let request = PendingRequest {
-            fault,
-            node,
-            purpose,
-            at: self.now,
-        };
-        self.pending_requests.insert(id, request);
-    }
-
-    /// Sends an action to a node's init, and returns the request's ID.
-    pub(super) fn send_to_init(&mut self, node: usize, action: GuestAction) -> u64 {
-        let id = self.fresh_id();
-        let bytes = GuestCommand { id, action }.to_line().into_bytes();
-        self.command_world(WorldCommand::Control { node, bytes });
-        id
-    }
-
-    /// Whether a node has yet to answer the request that starts a fault.
-    pub(super) fn has_pending_begin(&self, fault: u64, node: usize) -> bool {
-        let of = |request: &PendingRequest| {
-            request.fault == fault
-                && request.node == node
-                && request.purpose == RequestPurpose::Begin
-        };
-        self.pending_requests.values().any(of)
     }
 
     /// Reports that a node's init accepts requests from `now` on.
     pub fn on_init_listening(&mut self, now: u64, node: usize) {
-        let status = self.nodes.get_mut(node);
+        let status = self.control.nodes.get_mut(node);
         status.accepts_requests = true;
         let reseed = std::mem::take(&mut status.needs_reseed);
         // Init has set the guest's clock, including all skews and jumps so far.
@@ -165,10 +130,10 @@ impl FaultInjector<'_> {
         }
         if std::mem::take(&mut status.date_is_stale) {
             // The date changed during the boot, possibly after init had read it.
-            self.send_to_init(node, GuestAction::ClockFollow {});
+            self.control.send_to_init(node, GuestAction::ClockFollow {});
         }
         if reseed {
-            self.reseed_kernel(node);
+            self.control.reseed_kernel(node);
         }
         self.inspect_healed_node(now, node);
         self.on_listening_for_suite(now, node);
@@ -188,15 +153,16 @@ impl FaultInjector<'_> {
         // Guests are untrusted: one node must not answer for another.
         let of_node = |request: &PendingRequest| request.node == node;
         let request = self
+            .control
             .pending_requests
             .get(&command)
             .filter(|request| of_node(request));
         let Some(&PendingRequest { fault, purpose, .. }) = request else {
             return;
         };
-        self.pending_requests.remove(&command);
+        self.control.pending_requests.remove(&command);
         let Some(why) = failure else {
-            let status = self.nodes.get_mut(node);
+            let status = self.control.nodes.get_mut(node);
             status.unconfirmed_jumps.remove(&fault);
             if let Some(skew) = status.skews.get_mut(&fault) {
                 skew.applied = true;
@@ -204,11 +170,11 @@ impl FaultInjector<'_> {
             return;
         };
         if purpose == RequestPurpose::End {
-            self.record_unhealed(fault, node, why);
+            self.control.record_unhealed(fault, node, why);
             return;
         }
-        self.revert_date_change(fault, node, purpose);
-        self.mark_ineffective(fault, node, why);
+        self.control.revert_date_change(fault, node, purpose);
+        self.control.mark_ineffective(fault, node, why);
         self.discard_undo(fault, |undo| undo.involves_init_of(node));
         self.queue.add(now, ScheduledEvent::Retry);
     }
@@ -216,16 +182,17 @@ impl FaultInjector<'_> {
     /// Forgets the requests and in-guest effects of a node that has gone down. Changes to its date
     /// persist.
     pub(super) fn on_node_down(&mut self, node: usize) {
-        self.nodes.get_mut(node).end_incarnation();
+        self.control.nodes.get_mut(node).end_incarnation();
         self.drop_node_commands(node);
         self.cancel_trap(node);
         let dead = |_: &u64, request: &mut PendingRequest| request.node == node;
         let dead: Vec<PendingRequest> = self
+            .control
             .pending_requests
             .extract_if(.., dead)
             .map(|(_, o)| o)
             .collect();
-        let dates = &self.nodes.get_mut(node).skews;
+        let dates = &self.control.nodes.get_mut(node).skews;
         let lost: Vec<u64> = dead
             .iter()
             .filter(|request| {
@@ -234,7 +201,11 @@ impl FaultInjector<'_> {
             .map(|request| request.fault)
             .collect();
         for fault in lost {
-            self.mark_ineffective(fault, node, "the node went down before applying the fault");
+            self.control.mark_ineffective(
+                fault,
+                node,
+                "the node went down before applying the fault",
+            );
         }
         let in_guest =
             |undo: &UndoStep| matches!(undo, UndoStep::Guest { node: of, .. } if *of == node);
@@ -243,6 +214,88 @@ impl FaultInjector<'_> {
         for id in hit.map(|(id, _)| *id).collect::<Vec<u64>>() {
             self.discard_undo(id, in_guest);
         }
+    }
+
+    /// A message for each fault that is known not to have been undone.
+    pub fn unhealed(&self) -> &[String] {
+        &self.control.unhealed
+    }
+
+    /// Ends the run at `now`. Returns the records for unanswered requests, and a message for each
+    /// fault that could not be undone.
+    pub fn close(&mut self, now: u64) -> (Vec<FaultAction>, Vec<String>) {
+        for request in std::mem::take(&mut self.control.pending_requests).into_values() {
+            let timed_out = now.saturating_sub(request.at) >= REPLY_TIMEOUT_NS;
+            match request.purpose {
+                _ if !timed_out => {}
+                RequestPurpose::End if self.control.nodes.accepts_requests(request.node) => {
+                    self.control.record_unhealed(
+                        request.fault,
+                        request.node,
+                        "its init did not respond",
+                    );
+                }
+                RequestPurpose::End => {}
+                RequestPurpose::Begin | RequestPurpose::Jump { .. } => {
+                    self.control.mark_ineffective(
+                        request.fault,
+                        request.node,
+                        "its init did not respond",
+                    );
+                }
+            }
+        }
+        let unnoticed = self
+            .control
+            .nodes
+            .all()
+            .filter(|(_, status)| !status.accepts_requests);
+        let unnoticed: Vec<(usize, u64)> = unnoticed
+            .flat_map(|(node, status)| {
+                let files = status.file_damage.iter().map(|(id, _)| id);
+                status
+                    .unconfirmed_jumps
+                    .iter()
+                    .chain(files)
+                    .map(move |id| (node, *id))
+            })
+            .collect();
+        for (node, fault) in unnoticed {
+            self.control
+                .mark_ineffective(fault, node, "the node never started its programs again");
+        }
+        let unhealed = std::mem::take(&mut self.control.unhealed);
+        (std::mem::take(&mut self.control.actions), unhealed)
+    }
+}
+
+impl NodeControl<'_> {
+    /// Sends a node's init a request on behalf of a fault, and tracks the reply.
+    pub(super) fn send_fault_request(
+        &mut self,
+        fault: u64,
+        node: usize,
+        purpose: RequestPurpose,
+        action: GuestAction,
+    ) {
+        let id = self.send_to_init(node, action);
+        let request = PendingRequest {
+            fault,
+            node,
+            purpose,
+            at: self.now,
+        };
+        self.pending_requests.insert(id, request);
+    }
+
+    /// Whether a node has yet to answer the request that starts a fault.
+    pub(super) fn has_pending_begin(&self, fault: u64, node: usize) -> bool {
+        let of = |request: &PendingRequest| {
+            request.fault == fault
+                && request.node == node
+                && request.purpose == RequestPurpose::Begin
+        };
+        self.pending_requests.values().any(of)
     }
 
     /// Records that a fault had no effect on a node.
@@ -287,48 +340,6 @@ impl FaultInjector<'_> {
         let name = &self.plan.nodes[node].name;
         let text = format!("cannot undo {kind} on {name}: {why}");
         self.unhealed.push(text);
-    }
-
-    /// A message for each fault that is known not to have been undone.
-    pub fn unhealed(&self) -> &[String] {
-        &self.unhealed
-    }
-
-    /// Ends the run at `now`. Returns the records for unanswered requests, and a message for each
-    /// fault that could not be undone.
-    pub fn close(&mut self, now: u64) -> (Vec<FaultAction>, Vec<String>) {
-        for request in std::mem::take(&mut self.pending_requests).into_values() {
-            let timed_out = now.saturating_sub(request.at) >= REPLY_TIMEOUT_NS;
-            match request.purpose {
-                _ if !timed_out => {}
-                RequestPurpose::End if self.nodes.accepts_requests(request.node) => {
-                    self.record_unhealed(request.fault, request.node, "its init did not respond");
-                }
-                RequestPurpose::End => {}
-                RequestPurpose::Begin | RequestPurpose::Jump { .. } => {
-                    self.mark_ineffective(request.fault, request.node, "its init did not respond");
-                }
-            }
-        }
-        let unnoticed = self
-            .nodes
-            .all()
-            .filter(|(_, status)| !status.accepts_requests);
-        let unnoticed: Vec<(usize, u64)> = unnoticed
-            .flat_map(|(node, status)| {
-                let files = status.file_damage.iter().map(|(id, _)| id);
-                status
-                    .unconfirmed_jumps
-                    .iter()
-                    .chain(files)
-                    .map(move |id| (node, *id))
-            })
-            .collect();
-        for (node, fault) in unnoticed {
-            self.mark_ineffective(fault, node, "the node never started its programs again");
-        }
-        let unhealed = std::mem::take(&mut self.unhealed);
-        (std::mem::take(&mut self.actions), unhealed)
     }
 }
 

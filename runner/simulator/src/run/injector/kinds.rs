@@ -15,7 +15,7 @@ mod process;
 use chaosrun_chance::Chance;
 use chaosrun_vmm::tape::Stream;
 
-use super::FaultInjector;
+use super::prepare::FaultResolver;
 use super::prepare::PreparedFault;
 use crate::plan::fault::{FaultEffect, FaultTarget};
 use crate::plan::model::DurationRange;
@@ -28,7 +28,7 @@ pub(super) use interrupt::{InterruptEffect, InterruptUndo};
 pub(super) use network::{NetworkEffect, NetworkUndo};
 pub(super) use node::{NodeEffect, NodeUndo};
 pub(super) use operation::OperationFault;
-pub(super) use process::{process_name, shell_line};
+pub(super) use process::process_name;
 
 /// One millisecond, in nanoseconds.
 const MS: u64 = 1_000_000;
@@ -96,7 +96,7 @@ pub(super) fn draw(kind: FaultKind, draw: &mut DrawContext<'_>) -> Option<FaultE
     })
 }
 
-impl FaultInjector<'_> {
+impl FaultResolver<'_> {
     /// Resolves the targets and parameters that the plan leaves open. Returns `None` if too few
     /// targets are eligible.
     pub(super) fn prepare(&mut self, name: &str, action: &FaultEffect) -> Option<PreparedFault> {

@@ -2,21 +2,36 @@
 
 use super::ENVIRONMENT;
 use super::calls::BARE_STOP;
+use super::control::NodeControl;
+use super::prepare::FaultResolver;
 use super::prepare::PreparedFault;
 use super::queue::ScheduledEvent;
-use super::{ActiveFault, FaultAction, FaultInjector, FaultTransition, occurrence_stream};
+use super::{ActiveFault, FaultAction, FaultInjector, FaultTransition};
 use crate::outcome::event::InjectedFault as FaultEvent;
 use crate::plan::fault::{FaultEffect, FaultSpec};
-use crate::plan::model::DurationRange;
 
 fn uses_budget(source: &str) -> bool {
     ![ENVIRONMENT, BARE_STOP].contains(&source)
 }
 
 impl FaultInjector<'_> {
+    pub(super) fn resolver(&mut self) -> FaultResolver<'_> {
+        FaultResolver {
+            plan: self.plan,
+            index: &self.index,
+            rules: self.rules,
+            nodes: &self.control.nodes,
+            calls: &self.calls,
+            ambush: &self.ambush,
+            storm: self.storm,
+            victim: self.victim,
+            random: &mut self.random,
+        }
+    }
+
     pub(super) fn start_or_skip(&mut self, at: u64, fault: &FaultSpec) {
         if !self.try_start(at, fault) {
-            self.record_skipped(&fault.name, &fault.action);
+            self.control.record_skipped(&fault.name, &fault.action);
         }
     }
 
@@ -30,7 +45,7 @@ impl FaultInjector<'_> {
             return true;
         }
         let name = fault.name.clone();
-        let Some(prepared) = self.prepare(&name, &fault.action) else {
+        let Some(prepared) = self.resolver().prepare(&name, &fault.action) else {
             return false;
         };
         let active = self
@@ -41,12 +56,12 @@ impl FaultInjector<'_> {
         let active = active
             .take(self.plan.faults.budget.faults.unwrap_or(0) as usize)
             .count();
-        let down = self.nodes.down();
+        let down = self.control.nodes.down();
         let is_free = !uses_budget(&name) || matches!(fault.action, FaultEffect::Action(_));
         if !is_free && !self.budget.allows(at, &prepared.cost, active, &down) {
             // Retry when the gap ends. Otherwise this fault would wait until another one ends.
             if let Some(gap_end) = self.budget.gap_end().filter(|gap_end| *gap_end > at)
-                && self.budget.add_retry(self.max_gap_retries())
+                && self.budget.add_retry(self.rules.max_gap_retries())
             {
                 self.queue.add(gap_end, ScheduledEvent::Retry);
             }
@@ -55,12 +70,9 @@ impl FaultInjector<'_> {
         let duration = fault
             .duration
             .as_ref()
-            .map(|range| self.draw_duration(&name, range));
-        let begun = self.start_counts.entry(name.clone()).or_default();
-        let decided = self.tape.override_at(&occurrence_stream(&name), *begun);
-        *begun += 1;
-        if decided == Some(0) {
-            self.record_skipped(&name, &fault.action);
+            .map(|range| self.resolver().draw_duration(&name, range));
+        if !self.random.admit_occurrence(&name) {
+            self.control.record_skipped(&name, &fault.action);
             return true;
         }
         self.start_fault(at, &name, &fault.action, prepared, duration);
@@ -75,12 +87,13 @@ impl FaultInjector<'_> {
         prepared: PreparedFault,
         duration: Option<u64>,
     ) {
-        let id = self.fresh_id();
-        let mut event = self.fault_event(action, &prepared, duration);
+        let id = self.control.fresh_id();
+        let mut event = self.control.fault_event(action, &prepared, duration);
         self.note_trapped_call(&mut event);
-        let (record, fault) = (self.actions.len(), event.clone());
+        let (record, fault) = (self.control.actions.len(), event.clone());
         self.track_init_fault(id, source, &prepared, &event);
-        self.ledger
+        self.control
+            .ledger
             .begin(id, source, &event.name, &prepared.effects);
         self.maybe_start_storm(at, &prepared);
         let missed = prepared.missed;
@@ -109,7 +122,7 @@ impl FaultInjector<'_> {
         if instantaneous {
             self.active.remove(&id);
             self.budget.end(id);
-            self.ledger.end(id);
+            self.control.ledger.end(id);
             self.fault_ended(&event);
         } else if let Some(duration) = duration {
             self.queue
@@ -123,7 +136,7 @@ impl FaultInjector<'_> {
             FaultTransition::Begin
         };
         let source = source.to_owned();
-        self.actions.insert(
+        self.control.actions.insert(
             record,
             FaultAction::Record {
                 id,
@@ -134,7 +147,7 @@ impl FaultInjector<'_> {
         );
         for node in missed {
             let why = "the node's init was not accepting commands";
-            self.record_ineffective(id, node, why, false);
+            self.control.record_ineffective(id, node, why, false);
         }
     }
 
@@ -144,7 +157,7 @@ impl FaultInjector<'_> {
             return;
         };
         for undo in std::mem::take(&mut active.undo) {
-            self.undo(id, undo);
+            self.control.undo(id, undo);
         }
         self.retire_fault(id);
         self.last_fault = Some(at);
@@ -155,9 +168,9 @@ impl FaultInjector<'_> {
     pub(super) fn retire_fault(&mut self, id: u64) {
         if let Some(ActiveFault { source, event, .. }) = self.active.remove(&id) {
             self.budget.end(id);
-            self.ledger.end(id);
+            self.control.ledger.end(id);
             self.fault_ended(&event);
-            self.actions.push(FaultAction::Record {
+            self.control.actions.push(FaultAction::Record {
                 id,
                 source,
                 stage: FaultTransition::End,
@@ -165,7 +178,9 @@ impl FaultInjector<'_> {
             });
         }
     }
+}
 
+impl NodeControl<'_> {
     pub(super) fn record_skipped(&mut self, source: &str, action: &FaultEffect) {
         let fault = self.fault_event(action, &PreparedFault::default(), None);
         let id = self.fresh_host_id();
@@ -198,10 +213,5 @@ impl FaultInjector<'_> {
             Some(duration) => event.lasting(duration),
             None => event,
         }
-    }
-
-    pub(super) fn draw_duration(&mut self, name: &str, range: &DurationRange) -> u64 {
-        let drawn = self.stream(name).range(range.min_ns, range.max_ns);
-        self.shorten_duration(drawn, range)
     }
 }

@@ -104,7 +104,12 @@ pub(crate) fn least_downtime_ns(plan: &Plan) -> u64 {
 impl<'p> FaultInjector<'p> {
     /// The permits for `node` at time `at`, one for each kind. They do not consider the budget.
     pub(super) fn permits(&self, at: u64, node: usize) -> Vec<FaultPermit<'p>> {
-        let has_node = |set: &str| self.sets.get(set).is_some_and(|set| set.contains(&node));
+        let has_node = |set: &str| {
+            self.index
+                .sets
+                .get(set)
+                .is_some_and(|set| set.contains(&node))
+        };
         let mut permits = Vec::new();
         for generator in &self.plan.faults.random {
             if has_node(&generator.target.from)
@@ -164,7 +169,7 @@ impl<'p> FaultInjector<'p> {
         };
         (self.stopped_until..self.quiet_from_ns).contains(&at)
             && !self.holds_faults()
-            && self.budget.allows(at, &cost, 0, &self.nodes.down())
+            && self.budget.allows(at, &cost, 0, &self.control.nodes.down())
     }
 
     /// Draws a fault called `name` from a permit.
@@ -177,7 +182,7 @@ impl<'p> FaultInjector<'p> {
                 {
                     // Clients keep reaching the node, so that they can see it misbehave.
                     let set = &generator.target.from;
-                    let among = if self.node_set(set).len() > 1 {
+                    let among = if self.index.node_set(set).len() > 1 {
                         set
                     } else {
                         "all"
@@ -208,7 +213,7 @@ impl<'p> FaultInjector<'p> {
             let least_ns = min_ns.max(1_000_000).min(max_ns);
             let ns = match restarts_at_once(self.plan) {
                 true => least_ns,
-                false => log_uniform_over(self.stream(name), least_ns, max_ns),
+                false => log_uniform_over(self.random.stream(name), least_ns, max_ns),
             };
             *restart_after = Some((ns, ns).into());
         }

@@ -2,11 +2,19 @@
 
 use std::collections::BTreeSet;
 
-use super::FaultInjector;
+use super::ambush::AmbushState;
 use super::budget::FaultCost;
+use super::calls::CallTraps;
 use super::details::FaultDetail;
 use super::effect::ResolvedEffect;
+use super::model::InjectorRules;
+use super::nodes::NodeFaultStates;
+use super::plan_index::PlanIndex;
+use super::storm::StormState;
+use super::streams::FaultStreams;
+use crate::plan::Plan;
 use crate::plan::fault::{FaultTarget, NodePick};
+use crate::plan::model::DurationRange;
 
 /// A fault whose targets and random parameters have been resolved.
 #[derive(Debug, Default)]
@@ -41,23 +49,22 @@ pub(super) struct FaultTraits {
     pub lasts: bool,
 }
 
-impl FaultInjector<'_> {
-    pub(super) fn networks(&self, names: &[String]) -> Vec<usize> {
-        let all = self.plan.networks.iter().enumerate();
-        all.filter(|(_, network)| names.contains(&network.name))
-            .map(|(i, _)| i)
-            .collect()
-    }
+/// Decides what the plan leaves open about a fault. It can change nothing but the positions of streams, so a
+/// fault that the budget then refuses has no other effect.
+pub(super) struct FaultResolver<'a> {
+    pub plan: &'a Plan,
+    pub index: &'a PlanIndex<'a>,
+    pub rules: InjectorRules,
+    pub nodes: &'a NodeFaultStates,
+    pub calls: &'a CallTraps,
+    pub ambush: &'a AmbushState,
+    pub storm: Option<StormState>,
+    /// The node that a fault with one random target must hit.
+    pub victim: Option<usize>,
+    pub random: &'a mut FaultStreams,
+}
 
-    /// The indices of the nodes on a network.
-    pub(super) fn members(&self, network: usize) -> Vec<usize> {
-        let names = &self.plan.networks[network].members;
-        let all = self.plan.nodes.iter().enumerate();
-        all.filter(|(_, node)| names.contains(&node.name))
-            .map(|(i, _)| i)
-            .collect()
-    }
-
+impl FaultResolver<'_> {
     /// Draws a fault's targets, and calls `effect` to resolve its effect on each.
     pub(super) fn prepare_on_nodes(
         &mut self,
@@ -71,7 +78,7 @@ impl FaultInjector<'_> {
         })?;
         let mut prepared = PreparedFault::default();
         if traits.needs == TargetRequirement::Init && target.pick == NodePick::All {
-            let all = self.node_set(&target.from).into_iter();
+            let all = self.index.node_set(&target.from).into_iter();
             prepared.missed = all.filter(|node| !nodes.contains(node)).collect();
         }
         for node in nodes {
@@ -93,5 +100,10 @@ impl FaultInjector<'_> {
             TargetRequirement::Paused => self.nodes.is_paused(node),
             TargetRequirement::Init => self.nodes.accepts_requests(node),
         }
+    }
+
+    pub(super) fn draw_duration(&mut self, name: &str, range: &DurationRange) -> u64 {
+        let drawn = self.random.stream(name).range(range.min_ns, range.max_ns);
+        self.shorten_duration(drawn, range)
     }
 }

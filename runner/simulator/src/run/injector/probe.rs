@@ -70,7 +70,7 @@ impl<'p> FaultInjector<'p> {
     /// Arms the tape's probe, if it has one.
     pub(super) fn arm_probe(&mut self) {
         self.disarm_traps(|purpose| matches!(purpose, TrapPurpose::Probe { .. }));
-        if let Some(probe) = self.tape.probe() {
+        if let Some(probe) = self.random.tape.probe() {
             let mut trap = CallTrap::default();
             (trap.site, trap.phase) = (Some(probe.site), probe.phase);
             let trap = if probe.is_edge {
@@ -93,24 +93,24 @@ impl<'p> FaultInjector<'p> {
     pub(super) fn gives_way_to_search(&self, kinds: &[FaultKind]) -> bool {
         // A probe's branch would end during the second boot, and so judge nothing.
         let is_probe_booting = restarts_at_once(self.plan)
-            && self.tape.probe().is_some()
-            && !self.nodes.accepts_requests(0);
+            && self.random.tape.probe().is_some()
+            && !self.control.nodes.accepts_requests(0);
         let is_disruption = kinds.iter().all(|kind| kind.family() != Family::Action);
         is_probe_booting
-            || self.tape.hints().calm && is_disruption
+            || self.random.tape.hints().calm && is_disruption
             || self.is_replaced_by_sequences(kinds)
     }
 
     /// The number of different probes that are possible at a call at time `at`.
     pub(crate) fn possible_probes(&self, at: u64, event: &CallEvent) -> u64 {
-        if self.is_exhaustive() {
+        if self.index.is_exhaustive() {
             return self.exhaustive_faults(at, event).len() as u64;
         }
         let each = match event.phase {
-            CallPhase::Flush(_) if self.scatters_crash_states() => {
-                self.crash_state_count(event).min(MAX_COUNTED_STATES)
+            CallPhase::Flush(_) if self.rules.scatters_crash_states() => {
+                self.rules.crash_state_count(event).min(MAX_COUNTED_STATES)
             }
-            CallPhase::Flush(_) => self.crash_state_count(event),
+            CallPhase::Flush(_) => self.rules.crash_state_count(event),
             _ => 1,
         };
         each * self.site_faults(at, event).len() as u64
@@ -138,7 +138,7 @@ impl<'p> FaultInjector<'p> {
                 });
             }
             if let PermitSource::Generator(generator) = permit.source
-                && let all @ [_, _, ..] = &self.node_set(&generator.target.from)[..]
+                && let all @ [_, _, ..] = &self.index.node_set(&generator.target.from)[..]
                 && cuts_power
                 && generator.target.pick == NodePick::All
                 && self.may_impair(at, all)
@@ -157,7 +157,11 @@ impl<'p> FaultInjector<'p> {
     }
 
     fn holds_without_permit(&self, node: usize) -> bool {
-        self.plan.faults.random.is_empty() && self.node_set(self.system_nodes()).contains(&node)
+        self.plan.faults.random.is_empty()
+            && self
+                .index
+                .node_set(self.index.system_nodes())
+                .contains(&node)
     }
 
     fn mild_faults(&self, permits: &[FaultPermit<'p>], event: &CallEvent) -> Vec<SiteFault<'p>> {
@@ -220,12 +224,12 @@ impl<'p> FaultInjector<'p> {
         attempt: u32,
         repeats: u32,
     ) -> bool {
-        if self.is_exhaustive() {
+        if self.index.is_exhaustive() {
             self.inject_exhaustive_fault(at, event, attempt);
             return false;
         }
         let faults = self.site_faults(at, event);
-        let first = first_fault(&faults, event).filter(|_| self.probes_likeliest_first());
+        let first = first_fault(&faults, event).filter(|_| self.rules.probes_likeliest_first());
         let index = attempt as usize + first.unwrap_or(event.call.site as usize);
         let Some(chosen) = index.checked_rem(faults.len()).map(|index| faults[index]) else {
             return false;
@@ -235,13 +239,13 @@ impl<'p> FaultInjector<'p> {
         };
         let is_flush = matches!(event.phase, CallPhase::Flush(_));
         let state = match is_flush && repeats > 0 {
-            true => self.stream(PROBE).any(),
+            true => self.random.stream(PROBE).any(),
             false => u64::from(attempt) / faults.len() as u64,
         };
-        self.set_crash_state(&mut fault, event, state);
+        self.rules.set_crash_state(&mut fault, event, state);
         let max_repeats = match chosen {
             SiteFault::Hold(FREE_HOLD_NS) => MAX_HOLD_REPEATS,
-            _ if is_flush && self.scatters_crash_states() => crashes_of_attempt(attempt) - 1,
+            _ if is_flush && self.rules.scatters_crash_states() => crashes_of_attempt(attempt) - 1,
             _ => 0,
         };
         self.try_start(at, &fault) && repeats < max_repeats
@@ -272,7 +276,7 @@ impl<'p> FaultInjector<'p> {
             }
             SiteFault::Permitted(permit) => return self.use_permit(name, permit),
             SiteFault::Hold(max_ns) => {
-                let stream = self.stream(name);
+                let stream = self.random.stream(name);
                 let timeout = TIMEOUTS_MS[stream.below(TIMEOUTS_MS.len() as u64) as usize];
                 let near_timeout =
                     Some(timeout * MS / 100 * stream.range(85, 115)).filter(|ns| *ns <= max_ns);

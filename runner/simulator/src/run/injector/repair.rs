@@ -5,9 +5,9 @@ use chaosrun_protocol::control::Action as GuestAction;
 use chaosrun_protocol::setup::{CHECK_DISKS, WATCH_HEALTH};
 
 use super::FaultInjector;
+use super::control::NodeControl;
 use crate::outcome::event::InjectedFault;
 use crate::plan::model::RestartPolicy;
-use crate::plan::property::PropertyCheck;
 use crate::property::observation::{InitObservation, ProcessExitStatus};
 
 /// A service may give up this long after a memory or I/O fault has ended.
@@ -40,18 +40,18 @@ impl FaultInjector<'_> {
     /// Asks a node's init for the checks of the quiet period, if that has begun and init is listening.
     pub(super) fn inspect_healed_node(&mut self, now: u64, node: usize) {
         if !self.is_quiet(now)
-            || !self.inspects_healed_nodes()
-            || !self.nodes.accepts_requests(node)
+            || !self.rules.inspects_healed_nodes()
+            || !self.control.nodes.accepts_requests(node)
         {
             return;
         }
-        if self.nodes.get_mut(node).has_suspect_disk {
-            let request = self.run_built_in(node, CHECK_DISKS, Vec::new());
-            self.nodes.get_mut(node).disk_check = Some(request);
+        if self.control.nodes.get_mut(node).has_suspect_disk {
+            let request = self.control.run_built_in(node, CHECK_DISKS, Vec::new());
+            self.control.nodes.get_mut(node).disk_check = Some(request);
         }
-        self.restart_casualties(node);
-        if self.checks_services() {
-            self.run_built_in(node, WATCH_HEALTH, Vec::new());
+        self.control.restart_casualties(node);
+        if self.index.checks_services() {
+            self.control.run_built_in(node, WATCH_HEALTH, Vec::new());
         }
     }
 
@@ -59,33 +59,18 @@ impl FaultInjector<'_> {
         (self.quiet_from_ns..self.duration_ns()).contains(&now)
     }
 
-    fn checks_services(&self) -> bool {
-        self.plan
-            .properties
-            .iter()
-            .any(|property| property.check == PropertyCheck::ServicesRecover)
-    }
-
     /// Handles init's reply to a request, which may be the check of its disks. ext4 turns read-only after an
     /// I/O error, and stays so until it is mounted again. A node is rebooted for that at most once.
     pub(super) fn on_disk_check(&mut self, node: usize, request: u64, has_failed: bool) {
-        let status = self.nodes.get_mut(node);
+        let status = self.control.nodes.get_mut(node);
         if status.disk_check.take_if(|id| *id == request).is_some() {
             status.has_suspect_disk = false;
             match has_failed {
                 true => {
-                    self.nodes.get_mut(node).starved_ns = None;
+                    self.control.nodes.get_mut(node).starved_ns = None;
                     self.start_node(node);
                 }
-                false => self.restart_casualties(node),
-            }
-        }
-    }
-
-    pub(super) fn note_end_of_starvation(&mut self, fault: &InjectedFault) {
-        for (index, node) in self.plan.nodes.iter().enumerate() {
-            if starves(fault, &node.name) {
-                self.nodes.get_mut(index).starved_ns = Some(self.now);
+                false => self.control.restart_casualties(node),
             }
         }
     }
@@ -99,10 +84,10 @@ impl FaultInjector<'_> {
         report: &mut InitObservation,
     ) {
         let plan = self.plan;
-        let will_recheck = self.inspects_healed_nodes()
-            && self.checks_services()
+        let will_recheck = self.rules.inspects_healed_nodes()
+            && self.index.checks_services()
             && plan.faults.quiet_from_ns < plan.run.duration_ns;
-        let status = self.nodes.get_mut(node);
+        let status = self.control.nodes.get_mut(node);
         let (process, exit, by_fault) = match report {
             InitObservation::Started { process, .. } => {
                 status.casualties.remove(process);
@@ -141,12 +126,22 @@ impl FaultInjector<'_> {
         {
             *by_fault = true;
             status.casualties.insert(process.clone());
-            self.ledger.count_excuse(
+            self.control.ledger.count_excuse(
                 &format!("exit: {process}"),
                 "exits after a memory or I/O fault",
             );
             if self.is_quiet(now) {
-                self.restart_casualties(node);
+                self.control.restart_casualties(node);
+            }
+        }
+    }
+}
+
+impl NodeControl<'_> {
+    pub(super) fn note_end_of_starvation(&mut self, fault: &InjectedFault) {
+        for (index, node) in self.plan.nodes.iter().enumerate() {
+            if starves(fault, &node.name) {
+                self.nodes.get_mut(index).starved_ns = Some(self.now);
             }
         }
     }

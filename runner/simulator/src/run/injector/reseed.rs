@@ -6,6 +6,7 @@ use chaosrun_vmm::tape::{StreamTopic, Tape};
 use chaosrun_vmm::world::WorldCommand;
 
 use super::FaultInjector;
+use super::control::NodeControl;
 use super::queue::ScheduledEvent;
 use crate::plan::fault::FaultTrigger;
 use crate::run::TapePolicy;
@@ -15,23 +16,20 @@ impl FaultInjector<'_> {
     /// setting differs, randomly timed faults that have not happened yet are rescheduled. Otherwise
     /// the next fault of each trigger would still come from the old tape.
     pub fn switch_tape(&mut self, now: u64, tape: &Tape) {
-        let leaves_boot_seed = self.tape.has_boot_seed()
-            && tape.seed_of(StreamTopic::Inputs) != self.tape.seed_of(StreamTopic::Inputs);
+        let leaves_boot_seed = self.random.tape.has_boot_seed()
+            && tape.seed_of(StreamTopic::Inputs) != self.random.tape.seed_of(StreamTopic::Inputs);
         if leaves_boot_seed && tape.model().reseeds_guest_kernels() {
-            (0..self.plan.nodes.len()).for_each(|node| self.reseed_kernel(node));
+            (0..self.plan.nodes.len()).for_each(|node| self.control.reseed_kernel(node));
         }
         let faults_changed = tape.seed_of(StreamTopic::Faults)
-            != self.tape.seed_of(StreamTopic::Faults)
-            || tape.storms_enabled() != self.tape.storms_enabled()
-            || tape.ambushes_enabled() != self.tape.ambushes_enabled()
-            || tape.hints().sequences != self.tape.hints().sequences;
+            != self.random.tape.seed_of(StreamTopic::Faults)
+            || tape.storms_enabled() != self.random.tape.storms_enabled()
+            || tape.ambushes_enabled() != self.random.tape.ambushes_enabled()
+            || tape.hints().sequences != self.random.tape.hints().sequences;
         if tape.hints().vary && !self.varies() {
             self.queue.add(now, ScheduledEvent::DrawEnvironment);
         }
-        self.tape.clone_from(tape);
-        for stream in self.streams.values_mut() {
-            *stream = tape.resume(stream.state());
-        }
+        self.random.switch_to(tape);
         if faults_changed {
             let plan = self.plan;
             let drawn = self.queue.remove_where(|item| match item {
@@ -42,7 +40,7 @@ impl FaultInjector<'_> {
                 }
                 _ => false,
             });
-            let redraws_all = self.redraws_all_generators();
+            let redraws_all = self.rules.redraws_all_generators();
             for item in drawn {
                 if !(redraws_all && matches!(item, ScheduledEvent::Generator(_))) {
                     self.reschedule(now, item);
@@ -64,6 +62,7 @@ impl FaultInjector<'_> {
     fn reschedule_quiet(&mut self, now: u64) {
         let latest = self.plan.faults.quiet_from_ns;
         let early = self
+            .random
             .tape
             .hints()
             .quiet_after_ns
@@ -89,17 +88,7 @@ impl FaultInjector<'_> {
 
     /// Whether the run may end as soon as everything is decided.
     pub(crate) fn is_short(&self) -> bool {
-        self.tape.hints().quiet_after_ns.is_some()
-    }
-
-    /// Makes a node's `getrandom` and `/dev/urandom` follow the current tape instead of the boot seed.
-    pub(super) fn reseed_kernel(&mut self, node: usize) {
-        if self.nodes.accepts_requests(node) {
-            let bytes = RESEED_LINE.into();
-            self.command_world(WorldCommand::Control { node, bytes });
-        } else {
-            self.nodes.get_mut(node).needs_reseed = true;
-        }
+        self.random.tape.hints().quiet_after_ns.is_some()
     }
 
     fn reschedule(&mut self, now: u64, item: ScheduledEvent) {
@@ -112,8 +101,8 @@ impl FaultInjector<'_> {
             return;
         };
         let scheduled = &self.plan.faults.schedule[trigger];
-        let is_exact = self.redraws_all_generators();
-        let stream = self.stream(&scheduled.name);
+        let is_exact = self.rules.redraws_all_generators();
+        let stream = self.random.stream(&scheduled.name);
         let at = match (&scheduled.trigger, item) {
             (
                 FaultTrigger::Every {
@@ -142,5 +131,17 @@ impl FaultInjector<'_> {
             _ => now,
         };
         self.queue.add(at.max(now), item);
+    }
+}
+
+impl NodeControl<'_> {
+    /// Makes a node's `getrandom` and `/dev/urandom` follow the current tape instead of the boot seed.
+    pub(super) fn reseed_kernel(&mut self, node: usize) {
+        if self.nodes.accepts_requests(node) {
+            let bytes = RESEED_LINE.into();
+            self.command_world(WorldCommand::Control { node, bytes });
+        } else {
+            self.nodes.get_mut(node).needs_reseed = true;
+        }
     }
 }

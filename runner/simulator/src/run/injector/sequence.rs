@@ -76,7 +76,10 @@ struct SequenceStyle {
 
 impl FaultInjector<'_> {
     fn sequence_style(&self) -> SequenceStyle {
-        let mut stream = self.tape.stream(&fault_stream("fault sequence/style"));
+        let mut stream = self
+            .random
+            .tape
+            .stream(&fault_stream("fault sequence/style"));
         SequenceStyle {
             replaces_outages: stream.below(4) != 0,
             crashes: [0, 1, 1, 6][stream.below(4) as usize],
@@ -86,12 +89,12 @@ impl FaultInjector<'_> {
 
     /// Whether sequences take the place of a repeating source of these kinds of faults.
     pub(super) fn is_replaced_by_sequences(&self, kinds: &[FaultKind]) -> bool {
-        self.tape.hints().sequences
+        self.random.tape.hints().sequences
             && kinds
                 .iter()
                 .any(|kind| *kind == PARTITION || is_crash(*kind))
             && self.sequence_style().replaces_outages
-            && (self.now < self.sequence_due || !self.limits_idle_sequences())
+            && (self.control.now < self.sequence_due || !self.rules.limits_idle_sequences())
     }
 
     /// Abandons the current sequence, and schedules a new one if the tape enables them.
@@ -104,8 +107,8 @@ impl FaultInjector<'_> {
 
     fn set_sequence_timer(&mut self, now: u64, (min_ns, max_ns): (u64, u64)) {
         self.queue.remove_first(ScheduledEvent::SequenceTimer);
-        if self.tape.hints().sequences {
-            let wait = log_uniform_over(self.stream(SEQUENCE), min_ns, max_ns);
+        if self.random.tape.hints().sequences {
+            let wait = log_uniform_over(self.random.stream(SEQUENCE), min_ns, max_ns);
             self.queue.add(now + wait, ScheduledEvent::SequenceTimer);
         }
     }
@@ -125,7 +128,7 @@ impl FaultInjector<'_> {
             return self.set_sequence_timer(at, REST_NS);
         }
         if self.sequence.steps_left == 0 {
-            let stream = self.stream(SEQUENCE);
+            let stream = self.random.stream(SEQUENCE);
             self.sequence = SequenceState {
                 steps_left: stream.range(1, MAX_STEPS),
                 max_calls_later: MAX_CALLS_LATER[stream.below(3) as usize],
@@ -135,7 +138,7 @@ impl FaultInjector<'_> {
         }
         self.sequence.cue = None;
         self.sequence.cue_position =
-            log_uniform_over(self.stream(SEQUENCE), 2, MAX_CUE_POSITION) - 2;
+            log_uniform_over(self.random.stream(SEQUENCE), 2, MAX_CUE_POSITION) - 2;
         self.arm_sequence_step(at, &nodes);
     }
 
@@ -170,7 +173,7 @@ impl FaultInjector<'_> {
                 is_hasty, crashed, ..
             },
         ) = (self.sequence_partitions(), self.sequence);
-        (is_hasty || crashed.is_none_or(|crashed| self.nodes.accepts_requests(crashed)))
+        (is_hasty || crashed.is_none_or(|crashed| self.control.nodes.accepts_requests(crashed)))
             && !self.permits(at, node).is_empty()
             && !partitions.iter().any(|id| self.budget.impairs(*id, node))
             && (!partitions.is_empty() || self.may_impair(at, &[node]))
@@ -181,10 +184,15 @@ impl FaultInjector<'_> {
             u64::from(permits.iter().any(|permit| wanted(permit.kind)))
         };
         let (style, isolations) = (self.sequence_style(), 4 * allows(|kind| kind == PARTITION));
-        let is_replicated = isolations > 0 && self.node_set(self.system_nodes()).len() > 1;
+        let is_replicated =
+            isolations > 0 && self.index.node_set(self.index.system_nodes()).len() > 1;
         let crashes = allows(is_crash) * if is_replicated { style.crashes } else { 8 };
         let delays = allows(|kind| DELAYS.contains(&kind)) * style.delays;
-        match self.stream(SEQUENCE).below(isolations + crashes + delays) {
+        match self
+            .random
+            .stream(SEQUENCE)
+            .below(isolations + crashes + delays)
+        {
             drawn if drawn < isolations => SequenceStep::Isolate,
             drawn if drawn < isolations + crashes => SequenceStep::Crash,
             _ => SequenceStep::Delay,
@@ -200,7 +208,7 @@ impl FaultInjector<'_> {
                 .iter()
                 .any(|permit| permit.kind == FaultKind::Node(NodeKind::PowerLoss));
         let (mut trap, calls) = (CallTrap::default(), self.sequence.max_calls_later);
-        let stream = self.stream(SEQUENCE);
+        let stream = self.random.stream(SEQUENCE);
         let (phase, calls) = match stream.below(if cuts_power { 5 } else { 2 }) {
             0 => (CallPhase::Before, calls),
             1 => (CallPhase::After, calls),
@@ -214,11 +222,11 @@ impl FaultInjector<'_> {
 
     /// Heals the previous step's partition. That frees the budget for the next step, not for waiting faults.
     pub(super) fn heal_sequence_partitions(&mut self, at: u64) {
-        let waiting = std::mem::take(&mut self.waiting);
+        let waiting = std::mem::take(&mut self.triggers.waiting);
         self.sequence_partitions()
             .into_iter()
             .for_each(|id| self.end_fault(at, id));
-        self.waiting = waiting;
+        self.triggers.waiting = waiting;
     }
 
     fn inject_step_fault(&mut self, at: u64, step: SequenceStep, event: &CallEvent) {
@@ -237,10 +245,10 @@ impl FaultInjector<'_> {
                 SequenceStep::Delay => DELAYS.contains(&permit.kind),
             });
         faults.extend(permits.map(SiteFault::Permitted));
-        let chosen = faults.get(self.stream(SEQUENCE).below(faults.len() as u64) as usize);
+        let chosen = faults.get(self.random.stream(SEQUENCE).below(faults.len() as u64) as usize);
         if let Some(mut fault) = chosen.and_then(|fault| self.draw_site_fault(SEQUENCE, *fault)) {
-            let state = self.stream(SEQUENCE).any();
-            self.set_crash_state(&mut fault, event, state);
+            let state = self.random.stream(SEQUENCE).any();
+            self.rules.set_crash_state(&mut fault, event, state);
             self.try_start(at, &fault);
         }
     }
@@ -249,7 +257,7 @@ impl FaultInjector<'_> {
         let (step, delays) = (self.sequence.next, self.sequence_style().delays);
         self.inject_step_fault(at, step, event);
         // An isolated node does the most harm if it is also late to notice.
-        if step == SequenceStep::Isolate && self.stream(SEQUENCE).below(3) < delays {
+        if step == SequenceStep::Isolate && self.random.stream(SEQUENCE).below(3) < delays {
             self.inject_step_fault(at, SequenceStep::Delay, event);
         }
         self.sequence.crashed = (step == SequenceStep::Crash).then_some(event.node);

@@ -13,6 +13,7 @@ use chaosrun_vmm::tape::{Stream, fault_stream};
 
 use super::FaultInjector;
 use super::ambush::is_crash;
+use super::prepare::FaultResolver;
 use super::prepare::PreparedFault;
 use super::queue::ScheduledEvent;
 use crate::plan::fault::FaultTrigger;
@@ -46,7 +47,7 @@ impl FaultInjector<'_> {
     pub(super) fn reschedule_storm(&mut self, now: u64) {
         self.queue
             .remove_where(|item| *item == ScheduledEvent::StormFollowUp);
-        if self.tape.storms_enabled() {
+        if self.random.tape.storms_enabled() {
             self.schedule_follow_up(now, PACES_NS[0]);
         } else {
             self.storm = None;
@@ -56,10 +57,10 @@ impl FaultInjector<'_> {
     /// Starts a storm after a fault, unless one is in progress: always if the fault impairs a node,
     /// and otherwise half of the time.
     pub(super) fn maybe_start_storm(&mut self, at: u64, fault: &PreparedFault) {
-        if !self.tape.storms_enabled() || self.storm.is_some() {
+        if !self.random.tape.storms_enabled() || self.storm.is_some() {
             return;
         }
-        let stream = self.stream(STREAM);
+        let stream = self.random.stream(STREAM);
         let missing = fault.cost.nodes.first();
         let Some(&focus) =
             missing.or_else(|| fault.targets.first().filter(|_| stream.below(2) == 0))
@@ -78,7 +79,7 @@ impl FaultInjector<'_> {
     }
 
     fn schedule_follow_up(&mut self, after: u64, pace_ns: u64) {
-        let wait = log_uniform(self.stream(STREAM), pace_ns);
+        let wait = log_uniform(self.random.stream(STREAM), pace_ns);
         self.queue
             .add(after.saturating_add(wait), ScheduledEvent::StormFollowUp);
     }
@@ -90,10 +91,10 @@ impl FaultInjector<'_> {
         candidates.retain(|item| self.could_be_at(at, *item));
         // Prefer generators, which never run out, to the limited number of scheduled faults.
         let is_generator = |item: &ScheduledEvent| matches!(item, ScheduledEvent::Generator(_));
-        if candidates.iter().any(is_generator) && self.stream(STREAM).below(2) == 0 {
+        if candidates.iter().any(is_generator) && self.random.stream(STREAM).below(2) == 0 {
             candidates.retain(is_generator);
         }
-        let chosen = self.stream(STREAM).below(candidates.len() as u64);
+        let chosen = self.random.stream(STREAM).below(candidates.len() as u64);
         if let Some(&item) = candidates.get(chosen as usize) {
             self.queue.remove_first(item);
             self.handle(at, item);
@@ -140,16 +141,16 @@ impl FaultInjector<'_> {
         if self.ambush.victim.is_some() {
             return all.into_iter().filter(|kind| is_crash(*kind)).collect();
         }
-        let storms = self.tape.storms_enabled();
+        let storms = self.random.tape.storms_enabled();
         if !storms && !self.varies() {
             return all;
         }
         let mut some = all.clone();
-        if storms && self.storm.is_none() && self.stream(STREAM).below(2) == 0 {
+        if storms && self.storm.is_none() && self.random.stream(STREAM).below(2) == 0 {
             some.retain(|kind| removes_node(*kind));
         } else {
             // Read the stream from its start each time, so that the subset is constant for a seed.
-            let mut swarm = self.tape.stream(&fault_stream("storm/climate"));
+            let mut swarm = self.random.tape.stream(&fault_stream("storm/climate"));
             let one_in = if storms {
                 swarm.range(2, 5)
             } else {
@@ -159,11 +160,13 @@ impl FaultInjector<'_> {
         }
         if some.is_empty() { all } else { some }
     }
+}
 
+impl FaultResolver<'_> {
     /// Returns the storm's focus node half of the time, if it is among `nodes`.
     pub(super) fn draw_storm_focus(&mut self, nodes: &[usize]) -> Option<usize> {
         let focus = self.storm?.focus;
-        (nodes.contains(&focus) && self.stream(STREAM).below(2) == 0).then_some(focus)
+        (nodes.contains(&focus) && self.random.stream(STREAM).below(2) == 0).then_some(focus)
     }
 
     /// Adjusts a duration that was `drawn` uniformly from `range`. Storms and ambushes often
@@ -172,11 +175,11 @@ impl FaultInjector<'_> {
         if self.draw_fast_restart() {
             return range.min_ns;
         }
-        let shortens = self.tape.storms_enabled() || self.ambush.victim.is_some();
-        if !shortens || self.stream(STREAM).below(3) == 0 {
+        let shortens = self.random.tape.storms_enabled() || self.ambush.victim.is_some();
+        if !shortens || self.random.stream(STREAM).below(3) == 0 {
             return drawn;
         }
-        range.min_ns + log_uniform(self.stream(STREAM), drawn - range.min_ns)
+        range.min_ns + log_uniform(self.random.stream(STREAM), drawn - range.min_ns)
     }
 }
 

@@ -10,7 +10,7 @@ use super::FaultInjector;
 use super::queue::ScheduledEvent;
 use crate::outcome::Verdict;
 use crate::outcome::time::human_duration;
-use crate::plan::model::{NodeSpec, ReadinessProbe};
+use crate::plan::model::ReadinessProbe;
 use crate::plan::suite::{HEALTH_LIMIT_NS, SuiteRole};
 use crate::property::CheckResult;
 
@@ -43,17 +43,6 @@ pub(super) struct SuiteState {
 }
 
 impl FaultInjector<'_> {
-    fn suite_nodes(&self) -> impl Iterator<Item = usize> {
-        (0..self.plan.nodes.len()).filter(|index| self.plan.nodes[*index].runs_suite)
-    }
-
-    fn loads(&self) -> Vec<usize> {
-        let suite = &self.plan.suite;
-        (0..suite.len())
-            .filter(|index| suite[*index].role == SuiteRole::Load)
-            .collect()
-    }
-
     /// Whether faults wait until the tests can begin.
     pub(super) fn holds_faults(&self) -> bool {
         self.suite.is_booting || self.is_setting_up_test()
@@ -69,23 +58,14 @@ impl FaultInjector<'_> {
         }
     }
 
-    /// Whether any program of the node has a `ready` condition for which `is_wanted` holds.
-    fn has_probe(&self, node: &NodeSpec, is_wanted: fn(&ReadinessProbe) -> bool) -> bool {
-        let mut guests = node
-            .workloads
-            .iter()
-            .filter_map(|process| self.plan.guests.get(&process.guest));
-        guests.any(|guest| guest.ready.as_ref().is_some_and(is_wanted))
-    }
-
     fn watch_ports(&mut self, node: usize) {
         if self.plan.has_checks()
-            && self.nodes.accepts_requests(node)
-            && self.has_probe(&self.plan.nodes[node], |probe| {
+            && self.control.nodes.accepts_requests(node)
+            && self.index.has_probe(&self.plan.nodes[node], |probe| {
                 *probe == ReadinessProbe::Started
             })
         {
-            self.run_built_in(node, WATCH_PORTS, Vec::new());
+            self.control.run_built_in(node, WATCH_PORTS, Vec::new());
         }
     }
 
@@ -98,18 +78,19 @@ impl FaultInjector<'_> {
                 .next()
                 .is_some()
             {
-                self.run_built_in(node, WATCH_PORTS, Vec::new());
+                self.control.run_built_in(node, WATCH_PORTS, Vec::new());
             }
             return;
         }
         self.watch_ports(node);
         if self.suite.is_booting
             && self
+                .index
                 .suite_nodes()
-                .all(|node| self.nodes.accepts_requests(node))
+                .all(|node| self.control.nodes.accepts_requests(node))
         {
             self.suite.is_booting = false;
-            for index in self.loads() {
+            for index in self.index.loads() {
                 self.queue.add(now, ScheduledEvent::RunLoad(index));
             }
         }
@@ -154,7 +135,7 @@ impl FaultInjector<'_> {
                 .map(|idle| idle.guest.clone()),
         };
         self.track_command(node, &process, None, None).suite = Some(index);
-        let request = self.send_to_init(node, action);
+        let request = self.control.send_to_init(node, action);
         self.assign_request_id(node, &process, request);
     }
 
@@ -187,10 +168,13 @@ impl FaultInjector<'_> {
     /// Starts to wait for healthy services, at the start of the quiet period.
     pub(super) fn await_health(&mut self, at: u64) {
         let plan = self.plan;
-        self.suite.holds_last_step = self.inspects_healed_nodes()
+        self.suite.holds_last_step = self.rules.inspects_healed_nodes()
             && self.last_fault.is_some()
             && plan.guests.values().any(|guest| guest.tests.is_some())
-            && plan.nodes.iter().any(|node| self.has_probe(node, |_| true));
+            && plan
+                .nodes
+                .iter()
+                .any(|node| self.index.has_probe(node, |_| true));
         if self.suite.holds_last_step || plan.has_checks() {
             self.queue
                 .add(at.saturating_add(POLL_NS), ScheduledEvent::PollHealth);
@@ -242,7 +226,7 @@ impl FaultInjector<'_> {
         }
         let healthy_ns = *self.suite.healthy_ns.get_or_insert(at);
         let is_untried =
-            self.last_fault.is_none() && self.suite.finished_loads.len() < self.loads().len();
+            self.last_fault.is_none() && self.suite.finished_loads.len() < self.index.loads().len();
         if at - healthy_ns
             < if is_untried {
                 FIRST_LOAD_NS
@@ -265,7 +249,7 @@ impl FaultInjector<'_> {
         }
         for (node, process) in running {
             let process = Some(process);
-            self.send_to_init(
+            self.control.send_to_init(
                 node,
                 GuestAction::ProcessKill {
                     process,
@@ -280,7 +264,7 @@ impl FaultInjector<'_> {
         let Some((done_ns, _)) = self.suite.done.as_ref().filter(|_| self.plan.has_checks()) else {
             return duration_ns.saturating_add(self.plan.check_time_ns());
         };
-        let least_ns = if self.is_short() && !self.has_workloads() {
+        let least_ns = if self.is_short() && !self.index.has_workloads() {
             0
         } else {
             duration_ns

@@ -2,7 +2,7 @@
 
 use chaosrun_vmm::tape::Stream;
 
-use super::FaultInjector;
+use super::prepare::FaultResolver;
 use crate::plan::fault::{FaultTarget, NodePick};
 
 /// Draws `count` distinct elements of `from`, and returns them sorted.
@@ -16,7 +16,7 @@ pub(super) fn sample(stream: &mut Stream, from: &[usize], count: usize) -> Vec<u
     drawn
 }
 
-impl FaultInjector<'_> {
+impl FaultResolver<'_> {
     /// Draws targets from the members of the target set that are `eligible`. `minority` and
     /// `majority` are relative to the whole set. Returns `None` if too few nodes are eligible.
     pub(super) fn pick_targets(
@@ -25,13 +25,13 @@ impl FaultInjector<'_> {
         target: &FaultTarget,
         eligible: impl Fn(&Self, usize) -> bool,
     ) -> Option<Vec<usize>> {
-        let all = self.node_set(&target.from);
+        let all = self.index.node_set(&target.from);
         let size = all.len() as u64;
         let candidates: Vec<usize> = all
             .into_iter()
             .filter(|node| eligible(self, *node))
             .collect();
-        let stream = self.stream(name);
+        let stream = self.random.stream(name);
         let count = match target.pick {
             NodePick::All => return (!candidates.is_empty()).then_some(candidates),
             NodePick::Any { count } => count,
@@ -50,7 +50,7 @@ impl FaultInjector<'_> {
             return Some(vec![one]);
         }
         (count > 0 && count <= candidates.len())
-            .then(|| sample(self.stream(name), &candidates, count))
+            .then(|| sample(self.random.stream(name), &candidates, count))
     }
 
     /// Splits `members` at random into `count` non-empty groups.
@@ -61,7 +61,7 @@ impl FaultInjector<'_> {
         count: usize,
     ) -> Vec<Vec<usize>> {
         let count = count.min(members.len());
-        let stream = self.stream(name);
+        let stream = self.random.stream(name);
         let mut groups = vec![Vec::new(); count];
         let mut left = members.to_vec();
         for group in &mut groups {

@@ -11,10 +11,11 @@ mod storms;
 mod variation;
 
 use chaosrun_chance::Chance;
+use chaosrun_vmm::tape::Stream;
 use chaosrun_vmm::world::LinkFaultKind;
 
 use super::*;
-use crate::plan::fault::FaultEffect;
+use crate::plan::fault::{FaultEffect, FaultSpec};
 use crate::plan::{NameOnlyResolver, compile};
 use crate::scenario::source::ScenarioSyntax;
 use crate::scenario::vocab::{FaultKind, NetworkKind, NodeKind};

@@ -4,20 +4,10 @@
 use chaosrun_protocol::control::Action;
 use chaosrun_protocol::node::BIN;
 
-use super::FaultInjector;
+use super::control::NodeControl;
 use crate::plan::model::GuestSource;
-use crate::plan::workload::SYSTEM_NODES;
 
-impl FaultInjector<'_> {
-    pub(super) fn has_workloads(&self) -> bool {
-        self.sets.contains_key(SYSTEM_NODES)
-    }
-
-    /// The index of the workloads' node, which comes last.
-    pub(super) fn workload_node(&self) -> usize {
-        self.plan.selectable_nodes().len() - 1
-    }
-
+impl NodeControl<'_> {
     /// Sends `start` or `quiet` to each workload.
     pub(super) fn signal_workloads(&mut self, phase: &str) {
         let plan = self.plan;
@@ -29,7 +19,7 @@ impl FaultInjector<'_> {
                     args: vec![phase.to_owned()],
                     like: None,
                 };
-                self.send_to_init(self.workload_node(), action);
+                self.send_to_init(self.index.workload_node(), action);
             }
         }
     }

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 
 use regex::Regex;
 
-use super::FaultInjector;
+use super::control::NodeControl;
 use crate::outcome::{PropertyKind, Verdict};
 use crate::plan::model::GuestSource;
 use crate::plan::property::PropertyCheck;
@@ -19,9 +19,9 @@ static DAMAGE: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(pattern).expect("the pattern is valid")
 });
 
-impl FaultInjector<'_> {
+impl NodeControl<'_> {
     pub(in crate::run) fn watch_for_wreck(&mut self, node: usize, line: &str) {
-        let is_watched = self.inspects_healed_nodes();
+        let is_watched = self.rules.inspects_healed_nodes();
         let status = self.nodes.get_mut(node);
         status.is_wrecked |= is_watched && status.has_damaged_disk && DAMAGE.is_match(line);
     }

@@ -27,7 +27,7 @@ impl FaultInjector<'_> {
         pages: CrashState,
         effect: NodeEffect,
     ) {
-        if !self.nodes.accepts_requests(node) {
+        if !self.control.nodes.accepts_requests(node) {
             self.perform_on_node(at, fault, effect);
             return;
         }
@@ -39,8 +39,10 @@ impl FaultInjector<'_> {
         {
             self.hold_trapped_call(2 * WRITE_BACK_NS);
         }
-        let request = self.run_built_in(node, WRITE_BACK, vec![pages.to_string()]);
-        self.nodes.get_mut(node).power_loss = Some(PendingPowerLoss {
+        let request = self
+            .control
+            .run_built_in(node, WRITE_BACK, vec![pages.to_string()]);
+        self.control.nodes.get_mut(node).power_loss = Some(PendingPowerLoss {
             fault,
             request,
             effect,
@@ -56,6 +58,7 @@ impl FaultInjector<'_> {
 
     pub(super) fn on_write_back_reply(&mut self, now: u64, node: usize, request: u64) {
         if self
+            .control
             .nodes
             .get_mut(node)
             .power_loss
@@ -69,6 +72,7 @@ impl FaultInjector<'_> {
 
     pub(super) fn cut_power(&mut self, at: u64, node: usize, request: u64) {
         if let Some(pending) = self
+            .control
             .nodes
             .get_mut(node)
             .power_loss
@@ -82,6 +86,7 @@ impl FaultInjector<'_> {
     pub(in crate::run) fn is_settled(&self) -> bool {
         self.calls.stopped.is_empty()
             && self
+                .control
                 .nodes
                 .all()
                 .all(|(_, status)| status.power_loss.is_none() && !status.down)

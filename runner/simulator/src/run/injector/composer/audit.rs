@@ -71,7 +71,7 @@ impl TestComposer {
 impl FaultInjector<'_> {
     /// The results of the built-in properties about test commands, for a complete run.
     pub(in crate::run) fn check_tests(&self) -> Vec<CheckResult> {
-        if self.guests_with_tests().next().is_none() {
+        if self.index.guests_with_tests().next().is_none() {
             return Vec::new();
         }
         std::iter::once(self.check_commands())
@@ -171,7 +171,7 @@ impl FaultInjector<'_> {
             test => format!("a final check of {test} runs"),
         };
         let reason = match (&audit.last, stage, &audit.killed_driver) {
-            _ if !self.has_quiet_period() => format!(
+            _ if !self.index.has_quiet_period() => format!(
                 "{all} did not run, because there is no quiet period; add one, as in \
                  `faults {{ quiet \"5s\" }}`"
             ),

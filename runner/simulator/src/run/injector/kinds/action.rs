@@ -9,7 +9,10 @@ use super::process::run_request;
 use crate::plan::fault::{ActionMethod, ActionUse, FaultEffect, FaultSpec};
 use crate::run::injector::FaultInjector;
 use crate::run::injector::commands::CommandResult;
+use crate::run::injector::control::NodeControl;
 use crate::run::injector::effect::ResolvedEffect;
+use crate::run::injector::plan_index::PlanIndex;
+use crate::run::injector::prepare::FaultResolver;
 use crate::run::injector::prepare::PreparedFault;
 
 /// Choices stay short enough to read in a finding.
@@ -45,7 +48,7 @@ pub(super) fn draw(draw: &mut DrawContext<'_>) -> Option<ActionUse> {
     })
 }
 
-impl FaultInjector<'_> {
+impl PlanIndex<'_> {
     /// The names of the actions that can be aimed at a node of `set`.
     pub(in crate::run::injector) fn actions_on(&self, set: &str) -> Vec<String> {
         let (nodes, all) = (self.node_set(set), self.plan.faults.actions.iter());
@@ -56,7 +59,9 @@ impl FaultInjector<'_> {
         });
         possible.map(|(name, _)| name.clone()).collect()
     }
+}
 
+impl FaultInjector<'_> {
     pub(in crate::run::injector) fn skips_rare_action(&mut self, fault: &FaultSpec) -> bool {
         let FaultEffect::Action(ActionUse::Action { id, .. }) = &fault.action else {
             return false;
@@ -67,9 +72,35 @@ impl FaultInjector<'_> {
             .actions
             .get(id)
             .is_some_and(|action| action.is_rare);
-        is_rare && self.stream(&fault.name).below(RARE_ODDS) != 0
+        is_rare && self.random.stream(&fault.name).below(RARE_ODDS) != 0
     }
 
+    pub(in crate::run::injector) fn perform_action(&mut self, fault: u64, effect: ActionEffect) {
+        let ActionEffect {
+            id,
+            target,
+            runner,
+            request,
+        } = effect;
+        let source = self
+            .active
+            .get(&fault)
+            .map(|it| it.source.clone())
+            .unwrap_or_default();
+        let process = format!("action {id}");
+        self.control.ledger.count_action(&source, &id, false);
+        self.track_command(runner, &process, None, None).action = Some(RunningAction {
+            fault,
+            source,
+            id,
+            target,
+        });
+        let request = self.control.send_to_init(runner, request);
+        self.assign_request_id(runner, &process, request);
+    }
+}
+
+impl FaultResolver<'_> {
     pub(super) fn prepare_action(
         &mut self,
         name: &str,
@@ -77,7 +108,7 @@ impl FaultInjector<'_> {
     ) -> Option<PreparedFault> {
         let (plan, ActionUse::Action { target, id, choice }) = (self.plan, action);
         let action = plan.faults.actions.get(id)?;
-        let on = self.node_set(&action.on);
+        let on = self.index.node_set(&action.on);
         let targets = self.pick_targets(name, target, |this, node| {
             on.contains(&node) && this.nodes.accepts_requests(node)
         })?;
@@ -85,7 +116,7 @@ impl FaultInjector<'_> {
             details: vec![("id", id.as_str().into())],
             ..PreparedFault::default()
         };
-        let choice = choice.map_or_else(|| self.stream(name).below(CHOICES), u64::from);
+        let choice = choice.map_or_else(|| self.random.stream(name).below(CHOICES), u64::from);
         if matches!(action.method, ActionMethod::Request { .. }) {
             prepared.details.push(("choice", choice.into()));
         }
@@ -104,7 +135,7 @@ impl FaultInjector<'_> {
                     ];
                     let program = format!("{BIN}/workload-{workload}");
                     (
-                        self.workload_node(),
+                        self.index.workload_node(),
                         GuestAction::Run {
                             process,
                             program,
@@ -124,31 +155,9 @@ impl FaultInjector<'_> {
         }
         Some(prepared)
     }
+}
 
-    pub(in crate::run::injector) fn perform_action(&mut self, fault: u64, effect: ActionEffect) {
-        let ActionEffect {
-            id,
-            target,
-            runner,
-            request,
-        } = effect;
-        let source = self
-            .active
-            .get(&fault)
-            .map(|it| it.source.clone())
-            .unwrap_or_default();
-        let process = format!("action {id}");
-        self.ledger.count_action(&source, &id, false);
-        self.track_command(runner, &process, None, None).action = Some(RunningAction {
-            fault,
-            source,
-            id,
-            target,
-        });
-        let request = self.send_to_init(runner, request);
-        self.assign_request_id(runner, &process, request);
-    }
-
+impl NodeControl<'_> {
     /// Handles the end of an action's command, which has no result if a fault ended it.
     pub(in crate::run::injector) fn end_action(
         &mut self,

@@ -4,9 +4,10 @@ use chaosrun_vmm::world::WorldCommand;
 
 use super::{DrawContext, MS};
 use crate::plan::fault::ClockAction;
-use crate::run::injector::FaultInjector;
+use crate::run::injector::control::NodeControl;
 use crate::run::injector::details::{FaultDetail, signed};
 use crate::run::injector::effect::{ResolvedEffect, UndoStep};
+use crate::run::injector::prepare::FaultResolver;
 use crate::run::injector::prepare::{FaultTraits, PreparedFault, TargetRequirement};
 use crate::run::injector::storm::log_uniform_over;
 use crate::scenario::vocab::ClockKind;
@@ -72,7 +73,7 @@ fn detail(action: &ClockAction) -> FaultDetail {
     ("by", by.into())
 }
 
-impl FaultInjector<'_> {
+impl FaultResolver<'_> {
     pub(super) fn prepare_clock(
         &mut self,
         name: &str,
@@ -97,7 +98,9 @@ impl FaultInjector<'_> {
         prepared.details = vec![detail(action)];
         Some(prepared)
     }
+}
 
+impl NodeControl<'_> {
     pub(in crate::run::injector) fn perform_on_clock(
         &mut self,
         id: u64,

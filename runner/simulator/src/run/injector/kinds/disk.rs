@@ -8,9 +8,10 @@ use super::{DrawContext, MS};
 use crate::plan::fault::{DiskAction, DiskOpFilter};
 use crate::plan::model::DurationRange;
 use crate::plan::workload::DRIVER_DISK;
-use crate::run::injector::FaultInjector;
+use crate::run::injector::control::NodeControl;
 use crate::run::injector::details::{FaultDetail, range, ratio};
 use crate::run::injector::effect::{ResolvedEffect, UndoStep};
+use crate::run::injector::prepare::FaultResolver;
 use crate::run::injector::prepare::PreparedFault;
 use crate::scenario::vocab::DiskKind;
 
@@ -100,7 +101,7 @@ fn disk_fault(action: &DiskAction) -> (DiskFaultKind, bool, Vec<FaultDetail>) {
     }
 }
 
-impl FaultInjector<'_> {
+impl FaultResolver<'_> {
     pub(super) fn prepare_disk(
         &mut self,
         name: &str,
@@ -158,7 +159,9 @@ impl FaultInjector<'_> {
             .map(|(i, _)| i)
             .collect()
     }
+}
 
+impl NodeControl<'_> {
     pub(in crate::run::injector) fn perform_on_disk(
         &mut self,
         id: u64,

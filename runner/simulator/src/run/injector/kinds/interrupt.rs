@@ -7,8 +7,10 @@ use super::{DrawContext, MS};
 use crate::plan::fault::InterruptAction;
 use crate::plan::model::{DurationRange, EventRate};
 use crate::run::injector::FaultInjector;
+use crate::run::injector::control::NodeControl;
 use crate::run::injector::details::FaultDetail;
 use crate::run::injector::effect::{ResolvedEffect, UndoStep};
+use crate::run::injector::prepare::FaultResolver;
 use crate::run::injector::prepare::{FaultTraits, PreparedFault, TargetRequirement};
 use crate::run::injector::queue::ScheduledEvent;
 use crate::scenario::units::duration;
@@ -74,7 +76,7 @@ fn details(action: &InterruptAction) -> Vec<FaultDetail> {
     }
 }
 
-impl FaultInjector<'_> {
+impl FaultResolver<'_> {
     pub(super) fn prepare_interrupt(
         &mut self,
         name: &str,
@@ -131,7 +133,9 @@ impl FaultInjector<'_> {
             },
         }
     }
+}
 
+impl FaultInjector<'_> {
     pub(in crate::run::injector) fn perform_interrupt(
         &mut self,
         at: u64,
@@ -140,12 +144,13 @@ impl FaultInjector<'_> {
     ) -> Option<UndoStep> {
         match effect {
             InterruptEffect::Delay { node, by_ns } => {
-                self.nodes.get_mut(node).delays.insert(id, by_ns);
-                self.apply_delay(node);
+                self.control.nodes.get_mut(node).delays.insert(id, by_ns);
+                self.control.apply_delay(node);
                 Some(UndoStep::Interrupt(InterruptUndo::Delay { node }))
             }
             InterruptEffect::Once { node, input } => {
-                self.command_world(WorldCommand::Input { node, input });
+                self.control
+                    .command_world(WorldCommand::Input { node, input });
                 None
             }
             InterruptEffect::Ticks { node, period_ns } => {
@@ -162,16 +167,6 @@ impl FaultInjector<'_> {
         }
     }
 
-    pub(in crate::run::injector) fn undo_interrupt(&mut self, id: u64, undo: InterruptUndo) {
-        match undo {
-            InterruptUndo::Delay { node } => {
-                self.nodes.get_mut(node).delays.remove(&id);
-                self.apply_delay(node);
-            }
-            InterruptUndo::Ticks { .. } => {}
-        }
-    }
-
     /// Injects one spurious timer interrupt and schedules the next, if the fault is still active.
     pub(in crate::run::injector) fn inject_spurious_timer(
         &mut self,
@@ -184,11 +179,12 @@ impl FaultInjector<'_> {
             return;
         };
         let source = active.source.clone();
-        if self.nodes.is_up(node) {
+        if self.control.nodes.is_up(node) {
             let vcpus = u64::from(self.plan.nodes[node].vcpus);
-            let vcpu = self.stream(&source).below(vcpus) as u32;
+            let vcpu = self.random.stream(&source).below(vcpus) as u32;
             let input = MachineInput::TimerNow { vcpu };
-            self.command_world(WorldCommand::Input { node, input });
+            self.control
+                .command_world(WorldCommand::Input { node, input });
         }
         self.queue.add(
             at.saturating_add(period_ns),
@@ -198,6 +194,18 @@ impl FaultInjector<'_> {
                 period_ns,
             },
         );
+    }
+}
+
+impl NodeControl<'_> {
+    pub(in crate::run::injector) fn undo_interrupt(&mut self, id: u64, undo: InterruptUndo) {
+        match undo {
+            InterruptUndo::Delay { node } => {
+                self.nodes.get_mut(node).delays.remove(&id);
+                self.apply_delay(node);
+            }
+            InterruptUndo::Ticks { .. } => {}
+        }
     }
 
     fn apply_delay(&mut self, node: usize) {

@@ -4,8 +4,8 @@ use chaosrun_protocol::control::Action as GuestAction;
 
 use super::DrawContext;
 use crate::plan::fault::MemoryAction;
-use crate::run::injector::FaultInjector;
 use crate::run::injector::effect::ResolvedEffect;
+use crate::run::injector::prepare::FaultResolver;
 use crate::run::injector::prepare::{FaultTraits, PreparedFault, TargetRequirement};
 use crate::scenario::vocab::MemoryKind;
 
@@ -19,7 +19,7 @@ pub(super) fn draw(kind: MemoryKind, draw: &mut DrawContext<'_>) -> MemoryAction
     }
 }
 
-impl FaultInjector<'_> {
+impl FaultResolver<'_> {
     pub(super) fn prepare_memory(
         &mut self,
         name: &str,

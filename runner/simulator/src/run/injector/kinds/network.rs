@@ -8,8 +8,10 @@ use crate::plan::fault::{FrameFilter, NetworkAction, PartitionLayout};
 use crate::plan::model::DurationRange;
 use crate::plan::workload::SYSTEM_NODES;
 use crate::run::injector::FaultInjector;
+use crate::run::injector::control::NodeControl;
 use crate::run::injector::details::{FaultDetail, range, ratio};
 use crate::run::injector::effect::{ResolvedEffect, UndoStep};
+use crate::run::injector::prepare::FaultResolver;
 use crate::run::injector::prepare::PreparedFault;
 use crate::scenario::units::duration;
 use crate::scenario::vocab::NetworkKind;
@@ -164,7 +166,7 @@ fn link_fault(action: &NetworkAction) -> Option<(LinkFaultKind, Vec<FaultDetail>
     })
 }
 
-impl FaultInjector<'_> {
+impl FaultResolver<'_> {
     pub(super) fn prepare_network(
         &mut self,
         name: &str,
@@ -179,8 +181,8 @@ impl FaultInjector<'_> {
             NetworkAction::Heal { networks } => {
                 let detail = self
                     .network_detail(networks)
-                    .filter(|_| self.names_healed_network());
-                let networks = self.networks(networks);
+                    .filter(|_| self.rules.names_healed_network());
+                let networks = self.index.networks(networks);
                 let effects = vec![ResolvedEffect::Network(NetworkEffect::Heal { networks })];
                 Some(PreparedFault {
                     effects,
@@ -217,7 +219,7 @@ impl FaultInjector<'_> {
             details.push(("to", names.join(",").into()));
         }
         let mut prepared = PreparedFault::default();
-        for network in self.networks(&frames.networks) {
+        for network in self.index.networks(&frames.networks) {
             let fault = LinkFault {
                 network,
                 from: from.clone(),
@@ -247,18 +249,21 @@ impl FaultInjector<'_> {
         networks: &[usize],
         split: &PartitionLayout,
     ) -> Option<Vec<Vec<usize>>> {
-        let mut members: Vec<usize> = networks.iter().flat_map(|n| self.members(*n)).collect();
+        let mut members: Vec<usize> = networks
+            .iter()
+            .flat_map(|n| self.index.members(*n))
+            .collect();
         members.sort_unstable();
         members.dedup();
         if let PartitionLayout::Groups { among, .. } | PartitionLayout::Isolate { among, .. } =
             split
         {
-            let among = self.node_set(among);
+            let among = self.index.node_set(among);
             members.retain(|node| among.contains(node));
         }
         Some(match split {
             PartitionLayout::Sides { sides } => {
-                sides.iter().map(|side| self.node_set(side)).collect()
+                sides.iter().map(|side| self.index.node_set(side)).collect()
             }
             PartitionLayout::Groups { count, .. } => self.draw_groups(
                 name,
@@ -288,7 +293,7 @@ impl FaultInjector<'_> {
         one_way: bool,
     ) -> Option<PreparedFault> {
         let network_detail = self.network_detail(networks);
-        let networks = self.networks(networks);
+        let networks = self.index.networks(networks);
         let sides = self.draw_sides(name, &networks, split)?;
         let isolates = matches!(split, PartitionLayout::Isolate { .. });
         let mut prepared = PreparedFault::default();
@@ -333,15 +338,18 @@ impl FaultInjector<'_> {
         prepared.details.extend(network_detail);
         Some(prepared)
     }
+}
 
+impl FaultInjector<'_> {
     pub(in crate::run::injector) fn perform_on_network(
         &mut self,
         effect: NetworkEffect,
     ) -> Option<UndoStep> {
         match effect {
             NetworkEffect::Link(fault) => {
-                let (id, network) = (self.fresh_id(), fault.network);
-                self.command_world(WorldCommand::ArmLink { id, fault });
+                let (id, network) = (self.control.fresh_id(), fault.network);
+                self.control
+                    .command_world(WorldCommand::ArmLink { id, fault });
                 Some(UndoStep::Network(NetworkUndo { id, network }))
             }
             NetworkEffect::Heal { networks } => {
@@ -349,10 +357,6 @@ impl FaultInjector<'_> {
                 None
             }
         }
-    }
-
-    pub(in crate::run::injector) fn undo_on_network(&mut self, undo: NetworkUndo) {
-        self.command_world(WorldCommand::DisarmLink { id: undo.id });
     }
 
     fn heal(&mut self, networks: &[usize]) {
@@ -371,10 +375,16 @@ impl FaultInjector<'_> {
                 active.undo.drain(..).partition(on);
             active.undo = left;
             for undo in healed {
-                self.undo(id, undo);
+                self.control.undo(id, undo);
             }
             self.discard_undo(id, |_| false);
         }
+    }
+}
+
+impl NodeControl<'_> {
+    pub(in crate::run::injector) fn undo_on_network(&mut self, undo: NetworkUndo) {
+        self.command_world(WorldCommand::DisarmLink { id: undo.id });
     }
 }
 

@@ -6,8 +6,10 @@ use chaosrun_vmm::world::{OperationCommand, WorldCommand};
 use super::DrawContext;
 use crate::plan::fault::{CrashState, NodeAction};
 use crate::run::injector::FaultInjector;
+use crate::run::injector::control::NodeControl;
 use crate::run::injector::details::{FaultDetail, ratio};
 use crate::run::injector::effect::{ResolvedEffect, UndoStep};
+use crate::run::injector::prepare::FaultResolver;
 use crate::run::injector::prepare::{FaultTraits, PreparedFault, TargetRequirement};
 use crate::run::injector::queue::ScheduledEvent;
 use crate::scenario::units::duration;
@@ -127,7 +129,7 @@ fn details(action: &NodeAction) -> Vec<FaultDetail> {
     }
 }
 
-impl FaultInjector<'_> {
+impl FaultResolver<'_> {
     pub(super) fn prepare_node(
         &mut self,
         name: &str,
@@ -206,7 +208,9 @@ impl FaultInjector<'_> {
             NodeAction::Throttle { to, .. } => NodeEffect::Throttle { node, to: *to },
         }
     }
+}
 
+impl FaultInjector<'_> {
     pub(in crate::run::injector) fn perform_on_node(
         &mut self,
         at: u64,
@@ -221,7 +225,7 @@ impl FaultInjector<'_> {
                 restart_after,
             } => {
                 let all_but = |except| OperationCommand::WriteBack { node, except };
-                self.operations.extend(keep.map(|keep| match keep {
+                self.control.operations.extend(keep.map(|keep| match keep {
                     CrashState::All => all_but(0..0),
                     CrashState::Holes => OperationCommand::WriteBackWithHoles { node },
                     CrashState::First(count) => all_but(count..u64::MAX),
@@ -239,7 +243,7 @@ impl FaultInjector<'_> {
             }
             NodeEffect::Reset { node, guest } => {
                 if guest.is_some() {
-                    self.nodes.get_mut(node).guest = guest;
+                    self.control.nodes.get_mut(node).guest = guest;
                 }
                 // A reset is not a power loss: the disks keep their unflushed writes.
                 self.forget_pauses(node);
@@ -247,11 +251,11 @@ impl FaultInjector<'_> {
                 None
             }
             NodeEffect::Pause { node } => {
-                let status = self.nodes.get_mut(node);
+                let status = self.control.nodes.get_mut(node);
                 let first = status.pauses.is_empty();
                 status.pauses.insert(id);
                 if first {
-                    self.command_world(WorldCommand::Pause { node });
+                    self.control.command_world(WorldCommand::Pause { node });
                 }
                 Some(UndoStep::Node(NodeUndo::Pause { node }))
             }
@@ -260,16 +264,68 @@ impl FaultInjector<'_> {
                 None
             }
             NodeEffect::Throttle { node, to } => {
-                self.nodes
+                self.control
+                    .nodes
                     .get_mut(node)
                     .throttles
                     .insert(id, (to.num(), to.den()));
-                self.apply_speed(node);
+                self.control.apply_speed(node);
                 Some(UndoStep::Node(NodeUndo::Throttle { node }))
             }
         }
     }
 
+    /// Starts a new boot of a node. Active faults continue to apply to it.
+    pub(in crate::run::injector) fn start_node(&mut self, node: usize) {
+        self.on_node_down(node);
+        let status = self.control.nodes.get_mut(node);
+        status.down = false;
+        status.ended = false;
+        status.boot += 1;
+        self.control.command_world(WorldCommand::Start { node });
+    }
+
+    /// Ends all pauses of a node.
+    fn resume(&mut self, at: u64, node: usize) {
+        let status = self.control.nodes.get_mut(node);
+        let pauses = std::mem::take(&mut status.pauses);
+        if pauses.is_empty() {
+            return;
+        }
+        self.control.command_world(WorldCommand::Resume { node });
+        for id in pauses {
+            self.discard_undo(id, |undo| *undo == UndoStep::Node(NodeUndo::Pause { node }));
+        }
+        // A fault may be waiting for this node's init to accept requests.
+        self.queue.add(at, ScheduledEvent::Retry);
+    }
+
+    fn take_down(&mut self, at: u64, node: usize, torn: Chance, restart_after: Option<u64>) {
+        let status = self.control.nodes.get_mut(node);
+        status.down = true;
+        let boot = status.boot;
+        self.forget_pauses(node);
+        self.on_node_down(node);
+        self.control
+            .command_world(WorldCommand::PowerLoss { node, torn });
+        self.end_drawn_throttle(at, node);
+        if let Some(after) = restart_after {
+            self.queue.add(
+                at.saturating_add(after),
+                ScheduledEvent::RestartNode { node, boot },
+            );
+        }
+    }
+
+    /// Discards the pauses of a node that goes down, so that they do not apply to its next boot.
+    fn forget_pauses(&mut self, node: usize) {
+        for id in std::mem::take(&mut self.control.nodes.get_mut(node).pauses) {
+            self.discard_undo(id, |undo| *undo == UndoStep::Node(NodeUndo::Pause { node }));
+        }
+    }
+}
+
+impl NodeControl<'_> {
     pub(in crate::run::injector) fn undo_on_node(&mut self, id: u64, undo: NodeUndo) {
         match undo {
             NodeUndo::Pause { node } => {
@@ -282,54 +338,6 @@ impl FaultInjector<'_> {
                 self.nodes.get_mut(node).throttles.remove(&id);
                 self.apply_speed(node);
             }
-        }
-    }
-
-    /// Starts a new boot of a node. Active faults continue to apply to it.
-    pub(in crate::run::injector) fn start_node(&mut self, node: usize) {
-        self.on_node_down(node);
-        let status = self.nodes.get_mut(node);
-        status.down = false;
-        status.ended = false;
-        status.boot += 1;
-        self.command_world(WorldCommand::Start { node });
-    }
-
-    /// Ends all pauses of a node.
-    fn resume(&mut self, at: u64, node: usize) {
-        let status = self.nodes.get_mut(node);
-        let pauses = std::mem::take(&mut status.pauses);
-        if pauses.is_empty() {
-            return;
-        }
-        self.command_world(WorldCommand::Resume { node });
-        for id in pauses {
-            self.discard_undo(id, |undo| *undo == UndoStep::Node(NodeUndo::Pause { node }));
-        }
-        // A fault may be waiting for this node's init to accept requests.
-        self.queue.add(at, ScheduledEvent::Retry);
-    }
-
-    fn take_down(&mut self, at: u64, node: usize, torn: Chance, restart_after: Option<u64>) {
-        let status = self.nodes.get_mut(node);
-        status.down = true;
-        let boot = status.boot;
-        self.forget_pauses(node);
-        self.on_node_down(node);
-        self.command_world(WorldCommand::PowerLoss { node, torn });
-        self.end_drawn_throttle(at, node);
-        if let Some(after) = restart_after {
-            self.queue.add(
-                at.saturating_add(after),
-                ScheduledEvent::RestartNode { node, boot },
-            );
-        }
-    }
-
-    /// Discards the pauses of a node that goes down, so that they do not apply to its next boot.
-    fn forget_pauses(&mut self, node: usize) {
-        for id in std::mem::take(&mut self.nodes.get_mut(node).pauses) {
-            self.discard_undo(id, |undo| *undo == UndoStep::Node(NodeUndo::Pause { node }));
         }
     }
 

@@ -6,9 +6,11 @@ use chaosrun_vmm::world::{ConnectionFault, ConnectionFaultKind, OperationCommand
 use super::{DrawContext, MS};
 use crate::plan::fault::{ConnectionFilter, FaultTarget, InjectableError, OperationAction};
 use crate::run::injector::FaultInjector;
+use crate::run::injector::control::NodeControl;
 use crate::run::injector::details::FaultDetail;
 use crate::run::injector::effect::{ResolvedEffect, UndoStep};
 use crate::run::injector::init_requests::RequestPurpose;
+use crate::run::injector::prepare::FaultResolver;
 use crate::run::injector::prepare::{FaultTraits, PreparedFault, TargetRequirement};
 use crate::scenario::units::duration;
 use crate::scenario::vocab::OperationFaultKind;
@@ -59,7 +61,7 @@ pub(super) fn draw(
     })
 }
 
-impl FaultInjector<'_> {
+impl FaultResolver<'_> {
     pub(super) fn prepare_operation(
         &mut self,
         name: &str,
@@ -118,7 +120,8 @@ impl FaultInjector<'_> {
         prepared.cost.lasts = effect == OperationFault::Hold;
         prepared.effects.push(ResolvedEffect::Operation(effect));
         prepared.targets.insert(node);
-        self.node_set(&target.from)
+        self.index
+            .node_set(&target.from)
             .contains(&node)
             .then_some(prepared)
     }
@@ -132,6 +135,7 @@ impl FaultInjector<'_> {
         let from = self.pick_targets(name, &filter.target, |_, _| true)?;
         let mut prepared = PreparedFault::default();
         let receivers = self
+            .index
             .node_set(&filter.to)
             .into_iter()
             .map(|node| &self.plan.nodes[node]);
@@ -194,7 +198,9 @@ impl FaultInjector<'_> {
         prepared.details.push(("path", path.into()));
         Some(prepared)
     }
+}
 
+impl FaultInjector<'_> {
     pub(in crate::run::injector) fn perform_operation(
         &mut self,
         id: u64,
@@ -215,13 +221,18 @@ impl FaultInjector<'_> {
                 None
             }
             OperationFault::Connection(fault) => {
-                self.operations
+                self.control
+                    .operations
                     .push(OperationCommand::ArmConnection { id, fault });
                 Some(UndoStep::Operation)
             }
             OperationFault::DamageFile { node, request } => {
-                self.nodes.get_mut(node).file_damage.push((id, request));
-                self.send_file_damage(node);
+                self.control
+                    .nodes
+                    .get_mut(node)
+                    .file_damage
+                    .push((id, request));
+                self.control.send_file_damage(node);
                 None
             }
         }
@@ -241,10 +252,12 @@ impl FaultInjector<'_> {
         let (node, disk) = (event.node, super::super::mounted_disk(self.plan, event));
         let drops =
             self.plan.model >= 3 && disk.is_some_and(|disk| !disk.options.contains("data=journal"));
-        self.nodes.get_mut(node).has_suspect_disk |= drops;
+        self.control.nodes.get_mut(node).has_suspect_disk |= drops;
         drops
     }
+}
 
+impl NodeControl<'_> {
     /// Sends the waiting file faults to a node's init, if it has mounted its disks.
     pub(in crate::run::injector) fn send_file_damage(&mut self, node: usize) {
         let status = self.nodes.get_mut(node);

@@ -10,6 +10,7 @@ use crate::plan::model::NodeSpec;
 use crate::plan::placeholder::PlaceholderExpander;
 use crate::run::injector::FaultInjector;
 use crate::run::injector::effect::{ResolvedEffect, UndoStep};
+use crate::run::injector::prepare::FaultResolver;
 use crate::run::injector::prepare::{FaultTraits, PreparedFault, TargetRequirement};
 use crate::scenario::units::duration;
 use crate::scenario::vocab::ProcessKind;
@@ -34,7 +35,7 @@ pub(super) fn draw(kind: ProcessKind, draw: &mut DrawContext<'_>) -> Option<Proc
     })
 }
 
-impl FaultInjector<'_> {
+impl FaultResolver<'_> {
     pub(super) fn prepare_process(
         &mut self,
         name: &str,
@@ -97,7 +98,9 @@ impl FaultInjector<'_> {
         }
         Some(prepared)
     }
+}
 
+impl FaultInjector<'_> {
     /// Ends a `process-kill` fault on one node, whose init restarts the process now.
     pub(in crate::run::injector) fn on_process_restarted(&mut self, at: u64, id: u64, node: usize) {
         self.discard_undo(id, |undo| {
@@ -174,10 +177,4 @@ pub(in crate::run::injector) fn process_name(command: &[String]) -> String {
     let program = Path::new(&command[0]);
     let name = program.file_name().unwrap_or(program.as_os_str());
     format!("exec {}", name.to_string_lossy())
-}
-
-/// Formats a command with shell quoting.
-pub(in crate::run::injector) fn shell_line(command: &[String]) -> String {
-    let words = command.iter().map(String::as_str);
-    shlex::try_join(words).unwrap_or_else(|_| command.join(" "))
 }

@@ -24,7 +24,11 @@ fn a_call_on_a_file_first_gets_a_crash_before_it_and_a_hold_after_it() {
             injector.advance(S);
             injector.victim = Some(0);
             injector.inject_probe(S, &write_event(site, phase), 0, 0);
-            assert_eq!(!injector.nodes.is_up(0), crashes, "{phase} site {site}");
+            assert_eq!(
+                !injector.control.nodes.is_up(0),
+                crashes,
+                "{phase} site {site}"
+            );
         }
     }
 }

@@ -17,12 +17,12 @@ fn a_large_clock_step_is_undone_before_liveness_is_checked() {
     let mut largest_ns = 0;
     while let Some(at) = injector.next_deadline().filter(|at| *at <= 25 * S) {
         injector.advance(at);
-        let skews = injector.nodes.get_mut(0).skews.values();
+        let skews = injector.control.nodes.get_mut(0).skews.values();
         largest_ns = skews.fold(largest_ns, |max, skew| max.max(skew.by_ns.unsigned_abs()));
     }
     assert!(largest_ns > 3600 * S, "{largest_ns}");
     for node in 0..5 {
-        let status = injector.nodes.get_mut(node);
+        let status = injector.control.nodes.get_mut(node);
         assert!(status.skews.is_empty() && status.jumped_ns.unsigned_abs() < 60 * S);
     }
 }

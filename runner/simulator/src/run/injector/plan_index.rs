@@ -1,0 +1,125 @@
+//! Lookups in a plan, by the indices that the injector uses for nodes and networks.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::plan::Plan;
+use crate::plan::fault::FaultSpec;
+use crate::plan::model::{NodeSpec, ReadinessProbe};
+use crate::plan::property::PropertyCheck;
+use crate::plan::suite::SuiteRole;
+use crate::plan::workload::SYSTEM_NODES;
+
+/// A plan with its node sets resolved. Clones share them.
+#[derive(Debug, Clone)]
+pub(crate) struct PlanIndex<'p> {
+    pub(super) plan: &'p Plan,
+    pub(super) sets: Arc<BTreeMap<&'p str, Vec<usize>>>,
+}
+
+impl<'p> PlanIndex<'p> {
+    pub(super) fn new(plan: &'p Plan) -> Self {
+        let names = plan.nodes.iter().map(|node| node.name.as_str());
+        let index: BTreeMap<&str, usize> = names.zip(0..).collect();
+        let sets = plan.node_sets.iter().map(|(name, members)| {
+            let known = members.iter().filter_map(|name| index.get(name.as_str()));
+            (name.as_str(), known.copied().collect())
+        });
+        let sets = Arc::new(sets.collect());
+        Self { plan, sets }
+    }
+
+    /// The guests that have test commands, with their nodes.
+    pub(super) fn guests_with_tests(&self) -> impl Iterator<Item = (usize, &str)> {
+        let nodes = self.plan.nodes.iter().enumerate();
+        let all =
+            nodes.flat_map(|(index, node)| node.workloads.iter().map(move |w| (index, &*w.guest)));
+        all.filter(|(_, name)| {
+            self.plan
+                .guests
+                .get(*name)
+                .is_some_and(|guest| guest.tests.is_some())
+        })
+    }
+
+    pub(super) fn has_quiet_period(&self) -> bool {
+        self.plan.faults.quiet_from_ns < self.plan.run.duration_ns
+    }
+
+    /// The name of the set of all nodes but the workload's.
+    pub(super) fn system_nodes(&self) -> &'static str {
+        if self.sets.contains_key(SYSTEM_NODES) {
+            SYSTEM_NODES
+        } else {
+            "all"
+        }
+    }
+
+    pub(crate) fn is_exhaustive(&self) -> bool {
+        !self.plan.faults.exhaustive.is_empty()
+    }
+
+    pub(super) fn fault(&self, trigger: usize, index: usize) -> &'p FaultSpec {
+        &self.plan.faults.schedule[trigger].faults[index]
+    }
+
+    pub(super) fn node_set(&self, name: &str) -> Vec<usize> {
+        self.sets.get(name).cloned().unwrap_or_default()
+    }
+
+    pub(super) fn networks(&self, names: &[String]) -> Vec<usize> {
+        let all = self.plan.networks.iter().enumerate();
+        all.filter(|(_, network)| names.contains(&network.name))
+            .map(|(i, _)| i)
+            .collect()
+    }
+
+    /// The indices of the nodes on a network.
+    pub(super) fn members(&self, network: usize) -> Vec<usize> {
+        let names = &self.plan.networks[network].members;
+        let all = self.plan.nodes.iter().enumerate();
+        all.filter(|(_, node)| names.contains(&node.name))
+            .map(|(i, _)| i)
+            .collect()
+    }
+
+    pub(super) fn checks_services(&self) -> bool {
+        self.plan
+            .properties
+            .iter()
+            .any(|property| property.check == PropertyCheck::ServicesRecover)
+    }
+
+    pub(super) fn suite_nodes(&self) -> impl Iterator<Item = usize> {
+        (0..self.plan.nodes.len()).filter(|index| self.plan.nodes[*index].runs_suite)
+    }
+
+    pub(super) fn loads(&self) -> Vec<usize> {
+        let suite = &self.plan.suite;
+        (0..suite.len())
+            .filter(|index| suite[*index].role == SuiteRole::Load)
+            .collect()
+    }
+
+    /// Whether any program of the node has a `ready` condition for which `is_wanted` holds.
+    pub(super) fn has_probe(
+        &self,
+        node: &NodeSpec,
+        is_wanted: fn(&ReadinessProbe) -> bool,
+    ) -> bool {
+        let mut guests = node
+            .workloads
+            .iter()
+            .filter_map(|process| self.plan.guests.get(&process.guest));
+        guests.any(|guest| guest.ready.as_ref().is_some_and(is_wanted))
+    }
+
+    pub(super) fn has_workloads(&self) -> bool {
+        self.sets.contains_key(SYSTEM_NODES)
+    }
+
+    /// The index of the workloads' node, which comes last.
+    pub(super) fn workload_node(&self) -> usize {
+        self.plan.selectable_nodes().len() - 1
+    }
+}

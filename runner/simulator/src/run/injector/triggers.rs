@@ -1,0 +1,255 @@
+//! The plan's `at`, `every`, `between` and `after` triggers.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use super::queue::ScheduledEvent;
+use super::{FaultInjector, permits};
+use crate::outcome::event::InjectedFault as FaultEvent;
+use crate::plan::fault::{FaultTrigger, TriggerSignal};
+use crate::property::checker::ConsoleLine;
+use crate::property::pattern::ConsoleMatcher;
+use crate::scenario::vocab::FaultKind;
+
+/// Guest activity that can fire an `after` trigger.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum GuestActivity<'a> {
+    /// The guest sent an SDK event with this name.
+    Event(&'a str),
+    /// The guest printed this console line, which may be incomplete.
+    Console(&'a ConsoleLine<'a>),
+}
+
+/// The triggers that wait for something other than a time.
+#[derive(Debug, Clone, Default)]
+pub(super) struct TriggerStates {
+    watchers: Vec<TriggerWatcher>,
+    /// The one-time faults that could not start yet, oldest first, as indices of trigger and fault.
+    pub waiting: VecDeque<(usize, usize)>,
+}
+
+/// An `after` trigger that is waiting for its condition.
+#[derive(Debug, Clone)]
+struct TriggerWatcher {
+    trigger: usize,
+    pattern: TriggerCondition,
+    nodes: Vec<usize>,
+    remaining: u64,
+    /// The number of the last matching console line of each node. A line fires the trigger once,
+    /// even if it arrives in pieces.
+    matched: BTreeMap<usize, u64>,
+}
+
+#[derive(Debug, Clone)]
+enum TriggerCondition {
+    Event(String),
+    Console(Box<ConsoleMatcher>),
+    FaultEnded(Vec<FaultKind>),
+}
+
+impl FaultInjector<'_> {
+    pub(super) fn install_triggers(&mut self) {
+        for (index, scheduled) in self.plan.faults.schedule.iter().enumerate() {
+            match &scheduled.trigger {
+                FaultTrigger::Call(call) => self.schedule_call_trigger(index, call),
+                FaultTrigger::At { at_ns } => {
+                    self.queue.add(*at_ns, ScheduledEvent::Trigger(index))
+                }
+                FaultTrigger::Every {
+                    start_ns,
+                    jitter_ns,
+                    ..
+                } => {
+                    let jitter = self.random.stream(&scheduled.name).range(0, *jitter_ns);
+                    let first = ScheduledEvent::Every {
+                        trigger: index,
+                        occurrence: 0,
+                    };
+                    self.queue.add(start_ns.saturating_add(jitter), first);
+                }
+                FaultTrigger::Between {
+                    start_ns,
+                    end_ns,
+                    times,
+                } => {
+                    let last = end_ns.saturating_sub(1).max(*start_ns);
+                    for _ in 0..*times {
+                        let at = self.random.stream(&scheduled.name).range(*start_ns, last);
+                        self.queue.add(at, ScheduledEvent::Trigger(index));
+                    }
+                }
+                FaultTrigger::After {
+                    signal, on, times, ..
+                } => {
+                    let watcher = TriggerWatcher {
+                        trigger: index,
+                        pattern: TriggerCondition::new(signal),
+                        nodes: self
+                            .index
+                            .sets
+                            .get(on.as_str())
+                            .cloned()
+                            .unwrap_or_default(),
+                        remaining: *times,
+                        matched: BTreeMap::new(),
+                    };
+                    self.triggers.watchers.push(watcher);
+                }
+            }
+        }
+    }
+
+    /// Reports a guest's activity at `now`. Matching triggers are scheduled, possibly for `now`
+    /// itself, and fire in [`Self::advance`].
+    pub fn observe(&mut self, now: u64, node: usize, activity: GuestActivity<'_>) {
+        let mut hits = Vec::new();
+        for watcher in &mut self.triggers.watchers {
+            if watcher.remaining > 0
+                && watcher.nodes.contains(&node)
+                && watcher.pattern.matches(activity)
+                && watcher.is_new(node, activity)
+            {
+                watcher.remaining -= 1;
+                hits.push(watcher.trigger);
+            }
+        }
+        self.schedule_triggers(now, hits);
+    }
+
+    /// Schedules the triggers that wait for the end of this fault.
+    pub(super) fn fault_ended(&mut self, fault: &FaultEvent) {
+        self.control.note_end_of_starvation(fault);
+        let kind = FaultKind::from_name(&fault.name);
+        let plan = self.plan;
+        let hit = |node: &usize| fault.affected_nodes.contains(&plan.nodes[*node].name);
+        let mut hits = Vec::new();
+        for watcher in &mut self.triggers.watchers {
+            if let TriggerCondition::FaultEnded(kinds) = &watcher.pattern
+                && watcher.remaining > 0
+                && kind.is_some_and(|kind| kinds.contains(&kind))
+                && watcher.nodes.iter().any(hit)
+            {
+                watcher.remaining -= 1;
+                hits.push(watcher.trigger);
+            }
+        }
+        self.schedule_triggers(self.control.now, hits);
+    }
+
+    /// Schedules `after` triggers whose condition was met, each with its random delay.
+    fn schedule_triggers(&mut self, now: u64, triggers: Vec<usize>) {
+        for trigger in triggers {
+            let scheduled = &self.plan.faults.schedule[trigger];
+            let FaultTrigger::After { delay, .. } = &scheduled.trigger else {
+                continue;
+            };
+            let wait = self
+                .random
+                .stream(&scheduled.name)
+                .range(delay.min_ns, delay.max_ns);
+            self.queue
+                .add(now.saturating_add(wait), ScheduledEvent::Trigger(trigger));
+        }
+    }
+
+    /// Injects the faults of a one-time trigger. Those that cannot start now wait.
+    pub(super) fn fire_trigger(&mut self, at: u64, trigger: usize) {
+        self.control
+            .ledger
+            .count_firing(&self.plan.faults.schedule[trigger].name);
+        for index in 0..self.plan.faults.schedule[trigger].faults.len() {
+            if !self.try_start(at, self.index.fault(trigger, index)) {
+                self.triggers.waiting.push_back((trigger, index));
+            }
+        }
+    }
+
+    /// Injects one occurrence of an `every` trigger, and schedules the next.
+    pub(super) fn fire_periodic(&mut self, at: u64, trigger: usize, occurrence: u64) {
+        let scheduled = &self.plan.faults.schedule[trigger];
+        let FaultTrigger::Every {
+            period_ns,
+            jitter_ns,
+            start_ns,
+            until_ns,
+            times,
+        } = scheduled.trigger
+        else {
+            return;
+        };
+        if at >= until_ns || times.is_some_and(|times| occurrence >= times) {
+            return;
+        }
+        let is_replaced = times.is_none()
+            && permits::standalone(&scheduled.faults)
+                .is_some_and(|(fault, ..)| self.gives_way_to_search(&[fault.action.kind()]));
+        if !is_replaced {
+            self.control.ledger.count_firing(&scheduled.name);
+            scheduled
+                .faults
+                .iter()
+                .for_each(|fault| self.start_or_skip(at, fault));
+        }
+        let next = occurrence + 1;
+        let jitter = self.random.stream(&scheduled.name).range(0, jitter_ns);
+        // Compute each occurrence from the start, so that jitter does not accumulate.
+        let time = start_ns
+            .saturating_add(period_ns.saturating_mul(next))
+            .saturating_add(jitter);
+        self.queue.add(
+            time.max(at),
+            ScheduledEvent::Every {
+                trigger,
+                occurrence: next,
+            },
+        );
+    }
+
+    /// Retries the waiting faults, oldest first.
+    pub(super) fn retry_waiting(&mut self, at: u64) {
+        for _ in 0..self.triggers.waiting.len() {
+            let Some((trigger, index)) = self.triggers.waiting.pop_front() else {
+                break;
+            };
+            if !self.try_start(at, self.index.fault(trigger, index)) {
+                self.triggers.waiting.push_back((trigger, index));
+            }
+        }
+    }
+}
+
+impl TriggerWatcher {
+    /// Records a match, and returns `false` if the same console line has matched before.
+    fn is_new(&mut self, node: usize, activity: GuestActivity<'_>) -> bool {
+        match activity {
+            GuestActivity::Event(_) => true,
+            GuestActivity::Console(line) => {
+                self.matched.insert(node, line.number) != Some(line.number)
+            }
+        }
+    }
+}
+
+impl TriggerCondition {
+    fn new(signal: &TriggerSignal) -> Self {
+        use crate::plan::model::ConsolePattern;
+        match signal {
+            TriggerSignal::Event { name } => Self::Event(name.clone()),
+            TriggerSignal::FaultEnded { kinds } => Self::FaultEnded(kinds.clone()),
+            // Plan compilation has already rejected invalid patterns.
+            TriggerSignal::Console { pattern } => Self::Console(Box::new(
+                ConsoleMatcher::new(pattern).unwrap_or_else(|_| {
+                    let (ConsolePattern::Text(text) | ConsolePattern::Regex(text)) = pattern;
+                    ConsoleMatcher::Text(text.clone())
+                }),
+            )),
+        }
+    }
+
+    fn matches(&self, activity: GuestActivity<'_>) -> bool {
+        match (self, activity) {
+            (Self::Event(name), GuestActivity::Event(sent)) => name == sent,
+            (Self::Console(pattern), GuestActivity::Console(line)) => pattern.matches(line),
+            _ => false,
+        }
+    }
+}
