@@ -5,13 +5,15 @@ use std::fmt;
 use std::num::NonZeroUsize;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
+use std::time::Duration;
 
+use chaosrun_distributed::ServerOptions;
 use chaosrun_vmm::engine::EngineOptions;
 use chaosrun_vmm::world::BootCache;
 
 use super::error::{CampaignError, Classify, ErrorClass};
 use super::event::CampaignEvent;
-use super::remote::RemoteOptions;
+use super::search_event::SearchEvent;
 use crate::artifact::{ArtifactProgress, ArtifactStore, BootSnapshotStore};
 use crate::export::ExportedFiles;
 use crate::filter::SelectionArgs;
@@ -34,6 +36,30 @@ pub enum BootMode {
     Once,
     /// Boot every node from power-on.
     Fresh,
+}
+
+/// Where and how a campaign hands its jobs to workers.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct RemoteOptions {
+    /// The NATS server.
+    pub server: ServerOptions,
+    /// How long a worker may be silent before its jobs go to others; by default 30 seconds.
+    pub lease: Duration,
+    /// The percentage of jobs that a second worker repeats; by default 2.
+    pub audit_percent: u8,
+}
+
+impl RemoteOptions {
+    /// The default options for a server.
+    #[must_use]
+    pub const fn new(server: ServerOptions) -> Self {
+        Self {
+            server,
+            lease: Duration::from_secs(30),
+            audit_percent: 2,
+        }
+    }
 }
 
 /// The settings of a [`Campaign`]. Start from the default and assign fields.
@@ -142,6 +168,15 @@ impl Campaign {
 
     pub(crate) fn note(&self, text: &str) {
         self.emit(CampaignEvent::Note(text));
+    }
+
+    /// Tells observers `what` they are waiting for while `step` runs.
+    pub(super) fn waiting_for<T>(&self, what: &str, step: impl FnOnce() -> T) -> T {
+        let emit = |what| self.emit(CampaignEvent::Search(SearchEvent::Waiting { what }));
+        emit(Some(what));
+        let result = step();
+        emit(None);
+        result
     }
 
     pub(crate) fn is_cancelled(&self) -> bool {

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use chaosrun_simulator::internal::SharedProbe;
 
-use super::debugger::{ReplayInterrupter, replay_failed};
+use super::debugger::replay_failed;
+use super::monitor::ReplayInterrupter;
 use super::{CampaignError, OpenRecording};
 use crate::debug::coverage::{ExecutedCode, SourceCoverage};
 use crate::debug::session::SymbolizedElf;

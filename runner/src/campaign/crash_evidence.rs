@@ -8,7 +8,7 @@ use chaosrun_vmm::world::BootCache;
 use syscalls::Sysno;
 
 use super::Campaign;
-use super::debugger::ReplayInterrupter;
+use super::monitor::ReplayInterrupter;
 use super::sweep::Sweep;
 use crate::artifact::node_image::NodeImage;
 use crate::debug::session::{DebugSession, ExplainedCrash};

@@ -1,6 +1,6 @@
 //! Re-running a recording's faults against the current programs and scenario, to check a fix.
 
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 
 use miette::Diagnostic;
 use thiserror::Error;
@@ -9,8 +9,7 @@ use super::check::{CheckOptions, check_files};
 use super::context::Campaign;
 use super::error::{CampaignError, Classify, ErrorClass};
 use super::load::SeedChoice;
-use super::run::{RunOptions, RunResults};
-use super::sweep::ReplayMode;
+use super::run_options::{ReplayMode, RunOptions, RunResults};
 use super::{files, recording, snapshot};
 use crate::crash_test::{self, CrashTest, CrashTestError};
 use crate::outcome::text::short_line;
@@ -104,7 +103,7 @@ impl Campaign {
             Some(file) => {
                 Some(file.with_file_name(Path::new(name).strip_prefix(recorded_dir).ok()?))
             }
-            None => Some(resolve_path(&recording.folder, name)),
+            None => Some(recorded_file(recording, name)),
         });
         let mut files = moved.map(Path::to_owned).into_iter().chain(included);
         match files.find(|file| crash_test::is_generated(file)) {
@@ -120,11 +119,29 @@ impl Campaign {
     }
 }
 
+/// The path of one of a recording's scenario files. The name of an included file can lead through the
+/// directory of a finding that has moved, as in `findings/001/../../scenario.kdl`.
+fn recorded_file(recording: &Recording, name: &str) -> PathBuf {
+    let path = resolve_path(&recording.folder, name);
+    if path.exists() {
+        return path;
+    }
+    let mut direct = PathBuf::new();
+    for component in Path::new(name).components() {
+        if component == Component::ParentDir && direct.file_name().is_some() {
+            direct.pop();
+        } else {
+            direct.push(component);
+        }
+    }
+    resolve_path(&recording.folder, direct)
+}
+
 /// Finds the recorded scenario's file, or else a file that it included. If a finding was moved, its
 /// `include` path is broken, but the included scenario describes the same cluster.
 fn locate(recording: &Recording, no_build: bool) -> Option<PathBuf> {
     let names = std::iter::once(&recording.file).chain(recording.texts.keys());
-    let paths = names.map(|name| resolve_path(&recording.folder, name));
+    let paths = names.map(|name| recorded_file(recording, name));
     let existing: Vec<PathBuf> = paths.filter(|path| path.is_file()).collect();
     let has_scenario = |path: &&PathBuf| {
         let found = files::find(std::slice::from_ref(path), no_build).unwrap_or_default();

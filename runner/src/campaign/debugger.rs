@@ -1,7 +1,5 @@
 //! Opening a debug session on a recording, and building a bug report from one.
 
-use std::sync::atomic::{AtomicBool, Ordering};
-
 use chaosrun_vmm::tape::Tape;
 use miette::Diagnostic;
 use thiserror::Error;
@@ -9,6 +7,7 @@ use thiserror::Error;
 use super::Campaign;
 use super::crash_evidence::CrashReplayer;
 use super::error::{CampaignError, Classify, ErrorClass};
+use super::monitor::ReplayInterrupter;
 use super::recording::{OpenRecording, run_label};
 use crate::artifact::packages;
 use crate::campaign::report::{ReportContext, build_report};
@@ -20,7 +19,7 @@ use crate::plan::model::GuestSource;
 use crate::plan::{Plan, PlanOrigins};
 use crate::report::terminal::TerminalStyle;
 use crate::run::cluster::{self, ClusterError, HostResources};
-use crate::run::{RunError, RunObserver, RunProgress, RunSetup};
+use crate::run::{RunError, RunSetup};
 
 /// The commands that a bug report suggests, with their descriptions.
 const NEXT_STEPS: [(&str, &str); 4] = [
@@ -39,16 +38,6 @@ enum SessionStartError {
     #[error("cannot create the cluster")]
     #[diagnostic(code(chaosrun::debug::cluster))]
     Cluster { source: ClusterError },
-}
-
-/// Stops the initial replay when the campaign is cancelled.
-pub(super) struct ReplayInterrupter<'a>(pub &'a AtomicBool);
-
-impl RunObserver for ReplayInterrupter<'_> {
-    fn look(&mut self, _: RunProgress) -> Option<String> {
-        let is_cancelled = self.0.load(Ordering::Relaxed);
-        is_cancelled.then(|| "interrupted".to_owned())
-    }
 }
 
 pub(super) fn replay_failed(source: RunError) -> CampaignError {

@@ -5,8 +5,7 @@ use std::collections::BTreeSet;
 
 use chaosrun_simulator::internal::is_search_source;
 
-use super::report::location;
-use super::sweep::Sweep;
+use super::scenario::{SelectedScenario, location};
 use crate::explore::search::Search;
 use crate::outcome::exercise::{ExerciseAccount, FaultCounts, OperationCounts};
 use crate::outcome::model::{PropertyKind, PropertyOrigin, PropertyResult, RunReport, Verdict};
@@ -407,14 +406,21 @@ pub(super) fn add_run_notes(plan: &Plan, origins: &PlanOrigins, report: &mut Run
     report.notes.extend(notes);
 }
 
+/// The runs that are judged together.
+pub(super) struct ExerciseScope<'a> {
+    pub scenario: &'a SelectedScenario,
+    pub first_seed: Option<u64>,
+    /// Whether other shards have further runs.
+    pub is_partial: bool,
+}
+
 /// Replaces the notes of single runs with the judgement of all runs and branches of a scenario together.
-pub(super) fn judge(sweep: &Sweep<'_>, reports: &mut [RunReport], search: Option<&Search>) {
+pub(super) fn judge(scope: &ExerciseScope<'_>, reports: &mut [RunReport], search: Option<&Search>) {
     // Other shards may fill a gap, and a search of an older release has no account of its earlier branches.
-    let is_whole = !sweep.is_partial
-        && sweep.site.shard().is_none()
+    let is_whole = !scope.is_partial
         && search.is_none_or(|search| search.tally.exercised.timelines >= search.branches);
     let search = search.map(|search| &search.tally.exercised);
-    let (plan, origins) = (sweep.selected.plan(), &sweep.selected.compiled.origins);
+    let (plan, origins) = (scope.scenario.plan(), &scope.scenario.compiled.origins);
     let mut total = search.cloned().unwrap_or_default();
     for report in reports.iter_mut() {
         let own = ExerciseAudit::shortfalls(plan, origins, &report.exercised).into_iter();
@@ -446,9 +452,8 @@ pub(super) fn judge(sweep: &Sweep<'_>, reports: &mut [RunReport], search: Option
         }
     }
     first.exercised.merge(&search.cloned().unwrap_or_default());
-    if let Some(&seed) = sweep
-        .seeds
-        .first()
+    if let Some(seed) = scope
+        .first_seed
         .filter(|_| search.is_some() || plan.ready.seed.is_some())
     {
         let injector = FaultInjector::new(plan, &crate::run::tape(plan, seed));

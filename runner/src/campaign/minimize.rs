@@ -17,7 +17,7 @@ use super::output::finding_dirs::FindingDirs;
 use super::output::{OutputDir, writing};
 use super::recompile;
 use super::remote::WorkerFleet;
-use super::run::{RunOptions, RunResults};
+use super::run_options::{RunOptions, RunResults};
 use super::scenario::SelectedScenario;
 use super::site::JobSite;
 use super::sweep::Sweep;

@@ -12,7 +12,7 @@ use crate::executor::{BatchObserver, TaskError};
 use crate::outcome::model::HostTiming;
 use crate::plan::Plan;
 use crate::property::CheckResult;
-use crate::run::{RunOutcome, RunProgress};
+use crate::run::{RunObserver, RunOutcome, RunProgress};
 
 /// The minimum interval between two progress events, and two checks of the wall limit, in one run.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
@@ -175,5 +175,15 @@ impl BatchObserver for SilentObserver<'_> {
 
     fn end(&self, _: usize, _: &Result<RunOutcome, TaskError>) -> bool {
         !self.0.load(Ordering::Relaxed)
+    }
+}
+
+/// Stops a replay when the campaign is cancelled.
+pub(super) struct ReplayInterrupter<'a>(pub &'a AtomicBool);
+
+impl RunObserver for ReplayInterrupter<'_> {
+    fn look(&mut self, _: RunProgress) -> Option<String> {
+        let is_cancelled = self.0.load(Ordering::Relaxed);
+        is_cancelled.then(|| "interrupted".to_owned())
     }
 }

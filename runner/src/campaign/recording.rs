@@ -13,6 +13,7 @@ use tempfile::TempDir;
 use thiserror::Error;
 
 use super::context::Campaign;
+use super::edited_scenario::EditedScenario;
 use super::edits::describe_edits;
 use super::error::{CampaignError, Classify, ErrorClass, ReportedError};
 use super::files::is_scenario;
@@ -20,7 +21,6 @@ use super::host::{divergence_help, uses_kvm};
 use super::inputs::RecordedInputs;
 use super::monitor::{BatchMonitor, MonitorOptions};
 use super::output::RECORDING_FILE;
-use super::whatif::EditedScenario;
 use crate::artifact::node_image::GuestSymbols;
 use crate::executor::ClusterSpec;
 use crate::executor::run_batch;

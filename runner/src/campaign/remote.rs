@@ -8,11 +8,9 @@ mod worker;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
 use chaosrun_distributed::{
     ArtifactId, BuildIdentity, Coordinator, CoordinatorOptions, DistributedError, NoteSink,
-    ServerOptions,
 };
 
 pub(super) use self::dispatch::Dispatcher;
@@ -27,30 +25,6 @@ use crate::plan::Plan;
 use crate::plan::model::EngineSetting;
 use crate::recording::{Bundle, RecordingFileError, write_atomically};
 use crate::scenario::vocab::NEWEST_MODEL;
-
-/// Where and how a campaign hands its jobs to workers.
-#[derive(Debug, Clone)]
-#[non_exhaustive]
-pub struct RemoteOptions {
-    /// The NATS server.
-    pub server: ServerOptions,
-    /// How long a worker may be silent before its jobs go to others; by default 30 seconds.
-    pub lease: Duration,
-    /// The percentage of jobs that a second worker repeats; by default 2.
-    pub audit_percent: u8,
-}
-
-impl RemoteOptions {
-    /// The default options for a server.
-    #[must_use]
-    pub const fn new(server: ServerOptions) -> Self {
-        Self {
-            server,
-            lease: Duration::from_secs(30),
-            audit_percent: 2,
-        }
-    }
-}
 
 /// A scenario cannot be sent to workers.
 #[derive(Debug, thiserror::Error, miette::Diagnostic)]

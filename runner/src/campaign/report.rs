@@ -9,6 +9,7 @@ use chaosrun_simulator::internal::{
     with_startup_details,
 };
 
+use super::scenario::location;
 use crate::plan::kernel::KernelName;
 use crate::replay::compare::{HashDivergence, ReplayResult};
 use crate::run::{RunEndReason, RunOutcome};
@@ -22,13 +23,13 @@ use crate::executor::TaskError;
 use crate::outcome::event::{RunEvent, RunEventKind};
 use crate::outcome::excerpt::{lead_up, may_explain_failure};
 use crate::outcome::model::{
-    ErrorCause, EvaluationCounts, Evidence, FileLocation, HostTiming, PropertyKind, PropertyResult,
-    RunInfo, RunReport, SkippedProperty, TimelinePoint, ToolError, Verdict,
+    ErrorCause, EvaluationCounts, Evidence, HostTiming, PropertyKind, PropertyResult, RunInfo,
+    RunReport, SkippedProperty, TimelinePoint, ToolError, Verdict,
 };
 use crate::outcome::summary::NodeSummary;
 use crate::outcome::time::{counted, human_duration};
 use crate::plan::model::EngineSetting;
-use crate::plan::{Plan, PlanOrigins, ScenarioLocation};
+use crate::plan::{Plan, PlanOrigins};
 use crate::property::no_hang::describe_startup_failures;
 use crate::property::{CheckResult, StartupFailure};
 
@@ -195,14 +196,6 @@ fn artifacts(plan: &Plan) -> BTreeMap<String, String> {
         all.insert(format!("guest {name}"), hash.to_owned());
     }
     all
-}
-
-pub(super) fn location(location: &ScenarioLocation) -> FileLocation {
-    let number = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);
-    FileLocation {
-        column: Some(number(location.column)),
-        ..FileLocation::new(location.file.clone(), number(location.line))
-    }
 }
 
 /// Drops everything from an outcome that its report does not need. Call it after the run's files

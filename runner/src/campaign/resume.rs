@@ -10,19 +10,18 @@ use std::path::{Path, PathBuf};
 use miette::Diagnostic;
 use thiserror::Error;
 
-use super::check_single_seed;
-use crate::campaign::error::Classify;
-use crate::campaign::inputs::check_recorded_images;
-use crate::campaign::output::{RECORDING_FILE, START_FILE};
-use crate::campaign::run::StartPoint;
-use crate::campaign::sweep::Sweep;
-use crate::campaign::{
+use super::error::Classify;
+use super::inputs::check_recorded_images;
+use super::output::{RECORDING_FILE, START_FILE};
+use super::run::StartPoint;
+use super::search::check_single_seed;
+use super::{
     Campaign, CampaignError, ErrorClass, RunOptions, RunResults, SeedChoice, SelectedScenario,
     recompile, snapshot,
 };
 use crate::explore::checkpoint::{CheckpointError, FILE_NAME, SearchCheckpoint, plan_hash};
 use crate::filter::FilterSubject;
-use crate::recording::{self, RunInputs, SnapshotFile, resolve_path};
+use crate::recording::{self, resolve_path};
 use crate::scenario::vocab::NEWEST_MODEL;
 
 /// New limits for a resumed search. `None` keeps the limit that the search had.
@@ -208,33 +207,4 @@ fn scenario_changed(checkpoint: &SearchCheckpoint) -> CampaignError {
         ErrorClass::Host,
         ResumeError::ScenarioChanged { scenario, file },
     )
-}
-
-/// A sweep's plan and images, as a snapshot at power-on.
-pub(in crate::campaign) fn start_snapshot(sweep: &Sweep<'_>) -> SnapshotFile {
-    let compiled = &sweep.selected.compiled;
-    let inputs = RunInputs {
-        file: &sweep.selected.file.display().to_string(),
-        plan: &compiled.plan,
-        origins: &compiled.origins,
-        images: sweep.images,
-        tape: &crate::run::tape(&compiled.plan, sweep.seeds[0]),
-    };
-    let mut start = SnapshotFile::at_power_on(inputs, &sweep.selected.hash);
-    sweep.bundler.embed(&mut start.recording);
-    start
-}
-
-pub(super) fn write_start_snapshot(sweep: &Sweep<'_>) {
-    let start = start_snapshot(sweep);
-    let path = sweep
-        .out_dir
-        .claim(START_FILE)
-        .map_err(|error| error.to_string());
-    let written = path.and_then(|path| start.write(&path).map_err(|error| error.to_string()));
-    if let Err(error) = written {
-        sweep.campaign.note(&format!(
-            "cannot write {START_FILE}, so `resume` will need the project unchanged: {error}"
-        ));
-    }
 }

@@ -10,102 +10,22 @@ use super::bundler::ImageBundler;
 use super::context::Campaign;
 use super::error::{CampaignError, Classify, ErrorClass};
 use super::event::CampaignEvent;
-use super::findings_store::FindingsStore;
 use super::images::ScenarioImages;
 use super::known::KnownFindings;
 use super::load::SeedChoice;
-use super::merge::ShardSet;
 use super::output::finding_dirs::FindingDirs;
-use super::output::{OutputDir, OutputError, RECORDING_FILE};
+use super::output::{OutputDir, RECORDING_FILE};
 use super::remote::{WorkerFleet, mark_suspects};
+use super::run_options::{ReplayMode, RunOptions, RunResults};
 use super::scenario::SelectedScenario;
-use super::shard::ShardWriter;
+use super::shard_set::ShardSet;
 use super::site::JobSite;
-use super::sweep::{ReplayMode, Sweep, SweepResult, mark_interrupted};
+use super::sweep::{Sweep, SweepResult, mark_interrupted};
 use crate::explore::checkpoint::SearchCheckpoint;
-use crate::outcome::model::{ReportDocument, ReportExitStatus, RunReport};
+use crate::outcome::model::RunReport;
 use crate::plan::Plan;
 use crate::property::ReachabilityTally;
 use crate::recording::SnapshotFile;
-
-/// The options of [`Campaign::run`]. Start from the default and assign fields.
-#[derive(Debug, Clone, Default)]
-#[non_exhaustive]
-pub struct RunOptions {
-    /// The seeds to run; by default the scenario's own.
-    pub seeds: SeedChoice,
-    /// The output directory; by default `chaosrun-out/<scenario>`. Several scenarios get subdirectories.
-    pub out: Option<PathBuf>,
-    /// Delete the findings of an earlier search in the output directory instead of keeping them.
-    pub discard_findings: bool,
-    /// Start no more runs after the first failure.
-    pub fail_fast: bool,
-    /// The seeds that are run twice to verify determinism; by default the first.
-    pub replay: ReplayMode,
-    /// Write a recording of passing runs too.
-    pub record: bool,
-    /// The host time for searching and minimizing each scenario. When it is up, the smallest reproducers
-    /// so far are reported.
-    pub time_budget: Option<std::time::Duration>,
-    /// Like [`Self::time_budget`], in the CPU time of this process.
-    pub cpu_budget: Option<std::time::Duration>,
-    /// A store whose reproducers run first, whose suppressions apply, and which receives new findings.
-    pub findings: Option<FindingsStore>,
-    /// After a pass, run the canaries: faults that no system can survive. A missed one is inconclusive.
-    pub canaries: bool,
-    /// Whether the faults are those of a recording, so that one without effect only gets a note.
-    pub(crate) repeats_recorded_faults: bool,
-}
-
-impl RunOptions {
-    /// Divides the budgets among the combinations of a scenario's drawn settings.
-    fn share_of(&self, scenario: &SelectedScenario, all: &[SelectedScenario]) -> Self {
-        let sharing = all.iter().filter(|other| {
-            other.file == scenario.file && scenario.plan().shares_seeds_with(other.plan())
-        });
-        let count = sharing.count().max(1) as u32;
-        let [time_budget, cpu_budget] =
-            [self.time_budget, self.cpu_budget].map(|budget| Some(budget? / count));
-        Self {
-            time_budget,
-            cpu_budget,
-            ..self.clone()
-        }
-    }
-}
-
-/// The reports of a sweep, a search or a minimization.
-#[derive(Debug)]
-#[non_exhaustive]
-pub struct RunResults {
-    /// The contents of `report.json` for all scenarios: one report for each seed or finding.
-    pub document: ReportDocument,
-    /// The output directory of each scenario.
-    pub dirs: Vec<PathBuf>,
-    /// The first error from writing the combined reports. `document` is complete regardless.
-    pub unwritten: Option<OutputError>,
-}
-
-impl RunResults {
-    pub(super) fn new(
-        reports: Vec<RunReport>,
-        dirs: Vec<PathBuf>,
-        unwritten: Option<OutputError>,
-    ) -> Self {
-        let document = ReportDocument::new(env!("CARGO_PKG_VERSION"), reports);
-        Self {
-            document,
-            dirs,
-            unwritten,
-        }
-    }
-
-    /// Whether every run completed and every property passed.
-    #[must_use]
-    pub fn passed(&self) -> bool {
-        self.document.exit_status() == ReportExitStatus::Passed
-    }
-}
 
 /// The state from which a scenario starts.
 #[derive(Clone, Copy)]
@@ -286,7 +206,8 @@ impl Campaign {
                     .map_or(shard, |search| search.islands?.shard);
             }
             StartPoint::Merge(sets) => {
-                sets[index].prepare(&mut sweep);
+                sweep.is_partial = sets[index].retain_saved(&mut sweep.seeds);
+                sweep.quiet |= !sets[index].is_search();
                 (sweep.site, shard) = (JobSite::Merge(&sets[index]), None);
             }
         }
@@ -295,7 +216,7 @@ impl Campaign {
         let may_search = !matches!(options.seeds, SeedChoice::Many(_)) && sweep.from.is_none();
         let explore = plan.explore.as_ref().filter(|_| may_search);
         let shard = shard
-            .map(|id| ShardWriter::create(&mut sweep, id, explore, resumed.is_some()))
+            .map(|id| sweep.become_shard(id, explore, resumed.is_some()))
             .transpose()?;
         let fleet = WorkerFleet::connect(self, plan, sweep.images, Some(sweep.out_dir))?;
         if let JobSite::Local = sweep.site {
@@ -354,7 +275,7 @@ impl Campaign {
         }
         let mut reports = sweep.reports_past_suppressed()?;
         if !options.repeats_recorded_faults {
-            super::exercise::judge(sweep, &mut reports, None);
+            super::exercise::judge(&sweep.exercise_scope(), &mut reports, None);
         }
         Ok(SweepResult {
             reports,
@@ -453,7 +374,7 @@ fn conclude(sweep: &Sweep<'_>, mut result: SweepResult) -> SweepResult {
         JobSite::Local => {}
         JobSite::Workers(fleet) => suspects.extend(fleet.suspects()),
         JobSite::Shard(shard) => *unwritten = unwritten.take().or(shard.finish(reports).err()),
-        JobSite::Merge(shards) => shards.finish(sweep, reports),
+        JobSite::Merge(shards) => shards.finish(reports, |seed| sweep.empty_report(seed)),
     }
     if let Some(first) = reports.first_mut().filter(|_| !suspects.is_empty()) {
         mark_suspects(first, suspects);

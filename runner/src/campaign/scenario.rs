@@ -8,6 +8,8 @@ use super::check::CheckedFile;
 use super::context::Campaign;
 use super::error::CampaignError;
 use super::inputs::RecordedInputs;
+use crate::outcome::model::FileLocation;
+use crate::plan::ScenarioLocation;
 use crate::plan::{CompiledPlan, Plan, PlanOrigins};
 use crate::recording::{Recording, SnapshotFile};
 use crate::report::sources::GuestSourceFiles;
@@ -134,5 +136,13 @@ impl fmt::Debug for SelectedScenario {
             .field("name", &self.plan().name)
             .field("variant", &self.plan().variant)
             .finish_non_exhaustive()
+    }
+}
+
+pub(super) fn location(location: &ScenarioLocation) -> FileLocation {
+    let number = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);
+    FileLocation {
+        column: Some(number(location.column)),
+        ..FileLocation::new(location.file.clone(), number(location.line))
     }
 }

@@ -8,11 +8,7 @@ mod budget;
 mod inconclusive;
 mod islands;
 mod reporter;
-mod resume;
 mod session;
-
-pub use resume::ResumeOptions;
-pub(super) use resume::start_snapshot;
 
 use chaosrun_simulator::internal::{MAX_ISLANDS, is_shortage};
 use miette::Diagnostic;
@@ -25,8 +21,9 @@ use super::context::Campaign;
 use super::error::{CampaignError, Classify, ErrorClass};
 use super::load::SeedChoice;
 use super::output::finding_dirs::FindingDirs;
-use super::run::{RunOptions, RunResults};
+use super::run_options::{RunOptions, RunResults};
 use super::scenario::SelectedScenario;
+use super::shard::STOP_AFTER_REACHED;
 use super::site::JobSite;
 use super::sweep::{Sweep, SweepResult, mark_interrupted};
 use crate::executor::TaskError;
@@ -97,9 +94,6 @@ impl SearchOptions {
 
 /// The maximum number of branches in a round, as in the scenario language.
 const MAX_BRANCHES: u64 = 65_536;
-
-/// The reason with which a search stops once it has enough findings.
-pub(super) const STOP_AFTER_REACHED: &str = "the `stop-after` limit was reached";
 
 /// A search cannot start.
 #[derive(Debug, Error, Diagnostic)]
@@ -202,7 +196,7 @@ impl Campaign {
     }
 }
 
-fn check_single_seed(options: &RunOptions) -> Result<(), CampaignError> {
+pub(super) fn check_single_seed(options: &RunOptions) -> Result<(), CampaignError> {
     match options.seeds {
         SeedChoice::Many(_) => Err(SearchRefused::SeedRange).classify(ErrorClass::Usage),
         _ => Ok(()),
@@ -226,7 +220,7 @@ pub(super) fn run(
     };
     let dirs = dirs.classify(ErrorClass::Host)?;
     if sweep.selected.recorded.is_none() {
-        resume::write_start_snapshot(sweep);
+        sweep.write_start_snapshot();
     }
     out_dir
         .claim(checkpoint::FILE_NAME)
@@ -277,7 +271,7 @@ pub(super) fn run(
         mark_unexplored(report, search.as_ref(), explore, &reason);
     }
     if let Some(search) = &search {
-        super::exercise::judge(sweep, &mut reports, Some(search));
+        super::exercise::judge(&sweep.exercise_scope(), &mut reports, Some(search));
         // The HTML report shows the assertions over all branches, which include the reported run.
         let assertions = search.assertions.properties();
         let written = out_dir.write_assertions(&Vec::from_iter(&assertions));

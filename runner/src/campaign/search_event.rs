@@ -2,7 +2,6 @@
 
 use std::path::Path;
 
-use super::{Campaign, CampaignEvent};
 use crate::explore::search::Search;
 use crate::plan::Plan;
 
@@ -65,15 +64,4 @@ pub enum SearchEvent<'a> {
         /// What is awaited, such as `starting 3 nodes`. `None` ends the wait.
         what: Option<&'a str>,
     },
-}
-
-impl Campaign {
-    /// Tells observers `what` they are waiting for while `step` runs.
-    pub(super) fn waiting_for<T>(&self, what: &str, step: impl FnOnce() -> T) -> T {
-        let emit = |what| self.emit(CampaignEvent::Search(SearchEvent::Waiting { what }));
-        emit(Some(what));
-        let result = step();
-        emit(None);
-        result
-    }
 }

@@ -6,25 +6,22 @@ use std::io;
 use chaosrun_distributed::BuildIdentity;
 use serde::{Deserialize, Serialize};
 
-use super::error::{CampaignError, Classify, ErrorClass};
 use super::output::job_files::file_names;
-use super::output::{OutputDir, OutputError, START_FILE, writing};
-use super::remote::build_identity;
+use super::output::{OutputDir, OutputError, writing};
 use super::remote::codec::PortableRequest;
-use super::search::start_snapshot;
-use super::sweep::{ReplayMode, Sweep};
+use super::run_options::ReplayMode;
 use crate::executor::RunRequest;
 use crate::filter::ShardId;
 use crate::outcome::model::{HostTiming, RunReport};
 use crate::plan::Plan;
-use crate::plan::model::ExploreSpec;
-use crate::recording::{ImageDigest, image_digest, write_atomically};
+use crate::recording::{ImageDigest, write_atomically};
 use crate::run::RunOutcome;
 
-/// The subdirectory of an output directory with everything that `merge` reads.
-const SHARD_DIR: &str = "shard";
 pub(super) const MANIFEST_FILE: &str = "shard.json";
 pub(super) const MANIFEST_FORMAT: u32 = 1;
+
+/// The reason with which a search stops once it has enough findings. Manifests store it.
+pub(super) const STOP_AFTER_REACHED: &str = "the `stop-after` limit was reached";
 
 /// The contents of `shard.json`.
 #[derive(Clone, Serialize, Deserialize)]
@@ -70,24 +67,6 @@ pub(super) struct ShardCompletion {
     pub wall: BTreeMap<String, HostTiming>,
 }
 
-#[derive(Debug, thiserror::Error, miette::Diagnostic)]
-pub(super) enum ShardRefused {
-    #[error("dividing the search of `{0}` needs at least {1} islands that exchange nothing")]
-    #[diagnostic(
-        code(chaosrun::partition::search),
-        help(
-            "run `chaosrun explore` with `--no-exchange` and `--islands N`, about two for each core"
-        )
-    )]
-    Islands(String, u64),
-    #[error("a shard cannot run on workers")]
-    #[diagnostic(
-        code(chaosrun::partition::search),
-        help("use either `--partition I/N` or `--on`")
-    )]
-    Workers,
-}
-
 /// The name of the file with a run's result.
 pub(super) fn run_file(seed: u64, is_repeat: bool) -> String {
     format!(
@@ -107,59 +86,6 @@ pub(super) struct ShardWriter {
 }
 
 impl ShardWriter {
-    /// Prepares the directory, and narrows `sweep` down to the shard. `explore` is set for a search.
-    pub fn create(
-        sweep: &mut Sweep<'_>,
-        id: ShardId,
-        explore: Option<&ExploreSpec>,
-        is_resumed: bool,
-    ) -> Result<Self, CampaignError> {
-        let (plan, needed) = (sweep.selected.plan(), id.shards.max(2));
-        if sweep.campaign.options().remote.is_some() {
-            return Err(ShardRefused::Workers).classify(ErrorClass::Usage);
-        }
-        if explore.is_some_and(|explore| explore.islands.exchange || explore.islands.count < needed)
-        {
-            return Err(ShardRefused::Islands(plan.name.clone(), needed))
-                .classify(ErrorClass::Usage);
-        }
-        let last = explore.map_or(sweep.seeds.len() - 1, |_| 0);
-        let manifest = ShardManifest {
-            format: MANIFEST_FORMAT,
-            id,
-            build: build_identity(),
-            plan: plan.hash(),
-            images: sweep.images.iter().map(image_digest).collect(),
-            settings: ShardSettings {
-                is_search: explore.is_some(),
-                seeds: (sweep.seeds[0], sweep.seeds[last]),
-                replay: sweep.replays,
-                record: sweep.record,
-            },
-            completion: None,
-        };
-        let prepare = || {
-            let dir = sweep.out_dir.subdirectory(SHARD_DIR)?;
-            dir.remove_where(|_| !is_resumed)?;
-            let path = dir.claim(START_FILE)?;
-            writing(&path, || {
-                start_snapshot(sweep).write(&path).map_err(io::Error::other)
-            })?;
-            let writer = Self { dir, manifest };
-            writer.write_manifest(None).map(|()| writer)
-        };
-        let writer = prepare().classify(ErrorClass::Host)?;
-        sweep.is_partial = true;
-        if explore.is_none() {
-            let first = sweep.seeds[0];
-            sweep.seeds.retain(|seed| id.owns(seed - first));
-            if sweep.replays == ReplayMode::First && !id.owns(0) {
-                sweep.replays = ReplayMode::None;
-            }
-        }
-        Ok(writer)
-    }
-
     pub fn save_run(
         &self,
         request: &RunRequest,
@@ -200,7 +126,7 @@ impl ShardWriter {
         }))
     }
 
-    fn write_manifest(&self, completion: Option<ShardCompletion>) -> Result<(), OutputError> {
+    pub fn write_manifest(&self, completion: Option<ShardCompletion>) -> Result<(), OutputError> {
         let manifest = ShardManifest {
             completion,
             ..self.manifest.clone()

@@ -1,9 +1,9 @@
 //! Where the jobs of a sweep or search are executed.
 
 use super::error::CampaignError;
-use super::merge::ShardSet;
 use super::remote::WorkerFleet;
 use super::shard::ShardWriter;
+use super::shard_set::ShardSet;
 
 #[derive(Clone, Copy)]
 pub(super) enum JobSite<'a> {

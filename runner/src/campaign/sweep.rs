@@ -14,14 +14,16 @@ use chaosrun_vmm::world::BootCache;
 use super::bundler::ImageBundler;
 use super::context::Campaign;
 use super::error::{CampaignError, Classify, ErrorClass};
+use super::exercise::ExerciseScope;
 use super::host::host_counter_reader;
 use super::known::KnownFindings;
-use super::merge::SavedRuns;
 use super::monitor::{BatchMonitor, MonitorOptions};
 use super::output::{OutputDir, OutputError, WrittenFiles, capture_names};
 use super::remote::Dispatcher;
 use super::report::{ReportContext, build_report, empty_report, error_report, trim_outcome};
+use super::run_options::ReplayMode;
 use super::scenario::SelectedScenario;
+use super::shard_set::SavedRuns;
 use super::site::JobSite;
 use super::{recompile, repeats};
 use crate::artifact::node_image::NodeImage;
@@ -37,40 +39,6 @@ use crate::property::{CheckResult, ReachabilityTally};
 use crate::recording::{Recording, RunInputs, SnapshotFile};
 use crate::replay::compare::{ReplayPairs, ReplayResult, keep_reported_links};
 use crate::run::{ReadyCache, RunEndReason, RunOutcome};
-
-/// Which seeds are run twice to verify determinism.
-#[derive(
-    Debug,
-    Clone,
-    Copy,
-    Default,
-    PartialEq,
-    Eq,
-    clap::ValueEnum,
-    serde::Serialize,
-    serde::Deserialize,
-)]
-#[serde(rename_all = "kebab-case")]
-pub enum ReplayMode {
-    /// Skip the determinism check.
-    None,
-    /// The first seed of each scenario.
-    #[default]
-    First,
-    /// Every seed.
-    All,
-}
-
-impl ReplayMode {
-    /// Whether the seed at this position in the sweep is run twice.
-    fn includes(self, index: usize) -> bool {
-        match self {
-            Self::None => false,
-            Self::First => index == 0,
-            Self::All => true,
-        }
-    }
-}
 
 /// Everything needed to run one scenario with a list of seeds and write the results.
 pub(super) struct Sweep<'a> {
@@ -224,6 +192,14 @@ impl Sweep<'_> {
             engine_options: self.engine_options,
             boots: self.boots,
             ready: self.ready,
+        }
+    }
+
+    pub fn exercise_scope(&self) -> ExerciseScope<'_> {
+        ExerciseScope {
+            scenario: self.selected,
+            first_seed: self.seeds.first().copied(),
+            is_partial: self.is_partial || self.site.shard().is_some(),
         }
     }
 

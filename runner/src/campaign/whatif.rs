@@ -6,33 +6,24 @@ use miette::Diagnostic;
 use thiserror::Error;
 
 use super::bundler::ImageBundler;
+use super::edited_scenario::EditedScenario;
 use super::error::{CampaignError, Classify, ErrorClass, ReportedError};
-use super::images::ScenarioImages;
-use super::{Campaign, CampaignEvent, CheckedFile, OpenRecording, SeedChoice, SelectedScenario};
+use super::{CampaignEvent, CheckedFile, OpenRecording};
 use crate::artifact::node_image::NodeImage;
 use crate::debug::faults::{RecordedFault, SOURCE_NAME};
 use crate::debug::whatif::{RejectedChange, RunChanges};
 use crate::executor::RunTask;
-use crate::plan::{Plan, PlanOrigins};
+use crate::plan::PlanOrigins;
 use crate::recording::{self, Recording, RecordingFileError, RunInputs};
 use crate::run::RunOutcome;
 use crate::scenario::diag::{DiagFormat, render};
 
-/// The edited scenario does not match, or the new recording cannot be saved.
 #[derive(Debug, Error, Diagnostic)]
-enum WhatIfError {
-    #[error("`{}` does not contain the recorded scenario `{name}`", file.display())]
-    #[diagnostic(
-        code(chaosrun::whatif::other_scenario),
-        help("copy the recorded scenario and edit it without changing its name")
-    )]
-    OtherScenario { file: PathBuf, name: String },
-    #[error("cannot write `{}`", path.display())]
-    #[diagnostic(code(chaosrun::whatif::unwritable))]
-    Unwritable {
-        path: PathBuf,
-        source: RecordingFileError,
-    },
+#[error("cannot write `{}`", path.display())]
+#[diagnostic(code(chaosrun::whatif::unwritable))]
+struct UnwritableRerun {
+    path: PathBuf,
+    source: RecordingFileError,
 }
 
 /// The unchanged replay of a recording, from which modified runs are derived.
@@ -53,48 +44,6 @@ pub struct ModifiedRun<'a> {
     inputs: Recording,
     images: Vec<NodeImage>,
     edited: Option<EditedScenario>,
-}
-
-/// An edited copy of a recorded scenario, with its images.
-#[derive(Clone)]
-pub(super) struct EditedScenario {
-    /// The file or directory in which it was found.
-    given: PathBuf,
-    scenario: SelectedScenario,
-    images: ScenarioImages,
-}
-
-impl EditedScenario {
-    /// Loads and builds the scenario in `file` that has the recorded name and variant.
-    pub fn build(campaign: &Campaign, recorded: &Plan, file: &Path) -> Result<Self, CampaignError> {
-        let all = campaign.load_with(
-            &[file.to_owned()],
-            recorded.model,
-            None,
-            &SeedChoice::Scenario,
-        )?;
-        let same = all.into_iter().find(|scenario| {
-            let other = scenario.plan();
-            (&other.name, &other.variant) == (&recorded.name, &recorded.variant)
-        });
-        let mut scenario = same
-            .ok_or(WhatIfError::OtherScenario {
-                file: file.to_owned(),
-                name: recorded.name.clone(),
-            })
-            .classify(ErrorClass::Usage)?;
-        // Otherwise the machine model would be a second change.
-        scenario.compiled.plan.model = recorded.model;
-        Ok(Self {
-            given: file.to_owned(),
-            images: campaign.images(&scenario)?,
-            scenario,
-        })
-    }
-
-    pub fn plan(&self) -> &Plan {
-        self.scenario.plan()
-    }
 }
 
 impl OpenRecording {
@@ -212,7 +161,7 @@ impl ModifiedRun<'_> {
         };
         let path = path.to_owned();
         write()
-            .map_err(|source| WhatIfError::Unwritable { path, source })
+            .map_err(|source| UnwritableRerun { path, source })
             .classify(ErrorClass::Host)
     }
 }

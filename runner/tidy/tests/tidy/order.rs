@@ -1,4 +1,4 @@
-//! Rule: a crate's top-level modules depend only on lower layers.
+//! Rule: the modules of a crate, or of one of its directories, depend only on lower layers.
 //!
 //! A dependency is a path that starts with `crate`, `super` or `self`, outside test code. An item
 //! that the crate root re-exports counts as part of the module that defines it.
@@ -21,6 +21,7 @@ pub fn findings(sources: &Sources) -> Vec<Finding> {
 
 fn in_crate(sources: &Sources, dir: &str, order: &str) -> Vec<Finding> {
     let modules = modules::of_crate(sources, dir);
+    let scope = Vec::from_iter(dir.split('/').skip_while(|name| *name != "src").skip(1));
     let root = modules.iter().filter(|module| module.path.is_empty());
     let exported: BTreeMap<_, _> = root
         .flat_map(|module| reexports(&module.file.code))
@@ -53,7 +54,7 @@ fn in_crate(sources: &Sources, dir: &str, order: &str) -> Vec<Finding> {
             }
             continue;
         };
-        for (target, line) in dependencies(module) {
+        for (target, line) in dependencies(module, &scope) {
             let target = exported
                 .get(&target)
                 .filter(|_| layer_of(&target).is_none())
@@ -97,15 +98,26 @@ fn reexports(code: &[Tree]) -> Vec<(String, String)> {
     found
 }
 
-/// Returns the top-level module and line of every crate-relative path in `module`.
-fn dependencies(module: &Module) -> Vec<(String, usize)> {
+/// Returns the child of `scope` and the line of every crate-relative path in `module` that leads into one.
+fn dependencies(module: &Module, scope: &[&str]) -> Vec<(String, usize)> {
     let mut found = Vec::new();
-    let path: Vec<_> = module.path.iter().map(|name| name.to_string()).collect();
+    let path: Vec<_> = scope
+        .iter()
+        .chain(&module.path)
+        .map(|name| name.to_string())
+        .collect();
     in_level(&without_tests(&module.file.code), &path, &mut found);
-    found
+    found.retain(|(path, _)| path.len() > scope.len() && path[..scope.len()] == *scope);
+    let mut children = Vec::from_iter(
+        found
+            .into_iter()
+            .map(|(mut path, line)| (path.swap_remove(scope.len()), line)),
+    );
+    children.dedup();
+    children
 }
 
-fn in_level(level: &[Tree], path: &[String], found: &mut Vec<(String, usize)>) {
+fn in_level(level: &[Tree], path: &[String], found: &mut Vec<(Vec<String>, usize)>) {
     let mut rest = level;
     while let Some((tree, after)) = rest.split_first() {
         if ["crate", "super", "self"]
@@ -135,8 +147,8 @@ fn in_level(level: &[Tree], path: &[String], found: &mut Vec<(String, usize)>) {
     }
 }
 
-/// Resolves a path relative to the module `at`, and records the top-level module of each branch.
-fn resolve(trees: &[Tree], mut at: Vec<String>, found: &mut Vec<(String, usize)>) {
+/// Resolves a path relative to the module `at`, and records every prefix of each branch.
+fn resolve(trees: &[Tree], mut at: Vec<String>, found: &mut Vec<(Vec<String>, usize)>) {
     match trees {
         [Tree::Word(word, line), rest @ ..] => {
             let after = match rest {
@@ -153,7 +165,8 @@ fn resolve(trees: &[Tree], mut at: Vec<String>, found: &mut Vec<(String, usize)>
                 ("crate" | "self" | "super", None) => {}
                 _ => {
                     at.push(word.clone());
-                    found.push((at.swap_remove(0), *line));
+                    found.push((at.clone(), *line));
+                    resolve(after.unwrap_or_default(), at, found);
                 }
             }
         }
@@ -226,6 +239,22 @@ mod tests {
         }
         assert_eq!(up("a/src/middle/x.rs", "use super::high;"), [""; 0]);
         assert_eq!(up("a/src/middle/tests.rs", "use crate::high;"), [""; 0]);
+    }
+
+    #[test]
+    fn a_directory_can_have_layers_of_its_own() {
+        for (text, count) in [
+            ("use super::high;", 1),
+            ("use crate::b::{high::x};", 1),
+            ("use crate::high;", 0),
+        ] {
+            let sources = Sources::sample(&[("a/src/b/low.rs", text)]);
+            assert_eq!(
+                in_crate(&sources, "a/src/b", "low high").len(),
+                count,
+                "{text}"
+            );
+        }
     }
 
     #[test]

@@ -1,0 +1,339 @@
+//! Runs the reproducers of known findings before a campaign, and updates their store after it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::{fs, io};
+
+use super::clock;
+use super::error::{CampaignError, Classify, ErrorClass};
+use super::findings_store::{FindingStatus, FindingsStore, StoredFinding};
+use super::known::{KnownFindings, violations};
+use super::recompile::compile_derived;
+use super::sweep::Sweep;
+use crate::explore::reproducer::{Reproducer, relocate, scenario_text};
+use crate::filter::FilterSubject;
+use crate::outcome::Verdict;
+use crate::outcome::model::{ErrorCause, RunReport, ToolError};
+use crate::outcome::signature::template;
+use crate::outcome::text::short_line;
+
+/// Whether two symptoms are panics in the same file. Other numbers, such as exit codes, identify a cause.
+fn is_moved_panic(stored: &str, now: &str) -> bool {
+    stored.starts_with("panic at ") && template(stored) == template(now)
+}
+
+impl<'a> KnownFindings<'a> {
+    /// Reads the scenario's findings, and runs their reproducers against the current build.
+    pub fn retry(store: &'a FindingsStore, sweep: &Sweep<'_>) -> Result<Self, CampaignError> {
+        let mut known = Self {
+            store,
+            scenario: FilterSubject::of_plan(sweep.selected.plan()).scenario,
+            earlier: BTreeMap::new(),
+            is_shard: sweep.site.shard().is_some(),
+            failing: Vec::new(),
+            undecided: BTreeMap::new(),
+        };
+        known.earlier = known.read()?;
+        for (id, finding) in known.earlier.clone() {
+            // A run does not show the site of its fault, so such a finding needs its own reproducer.
+            let has_site = finding
+                .signature
+                .as_ref()
+                .is_some_and(|it| it.site.is_some());
+            if known.is_shard || !has_site && known.reproducing().contains(&id) {
+                continue;
+            }
+            if let Some(why) = known.run_reproducer(&finding, sweep)? {
+                known.undecided.insert(id, why);
+            }
+        }
+        Ok(known)
+    }
+
+    fn read(&self) -> Result<BTreeMap<String, StoredFinding>, CampaignError> {
+        let own = self
+            .store
+            .list()?
+            .into_iter()
+            .filter(|finding| finding.scenario == self.scenario);
+        Ok(own.map(|finding| (finding.id.clone(), finding)).collect())
+    }
+
+    /// Returns why the run would not show a fix, if so.
+    fn run_reproducer(
+        &mut self,
+        finding: &StoredFinding,
+        sweep: &Sweep<'_>,
+    ) -> Result<Option<&'static str>, CampaignError> {
+        if sweep.campaign.is_cancelled() {
+            return Ok(Some("chaosrun was interrupted"));
+        }
+        let dir = sweep
+            .out_dir
+            .subdirectory(&format!("known/{}", finding.id))
+            .classify(ErrorClass::Host)?;
+        let text = fs::read_to_string(self.store.reproducer_file(&finding.id)).ok();
+        let text = text.and_then(|text| {
+            relocate(
+                &text,
+                &name(sweep, finding),
+                &sweep.selected.file,
+                dir.path(),
+            )
+        });
+        let Some(text) = text else {
+            return Ok(Some("its reproducer is missing or damaged"));
+        };
+        let Some(compiled) = compile_derived(sweep.selected, dir.path(), &text) else {
+            return Ok(Some("its reproducer no longer fits the scenario"));
+        };
+        let run = &compiled.plan.run;
+        let mut report = sweep.run_derived(&dir, (&text, run.seed_first), false)?;
+        self.recognize(&finding.id, &mut report);
+        let mut results = report
+            .properties
+            .iter()
+            .filter(|result| result.name == finding.property);
+        let is_unclear =
+            !report.errors.is_empty() || results.any(|it| it.verdict == Verdict::Inconclusive);
+        if violations(&report).next().is_some() {
+            self.failing.push(report);
+            if run.stop_on_failure {
+                return Ok(Some("another failure ended its reproducer"));
+            }
+        }
+        Ok(is_unclear.then_some("its reproducer's run was inconclusive"))
+    }
+
+    /// Gives the failures in the report of a finding's reproducer its faults and site. If its panic has moved
+    /// to another line, the finding follows.
+    fn recognize(&mut self, id: &str, report: &mut RunReport) {
+        let Some(StoredFinding {
+            property,
+            signature: Some(signature),
+            ..
+        }) = self.earlier.get_mut(id)
+        else {
+            return;
+        };
+        for failure in &mut report.findings {
+            if failure.property == *property {
+                failure.refocus(|symptom| symptom == signature.symptom);
+            }
+            let symptom = &failure.signature.symptom;
+            if failure.property == *property && is_moved_panic(&signature.symptom, symptom) {
+                signature.symptom.clone_from(symptom);
+            }
+            if signature.faults.is_subset(&failure.observed().faults) {
+                failure.signature.faults.clone_from(&signature.faults);
+                failure.signature.site.clone_from(&signature.site);
+            }
+        }
+    }
+
+    /// Updates the store with the campaign's `reports`, and completes them with the failing reproducers and
+    /// the status of each finding.
+    pub fn settle(&self, sweep: &Sweep<'_>, reports: &mut Vec<RunReport>) {
+        reports.extend(self.failing.iter().cloned());
+        reports.iter_mut().for_each(|report| self.expose(report));
+        let updated = if self.is_shard {
+            Ok(Vec::new())
+        } else {
+            self.update(sweep, reports)
+        };
+        reports.retain(|report| !is_derived(sweep, report) || !self.is_suppressed(report));
+        reports.iter_mut().for_each(|report| self.suppress(report));
+        let Some(first) = reports.first_mut() else {
+            return;
+        };
+        let error = |cause, code: &str, message| ToolError {
+            cause,
+            code: code.to_owned(),
+            message,
+            help: None,
+        };
+        match updated {
+            Err(why) => first.errors.push(error(
+                ErrorCause::Host,
+                "chaosrun::findings::store",
+                why.to_string(),
+            )),
+            Ok(lines) => {
+                for line in lines {
+                    match line {
+                        Ok(note) => first.notes.push(note),
+                        Err(why) => first.errors.push(error(
+                            ErrorCause::Interrupted,
+                            "chaosrun::findings::undecided",
+                            why,
+                        )),
+                    }
+                }
+            }
+        }
+        *first = first.clone().finish();
+    }
+
+    /// Returns a line about each finding. It is an error if an open finding could not be checked.
+    fn update(
+        &self,
+        sweep: &Sweep<'_>,
+        reports: &[RunReport],
+    ) -> Result<Vec<Result<String, String>>, CampaignError> {
+        // Read again, so that a suppression that was added during the campaign is kept.
+        let (mut stored, today) = (self.read()?, clock::utc_date());
+        for (id, finding) in &mut stored {
+            finding.signature = self.earlier.get(id).unwrap_or(finding).signature.clone();
+        }
+        let mut failed = BTreeSet::new();
+        // A stored reproducer is usually minimized, so it is only replaced once it has stopped failing.
+        for report in self.failing.iter().chain(reports) {
+            for failure in violations(report) {
+                let (property, observed) = (&failure.property, failure.observed());
+                // New findings with different signatures stay apart, even if one explains the other.
+                let earlier = self
+                    .explaining(property, Some(&observed))
+                    .and_then(|it| stored.get(&it.id));
+                let was_open = earlier.is_some_and(|it| it.status != FindingStatus::NotReproducing);
+                let new =
+                    || StoredFinding::new(&self.scenario, property, &failure.signature, &today);
+                let mut finding = earlier.cloned().unwrap_or_else(new);
+                if !failed.insert(finding.id.clone()) {
+                    continue;
+                }
+                finding.status = if was_open {
+                    FindingStatus::Ongoing
+                } else {
+                    FindingStatus::New
+                };
+                (finding.summary, finding.last_seen) = (failure.summary.clone(), today.clone());
+                self.store.write_reproducer(&finding.id, |dir| {
+                    reproducer(sweep, report, &finding, dir)
+                })?;
+                stored.insert(finding.id.clone(), finding);
+            }
+        }
+        let mut lines = Vec::new();
+        for (id, finding) in &mut stored {
+            let about = format!("finding {id} (`{}`)", short_line(&finding.property));
+            let was_open = finding.status != FindingStatus::NotReproducing;
+            if !failed.contains(id) {
+                if let Some(why) = self.undecided.get(id) {
+                    let line = format!("{about} could not be checked: {why}");
+                    lines.push(if was_open && finding.suppressed.is_none() {
+                        Err(line)
+                    } else {
+                        Ok(line)
+                    });
+                    continue;
+                }
+                if !was_open || !self.earlier.contains_key(id) {
+                    continue;
+                }
+                finding.status = FindingStatus::NotReproducing;
+            }
+            self.store.write(finding)?;
+            let suppressed = self.earlier.get(id).and_then(|it| it.suppressed.as_ref());
+            let suppressed = suppressed.map(|reason| format!("; suppressed: {reason}"));
+            lines.push(Ok(format!(
+                "{about} is {}{}",
+                finding.status.label(),
+                suppressed.unwrap_or_default()
+            )));
+        }
+        Ok(lines)
+    }
+}
+
+impl Sweep<'_> {
+    /// Like [`Self::reports`], but a suppressed failure does not end a run and leave the rest unchecked.
+    pub fn reports_past_suppressed(&self) -> Result<Vec<RunReport>, CampaignError> {
+        if self
+            .known
+            .and_then(KnownFindings::suppressing_store)
+            .is_none()
+        {
+            return self.reports();
+        }
+        let mut selected = self.selected.clone();
+        selected.compiled.plan.run.stop_on_failure = false;
+        let (seeds, other_runs) = (self.seeds.clone(), self.other_runs.clone());
+        Sweep {
+            selected: &selected,
+            seeds,
+            other_runs,
+            fail_fast: false,
+            ..*self
+        }
+        .reports()
+    }
+}
+
+fn name(sweep: &Sweep<'_>, finding: &StoredFinding) -> String {
+    format!("{}-finding-{}", sweep.selected.plan().name, finding.id)
+}
+
+/// Whether a report is that of a reproducer, and not of the scenario itself.
+fn is_derived(sweep: &Sweep<'_>, report: &RunReport) -> bool {
+    report.run.scenario != sweep.selected.plan().name
+}
+
+/// The scenario that repeats the run of `report`, as a file in `dir`.
+fn reproducer(
+    sweep: &Sweep<'_>,
+    report: &RunReport,
+    finding: &StoredFinding,
+    dir: &Path,
+) -> io::Result<String> {
+    let (plan, original, name) = (
+        sweep.selected.plan(),
+        &sweep.selected.file,
+        name(sweep, finding),
+    );
+    if is_derived(sweep, report) {
+        let text = relocate(
+            &fs::read_to_string(&report.run.scenario_file)?,
+            &name,
+            original,
+            dir,
+        );
+        return text.ok_or_else(|| io::Error::other("the finding's scenario was edited"));
+    }
+    let seed = report.run.seed.parse().map_err(io::Error::other)?;
+    let plan = &mut plan.clone();
+    plan.run.stop_on_failure &= sweep
+        .known
+        .and_then(KnownFindings::suppressing_store)
+        .is_none();
+    let reproducer = Reproducer::drawn(plan, seed, &plan.run.forks, &plan.run.redraws);
+    let header = format!("`{}` fails here.", short_line(&finding.property));
+    Ok(scenario_text(
+        &name,
+        &header,
+        plan,
+        original,
+        dir,
+        &reproducer,
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_finding_follows_a_panic_but_not_another_signal() {
+        assert!(is_moved_panic(
+            "panic at wal.rs:12:5",
+            "panic at wal.rs:19:5"
+        ));
+        assert!(!is_moved_panic(
+            "panic at wal.rs:12:5",
+            "panic at index.rs:12:5"
+        ));
+        assert!(!is_moved_panic(
+            "db was killed by signal 6",
+            "db was killed by signal 11"
+        ));
+    }
+}
