@@ -70,6 +70,14 @@ fn run(node: &str, workload: &str, wrong: bool, rest: &str) -> RunResult {
 
 #[test]
 #[ignore = "merge: needs the tiny kernel"]
+fn lin_kv_is_checked_without_a_property() {
+    let invents_values = "\n{ answer(\",\\\"value\\\":9\") }\n";
+    run(invents_values, "lin-kv", false, r#"run duration="1s""#)
+        .has_verdict("linearizable: lin-kv", "fail");
+}
+
+#[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn correct_nodes_pass_and_broken_ones_do_not() {
     for (workload, property) in [
         ("echo", "an echo is what was sent"),

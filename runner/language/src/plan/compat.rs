@@ -46,6 +46,11 @@ pub(super) const fn spares_maelstrom_clients(model: u32) -> bool {
     model >= 3
 }
 
+/// Whether the history of Maelstrom's `lin-kv` is checked without a property that names it.
+pub(super) const fn checks_maelstrom_history(model: u32) -> bool {
+    model >= 3
+}
+
 pub(super) const fn date() -> i64 {
     DEFAULT_DATE_NS
 }

@@ -5,11 +5,15 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 
 use super::enums::{choice, variant};
+use super::selector::maelstrom_workload;
 use super::{Lowerer, clip};
+use crate::plan::compat;
 use crate::plan::fault::FaultPlan;
 use crate::plan::history::HistoryCheck;
 use crate::plan::model::RestartPolicy;
-use crate::plan::property::{DeadlineStart, PropertyCheck, PropertySpec, PropertySubject};
+use crate::plan::property::{
+    DeadlineStart, HistoryModel, PropertyCheck, PropertySpec, PropertySubject,
+};
 use crate::scenario::block::{FieldValue, ScenarioBlock};
 use crate::scenario::codes;
 use crate::scenario::diag::Diag;
@@ -127,7 +131,28 @@ impl Lowerer<'_> {
         if wants_service_checks(body) {
             self.add_service_checks(&mut out);
         }
+        self.add_maelstrom_check(&mut out);
         out.into_values().map(|(p, _)| p).collect()
+    }
+
+    /// Maelstrom's `lin-kv` asserts nothing itself, so any node would pass it without this.
+    fn add_maelstrom_check(&self, out: &mut BTreeMap<String, (PropertySpec, Option<Span>)>) {
+        let history = "lin-kv";
+        let names = self.nodes.iter().flat_map(|node| &node.guests);
+        let mut used = names.filter_map(|name| self.guests.get(name));
+        if compat::checks_maelstrom_history(self.model)
+            && used.any(|(guest, _)| maelstrom_workload(guest) == Some(history))
+            && out
+                .values()
+                .all(|(property, _)| property.check.history() != Some(history))
+        {
+            let name = format!("linearizable: {history}");
+            let check = PropertyCheck::Linearizable {
+                history: history.to_owned(),
+                model: HistoryModel::CasRegister,
+            };
+            out.insert(name.clone(), (PropertySpec { name, check }, None));
+        }
     }
 
     /// The `assertions` property of a Compose project for Antithesis, where unreached assertions fail too.

@@ -15,6 +15,14 @@ use crate::scenario::source::{Span, Spanned};
 /// A set name that is longer than this is replaced by its hash.
 const MAX_SET_NAME: usize = 120;
 
+/// The word after `maelstrom-client` in a guest's command.
+pub(super) fn maelstrom_workload(guest: &GuestSpec) -> Option<&str> {
+    let arguments = guest.command.iter().chain(&guest.args);
+    let mut words = arguments.flat_map(|word| word.split_whitespace());
+    words.find(|word| *word == "maelstrom-client")?;
+    Some(words.next().unwrap_or_default())
+}
+
 impl Lowerer<'_> {
     /// Returns every node set with the names of its members.
     pub(super) fn named_sets(&self) -> BTreeMap<String, Vec<String>> {
@@ -182,14 +190,7 @@ impl Lowerer<'_> {
     /// Like a workload, Maelstrom's clients would reuse their values after a restart, and its services
     /// would lose their data.
     fn without_maelstrom_clients(&mut self, set: String) -> String {
-        let members = self.members_without(&set, |guest| {
-            let mut words = guest
-                .command
-                .iter()
-                .chain(&guest.args)
-                .flat_map(|word| word.split(' '));
-            words.any(|word| word == "maelstrom-client")
-        });
+        let members = self.members_without(&set, |guest| maelstrom_workload(guest).is_some());
         match members.is_empty() || members.len() == self.members(&set).len() {
             true => set,
             false => self.intern_set(format!("{set} but Maelstrom's clients"), || members),
