@@ -22,6 +22,7 @@ use chaosrun_language::plan::model::Artifact;
 use postinst::emulate_postinst;
 
 pub(crate) mod alternatives;
+pub(crate) mod library_links;
 mod postinst;
 mod python;
 

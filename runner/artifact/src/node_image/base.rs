@@ -11,6 +11,7 @@ use crate::container::{self, ContainerSettings};
 use crate::disk_image::DiskFile;
 use crate::error::ArtifactError;
 use crate::initrd::Initrd;
+use crate::packages::library_links::missing_library_links;
 use crate::source::BuildContext;
 use crate::{build_step, erofs, packages, squashfs};
 use chaosrun_language::plan::kernel::KernelName;
@@ -233,6 +234,23 @@ impl ImageBuilder<'_> {
             tree,
             disk,
         })
+    }
+
+    pub(super) fn link_libraries(
+        &self,
+        whole: &RootSource<'_>,
+        tree: &mut Initrd,
+    ) -> Result<(), ArtifactError> {
+        if let (RootSource::Packages(names, artifact), 3..) = (whole, self.plan.model) {
+            let root = packages::wanted(self.store, names, artifact)?.path;
+            for (link, target) in missing_library_links(&root) {
+                let link = tree.resolve(&link);
+                if !tree.contains(&link) {
+                    tree.symlink(link, target)?;
+                }
+            }
+        }
+        Ok(())
     }
 
     fn add_trees(&self, tree: &mut Initrd, added: &[AddedTree<'_>]) -> Result<(), ArtifactError> {

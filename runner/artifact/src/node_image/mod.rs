@@ -358,6 +358,7 @@ impl<'a> ImageBuilder<'a> {
         let programs: Vec<AddedFile> = guests.iter().filter_map(binary).collect();
         let added = self.large_additions(files.chain(&node.files).chain(&programs), user)?;
         let mut base = self.base(node, &whole, &added, choice, kernel)?;
+        self.link_libraries(&whole, &mut base.tree)?;
         let has_shell = matches!(
             whole,
             RootSource::Tree(_) | RootSource::Packages(..) | RootSource::Image(..)
