@@ -1,7 +1,7 @@
 //! Running a program in a guest from the host, for the debugger and for collecting files.
 //!
 //! These programs are never part of a run: the caller either restores a snapshot afterwards or runs
-//! them after the run's end.
+//! them after the run's end. Unlike the debugger's injected system calls, they also work on KVM.
 
 use std::borrow::Cow;
 

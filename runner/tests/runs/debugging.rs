@@ -350,7 +350,12 @@ fn disks_lists_the_files_that_a_power_loss_would_change() {
         r#"scenario "test" schema=1 {
     kernel "tiny"
     guest "writer" { packages "busybox"; command "/run.sh"; file "/run.sh" from="run.sh" mode="0755"; }
-    node "a" { guest "writer"; memory "64MiB"; disk "data" size="16MiB" filesystem="ext4" mount="/data"; }
+    node "a" {
+        guest "writer"
+        memory "64MiB"
+        disk "data" size="16MiB" filesystem="ext4" mount="/data"
+        disk "raw" size="1MiB"
+    }
     ready console="it is written" within="10s"
     run duration="100ms"
 }"#,
@@ -359,6 +364,7 @@ fn disks_lists_the_files_that_a_power_loss_would_change() {
 echo old > /data/changed; echo old > /data/same; sync
 dd if=/dev/zero of=/data/changed bs=4096 count=1 oflag=direct conv=notrunc
 echo new > /data/unwritten
+rm -f /bin/sync /usr/bin/sync $(which -a sync)
 echo it is written
 exec sleep 1000
 ";
@@ -372,6 +378,7 @@ exec sleep 1000
         "/unwritten": "gone",
     });
     assert_eq!(losses[0]["files"], lost, "{losses}");
+    assert_eq!([&losses[0]["memory"], &losses[1]["memory"]], [true, false]);
 }
 
 #[test]

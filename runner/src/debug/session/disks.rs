@@ -6,15 +6,18 @@
 //! durable now.
 
 use std::collections::BTreeMap;
-use std::error::Error;
 use std::fmt::Write;
+use std::io;
+use std::path::PathBuf;
 
 use chaosrun_chance::Chance;
 use chaosrun_vmm::disk::VirtualDisk;
 use chaosrun_vmm::tape::Tape;
-use ext4_view::{Ext4, Ext4Error, Ext4Read, PathBuf};
 use serde::Serialize;
+use syscalls::Sysno;
 
+use super::guest_calls::GuestCaller;
+use super::node_files::{NodeFileSystem, OfflineDisk};
 use super::threads::QUERY_TIMEOUT_NS;
 use super::{DebugError, DebugOutput, DebugSession};
 use crate::guest_exec::{encode_request, run};
@@ -38,7 +41,8 @@ struct DiskLoss {
     /// The files that would change, by path. `None` if they were not compared, as on a disk without
     /// ext4.
     files: Option<BTreeMap<String, FileChange>>,
-    /// Whether `sync` succeeded in the guest, so that `files` also covers its page cache.
+    /// Whether `sync` succeeded in the guest and all files were compared, so that `files` also covers its
+    /// page cache.
     memory: bool,
 }
 
@@ -75,7 +79,12 @@ impl DebugSession<'_> {
         let command = encode_request(&["sync".to_owned()]);
         Ok(self.timeline.with_scratch_world(|world| {
             let output = run(world, index, command, QUERY_TIMEOUT_NS, &|_| false)?;
-            let done = output.exit_code() == Some(0);
+            // The program comes first, because no call can be injected on KVM.
+            let done = match output.failed_to_start() {
+                true => GuestCaller::spawn(world, index)
+                    .is_ok_and(|mut it| it.call(Sysno::sync, &[]).is_ok()),
+                false => output.exit_code() == Some(0),
+            };
             let disks = world.inspect(index, |machine| machine.disks().to_vec())?;
             Ok(disks.filter(|_| done))
         })?)
@@ -129,68 +138,58 @@ impl DiskLoss {
 /// Computes a disk's loss. `written` is the same disk after `sync`.
 fn loss(disk: &VirtualDisk, written: Option<&VirtualDisk>) -> DiskLoss {
     let ranges = disk.unflushed();
+    let compared = match written {
+        None if ranges.is_empty() => None,
+        _ => changes(disk, written.unwrap_or(disk)).ok(),
+    };
+    let (files, is_complete) = compared.unzip();
     DiskLoss {
         disk: disk.serial().to_owned(),
         bytes: ranges.iter().map(|(_, length)| length).sum(),
-        files: match written {
-            None if ranges.is_empty() => None,
-            _ => changes(disk, written.unwrap_or(disk)).ok(),
-        },
-        memory: written.is_some(),
+        files,
+        memory: written.is_some() && is_complete == Some(true),
         places: ranges,
     }
 }
 
-/// Lets the ext4 reader read a copy of a disk.
-pub(super) struct DiskReader(pub VirtualDisk);
-
-impl Ext4Read for DiskReader {
-    fn read(&mut self, from: u64, into: &mut [u8]) -> Result<(), Box<dyn Error + Send + Sync>> {
-        match from.checked_add(into.len() as u64) {
-            Some(end) if end <= self.0.size() => {
-                self.0.peek(from, into);
-                Ok(())
-            }
-            _ => Err("read beyond the end of the disk".into()),
-        }
-    }
-}
-
-/// The files that differ between `disk` after a power loss and `now`. Both are read as after a
-/// mount, with the journal replayed.
+/// The files that differ between `disk` after a power loss and `now`, and whether all were compared. Both
+/// are read as after a mount, with the journal replayed.
 ///
 /// # Errors
 /// The disk has no ext4 file system, or a damaged one.
 fn changes(
     disk: &VirtualDisk,
     now: &VirtualDisk,
-) -> Result<BTreeMap<String, FileChange>, Ext4Error> {
+) -> io::Result<(BTreeMap<String, FileChange>, bool)> {
     let mut durable = disk.clone();
     durable.power_loss(Chance::NEVER, &mut Tape::new(0).stream("power"));
-    let now = Ext4::load(Box::new(DiskReader(now.clone())))?;
-    let then = Ext4::load(Box::new(DiskReader(durable)))?;
-    let (files_now, files_then) = (files(&now), files(&then));
-    let (mut changes, mut budget) = (BTreeMap::new(), BYTES_MAX);
+    let (mut now, mut then) = (OfflineDisk::open(now.clone())?, OfflineDisk::open(durable)?);
+    let ((files_now, is_all_now), (files_then, is_all_then)) = (files(&mut now), files(&mut then));
+    let (mut changes, mut budget, mut is_complete) =
+        (BTreeMap::new(), BYTES_MAX, is_all_now && is_all_then);
     for (path, length) in &files_now {
         let change = match files_then.get(path) {
             None => Some(FileChange::Gone),
-            Some(before) if *length.max(before) > budget => None,
+            Some(before) if *length.max(before) > budget => {
+                is_complete = false;
+                None
+            }
             Some(before) => {
                 budget -= length.max(before);
-                let bytes = count_differing(&now.read(path.as_str())?, &then.read(path.as_str())?);
+                let bytes = count_differing(&now.read(path)?, &then.read(path)?);
                 (bytes > 0 || length != before).then_some(FileChange::Older {
                     bytes,
                     length: *before,
                 })
             }
         };
-        changes.extend(change.map(|change| (path.clone(), change)));
+        changes.extend(change.map(|change| (path.display().to_string(), change)));
     }
     let back = files_then
         .into_keys()
         .filter(|path| !files_now.contains_key(path));
-    changes.extend(back.map(|path| (path, FileChange::Back)));
-    Ok(changes)
+    changes.extend(back.map(|path| (path.display().to_string(), FileChange::Back)));
+    Ok((changes, is_complete))
 }
 
 /// Counts the bytes that differ, up to the length of the shorter slice.
@@ -198,32 +197,27 @@ fn count_differing(a: &[u8], b: &[u8]) -> u64 {
     a.iter().zip(b).filter(|(a, b)| a != b).count() as u64
 }
 
-/// The regular files of a file system, with their sizes. Damaged entries are skipped.
-fn files(system: &Ext4) -> BTreeMap<String, u64> {
-    let mut files = BTreeMap::new();
-    let mut dirs = vec![PathBuf::new("/")];
+/// The regular files of a file system with their sizes, and whether those are all. Damaged entries are
+/// skipped.
+fn files(system: &mut dyn NodeFileSystem) -> (BTreeMap<PathBuf, u64>, bool) {
+    let (mut files, mut pending, mut is_intact) = (BTreeMap::new(), vec![PathBuf::from("/")], true);
     // A damaged directory may contain itself.
-    let mut left = FILES_MAX;
-    while let Some(dir) = dirs.pop()
-        && left > 0
-    {
-        left -= 1;
-        let Ok(entries) = system.read_dir(&dir) else {
-            continue;
-        };
-        for entry in entries.flatten() {
-            let name = entry.file_name();
-            if name == "." || name == ".." || files.len() >= FILES_MAX {
-                continue;
-            }
-            match entry.metadata() {
-                Ok(metadata) if metadata.is_dir() => dirs.push(entry.path()),
-                Ok(metadata) if metadata.file_type().is_regular_file() => {
-                    files.insert(entry.path().display().to_string(), metadata.len());
-                }
-                _ => {}
-            }
+    let mut dirs_left = FILES_MAX;
+    while let Some(path) = pending.pop() {
+        if dirs_left == 0 || files.len() == FILES_MAX {
+            return (files, false);
         }
+        let visited = system.status(&path, false).and_then(|(mode, bytes)| {
+            if mode & libc::S_IFMT == libc::S_IFDIR {
+                dirs_left -= 1;
+                pending.extend(system.children(&path)?);
+                pending.truncate(2 * FILES_MAX + 1);
+            } else if mode & libc::S_IFMT == libc::S_IFREG {
+                files.insert(path, bytes);
+            }
+            Ok(())
+        });
+        is_intact &= visited.is_ok() && pending.len() <= 2 * FILES_MAX;
     }
-    files
+    (files, is_intact)
 }

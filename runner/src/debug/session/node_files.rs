@@ -1,5 +1,6 @@
 //! Listing and copying a node's files: through its kernel if it is up, and from its ext4 disks otherwise.
 
+use std::error::Error;
 use std::ffi::OsStr;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
@@ -7,11 +8,10 @@ use std::path::{Path, PathBuf};
 
 use chaosrun_vmm::disk::VirtualDisk;
 use chaosrun_vmm::world::PowerState;
-use ext4_view::Ext4;
+use ext4_view::{Ext4, Ext4Read};
 use serde_json::json;
 use syscalls::Sysno;
 
-use super::disks::DiskReader;
 use super::guest_calls::GuestCaller;
 use super::threads::QUERY_TIMEOUT_NS;
 use super::{DebugError, DebugOutput, DebugSession};
@@ -108,8 +108,23 @@ impl NodeFileSystem for GuestCaller<'_> {
     }
 }
 
-/// The disk of a node that is down, as it would be after mounting it.
-struct OfflineDisk {
+/// Lets the ext4 reader read a copy of a disk.
+struct DiskReader(VirtualDisk);
+
+impl Ext4Read for DiskReader {
+    fn read(&mut self, from: u64, into: &mut [u8]) -> Result<(), Box<dyn Error + Send + Sync>> {
+        match from.checked_add(into.len() as u64) {
+            Some(end) if end <= self.0.size() => {
+                self.0.peek(from, into);
+                Ok(())
+            }
+            _ => Err("read beyond the end of the disk".into()),
+        }
+    }
+}
+
+/// An ext4 disk, as it would be after mounting it.
+pub(super) struct OfflineDisk {
     system: Ext4,
     mount: PathBuf,
     /// The directory on the disk that appears at the mount point.
@@ -117,6 +132,15 @@ struct OfflineDisk {
 }
 
 impl OfflineDisk {
+    /// Opens a disk as if it were mounted at `/`.
+    pub fn open(disk: VirtualDisk) -> io::Result<Self> {
+        Ok(Self {
+            system: Ext4::load(Box::new(DiskReader(disk))).map_err(io::Error::other)?,
+            mount: "/".into(),
+            top: Path::new("/"),
+        })
+    }
+
     fn containing(path: &Path, specs: &[DiskSpec], disks: Vec<VirtualDisk>) -> io::Result<Self> {
         let mounts = specs
             .iter()
@@ -139,7 +163,7 @@ impl OfflineDisk {
                 },
             ));
         };
-        let system = Ext4::load(Box::new(DiskReader(disk))).map_err(|error| {
+        let Self { system, .. } = Self::open(disk).map_err(|error| {
             io::Error::other(format!(
                 "the node is down, and `{}` is not readable as ext4: {error}",
                 spec.name
