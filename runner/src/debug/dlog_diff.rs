@@ -9,15 +9,7 @@ const MAX_DIFFERENCES: usize = 8;
 
 /// Formats the preceding records, the two that differ, and their differing fields.
 pub(crate) fn describe(divergence: &DlogDivergence) -> String {
-    let mut text = format!("record {}: {}\n", divergence.index, divergence.what);
-    for record in &divergence.context {
-        text += &format!("  {record}\n");
-    }
-    for (sign, record) in [('-', &divergence.left), ('+', &divergence.right)] {
-        if let Some(record) = record {
-            text += &format!("{sign} {record}\n");
-        }
-    }
+    let mut text = divergence.to_string();
     let (Some(left), Some(right)) = (&divergence.left, &divergence.right) else {
         return text;
     };
