@@ -1,6 +1,6 @@
 //! The `chaosrun findings` command.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::builder::NonEmptyStringValueParser;
 
@@ -60,9 +60,18 @@ fn render<T: serde::Serialize>(findings: &[T], json: bool, describe: fn(&T) -> S
 
 fn describe_listed(ListedFinding { directory, finding }: &ListedFinding) -> String {
     let faults = counted(finding.faults.steps.len() as u64, "fault", "faults");
+    let is_earlier = Path::new(directory)
+        .parent()
+        .and_then(Path::file_name)
+        .is_some_and(|name| name.to_string_lossy().starts_with("earlier-"));
+    let age = if is_earlier {
+        " (from an earlier search)"
+    } else {
+        ""
+    };
     let [directory, property, summary] =
         [directory, &finding.property, &finding.summary].map(|text| short_line(text));
-    format!("{directory}  `{property}` after {faults}\n    {summary}\n")
+    format!("{directory}  `{property}` after {faults}{age}\n    {summary}\n")
 }
 
 fn describe(finding: &StoredFinding) -> String {

@@ -37,7 +37,7 @@ pub(crate) enum TestedProgram {
     },
 }
 
-/// Where the programs that commands name come from. Those given by path always come from the host.
+/// Where the programs that commands name come from. A relative path always names a file of the host.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) enum ProgramSource {
     Host,
@@ -131,8 +131,7 @@ impl CrashTest {
         if let Ok(json) = serde_json::to_vec(&self) {
             fs::write(input.join(OPTIONS), json).map_err(CrashTestError::at(input))?;
         }
-        let mut programs =
-            ProgramCollector::new(&root, matches!(self.source, ProgramSource::Host), &self.env)?;
+        let mut programs = ProgramCollector::new(&root, &self.source, &self.env)?;
         for path in &self.files {
             programs.add_file(path)?;
         }

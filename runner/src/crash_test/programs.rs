@@ -1,12 +1,12 @@
 //! Finds the programs that shell commands use, by looking each word up on the host.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
+use std::{fs, io};
 
 use super::root::{StagedRoot, start_of};
-use super::{CrashTestError, node, python, versions};
+use super::{CrashTestError, ProgramSource, node, python, versions};
 
 /// The directory of links to the programs that were found in the host's `PATH`.
 const LINKS: &str = "/chaosrun-bin";
@@ -32,6 +32,8 @@ pub(super) struct ProgramCollector {
     root: StagedRoot,
     /// Whether programs are looked up in the host's `PATH`.
     uses_host: bool,
+    /// The directories in which an absolute path names a file of the packages or the image.
+    guest_dirs: &'static [&'static str],
     env: BTreeMap<String, String>,
     own_files: BTreeSet<PathBuf>,
     /// The words that have been looked up, and the scripts that have been read.
@@ -69,8 +71,19 @@ fn find_in_path(name: &str) -> Option<PathBuf> {
 fn own_program(word: &str) -> Option<PathBuf> {
     let path = Path::new(word);
     let is_script = path.is_file() && has_extension(path, &SCRIPT_EXTENSIONS);
-    (is_script || word.contains('/') && is_executable(path))
-        .then(|| std::path::absolute(path).ok())?
+    (is_script || word.contains('/') && is_executable(path)).then(|| absolute(path).ok())?
+}
+
+/// An absolute path without `..`. Links after the last `..` stay, since a program may depend on its name.
+fn absolute(path: &Path) -> io::Result<PathBuf> {
+    let mut resolved = PathBuf::new();
+    for component in std::path::absolute(path)?.components() {
+        resolved.push(component);
+        if component == Component::ParentDir {
+            resolved = resolved.canonicalize()?;
+        }
+    }
+    Ok(resolved)
 }
 
 /// `path` as a part of a shell word, whichever quotes are open after `before`. Within the argument of
@@ -98,12 +111,18 @@ fn quoted(path: &str, before: &str) -> String {
 impl ProgramCollector {
     pub fn new(
         root: &Path,
-        uses_host: bool,
+        source: &ProgramSource,
         env: &[(String, String)],
     ) -> Result<Self, CrashTestError> {
+        let uses_host = matches!(source, ProgramSource::Host);
         let mut collector = Self {
             root: StagedRoot::new(root)?,
             uses_host,
+            guest_dirs: match source {
+                ProgramSource::Host => &[],
+                ProgramSource::Packages(_) => &["/bin", "/etc", "/lib", "/lib64", "/sbin", "/usr"],
+                ProgramSource::Image(_) => &["/"],
+            },
             env: env.iter().cloned().collect(),
             own_files: BTreeSet::new(),
             seen: BTreeSet::new(),
@@ -125,7 +144,7 @@ impl ProgramCollector {
     pub fn add_file(&mut self, path: &Path) -> Result<(), CrashTestError> {
         let path = path
             .metadata()
-            .and_then(|_| std::path::absolute(path))
+            .and_then(|_| absolute(path))
             .map_err(CrashTestError::at(path))?;
         self.own_files.insert(path.clone());
         self.add_program(&path, true)
@@ -167,7 +186,7 @@ impl ProgramCollector {
         {
             words.insert(0, "python3".to_owned());
         }
-        let is_own = words[0].contains('/') && (self.uses_host || !words[0].starts_with('/'));
+        let is_own = words[0].contains('/') && self.is_on_host(&words[0]);
         if is_own && !is_executable(Path::new(&words[0]))
             || !is_own && self.uses_host && find_in_path(&words[0]).is_none()
         {
@@ -198,9 +217,16 @@ impl ProgramCollector {
         );
     }
 
+    fn is_on_host(&self, path: &str) -> bool {
+        !self
+            .guest_dirs
+            .iter()
+            .any(|dir| Path::new(path).starts_with(dir))
+    }
+
     /// Adds the program that a word of the user's may name. Returns its path, if the word is one.
     fn add_word(&mut self, word: &str) -> Result<Option<String>, CrashTestError> {
-        match own_program(word).filter(|_| self.uses_host || !word.starts_with('/')) {
+        match own_program(word).filter(|_| self.is_on_host(word)) {
             Some(path) => self
                 .add_file(&path)
                 .map(|()| Some(path.to_string_lossy().into_owned())),

@@ -172,7 +172,24 @@ fn client_step(spec: &WorkloadSpec) -> TriageStep {
     TriageStep::new(text, String::from_iter(requests))
 }
 
-/// The short text files that the scenario adds for a server, as its first node has them.
+/// The absolute paths in a store's commands, apart from its data and the system's files.
+fn named_scripts(settings: &Value) -> Vec<String> {
+    let commands = ["setup", "run", "check"].map(|key| shlex::split(settings[key].as_str()?));
+    let adapter = serde_json::from_value::<Vec<String>>(settings["adapter"].clone()).ok();
+    let words = commands.into_iter().chain([adapter]).flatten().flatten();
+    let data = settings["directory"].as_str().unwrap_or("/data");
+    let others = [
+        data, "/bin", "/dev", "/etc", "/proc", "/sbin", "/sys", "/usr",
+    ];
+    words
+        .map(|word| word.trim_end_matches(';').to_owned())
+        .filter(|word| {
+            word.starts_with('/') && !others.iter().any(|dir| Path::new(word).starts_with(dir))
+        })
+        .collect()
+}
+
+/// The short text files that the scenario adds for a server or a store, as its first node has them.
 fn file_steps(
     plan: &Plan,
     node: &NodeSpec,
@@ -185,27 +202,35 @@ fn file_steps(
         .into_iter()
         .flat_map(|guest| &guest.files)
         .chain(&node.files);
-    let mut files = files
+    let paths = files
         .filter(|file| {
             matches!(
                 file.content,
                 FileContent::Text(_) | FileContent::Artifact(_)
             )
         })
-        .peekable();
+        .map(|file| file.path.clone());
+    let mut paths = Vec::from_iter(paths);
+    let settings = store_settings(plan, &process.guest).unwrap_or_default();
+    for script in named_scripts(&settings) {
+        paths.extend((!paths.contains(&script)).then_some(script));
+    }
     let ready_ns = session.outcome().ready_ns.unwrap_or(0);
-    if store_settings(plan, &process.guest).is_some()
-        || files.peek().is_none()
-        || session.seek_to(ready_ns).is_err()
-    {
+    if paths.is_empty() || session.seek_to(ready_ns).is_err() {
         return Vec::new();
     }
-    let steps = files.take(MAX_FILES).filter_map(|file| {
-        let text = session.read_text(&node.name, Path::new(&file.path), MAX_FILE_BYTES)?;
-        Some(TriageStep::new(
-            format!("Create {}, here as on {}.", file.path, node.name),
-            text,
-        ))
+    let root = settings["chroot"].as_str().unwrap_or_default();
+    let place = match settings.is_null() {
+        true => format!(", here as on {}", node.name),
+        false => String::new(),
+    };
+    let steps = paths.iter().take(MAX_FILES).filter_map(|path| {
+        let text = session.read_text(
+            &node.name,
+            Path::new(&format!("{root}{path}")),
+            MAX_FILE_BYTES,
+        )?;
+        Some(TriageStep::new(format!("Create {path}{place}."), text))
     });
     steps.collect()
 }

@@ -1,0 +1,230 @@
+//! Which of the host's programs a crash test copies, and when.
+
+use super::*;
+
+#[test]
+fn the_printed_scenario_is_valid_and_has_the_programs_that_scripts_name() {
+    let project = Project::new("");
+    let directory = project.path("a b");
+    fs::create_dir(&directory).unwrap();
+    add_script(
+        &project,
+        "a b/save.sh",
+        "#!/bin/sh\n# sort\nmv new state && \"$(dirname \"$0\")/other.sh\"\n",
+    );
+    add_script(&project, "a b/other.sh", "#!/bin/sh\ncmp a b\n");
+    fs::write(directory.join("state"), "from a run on the host").unwrap();
+    let run = r#"./save.sh; sh -c './save.sh {node}'; "./save.sh"; cat ./state"#;
+    let mut command = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
+    command.current_dir(&directory).args([
+        "crash-test",
+        "--run",
+        run,
+        "--check",
+        "true",
+        "--print",
+    ]);
+    let text = String::from_utf8(command.output().unwrap().stdout).unwrap();
+    let script = directory
+        .canonicalize()
+        .unwrap()
+        .join("save.sh")
+        .display()
+        .to_string();
+    add_script(&project, "a b/save.sh", "#!/bin/sh\necho $0 $1\n");
+    let scenario: kdl::KdlDocument = text.parse().unwrap();
+    let workload = scenario.nodes()[0]
+        .children()
+        .unwrap()
+        .get("workload")
+        .unwrap();
+    let run = workload
+        .children()
+        .unwrap()
+        .get_arg("run")
+        .unwrap()
+        .as_string()
+        .unwrap();
+    let output = Command::new("sh")
+        .args(["-c", run])
+        .current_dir(project.path(""))
+        .output()
+        .unwrap();
+    assert_eq!(
+        String::from_utf8(output.stdout).unwrap(),
+        format!("{script}\n{script} {{node}}\n{script}\n")
+    );
+    assert!(text.contains("; cat ./state"), "{text}");
+    let has = |name: &str| {
+        directory
+            .join("chaosrun-out/crash-test/input/root")
+            .join("chaosrun-bin")
+            .join(name)
+            .is_symlink()
+    };
+    assert_eq!(
+        ["cat", "mv", "cmp", "sort"].map(has),
+        [true, true, true, false]
+    );
+    fs::write(directory.join("printed.kdl"), text).unwrap();
+    chaosrun(&project, &["list", "a b/printed.kdl"]).expect(PASSED, &["ext4-writeback", "btrfs"]);
+}
+
+#[test]
+fn the_modules_that_scripts_import_are_copied_and_their_versions_named() {
+    let project = Project::new("");
+    let manifest =
+        |name: &str, rest: &str| format!(r#"{{"name":"{name}","version":"1.2.3"{rest}}}"#);
+    for (name, text) in [
+        (
+            "save.mjs",
+            "import 'node:fs'; import { a } from \"./near\";".to_owned(),
+        ),
+        ("near.js", "require('@own/store/lib')".to_owned()),
+        (
+            "node_modules/@own/store/package.json",
+            manifest("@own/store", r#","dependencies":{"needed":"1"}"#),
+        ),
+        ("node_modules/needed/package.json", manifest("needed", "")),
+        ("node_modules/unused/package.json", manifest("unused", "")),
+        (
+            "bin/tool",
+            "#!/usr/bin/env python3\nimport toollib\n".to_owned(),
+        ),
+        ("site/toollib.py", String::new()),
+    ] {
+        fs::create_dir_all(project.path(name).parent().unwrap()).unwrap();
+        add_script(&project, name, &text);
+    }
+    let path = format!(
+        "{}:{}",
+        project.path("bin").display(),
+        std::env::var("PATH").unwrap()
+    );
+    let output = Command::new(env!("CARGO_BIN_EXE_chaosrun"))
+        .current_dir(project.path(""))
+        .envs([("PATH", path.into()), ("PYTHONPATH", project.path("site"))])
+        .args([
+            "crash-test",
+            "--run",
+            "./save.mjs; tool",
+            "--check",
+            "true",
+            "--print",
+        ])
+        .output();
+    let text = String::from_utf8(output.unwrap().stdout).unwrap();
+    assert!(
+        text.contains("description \"A crash test of @own/store 1.2.3.\""),
+        "{text}"
+    );
+    let own = project.path("").canonicalize().unwrap();
+    let copy = project
+        .path("chaosrun-out/crash-test/input/root")
+        .join(own.strip_prefix("/").unwrap());
+    let names = [
+        "near.js",
+        "node_modules/needed",
+        "site/toollib.py",
+        "node_modules/unused",
+    ];
+    assert_eq!(
+        names.map(|name| copy.join(name).exists()),
+        [true, true, true, false]
+    );
+    let packaged = [
+        "--packages",
+        "nodejs",
+        "--run",
+        "node save.mjs",
+        "--check",
+        "true",
+        "--print",
+    ];
+    let file = |name| format!("file \"{}\"", own.join(name).display());
+    crash_test(&project, &packaged).expect(PASSED, &[&file("near.js"), &file("node_modules")]);
+}
+
+#[test]
+fn the_crates_in_an_adapter_are_named_with_their_versions() {
+    let project = Project::new("");
+    let locked =
+        |name| format!("[[package]]\nname = '{name}'\nversion = '1.2.3'\nsource = 'registry'\n");
+    let own = "[[package]]\nname = 'own'\nversion = '0.1.0'\ndependencies = ['store', 'unused']\n";
+    fs::write(
+        project.path("Cargo.lock"),
+        ["store", "unused", "indirect"].map(locked).concat() + own,
+    )
+    .unwrap();
+    fs::create_dir_all(project.path("target/release")).unwrap();
+    add_script(
+        &project,
+        "target/release/own",
+        "/store-1.2.3/src/lib.rs /indirect-1.2.3/src/lib.rs",
+    );
+    crash_test(&project, &["--adapter", "target/release/own", "--print"])
+        .expect(PASSED, &["description \"A crash test of store 1.2.3.\""]);
+}
+
+#[test]
+#[ignore = "merge: boots two images of the host's programs"]
+fn check_fix_uses_the_changed_program() {
+    let project = Project::new("");
+    add_script(&project, "save", "#!/bin/sh\necho 1 > counter\n");
+    let options = [
+        "--setup=echo 0 > counter",
+        "--run=./save",
+        "--check=grep . counter",
+        "--faults=process-kill",
+        "--out=out",
+    ];
+    crash_test(&project, &options).expect(PROPERTY_FAILED, &[]);
+    chaosrun(&project, &["triage", "out/findings/001"])
+        .expect(PASSED, &["/save. ```text #!/bin/sh echo 1 > counter ```"]);
+    let check = ["check-fix", "out/findings/001"];
+    chaosrun(&project, &check).expect(PROPERTY_FAILED, &[]);
+    add_script(
+        &project,
+        "save",
+        "#!/bin/sh\necho 1 > new && mv new counter\n",
+    );
+    chaosrun(&project, &[check[0], check[1], "--no-build"]).expect(USAGE, &["forbids copying"]);
+    chaosrun(&project, &check).expect(PASSED, &[]);
+
+    fs::rename(project.path("out/findings"), project.path("out/earlier-1")).unwrap();
+    add_script(&project, "save", "#!/bin/sh\necho 1 > counter\n");
+    let check = [
+        "check-fix",
+        "out/earlier-1/001",
+        "--scenario=out/earlier-1/001/scenario.kdl",
+    ];
+    chaosrun(&project, &check).expect(PROPERTY_FAILED, &[]);
+    chaosrun(&project, &["findings", "out"]).expect(PASSED, &["(from an earlier search)"]);
+    add_script(
+        &project,
+        "save",
+        "#!/bin/sh\necho 1 > new && mv new counter\n",
+    );
+    chaosrun(&project, &check[..2]).expect(PASSED, &[]);
+}
+
+#[test]
+fn scripts_are_added_to_packages_however_their_paths_are_written() {
+    let project = Project::new("");
+    fs::create_dir(project.path("other")).unwrap();
+    add_script(&project, "save.sh", "#!/bin/sh\n");
+    let script = project.path("save.sh").canonicalize().unwrap();
+    let script = script.to_str().unwrap();
+    for run in ["./save.sh", "other/../save.sh", script] {
+        let options = [
+            "--packages=dash",
+            "--run",
+            run,
+            "--check=/bin/true",
+            "--print",
+        ];
+        let result = crash_test(&project, &options);
+        result.expect(PASSED, &[&format!("file \"{script}\"")]);
+        assert!(!result.text.contains("file \"/bin"), "{}", result.text);
+    }
+}
