@@ -4,6 +4,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use super::progress::say;
 use super::run::CommonRunArgs;
 use super::{Exit, Failure, units};
 use crate::campaign::MinimizeOptions;
@@ -43,6 +44,15 @@ impl MinimizeArgs {
         let mut options = self.options.run_options();
         options.time_budget = self.time_budget.map(Duration::from_nanos);
         let results = campaign.minimize(&self.recording, &minimize, &options)?;
-        self.options.publish_results(results)
+        let exit = self.options.publish_results(results)?;
+        if exit == Exit::PropertyFailed {
+            let saved = minimize.keep.filter(|file| file.exists());
+            let saved = saved.map(|file| format!(" It is saved as {}.", file.display()));
+            say(&format!(
+                "chaosrun: the minimized scenario still fails, as it should.{}",
+                saved.unwrap_or_default()
+            ));
+        }
+        Ok(exit)
     }
 }

@@ -32,7 +32,7 @@ pub struct Finding {
     pub faults: FaultSchedule,
     /// A one-line shell command that reproduces the failure.
     pub replay_command: String,
-    /// The path of a recording of the failure, relative to the report.
+    /// The path of a separate recording of the failure. That of its run is among the report's attachments.
     pub recording: Option<String>,
     /// The state hash at the failure.
     pub state_hash: Option<String>,

@@ -171,7 +171,11 @@ impl std::fmt::Display for ExhaustiveSummary {
         )?;
         out.write_str(&counted(self.crash_states, "crash state", "crash states"))?;
         if self.errors > 0 {
-            write!(out, ", {}", counted(self.errors, "error", "errors"))?;
+            write!(
+                out,
+                ", {}",
+                counted(self.errors, "injected error", "injected errors")
+            )?;
         }
         match self.left {
             0 => Ok(()),

@@ -177,6 +177,10 @@ impl InjectedFault {
 /// The system call at which a fault struck, as a clause.
 fn trigger(call: &Value) -> Option<String> {
     let (program, syscall) = (call["program"].as_str()?, call["syscall"].as_str()?);
+    // The driver of a store makes this call only to offer a place for a fault.
+    if program == chaosrun_language::plan::workload::IDLE_PROGRAM {
+        return Some(", while no work was in progress".to_owned());
+    }
     let when = match call["phase"].as_str() {
         Some("before") => "just before",
         Some(_) => "just after",
@@ -223,6 +227,11 @@ mod tests {
         let call = json!({
             "node": "db", "syscall": "fsync", "phase": "after", "program": "pg", "file": "/wal",
         });
+        let idle = json!({ "syscall": "unlink", "program": "chaosrun-idle" });
+        assert_eq!(
+            kill.clone().with("call", idle).in_words(None),
+            "db was killed for 1.7 s, while no work was in progress"
+        );
         let aimed = kill.with("process", "pg").with("call", call).in_words(None);
         assert_eq!(
             aimed,

@@ -54,7 +54,12 @@ pub(super) fn finding(
     }
     out.push('\n');
     source_locations(out, report, finding, style);
-    for one in &finding.evidence {
+    // The signature already shows the symptom.
+    for one in finding
+        .evidence
+        .iter()
+        .filter(|one| one.label != "anomaly" || one.text != finding.signature.symptom)
+    {
         evidence(out, one, MAX_EVIDENCE_LINES, style);
     }
     events(out, finding, report.run.ready_ns, style);
