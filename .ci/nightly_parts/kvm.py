@@ -64,4 +64,7 @@ def repetition() -> None:
 
 def raft() -> None:
     program, folder = prepare()
-    emulated_host.execute(folder, f"{program} {RAFT} --engine kvm {PATIENCE} --out raft", shift=None)
+    # Under emulation, the run takes about as long as the default limit allows.
+    slow = f'scenario "raft" schema=1 {{ include "{RAFT}"; run wall-limit="1h"; }}'
+    (folder / "raft.kdl").write_text(slow)
+    emulated_host.execute(folder, f"{program} raft.kdl --engine kvm {PATIENCE} --out raft", shift=None)
