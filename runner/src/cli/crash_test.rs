@@ -204,7 +204,18 @@ impl CrashTestArgs {
         let results = campaign.run(&scenarios, &options)?;
         require_success_without_faults(&results)?;
         let total = total(&results, scenarios.len());
+        let mut findings = results
+            .document
+            .reports
+            .iter()
+            .flat_map(|report| &report.findings);
+        let has_timed_out = findings.any(|it| it.summary.contains("did not exit within"));
         let exit = self.options.publish_results(results);
+        if has_timed_out {
+            say(
+                "chaosrun: if the program only waits, as for a stale lock to expire, raise `--timeout`",
+            );
+        }
         say(&format!("chaosrun: {total}"));
         exit
     }

@@ -29,6 +29,7 @@ use super::recovery::{self, RecoveryChecker};
 use super::replication::{self, ReplicationChecker};
 use super::services::ServicesChecker;
 use super::sometimes::SometimesChecker;
+use super::store::give_up::StoreAssertions;
 use super::subject::{AssertionTracker, CheckSubject};
 use super::suite::SuiteChecker;
 use super::symptom::LastWords;
@@ -347,10 +348,11 @@ fn implicit_assertions(plan: &Plan) -> Option<Box<dyn Checker>> {
     };
     let decided: Vec<String> = checks().filter_map(message).collect();
     let names = plan.properties.iter().map(|property| property.name.clone());
-    Some(Box::new(AssertionsChecker::for_violations_only(
-        &decided,
-        names.collect(),
-    )))
+    let checker = AssertionsChecker::for_violations_only(&decided, names.collect());
+    Some(match plan.ends_with_workload() {
+        true => Box::new(StoreAssertions::new(checker)),
+        false => Box::new(checker),
+    })
 }
 
 /// Builds the checker of one property. The match has no wildcard, so that a new kind of check does

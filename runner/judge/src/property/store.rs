@@ -4,6 +4,7 @@
 //! attempt. It passes once the store has been verified after the last fault.
 
 mod contents;
+pub(super) mod give_up;
 #[cfg(test)]
 mod tests;
 

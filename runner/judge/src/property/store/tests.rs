@@ -4,6 +4,8 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::outcome::Verdict;
+use crate::property::assertions::AssertionsChecker;
+use crate::property::observation::{AssertionHit, AssertionKind, AssertionSite};
 
 fn write(id: u64, changes: Value) -> Value {
     json!({"step": "write", "id": id, "changes": changes})
@@ -200,5 +202,48 @@ fn the_cause_is_the_line_with_the_error() {
             with_cause("it exited".to_owned(), output),
             format!("it exited: {cause}")
         );
+    }
+}
+
+#[test]
+fn only_an_unreachable_assertion_in_the_attempt_of_an_io_error_is_excused() {
+    for (class, next_step, kind, fails) in [
+        ("disk", "write", AssertionKind::Unreachable, false),
+        ("disk", "start", AssertionKind::Unreachable, true),
+        ("disk", "write", AssertionKind::Always, true),
+        ("process", "write", AssertionKind::Unreachable, true),
+    ] {
+        let inner = AssertionsChecker::for_violations_only(&[], Default::default());
+        let mut checker = give_up::StoreAssertions::new(inner);
+        let site = AssertionSite {
+            message: "gives up".into(),
+            kind,
+            location: None,
+        };
+        for kind in [
+            ObservationKind::FaultBegan {
+                id: 1,
+                class: class.into(),
+                nodes: Vec::new(),
+            },
+            ObservationKind::Event {
+                name: STORE_EVENT.into(),
+                details: step(next_step),
+            },
+            ObservationKind::Assert(AssertionHit {
+                site,
+                condition: false,
+                details: Value::Null,
+            }),
+        ] {
+            checker.observe(&Observation {
+                seq: 0,
+                time_ns: 0,
+                node: Some("db"),
+                pid: None,
+                kind,
+            });
+        }
+        assert_eq!(checker.has_failed(), fails, "{class} {next_step} {kind:?}");
     }
 }
