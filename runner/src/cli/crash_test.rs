@@ -202,7 +202,7 @@ impl CrashTestArgs {
         let campaign = self.options.campaign();
         let scenarios = campaign.load(&[file])?;
         let results = campaign.run(&scenarios, &options)?;
-        require_success_without_faults(&results)?;
+        require_success_without_faults(&results, !self.packages.is_empty())?;
         let total = total(&results, scenarios.len());
         let mut findings = results
             .document
@@ -222,7 +222,10 @@ impl CrashTestArgs {
 }
 
 /// A command or an adapter that fails by itself says nothing about crashes. Wrong data is still a finding.
-fn require_success_without_faults(results: &RunResults) -> Result<(), CrashTestError> {
+fn require_success_without_faults(
+    results: &RunResults,
+    has_packages: bool,
+) -> Result<(), CrashTestError> {
     let mut findings = results
         .document
         .reports
@@ -245,7 +248,15 @@ fn require_success_without_faults(results: &RunResults) -> Result<(), CrashTestE
             format!("without any fault, {}", finding.summary),
             |text, line| text + "\n  " + line,
         ),
-        help: "it starts in the data directory, with only the programs that it names; see `--file`",
+        help: match has_packages {
+            true => {
+                "it starts in the data directory, with only your packages and a part of busybox; add \
+                 any others, such as `coreutils`, to `--packages`"
+            }
+            false => {
+                "it starts in the data directory, with only the programs that it names; see `--file`"
+            }
+        },
     })
 }
 
