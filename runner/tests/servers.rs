@@ -399,6 +399,24 @@ mod found {
     }
 
     #[test]
+    #[ignore = "downloads servers"]
+    fn debian_servers() {
+        assert_fails("dovecot", &[("dovecot", "the message is lost")]);
+        assert_fails(
+            "kerberos",
+            &[
+                ("load", "Cannot find master key"),
+                ("failed-write", "Principal does not exist"),
+            ],
+        );
+        assert_fails("mosquitto", &[("mosquitto", "the message is lost")]);
+        assert_fails(
+            "nats-stream-update",
+            &[("nats-stream-update", "checksums do not match")],
+        );
+    }
+
+    #[test]
     #[ignore = "downloads six programs"]
     fn debian_tools() {
         assert_fails("bup", &[("bup", "hash mismatch")]);
