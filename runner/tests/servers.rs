@@ -401,6 +401,7 @@ mod found {
     #[test]
     #[ignore = "downloads servers"]
     fn debian_servers() {
+        assert_fails("etcd-first-start", &[("etcd-first-start", "is not ready")]);
         assert_fails("dovecot", &[("dovecot", "the message is lost")]);
         assert_fails(
             "kerberos",
