@@ -95,11 +95,11 @@ impl StoreChecker {
                 output,
                 is_unwritable,
             } if is_unwritable || self.is_disturbed => {
-                (self.problem, self.is_verified) = (Some(with_cause(error, &output)), false);
+                (self.problem, self.is_verified) =
+                    (Some(reason_and_symptom(error, &output).0), false);
             }
             StoreStep::Failed { error, output, .. } => {
-                let reason = with_cause(error, &output);
-                let symptom = short_template(&reason);
+                let (reason, symptom) = reason_and_symptom(error, &output);
                 return Some(
                     self.failure(reason, &symptom)
                         .evidence(PROGRAM_OUTPUT, output),
@@ -131,25 +131,42 @@ impl StoreChecker {
     }
 }
 
-/// Adds the first error that a program printed, or else its last line.
-fn with_cause(error: String, output: &str) -> String {
-    let mut lines = output
+/// Adds the first error that a program printed, and its last line. The error alone may be one that every
+/// recovery logs, and the last line alone one that ends every failure.
+fn reason_and_symptom(error: String, output: &str) -> (String, String) {
+    let lines = output
         .lines()
         .map(str::trim)
         .filter(|line| !line.is_empty());
-    // A traceback ends with its error, and a panic's message follows its location.
-    let line = match lines
-        .clone()
-        .position(|line| line.contains(" panicked at "))
-    {
-        Some(panic) => lines.nth(panic + 1),
-        None if output.contains("Traceback (most recent call last)") => lines.next_back(),
-        None => lines
+    let (mut from_panic, last) = (
+        lines
             .clone()
-            .find(|line| is_error(line))
-            .or(lines.next_back()),
+            .skip_while(|line| !line.contains(" panicked at ")),
+        lines.clone().next_back(),
+    );
+    // A traceback ends with its error, and a panic's message follows its location.
+    let (cause, ending) = match from_panic.nth(1) {
+        Some(message) => (Some(message), None),
+        None if output.contains("Traceback (most recent call last)") => (last, None),
+        None => (lines.clone().find(|line| is_error(line)).or(last), last),
     };
-    line.map_or(error.clone(), |line| format!("{error}: {line}"))
+    let reason = cause.map_or(error.clone(), |line| format!("{error}: {line}"));
+    let symptom = short_template(&reason);
+    // An indented line belongs to a stack trace or a listing, which vary for one cause.
+    let is_indented = output
+        .trim_end()
+        .lines()
+        .next_back()
+        .is_some_and(|line| line.starts_with([' ', '\t']));
+    match ending
+        .filter(|line| !is_indented && Some(short_template(line)) != cause.map(short_template))
+    {
+        Some(line) => (
+            format!("{reason} … {line}"),
+            format!("{symptom} … {}", short_template(line)),
+        ),
+        None => (reason, symptom),
+    }
 }
 
 impl Checker for StoreChecker {

@@ -187,7 +187,9 @@ fn a_store_must_be_verified_after_the_last_fault() {
 #[test]
 fn the_cause_is_the_line_with_the_error() {
     for (output, cause) in [
-        ("opening\nerror: bad magic\nbye\n", "error: bad magic"),
+        ("opening\nerror: bad magic\nbye\n", "error: bad magic … bye"),
+        ("error: page 1\nerror: page 2\n", "error: page 1"),
+        ("error: bad magic\n\tat main\n", "error: bad magic"),
         (
             "thread 'main' panicked at src/db.rs:7:1:\nbad magic\nnote: run with\n",
             "bad magic",
@@ -199,10 +201,18 @@ fn the_cause_is_the_line_with_the_error() {
         ("one\ntwo\n", "two"),
     ] {
         assert_eq!(
-            with_cause("it exited".to_owned(), output),
+            reason_and_symptom("it exited".to_owned(), output).0,
             format!("it exited: {cause}")
         );
     }
+}
+
+#[test]
+fn a_routine_error_does_not_merge_different_failures() {
+    let noise = "error: unclean shutdown ".repeat(20);
+    let symptom = |last| reason_and_symptom(String::new(), &format!("{noise}\n{last}")).1;
+    assert_ne!(symptom("lost mail 1"), symptom("no queue"));
+    assert_eq!(symptom("lost mail 1"), symptom("lost mail 2"));
 }
 
 #[test]
