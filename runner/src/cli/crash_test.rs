@@ -189,9 +189,9 @@ impl CrashTestArgs {
             .out
             .get_or_insert_with(|| "chaosrun-out/crash-test".into())
             .clone();
-        let (file, text) = self
-            .test(&std::mem::take(&mut options.seeds))?
-            .write(&out.join("input"))?;
+        let test = self.test(&std::mem::take(&mut options.seeds))?;
+        let source = test.source.clone();
+        let (file, text) = test.write(&out.join("input"))?;
         if self.print {
             print(&text);
             return Ok(Exit::Passed);
@@ -202,7 +202,7 @@ impl CrashTestArgs {
         let campaign = self.options.campaign();
         let scenarios = campaign.load(&[file])?;
         let results = campaign.run(&scenarios, &options)?;
-        require_success_without_faults(&results, !self.packages.is_empty())?;
+        require_success_without_faults(&results, &source)?;
         let total = total(&results, scenarios.len());
         let mut findings = results
             .document
@@ -224,7 +224,7 @@ impl CrashTestArgs {
 /// A command or an adapter that fails by itself says nothing about crashes. Wrong data is still a finding.
 fn require_success_without_faults(
     results: &RunResults,
-    has_packages: bool,
+    source: &ProgramSource,
 ) -> Result<(), CrashTestError> {
     let mut findings = results
         .document
@@ -242,18 +242,41 @@ fn require_success_without_faults(
         .evidence
         .iter()
         .filter(|evidence| evidence.label == PROGRAM_OUTPUT);
-    let lines = output.flat_map(|evidence| evidence.text.lines()).take(20);
+    let lines = Vec::from_iter(output.flat_map(|evidence| evidence.text.lines()));
+    // As part of the diagnostic, these lines would be wrapped.
+    if !lines.is_empty() {
+        say(&format!(
+            "chaosrun: the program printed:\n  │ {}\n",
+            lines.join("\n  │ ")
+        ));
+    }
+    let text = format!("{} {}", finding.summary, lines.join(" ")).to_lowercase();
+    let signs = [
+        "not found",
+        "no such file",
+        "cannot find",
+        "no module",
+        "busybox",
+        "code 127",
+    ];
     Err(CrashTestError::Usage {
-        problem: lines.fold(
-            format!("without any fault, {}", finding.summary),
-            |text, line| text + "\n  " + line,
-        ),
-        help: match has_packages {
-            true => {
+        problem: format!("without any fault, {}", finding.summary),
+        help: match source {
+            _ if lines.is_empty() && finding.summary.starts_with("`run`") => {
+                "its standard output goes to the check; append `>&2` to see it here"
+            }
+            _ if !signs.iter().any(|sign| text.contains(sign)) => {
+                "it starts in the data directory, without your other files or your environment; see \
+                 `--file` and `--env`"
+            }
+            ProgramSource::Packages(_) => {
                 "it starts in the data directory, with only your packages and a part of busybox; add \
                  any others, such as `coreutils`, to `--packages`"
             }
-            false => {
+            ProgramSource::Image(_) => {
+                "it starts in the data directory, with only the image's programs and your scripts"
+            }
+            ProgramSource::Host => {
                 "it starts in the data directory, with only the programs that it names; see `--file`"
             }
         },

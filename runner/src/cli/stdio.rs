@@ -6,7 +6,7 @@
 
 use std::io::{self, IsTerminal, Write};
 
-use miette::{GraphicalReportHandler, GraphicalTheme, Report};
+use miette::{GraphicalReportHandler, GraphicalTheme, MietteHandlerOpts, Report, ReportHandler};
 
 use super::progress::{say, write_above_bars};
 use crate::outcome::text::{self, inert, inert_colored};
@@ -103,7 +103,14 @@ pub(super) fn print_error(report: &Report) {
     if plain.contains('\u{1b}') {
         say(&plain);
     } else {
-        write_above_bars(&inert_colored(&format!("{report:?}")));
+        // A path or an option must stay on one line, so that it can be copied.
+        let handler = MietteHandlerOpts::new()
+            .break_words(false)
+            .word_separator(textwrap::WordSeparator::AsciiSpace)
+            .word_splitter(textwrap::WordSplitter::NoHyphenation)
+            .build();
+        let text = std::fmt::from_fn(|formatter| handler.debug(report.as_ref(), formatter));
+        write_above_bars(&inert_colored(&text.to_string()));
     }
 }
 
