@@ -21,6 +21,8 @@ use crate::plan::workload::IDLE_PROGRAM;
 const MAX_WRITE: usize = 8 << 20;
 const MAX_DATA: usize = 64 << 20;
 const MAX_PRINTED: usize = 80;
+/// What a file from `O_TMPFILE` is called.
+const UNNAMED: &str = "(unnamed)";
 
 /// An operation with the call that made it.
 pub(super) struct FileCall {
@@ -52,6 +54,22 @@ fn source_of(number: Sysno, arguments: &[u64; 6]) -> (u64, u64) {
         Sysno::rename | Sysno::link => (libc::AT_FDCWD as u64, arguments[0]),
         _ => (arguments[0], arguments[1]),
     }
+}
+
+/// The handle of the file that a rename or link starts from. A descriptor's path becomes [`UNNAMED`].
+fn identify_source(
+    caller: &mut GuestCaller<'_>,
+    from: &mut String,
+    (directory, name): (u64, u64),
+) -> io::Result<Vec<u8>> {
+    let descriptor = from
+        .strip_prefix("/proc/self/fd/")
+        .and_then(|it| it.parse().ok());
+    let Some(file) = descriptor.or(from.is_empty().then_some(directory)) else {
+        return caller.file_handle(directory, Some(name));
+    };
+    UNNAMED.clone_into(from);
+    caller.file_handle(file, None)
 }
 
 fn action_of(
@@ -115,8 +133,24 @@ impl FileCall {
         }
     }
 
+    /// Tells a file from `O_TMPFILE` from its directory, whose path opened it.
+    fn mark_unnamed(&mut self, caller: &mut GuestCaller<'_>) {
+        use Sysno::*;
+        let file = match self.number {
+            copy_file_range | splice => self.arguments[2],
+            write | writev | pwrite64 | pwritev | pwritev2 | sendfile | fsync | fdatasync
+            | ftruncate | fallocate => self.arguments[0],
+            _ => return,
+        };
+        let flags = caller.call(fcntl, &[file, libc::F_GETFL as u64]);
+        if flags.is_ok_and(|flags| flags as i32 & libc::O_TMPFILE == libc::O_TMPFILE) {
+            self.operation.path += &format!("/{UNNAMED}");
+        }
+    }
+
     /// Asks the kernel which file and offset the call will use. Returns whether it can change anything.
     fn identify(&mut self, caller: &mut GuestCaller<'_>) -> io::Result<bool> {
+        self.mark_unnamed(caller);
         let Self {
             operation,
             number,
@@ -168,9 +202,12 @@ impl FileCall {
                 (operation.handle, operation.old_size) =
                     (Some(caller.file_handle(file, None)?), Some(size));
             }
-            FileAction::Rename { .. } => {
-                let (directory, name) = source_of(*number, arguments);
-                operation.handle = Some(caller.file_handle(directory, Some(name))?);
+            FileAction::Rename { from, .. } => {
+                operation.handle = Some(identify_source(
+                    caller,
+                    from,
+                    source_of(*number, arguments),
+                )?);
             }
             FileAction::Create | FileAction::Truncate(_) | FileAction::Remove => {
                 operation.old_size = size_at(caller).ok();
