@@ -1,7 +1,5 @@
 //! Adds to a finding what its crash did to the files, and where a sync would have prevented the failure.
 
-use std::collections::BTreeSet;
-
 use chaosrun_simulator::internal::SharedProbe;
 use chaosrun_vmm::engine::EngineOptions;
 use chaosrun_vmm::machine::{MachineProbe, ProbedThread};
@@ -13,7 +11,8 @@ use super::Campaign;
 use super::monitor::ReplayInterrupter;
 use super::sweep::Sweep;
 use crate::artifact::node_image::NodeImage;
-use crate::debug::session::{DebugSession, ExplainedCrash};
+use crate::debug::session::{AliasAudit, DebugSession, ExplainedCrash};
+use crate::explore::search::Search;
 use crate::outcome::model::{Evidence, RunReport};
 use crate::outcome::{Finding, Verdict};
 use crate::plan::Plan;
@@ -206,21 +205,50 @@ impl Sweep<'_> {
         replayer.explain(&mut replayer.session()?, finding)
     }
 
-    /// The changes to a disk that an exhaustive search cannot see, as a message with its help. `programs`
-    /// are those with asynchronous I/O, such as `db (io_uring)`.
+    /// Looks for an aliased change in a timeline of each route that `audit` lacks. The outer `None` means
+    /// that a replay failed.
+    fn aliased_change_in_branches(
+        &self,
+        search: &Search,
+        mut audit: AliasAudit,
+    ) -> Option<Option<String>> {
+        for (route, witness) in &search.outside_routes {
+            if !audit.routes.insert(*route) {
+                continue;
+            }
+            let mut plan = self.selected.plan().clone();
+            (plan.run.forks, plan.run.redraws) = (witness.forks.clone(), witness.redraws.clone());
+            let replayer = CrashReplayer {
+                plan: &plan,
+                tape: crate::run::tape(&plan, self.seeds[0]),
+                ..self.replayer()
+            };
+            if let Some(change) = replayer.session()?.aliased_change(&mut audit).ok()? {
+                return Some(Some(change));
+            }
+        }
+        Some(None)
+    }
+
+    /// The changes to a disk that an exhaustive search cannot see, as a message with its help.
     pub(super) fn untraced_changes(
         &self,
-        mut programs: BTreeSet<String>,
+        search: &Search,
+        report: &RunReport,
     ) -> Option<(String, &'static str)> {
-        let replayer = self.replayer();
-        let aliased = replayer.session().and_then(|mut session| {
+        let mut programs = &search.tally.exercised.untraced_io | &report.exercised.untraced_io;
+        let (replayer, mut audit) = (self.replayer(), AliasAudit::default());
+        let mut aliased = replayer.session().and_then(|mut session| {
             if !programs.is_empty() {
                 for program in session.ring_users_without_files().ok()? {
                     programs.remove(&format!("{program} (io_uring)"));
                 }
             }
-            session.aliased_change().ok()
+            session.aliased_change(&mut audit).ok()
         });
+        if programs.is_empty() && aliased == Some(None) {
+            aliased = self.aliased_change_in_branches(search, audit);
+        }
         let programs = Vec::from_iter(programs).join(", ");
         Some(match aliased {
             _ if !programs.is_empty() => (

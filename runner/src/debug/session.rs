@@ -44,6 +44,7 @@ use crate::report::terminal::{self, TerminalStyle};
 use crate::report::timeline::describe_frame;
 use crate::run::{RunError, RunObserver, RunOutcome, RunSetup};
 
+pub(crate) use aliases::AliasAudit;
 use commands::{DebugCommand, PromptLine};
 pub(crate) use crash::ExplainedCrash;
 pub use files::ProgramLookup;

@@ -1,6 +1,7 @@
 //! `chaosrun crash-test` on classic mistakes, on their corrections, and on real stores.
 
 mod programs;
+mod untraced;
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -188,63 +189,41 @@ fn only_a_test_that_has_tried_every_fault_at_some_change_passes() {
             "the counter is old",
         ],
     );
-    saving("safe-commit >/dev/null; exit 3", &kills)
-        .expect(USAGE, &["without any fault, `run` exited with code 3"]);
+    saving("safe-commit >/dev/null; exit 3", &kills).expect(
+        USAGE,
+        &[
+            "without any fault, `run` exited with code 3",
+            "append `>&2`",
+        ],
+    );
     saving("no-such-way >/dev/null", &kills)
         .expect(INCONCLUSIVE, &["no call changed a file on a mounted disk"]);
 }
 
 #[test]
 #[ignore = "merge: boots an image of the host's programs"]
-fn io_uring_is_inconclusive_only_if_it_may_be_used_for_files() {
+fn an_unnamed_file_is_not_mistaken_for_its_directory() {
     let project = Project::new("");
-    fs::write(project.path("ring.c"), include_str!("crash_test/ring.c")).unwrap();
-    build(&project, "cc -o ring ring.c");
-    let test = |run| {
-        crash_test(
-            &project,
-            &["--faults", "process-kill", "--run", run, "--check", "true"],
-        )
-    };
-    test("./ring poll").expect(PASSED, &["cannot reach the I/O of ring (io_uring)"]);
-    test("./ring write").expect(
-        INCONCLUSIVE,
-        &["no fault was tried at the asynchronous I/O of ring"],
+    fs::write(
+        project.path("unnamed.c"),
+        include_str!("crash_test/unnamed.c"),
+    )
+    .unwrap();
+    build(&project, "cc -o save unnamed.c");
+    let check = "--check=test ! -e file || test -s file";
+    crash_test(
+        &project,
+        &[
+            "--run=./save",
+            check,
+            "--faults=power-loss",
+            "--filesystem=ext4",
+        ],
+    )
+    .expect(
+        PROPERTY_FAILED,
+        &["LOST write (unnamed)", "kept link (unnamed) → file"],
     );
-}
-
-#[test]
-#[ignore = "merge: boots images of the host's programs"]
-fn a_change_that_is_not_traced_to_the_disk_is_inconclusive() {
-    for (run, code, text) in [
-        (
-            "echo > /tmp/link/b",
-            INCONCLUSIVE,
-            "sh changes through `/tmp/link/b`",
-        ),
-        (
-            "rm /tmp/link/a",
-            INCONCLUSIVE,
-            "rm changes through `/tmp/link/a`",
-        ),
-        (
-            "sh -c 'echo >&7' 7>b",
-            INCONCLUSIVE,
-            "sh changes through a passed descriptor",
-        ),
-        (
-            "echo | cat /tmp/link/a - > /tmp/b; echo done",
-            PASSED,
-            "0 findings",
-        ),
-    ] {
-        let run = format!("--run=ln -s /data /tmp/link; echo > a; {run}");
-        crash_test(
-            &Project::new(""),
-            &[&run, "--check=true", "--faults=process-kill"],
-        )
-        .expect(code, &[text]);
-    }
 }
 
 #[test]
@@ -279,6 +258,8 @@ fn unusable_options_are_refused_before_anything_runs() {
     ] {
         crash_test(&project, options).expect(USAGE, &[message]);
     }
+    let path = "a/long-path".repeat(12);
+    crash_test(&project, &["--adapter", &path]).expect(USAGE, &[&path]);
 }
 
 #[test]

@@ -60,6 +60,9 @@ pub struct BranchResult {
     /// The edges hit before the timeline's first fault, if the request observed edges.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) faultless_edges: Vec<u32>,
+    /// In an exhaustive search, the ways in which it changed something outside the mounted disks.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) outside_routes: Vec<u64>,
     /// Whether the cluster was ready before the crash that the request put into its start.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) missed_start_crash: bool,
@@ -178,6 +181,7 @@ impl BranchResult {
             sites: Vec::new(),
             peaks: Vec::new(),
             faultless_edges: std::mem::take(&mut runner.faultless_edges),
+            outside_routes: runner.take_outside_routes(),
             missed_start_crash: false,
             causes: violated
                 .map(|one| (one.name.clone(), runner.describe_failure(one)))

@@ -96,6 +96,7 @@ fn admit(search: &mut Search, result: &BranchResult, snapshots: &mut SnapshotTra
         peaks: &result.peaks,
         causes: &result.causes,
         faultless_edges: &result.faultless_edges,
+        outside_routes: &result.outside_routes,
         missed_start_crash: result.missed_start_crash,
     };
     let node = search.admit_with(&result.summary, details);

@@ -160,6 +160,10 @@ pub struct Search {
     draws: StreamState,
     #[serde(default)]
     failures: FailureLog,
+    /// The first timeline with each [route](crate::internal::OutsideChangeProbe::routes).
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[doc(hidden)]
+    pub outside_routes: BTreeMap<u64, Witness>,
     /// Set if this search plans no branches itself, but combines the reports of islands.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[doc(hidden)]
@@ -222,6 +226,7 @@ impl Search {
             corpus: Corpus::new(&settings.goals, ready_ns, observed),
             settings,
             tree: SearchTree::new(tape, ready_ns),
+            outside_routes: BTreeMap::new(),
             rounds: Vec::new(),
             arms: StrategyBandit::default(),
             found: BTreeMap::new(),
@@ -308,6 +313,7 @@ impl Search {
             Some(_) => Novelty::default(),
         };
         let news = self.record_failures(&branch, summary, details.causes);
+        self.record_outside_routes(&branch, summary.at_ns, details.outside_routes);
         self.portfolio.react_to(news, &branch);
         self.follow_published_goals(&summary.sights);
         if details.missed_start_crash {
@@ -365,6 +371,14 @@ impl Search {
         }
         (self.planned.len() as u64..self.settings.branches).for_each(|_| self.plan());
         node_id
+    }
+
+    fn record_outside_routes(&mut self, branch: &PlannedBranch, at_ns: u64, routes: &[u64]) {
+        let witness =
+            || Witness::from_branch(branch, &self.tree, at_ns, self.rounds.len() as u64 + 1);
+        for route in routes {
+            self.outside_routes.entry(*route).or_insert_with(witness);
+        }
     }
 
     fn time_left(&self, at_ns: u64) -> TimeLeft {
@@ -491,7 +505,10 @@ impl Search {
             .values()
             .flat_map(|found| found.others.iter().chain([&found.first]));
         let unchecked = self.gaps.first.iter().map(|(witness, _)| witness);
-        failed.chain(self.failures.witnesses()).chain(unchecked)
+        failed
+            .chain(self.failures.witnesses())
+            .chain(unchecked)
+            .chain(self.outside_routes.values())
     }
 }
 

@@ -15,13 +15,16 @@ use super::failure::ObservedFailure;
 use super::monitor::evidence::{self, flood_errors};
 use super::observed::ObservedState;
 use super::outcome::{RunEndReason, network_summaries};
+use super::outside_changes::OutsideChangeProbe;
 use super::peaks::{PeakState, PeakTracker};
 use super::simulation::{RunError, RunObserver, RunSetup, Simulation, apply_fork};
 use super::snapshot::{BranchSnapshot, EventBatch, MAX_BATCH_BYTES, ReadySnapshot};
 use crate::host_memory::is_shortage;
+use crate::internal::SharedProbe;
 use crate::outcome::exercise::ExerciseAccount;
 use crate::outcome::summary::NetworkSummary;
 use crate::plan::Plan;
+use crate::plan::model::EngineSetting;
 use crate::property::CheckResult;
 
 /// A world that repeatedly restores a snapshot and runs one branch from it.
@@ -39,6 +42,8 @@ pub struct BranchRunner<'a> {
     pub(crate) observed_edges: Option<Vec<u32>>,
     /// The edges that the last branch hit before its timeline's first fault, if it observed edges.
     pub(crate) faultless_edges: Vec<u32>,
+    /// One for each node, while an exhaustive search observes sites.
+    outside_probes: Vec<SharedProbe<OutsideChangeProbe>>,
 }
 
 /// The counters at the start of a branch, which its outcome is relative to.
@@ -113,6 +118,7 @@ impl<'a> BranchRunner<'a> {
             survives_failures: false,
             observed_edges: None,
             faultless_edges: Vec::new(),
+            outside_probes: Vec::new(),
         }
     }
 
@@ -282,6 +288,7 @@ impl<'a> BranchRunner<'a> {
         observer: &mut dyn RunObserver,
     ) -> Result<BranchOutcome<'a>, RunError> {
         let baseline = self.baseline(from);
+        self.attach_outside_probes();
         let simulation = &mut self.simulation;
         simulation.pause_ns = until_ns;
         simulation.controller.peaks = Some(PeakTracker::default());
@@ -331,8 +338,31 @@ impl<'a> BranchRunner<'a> {
         note_faultless(simulation);
         self.faultless_edges = faultless.iter().map(|hit| hit.way).collect();
         simulation.world.observe_calls(false);
+        (0..self.outside_probes.len()).for_each(|node| simulation.world.set_probe(node, None));
         self.peaks = simulation.controller.peaks.take().unwrap_or_default();
         self.outcome(from, baseline, end)
+    }
+
+    fn attach_outside_probes(&mut self) {
+        self.outside_probes.clear();
+        if self.sites.is_none() || self.plan.faults.exhaustive.is_empty() {
+            return;
+        }
+        for (node, spec) in self.plan.nodes.iter().enumerate() {
+            let probe = SharedProbe::new(OutsideChangeProbe::new(self.plan, node));
+            if spec.engine != EngineSetting::Kvm && !probe.get().mounts.is_empty() {
+                self.simulation.world.set_probe(node, probe.handle());
+            }
+            self.outside_probes.push(probe);
+        }
+    }
+
+    /// The [routes](OutsideChangeProbe::routes) of the last branch.
+    pub(crate) fn take_outside_routes(&mut self) -> Vec<u64> {
+        let probes = self.outside_probes.drain(..);
+        probes
+            .flat_map(|probe| std::mem::take(&mut probe.get().routes))
+            .collect()
     }
 
     /// Sets whether the next branches collect their call sites. That does not affect them.

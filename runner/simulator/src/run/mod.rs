@@ -28,6 +28,7 @@ pub(crate) mod logs;
 pub(crate) mod monitor;
 pub mod observed;
 pub(crate) mod outcome;
+pub(crate) mod outside_changes;
 mod peaks;
 mod simulation;
 pub mod snapshot;

@@ -56,6 +56,7 @@ pub(in crate::explore) struct BranchDetails<'a> {
     pub peaks: &'a [PeakState],
     pub causes: &'a BTreeMap<String, ObservedFailure>,
     pub faultless_edges: &'a [u32],
+    pub outside_routes: &'a [u64],
     pub missed_start_crash: bool,
 }
 
@@ -65,6 +66,7 @@ impl BranchDetails<'_> {
         peaks: &[],
         causes: &BTreeMap::new(),
         faultless_edges: &[],
+        outside_routes: &[],
         missed_start_crash: false,
     };
 }

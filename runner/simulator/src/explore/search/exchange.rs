@@ -56,6 +56,8 @@ pub struct EpochReport {
     found: BTreeMap<String, PropertyViolations>,
     #[serde(default)]
     failures: FailureLog,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    outside_routes: BTreeMap<u64, Witness>,
     gaps: InconclusiveBranches,
     tally: ReachabilityTally,
     assertions: AssertionCounts,
@@ -177,6 +179,7 @@ impl Search {
             techniques: take(&mut self.portfolio.stats),
             found: take(&mut self.found),
             failures: take(&mut self.failures),
+            outside_routes: take(&mut self.outside_routes),
             gaps: take(&mut self.gaps),
             tally: take(&mut self.tally),
             assertions: take(&mut self.assertions),
@@ -198,6 +201,7 @@ impl Search {
             techniques,
             found,
             mut failures,
+            outside_routes,
             gaps,
             tally,
             assertions,
@@ -239,6 +243,11 @@ impl Search {
             ..witness
         };
         self.gaps.merge(gaps, &mut relocate);
+        for (route, witness) in outside_routes {
+            self.outside_routes
+                .entry(route)
+                .or_insert_with(|| relocate(witness));
+        }
         failures.adopt_unsigned(&found);
         self.failures.merge(failures, &mut relocate);
         for (property, violations) in found {

@@ -1,0 +1,159 @@
+//! The calls that change something which the tracer does not attribute to a mounted disk. Most go to pipes
+//! and temporary files. But the tracer knows a file only by the path that opened it, so some reach a disk
+//! through a symbolic link, a bind mount, `chroot` or a passed descriptor.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use chaosrun_vmm::machine::{MachineProbe, ProbedThread};
+use chaosrun_vmm::trace::file_role;
+use syscalls::Sysno;
+use twox_hash::XxHash3_64;
+
+use crate::internal::ThreadTransition;
+use crate::outcome::text::line;
+use crate::plan::Plan;
+
+/// The registers of a call's number and of its first arguments.
+const REGISTERS: [usize; 5] = [0, 7, 6, 2, 10];
+
+/// What a call changes.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[doc(hidden)]
+pub enum ChangedObject {
+    Descriptor(u64),
+    Path {
+        /// The descriptor that a relative name starts at.
+        directory: u64,
+        name: Vec<u8>,
+        follows_link: bool,
+    },
+}
+
+/// The first change of a process to one object.
+#[doc(hidden)]
+pub struct OutsideChange {
+    pub entry: ThreadTransition,
+    pub object: ChangedObject,
+    pub description: String,
+}
+
+/// Collects the outside changes of one node.
+#[derive(Default)]
+#[doc(hidden)]
+pub struct OutsideChangeProbe {
+    pub mounts: Vec<String>,
+    /// A call by a thread that sees the disks at their mount points.
+    pub inside_call: Option<ThreadTransition>,
+    pub changes: Vec<OutsideChange>,
+    /// Hashes of a program and the role of a file or the number of a descriptor. Unlike the changes, they
+    /// recur in other timelines.
+    pub routes: BTreeSet<u64>,
+    /// The changed objects by process and page table, while their names and numbers keep their meaning.
+    known: BTreeMap<(u64, u64), BTreeSet<ChangedObject>>,
+}
+
+fn changed_object(thread: &ProbedThread<'_>, number: Sysno) -> Option<ChangedObject> {
+    use Sysno::*;
+    let [_, first, second, third, fourth] = REGISTERS.map(|index| thread.regs[index]);
+    let here = libc::AT_FDCWD as u64;
+    let changes = |flags: u64| flags as i32 & (libc::O_CREAT | libc::O_TRUNC) != 0;
+    let (directory, address) = match number {
+        write | writev | pwrite64 | pwritev | pwritev2 | sendfile | fsync | fdatasync
+        | ftruncate | fallocate => return Some(ChangedObject::Descriptor(first)),
+        copy_file_range | splice => return Some(ChangedObject::Descriptor(third)),
+        open if changes(second) => (here, first),
+        openat if changes(third) => (first, second),
+        openat2 if thread.identity.call.is_some() => (first, second),
+        creat | truncate | mkdir | rmdir | unlink => (here, first),
+        rename | link | symlink => (here, second),
+        mkdirat | unlinkat => (first, second),
+        symlinkat => (second, third),
+        renameat | renameat2 | linkat => (third, fourth),
+        _ => return None,
+    };
+    let byte = |offset: u64| Some(thread.read(address.wrapping_add(offset), 1)?[0]);
+    let name = (0..libc::PATH_MAX as u64).map_while(|offset| byte(offset).filter(|it| *it != 0));
+    Some(ChangedObject::Path {
+        directory,
+        name: Some(Vec::from_iter(name)).filter(|name| !name.is_empty() && name != b"/dev/null")?,
+        follows_link: matches!(number, open | openat | openat2 | creat | truncate),
+    })
+}
+
+impl OutsideChangeProbe {
+    #[doc(hidden)]
+    pub fn new(plan: &Plan, node: usize) -> Self {
+        let disks = plan.nodes[node].disks.iter();
+        Self {
+            mounts: disks.filter_map(|disk| disk.mount.clone()).collect(),
+            ..Self::default()
+        }
+    }
+
+    fn add_route(&mut self, program: &str, target: &str) {
+        self.routes.insert(XxHash3_64::oneshot(
+            format!("{program}/{target}").as_bytes(),
+        ));
+    }
+
+    fn note(&mut self, thread: &ProbedThread<'_>) -> Option<()> {
+        use Sysno::*;
+        let [number, first, second, ..] = REGISTERS.map(|index| thread.regs[index]);
+        let (number, identity) = (Sysno::new(number as u32 as usize)?, &thread.identity);
+        let (program, process) = (&*identity.program, (identity.process, thread.cr3));
+        match number {
+            // A shell writes to any descriptor through a copy with the number 1.
+            dup2 | dup3 if identity.file.is_none() => self.add_route(program, &format!("&{first}")),
+            chdir | fchdir | chroot | close_range | exit_group => _ = self.known.remove(&process),
+            symlink | symlinkat | mount => self.known.clear(),
+            _ => {}
+        }
+        if let close | dup2 | dup3 = number {
+            let closed = ChangedObject::Descriptor(if number == close { first } else { second });
+            self.known.get_mut(&process)?.remove(&closed);
+        }
+        let file = match &identity.call {
+            Some(call) => Some(call.file.as_deref()?),
+            None => None,
+        };
+        if file.is_some_and(|file| self.mounts.iter().any(|it| Path::new(file).starts_with(it))) {
+            self.inside_call
+                .get_or_insert_with(|| ThreadTransition::of(thread));
+            return None;
+        }
+        let object = changed_object(thread, number)?;
+        self.known
+            .entry(process)
+            .or_default()
+            .insert(object.clone())
+            .then_some(())?;
+        let named = |file: &str| (file_role(file), format!("`{}`", line(file, 120)));
+        let (target, name) = match (file, &object) {
+            (Some(file), _) => named(file),
+            (_, ChangedObject::Path { name, .. }) => named(&String::from_utf8_lossy(name)),
+            (_, ChangedObject::Descriptor(number)) => {
+                (number.to_string(), "a passed descriptor".to_owned())
+            }
+        };
+        self.add_route(program, &target);
+        self.changes.push(OutsideChange {
+            entry: ThreadTransition::of(thread),
+            object,
+            description: format!("{} changes through {name}", line(program, 40)),
+        });
+        Some(())
+    }
+}
+
+impl MachineProbe for OutsideChangeProbe {
+    fn describes_calls(&self) -> bool {
+        true
+    }
+
+    fn on_transition(&mut self, thread: &mut ProbedThread<'_>) {
+        if thread.is_call && !["", "chaosrun-guest"].contains(&&*thread.identity.program) {
+            self.note(thread);
+        }
+    }
+}

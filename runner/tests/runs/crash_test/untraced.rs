@@ -1,0 +1,109 @@
+//! Changes that a crash test cannot interrupt, and that must keep it from passing.
+
+use super::*;
+
+#[test]
+#[ignore = "merge: boots an image of the host's programs"]
+fn io_uring_is_inconclusive_only_if_it_may_be_used_for_files() {
+    let project = Project::new("");
+    fs::write(project.path("ring.c"), include_str!("ring.c")).unwrap();
+    build(&project, "cc -o ring ring.c");
+    let test = |run| {
+        crash_test(
+            &project,
+            &["--faults", "process-kill", "--run", run, "--check", "true"],
+        )
+    };
+    test("./ring poll").expect(PASSED, &["cannot reach the I/O of ring (io_uring)"]);
+    test("./ring write").expect(
+        INCONCLUSIVE,
+        &["no fault was tried at the asynchronous I/O of ring"],
+    );
+}
+
+#[test]
+#[ignore = "merge: boots images of the host's programs"]
+fn a_change_that_is_not_traced_to_the_disk_is_inconclusive() {
+    for (run, code, text) in [
+        (
+            "echo > /tmp/link/b",
+            INCONCLUSIVE,
+            "sh changes through `/tmp/link/b`",
+        ),
+        (
+            "rm /tmp/link/a",
+            INCONCLUSIVE,
+            "rm changes through `/tmp/link/a`",
+        ),
+        (
+            "sh -c 'echo >&7' 7>b",
+            INCONCLUSIVE,
+            "sh changes through a passed descriptor",
+        ),
+        (
+            "exec 7>b; sh -c 'echo; echo; echo >&7'",
+            INCONCLUSIVE,
+            "sh changes through a passed descriptor",
+        ),
+        (
+            "rm /proc/self/cwd/a",
+            INCONCLUSIVE,
+            "rm changes through `/proc/self/cwd/a`",
+        ),
+        (
+            "echo | cat /tmp/link/a - > /tmp/b; echo done",
+            PASSED,
+            "0 findings",
+        ),
+    ] {
+        let run = format!("--run=ln -s /data /tmp/link; echo > a; {run}");
+        crash_test(
+            &Project::new(""),
+            &[&run, "--check=true", "--faults=process-kill"],
+        )
+        .expect(code, &[text]);
+    }
+}
+
+#[test]
+#[ignore = "merge: boots images of the host's programs"]
+fn an_untraced_change_that_only_recovery_makes_is_inconclusive() {
+    for (repair, code, text) in [
+        (
+            "ln -sf /data/a /tmp/a; echo > /tmp/a",
+            INCONCLUSIVE,
+            "sh changes through `/tmp/a`",
+        ),
+        (
+            "sh -c 'echo >&7' 7>a",
+            INCONCLUSIVE,
+            "sh changes through a passed descriptor",
+        ),
+        ("mv a /tmp/a; echo > a", PASSED, "0 findings"),
+    ] {
+        let check = format!("--check=echo; test -s a || {{ {repair}; }}");
+        crash_test(
+            &Project::new(""),
+            &["--run=echo > a", &check, "--faults=process-kill"],
+        )
+        .expect(code, &[text]);
+    }
+}
+
+#[test]
+#[ignore = "merge: boots images of the host's programs"]
+fn linux_aio_and_chroot_are_inconclusive() {
+    let project = Project::new("");
+    fs::write(project.path("untraced.c"), include_str!("untraced.c")).unwrap();
+    build(&project, "cc -o untraced untraced.c");
+    for (run, text) in [
+        ("--run=./untraced aio", "the asynchronous I/O of untraced"),
+        (
+            "--run=./untraced chroot",
+            "untraced changes through `/file`",
+        ),
+    ] {
+        crash_test(&project, &[run, "--check=true", "--faults=process-kill"])
+            .expect(INCONCLUSIVE, &[text]);
+    }
+}
