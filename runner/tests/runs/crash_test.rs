@@ -227,6 +227,16 @@ fn an_unnamed_file_is_not_mistaken_for_its_directory() {
 }
 
 #[test]
+#[ignore = "merge: boots an image of the host's programs"]
+fn output_that_goes_down_a_pipeline_promises_nothing() {
+    let run = "--run={ echo > a; echo $((111 * 111)); echo > b; } | cat > /dev/null";
+    let check = "--check=test ! -e b || test -s b";
+    let result = crash_test(&Project::new(""), &[run, check, "--faults=process-kill"]);
+    result.expect(PROPERTY_FAILED, &["write a, 1 byte at 0 create b"]);
+    assert!(!result.text.contains("print 12321"), "{}", result.text);
+}
+
+#[test]
 fn unusable_options_are_refused_before_anything_runs() {
     let project = Project::new("");
     let commands = ["--run", "true", "--check", "true"];

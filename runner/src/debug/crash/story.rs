@@ -293,7 +293,7 @@ impl CrashStory {
         if let Some(replaced) = replaced {
             return format!(
                 "`{}` did not exist: the old file had lost that name. Rename the new file directly over \
-                 the old one, which is atomic.",
+                 the old one, which is atomic. Directories need `RENAME_EXCHANGE`.",
                 self.name(&replaced.path)
             );
         }

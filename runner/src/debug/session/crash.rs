@@ -345,7 +345,7 @@ impl DebugSession<'_> {
                 kept.push(call);
             }
         }
-        remove_chatter(&mut kept, hit_ns);
+        remove_chatter(&mut kept, hit_ns, self.plan);
         let hit = kept
             .iter()
             .position(|it| Some(it.entry.at_ns) == hit_ns)

@@ -15,6 +15,7 @@ use super::node_files::NodeFileSystem;
 use super::strace::written_data;
 use super::{DebugError, DebugSession};
 use crate::debug::crash::{FileAction, FileOperation};
+use crate::plan::Plan;
 use crate::plan::workload::IDLE_PROGRAM;
 
 /// The limits on the data that is kept of one write, and of all.
@@ -229,12 +230,13 @@ impl FileCall {
 
 /// Removes the output that promises nothing, because it only goes down a pipeline or repeats a promise. That
 /// of a crash test's command goes to a disk, and that of an adapter comes from a process that uses files.
-pub(super) fn remove_chatter(calls: &mut Vec<FileCall>, hit_ns: Option<u64>) {
+pub(super) fn remove_chatter(calls: &mut Vec<FileCall>, hit_ns: Option<u64>, plan: &Plan) {
     let is_told = |call: &FileCall| matches!(call.operation.action, FileAction::Tell(_));
     let is_printed = |call: &FileCall| is_told(call) && call.call.is_none();
-    let has_disk = calls
-        .iter()
-        .any(|call| is_printed(call) && call.operation.old_size.is_some());
+    let has_disk = plan.guests.contains_key("store-commands")
+        || calls
+            .iter()
+            .any(|call| is_printed(call) && call.operation.old_size.is_some());
     let users = BTreeSet::from_iter(
         calls
             .iter()
@@ -275,7 +277,8 @@ impl FileCallProbe {
             {
                 let text =
                     String::from_utf8_lossy(&written_data(thread, MAX_PRINTED)?).into_owned();
-                (!text.trim().is_empty())
+                // An adapter's greeting promises nothing.
+                (!text.trim().is_empty() && !text.starts_with("supports "))
                     .then(|| FileOperation::new(FileAction::Tell(Some(text)), ""))
             }
             _ => None,
