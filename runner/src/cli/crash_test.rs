@@ -250,28 +250,15 @@ fn require_success_without_faults(
             lines.join("\n  │ ")
         ));
     }
-    let text = format!("{} {}", finding.summary, lines.join(" ")).to_lowercase();
-    let signs = [
-        "not found",
-        "no such file",
-        "cannot find",
-        "no module",
-        "busybox",
-        "code 127",
-    ];
     Err(CrashTestError::Usage {
         problem: format!("without any fault, {}", finding.summary),
         help: match source {
             _ if lines.is_empty() && finding.summary.starts_with("`run`") => {
                 "its standard output goes to the check; append `>&2` to see it here"
             }
-            _ if !signs.iter().any(|sign| text.contains(sign)) => {
-                "it starts in the data directory, without your other files or your environment; see \
-                 `--file` and `--env`"
-            }
             ProgramSource::Packages(_) => {
-                "it starts in the data directory, with only your packages and a part of busybox; add \
-                 any others, such as `coreutils`, to `--packages`"
+                "it starts in the data directory, with only your packages and a part of busybox; if it \
+                 lacks a program or a file, add that package to `--packages`"
             }
             ProgramSource::Image(_) => {
                 "it starts in the data directory, with only the image's programs and your scripts"
