@@ -430,6 +430,34 @@ mod found {
     }
 
     #[test]
+    #[ignore = "downloads packages"]
+    fn tools_that_ignore_errors() {
+        assert_fails("apt", &[("apt", "the mark is lost")]);
+        assert_fails("brotli", &[("brotli", "the data is lost")]);
+        assert_fails("flac", &[("flac", "the audio is lost")]);
+        assert_fails("gocryptfs", &[("gocryptfs", "the key is lost")]);
+        assert_fails("keepassxc", &[("keepassxc", "the database is lost")]);
+        assert_fails("minisign", &[("minisign", "the key is lost")]);
+        assert_fails(
+            "tdb-failed-read",
+            &[("tdb-failed-read", "the record is lost")],
+        );
+        assert_fails("notmuch", &[("failed-sync", "Rev file magic incorrect")]);
+    }
+
+    #[test]
+    #[ignore = "downloads packages"]
+    fn tools_that_are_interrupted() {
+        assert_fails("7zip", &[("7zip", "the archive is lost")]);
+        assert_fails("grub", &[("grub", "the variable is lost")]);
+        assert_fails("neovim", &[("neovim", "the register is lost")]);
+        assert_fails("procmail", &[("procmail", "the message is lost")]);
+        assert_fails("rcs", &[("rcs", "the archive is lost")]);
+        assert_fails("git-lfs", &[("git-lfs", "Files don't match")]);
+        assert_fails("notmuch", &[("renames", "the tag is lost")]);
+    }
+
+    #[test]
     #[ignore = "downloads servers"]
     fn mail_and_log_servers() {
         assert_fails("cyrus", &[("cyrus", "the key is lost")]);
