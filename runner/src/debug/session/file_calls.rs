@@ -251,6 +251,11 @@ pub(super) fn remove_chatter(calls: &mut Vec<FileCall>, hit_ns: Option<u64>, pla
     calls.dedup_by(|next, first| {
         is_told(first) && is_told(next) && Some(next.entry.at_ns) != hit_ns
     });
+    // Of an adapter's greeting, which may take several writes, only the first is left by now.
+    calls.retain(|call| match &call.operation.action {
+        FileAction::Tell(Some(text)) => has_disk || !text.starts_with("supports"),
+        _ => true,
+    });
 }
 
 impl FileCallProbe {
@@ -277,8 +282,7 @@ impl FileCallProbe {
             {
                 let text =
                     String::from_utf8_lossy(&written_data(thread, MAX_PRINTED)?).into_owned();
-                // An adapter's greeting promises nothing.
-                (!text.trim().is_empty() && !text.starts_with("supports "))
+                (!text.trim().is_empty())
                     .then(|| FileOperation::new(FileAction::Tell(Some(text)), ""))
             }
             _ => None,
