@@ -438,6 +438,8 @@ mod found {
         assert_fails("gocryptfs", &[("gocryptfs", "the key is lost")]);
         assert_fails("keepassxc", &[("keepassxc", "the database is lost")]);
         assert_fails("minisign", &[("minisign", "the key is lost")]);
+        assert_fails("qpdf", &[("qpdf", "the document is lost")]);
+        assert_fails("vorbiscomment", &[("vorbiscomment", "the audio is lost")]);
         assert_fails(
             "tdb-failed-read",
             &[("tdb-failed-read", "the record is lost")],
@@ -449,6 +451,7 @@ mod found {
     #[ignore = "downloads packages"]
     fn tools_that_are_interrupted() {
         assert_fails("7zip", &[("7zip", "the archive is lost")]);
+        assert_fails("exiv2", &[("exiv2", "the image is lost")]);
         assert_fails("grub", &[("grub", "the variable is lost")]);
         assert_fails("neovim", &[("neovim", "the register is lost")]);
         assert_fails("procmail", &[("procmail", "the message is lost")]);
