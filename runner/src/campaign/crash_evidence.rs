@@ -11,7 +11,7 @@ use super::Campaign;
 use super::monitor::ReplayInterrupter;
 use super::sweep::Sweep;
 use crate::artifact::node_image::NodeImage;
-use crate::debug::session::{AliasAudit, DebugSession, ExplainedCrash};
+use crate::debug::session::{AliasAudit, DebugSession, ExplainedCrash, UntracedChange};
 use crate::explore::search::Search;
 use crate::outcome::model::{Evidence, RunReport};
 use crate::outcome::{Finding, Verdict};
@@ -205,17 +205,23 @@ impl Sweep<'_> {
         replayer.explain(&mut replayer.session()?, finding)
     }
 
-    /// Looks for an aliased change in a timeline of each route that `audit` lacks. The outer `None` means
-    /// that a replay failed.
-    fn aliased_change_in_branches(
-        &self,
-        search: &Search,
-        mut audit: AliasAudit,
-    ) -> Option<Option<String>> {
+    /// Examines the run without faults, and a timeline of each further route. The outer `None` means that a
+    /// replay failed.
+    fn first_untraced_change(&self, search: &Search) -> Option<Option<UntracedChange>> {
+        let mut audit = AliasAudit::default();
+        if let Some(change) = self
+            .replayer()
+            .session()?
+            .untraced_change(&mut audit)
+            .ok()?
+        {
+            return Some(Some(change));
+        }
         for (route, witness) in &search.outside_routes {
             if !audit.routes.insert(*route) {
                 continue;
             }
+            tracing::debug!(route, "looking for untraced changes");
             let mut plan = self.selected.plan().clone();
             (plan.run.forks, plan.run.redraws) = (witness.forks.clone(), witness.redraws.clone());
             let replayer = CrashReplayer {
@@ -223,7 +229,7 @@ impl Sweep<'_> {
                 tape: crate::run::tape(&plan, self.seeds[0]),
                 ..self.replayer()
             };
-            if let Some(change) = replayer.session()?.aliased_change(&mut audit).ok()? {
+            if let Some(change) = replayer.session()?.untraced_change(&mut audit).ok()? {
                 return Some(Some(change));
             }
         }
@@ -231,32 +237,15 @@ impl Sweep<'_> {
     }
 
     /// The changes to a disk that an exhaustive search cannot see, as a message with its help.
-    pub(super) fn untraced_changes(
-        &self,
-        search: &Search,
-        report: &RunReport,
-    ) -> Option<(String, &'static str)> {
-        let mut programs = &search.tally.exercised.untraced_io | &report.exercised.untraced_io;
-        let (replayer, mut audit) = (self.replayer(), AliasAudit::default());
-        let mut aliased = replayer.session().and_then(|mut session| {
-            if !programs.is_empty() {
-                for program in session.ring_users_without_files().ok()? {
-                    programs.remove(&format!("{program} (io_uring)"));
-                }
-            }
-            session.aliased_change(&mut audit).ok()
-        });
-        if programs.is_empty() && aliased == Some(None) {
-            aliased = self.aliased_change_in_branches(search, audit);
-        }
-        let programs = Vec::from_iter(programs).join(", ");
-        Some(match aliased {
-            _ if !programs.is_empty() => (
+    pub(super) fn untraced_changes(&self, search: &Search) -> Option<(String, &'static str)> {
+        Some(match self.first_untraced_change(search) {
+            Some(None) => return None,
+            Some(Some(UntracedChange::Async(programs))) => (
                 format!("no fault was tried at the asynchronous I/O of {programs}"),
                 "configure the program to use ordinary system calls for its files",
             ),
-            Some(change) => (
-                format!("no fault was tried at what {}", change?),
+            Some(Some(UntracedChange::Aliased(change))) => (
+                format!("no fault was tried at what {change}"),
                 "let the program open its files below the mount point, without a link or `chroot`, or change \
                  the disk's `mount` in the scenario",
             ),

@@ -20,7 +20,6 @@ mod output;
 mod preemptions;
 mod profile;
 mod programs;
-mod rings;
 mod stack;
 mod strace;
 mod threads;
@@ -44,7 +43,7 @@ use crate::report::terminal::{self, TerminalStyle};
 use crate::report::timeline::describe_frame;
 use crate::run::{RunError, RunObserver, RunOutcome, RunSetup};
 
-pub(crate) use aliases::AliasAudit;
+pub(crate) use aliases::{AliasAudit, UntracedChange};
 use commands::{DebugCommand, PromptLine};
 pub(crate) use crash::ExplainedCrash;
 pub use files::ProgramLookup;

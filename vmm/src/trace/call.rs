@@ -121,6 +121,9 @@ pub struct ThreadIdentity {
     /// The traced call that the thread is making, if the probe asks for it.
     #[doc(hidden)]
     pub call: Option<TracedCall>,
+    /// The process's open files by descriptor, if that call can pass them to another program.
+    #[doc(hidden)]
+    pub passable_files: Vec<(u32, Arc<str>)>,
 }
 
 /// A call that was observed or trapped.

@@ -141,8 +141,15 @@ impl TaskTable {
             process,
             program,
             file,
-            call: None,
+            ..ThreadIdentity::default()
         })
+    }
+
+    pub fn open_files(&mut self, thread: ThreadView<'_>) -> Vec<(u32, Arc<str>)> {
+        let files = self.process(thread).into_iter().flat_map(|it| &*it.files);
+        files
+            .filter_map(|(fd, file)| Some((*fd, Arc::clone(file.path()?))))
+            .collect()
     }
 
     /// Removes one thread from a process, and the process with its last thread.

@@ -146,6 +146,9 @@ impl SyscallTracer {
         let mut identity = self.tasks.identify(ThreadView(user))?;
         if with_call && let Some(number) = Sysno::new(user.regs[RAX] as u32 as usize) {
             identity.call = self.tasks.describe(number, ThreadView(user));
+            if let Sysno::execve | Sysno::execveat | Sysno::sendmsg | Sysno::sendmmsg = number {
+                identity.passable_files = self.tasks.open_files(ThreadView(user));
+            }
         }
         Some(identity)
     }

@@ -42,7 +42,7 @@ pub struct BranchRunner<'a> {
     pub(crate) observed_edges: Option<Vec<u32>>,
     /// The edges that the last branch hit before its timeline's first fault, if it observed edges.
     pub(crate) faultless_edges: Vec<u32>,
-    /// One for each node, while an exhaustive search observes sites.
+    /// One for each node, in an exhaustive search.
     outside_probes: Vec<SharedProbe<OutsideChangeProbe>>,
 }
 
@@ -288,7 +288,7 @@ impl<'a> BranchRunner<'a> {
         observer: &mut dyn RunObserver,
     ) -> Result<BranchOutcome<'a>, RunError> {
         let baseline = self.baseline(from);
-        self.attach_outside_probes();
+        self.attach_outside_probes(from);
         let simulation = &mut self.simulation;
         simulation.pause_ns = until_ns;
         simulation.controller.peaks = Some(PeakTracker::default());
@@ -343,14 +343,15 @@ impl<'a> BranchRunner<'a> {
         self.outcome(from, baseline, end)
     }
 
-    fn attach_outside_probes(&mut self) {
+    fn attach_outside_probes(&mut self, from: &BranchSnapshot<'a>) {
         self.outside_probes.clear();
-        if self.sites.is_none() || self.plan.faults.exhaustive.is_empty() {
+        if self.plan.faults.exhaustive.is_empty() {
             return;
         }
         for (node, spec) in self.plan.nodes.iter().enumerate() {
             let probe = SharedProbe::new(OutsideChangeProbe::new(self.plan, node));
-            if spec.engine != EngineSetting::Kvm && !probe.get().mounts.is_empty() {
+            probe.get().context = from.outside.get(node).cloned().unwrap_or_default();
+            if spec.engine != EngineSetting::Kvm {
                 self.simulation.world.set_probe(node, probe.handle());
             }
             self.outside_probes.push(probe);
@@ -463,7 +464,16 @@ impl<'a> BranchRunner<'a> {
         // pages that it writes.
         let state_hash = self.simulation.world.state_hash()?.unchained() as u64;
         let run = self.simulation.snapshot()?;
-        Ok(BranchSnapshot { run, state_hash })
+        let outside = self
+            .outside_probes
+            .iter()
+            .map(|probe| probe.get().context.clone())
+            .collect();
+        Ok(BranchSnapshot {
+            run,
+            state_hash,
+            outside,
+        })
     }
 
     /// When the run ends, in nanoseconds of virtual time since power-on. Valid once the cluster is

@@ -1,6 +1,9 @@
 //! The calls that change something which the tracer does not attribute to a mounted disk. Most go to pipes
 //! and temporary files. But the tracer knows a file only by the path that opened it, so some reach a disk
-//! through a symbolic link, a bind mount, `chroot` or a passed descriptor.
+//! through a symbolic link, a bind mount, `chroot`, a passed descriptor or asynchronous I/O.
+
+mod aliases;
+mod async_io;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -8,14 +11,32 @@ use std::path::Path;
 use chaosrun_vmm::machine::{MachineProbe, ProbedThread};
 use chaosrun_vmm::trace::file_role;
 use syscalls::Sysno;
-use twox_hash::XxHash3_64;
 
+use self::aliases::AliasHistory;
+use self::async_io::RingQueues;
 use crate::internal::ThreadTransition;
 use crate::outcome::text::line;
 use crate::plan::Plan;
 
-/// The registers of a call's number and of its first arguments.
-const REGISTERS: [usize; 5] = [0, 7, 6, 2, 10];
+const RAX: usize = 0;
+
+fn arguments(thread: &ProbedThread<'_>) -> [u64; 6] {
+    [7, 6, 2, 10, 8, 9].map(|index| thread.regs[index])
+}
+
+fn read_name(thread: &ProbedThread<'_>, address: u64) -> Vec<u8> {
+    let byte = |offset: u64| Some(thread.read(address.wrapping_add(offset), 1)?[0]);
+    (0..libc::PATH_MAX as u64)
+        .map_while(|offset| byte(offset).filter(|it| *it != 0))
+        .collect()
+}
+
+/// What a probe has learned since the node was ready. A branch continues with that of its snapshot.
+#[derive(Clone, Default)]
+pub(crate) struct OutsideContext {
+    aliases: AliasHistory,
+    rings: RingQueues,
+}
 
 /// What a call changes.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -46,16 +67,19 @@ pub struct OutsideChangeProbe {
     /// A call by a thread that sees the disks at their mount points.
     pub inside_call: Option<ThreadTransition>,
     pub changes: Vec<OutsideChange>,
-    /// Hashes of a program and the role of a file or the number of a descriptor. Unlike the changes, they
-    /// recur in other timelines.
+    /// The programs that may have used asynchronous I/O for a file, each with its interface.
+    pub async_io: BTreeSet<String>,
+    /// Hashes of a program, the role of a file or the number of a descriptor, and the calls that decide
+    /// where that leads. Unlike the changes, they recur in other timelines.
     pub routes: BTreeSet<u64>,
+    pub(crate) context: OutsideContext,
     /// The changed objects by process and page table, while their names and numbers keep their meaning.
     known: BTreeMap<(u64, u64), BTreeSet<ChangedObject>>,
 }
 
 fn changed_object(thread: &ProbedThread<'_>, number: Sysno) -> Option<ChangedObject> {
     use Sysno::*;
-    let [_, first, second, third, fourth] = REGISTERS.map(|index| thread.regs[index]);
+    let [first, second, third, fourth, ..] = arguments(thread);
     let here = libc::AT_FDCWD as u64;
     let changes = |flags: u64| flags as i32 & (libc::O_CREAT | libc::O_TRUNC) != 0;
     let (directory, address) = match number {
@@ -72,11 +96,10 @@ fn changed_object(thread: &ProbedThread<'_>, number: Sysno) -> Option<ChangedObj
         renameat | renameat2 | linkat => (third, fourth),
         _ => return None,
     };
-    let byte = |offset: u64| Some(thread.read(address.wrapping_add(offset), 1)?[0]);
-    let name = (0..libc::PATH_MAX as u64).map_while(|offset| byte(offset).filter(|it| *it != 0));
     Some(ChangedObject::Path {
         directory,
-        name: Some(Vec::from_iter(name)).filter(|name| !name.is_empty() && name != b"/dev/null")?,
+        name: Some(read_name(thread, address))
+            .filter(|name| !name.is_empty() && name != b"/dev/null")?,
         follows_link: matches!(number, open | openat | openat2 | creat | truncate),
     })
 }
@@ -92,21 +115,25 @@ impl OutsideChangeProbe {
     }
 
     fn add_route(&mut self, program: &str, target: &str) {
-        self.routes.insert(XxHash3_64::oneshot(
-            format!("{program}/{target}").as_bytes(),
-        ));
+        self.routes
+            .insert(self.context.aliases.route(program, target));
     }
 
-    fn note(&mut self, thread: &ProbedThread<'_>) -> Option<()> {
+    fn is_mounted(&self, file: &str) -> bool {
+        self.mounts.iter().any(|it| Path::new(file).starts_with(it))
+    }
+
+    fn note(&mut self, thread: &ProbedThread<'_>, number: Sysno) -> Option<()> {
         use Sysno::*;
-        let [number, first, second, ..] = REGISTERS.map(|index| thread.regs[index]);
-        let (number, identity) = (Sysno::new(number as u32 as usize)?, &thread.identity);
+        let ([first, second, ..], identity) = (arguments(thread), &thread.identity);
         let (program, process) = (&*identity.program, (identity.process, thread.cr3));
         match number {
             // A shell writes to any descriptor through a copy with the number 1.
-            dup2 | dup3 if identity.file.is_none() => self.add_route(program, &format!("&{first}")),
+            dup2 | dup3 if identity.file.is_none() => {
+                self.add_route(program, &format!("&/{first}"))
+            }
             chdir | fchdir | chroot | close_range | exit_group => _ = self.known.remove(&process),
-            symlink | symlinkat | mount => self.known.clear(),
+            symlink | symlinkat | mount | umount2 | setns | pivot_root => self.known.clear(),
             _ => {}
         }
         if let close | dup2 | dup3 = number {
@@ -117,10 +144,19 @@ impl OutsideChangeProbe {
             Some(call) => Some(call.file.as_deref()?),
             None => None,
         };
-        if file.is_some_and(|file| self.mounts.iter().any(|it| Path::new(file).starts_with(it))) {
+        if file.is_some_and(|file| self.is_mounted(file)) {
             self.inside_call
                 .get_or_insert_with(|| ThreadTransition::of(thread));
             return None;
+        }
+        let held = identity
+            .passable_files
+            .iter()
+            .filter(|(_, file)| self.is_mounted(file));
+        let held = Vec::from_iter(held.map(|(descriptor, _)| *descriptor));
+        self.context.aliases.on_call(thread, number, &held);
+        if let rename | renameat | renameat2 = number {
+            self.known.clear();
         }
         let object = changed_object(thread, number)?;
         self.known
@@ -152,8 +188,30 @@ impl MachineProbe for OutsideChangeProbe {
     }
 
     fn on_transition(&mut self, thread: &mut ProbedThread<'_>) {
-        if thread.is_call && !["", "chaosrun-guest"].contains(&&*thread.identity.program) {
-            self.note(thread);
+        if !thread.is_call {
+            return self.context.rings.on_return(thread);
+        }
+        let Some(number) = Sysno::new(thread.regs[RAX] as u32 as usize) else {
+            return;
+        };
+        match &*thread.identity.program {
+            // Init mounts the disks at every boot.
+            "" if number == Sysno::mount => {
+                self.context.aliases.reboot();
+                self.context.rings = RingQueues::default();
+                self.known.clear();
+            }
+            "" | "chaosrun-guest" => {}
+            program => {
+                if let Some(interface) = self.context.rings.on_call(thread, number) {
+                    self.add_route(program, interface);
+                    self.async_io
+                        .insert(format!("{} ({interface})", line(program, 40)));
+                }
+                if !self.mounts.is_empty() {
+                    self.note(thread, number);
+                }
+            }
         }
     }
 }

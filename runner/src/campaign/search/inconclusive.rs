@@ -116,7 +116,7 @@ pub(super) fn add_untried_faults(
             "the runs have more call sites than a search can count".to_owned(),
             "shorten the workload",
         )
-    } else if let Some(gap) = sweep.untraced_changes(search, report) {
+    } else if let Some(gap) = sweep.untraced_changes(search) {
         gap
     } else if !has_changes {
         let help = "check that the program changes files in the data directory with system calls";

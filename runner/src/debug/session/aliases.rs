@@ -9,6 +9,14 @@ use syscalls::Sysno;
 use super::guest_calls::GuestCaller;
 use super::{DebugError, DebugSession};
 
+/// A change to a disk at which no fault can be injected.
+pub(crate) enum UntracedChange {
+    /// The programs that use asynchronous I/O.
+    Async(String),
+    /// A description of the program and its way to the disk.
+    Aliased(String),
+}
+
 /// What the replays of a search's timelines have established so far.
 #[derive(Default)]
 pub(crate) struct AliasAudit {
@@ -66,21 +74,24 @@ impl DebugSession<'_> {
     }
 
     /// Describes the first change to a mounted disk, since the nodes were ready, that is not traced as one.
-    pub(crate) fn aliased_change(
+    pub(crate) fn untraced_change(
         &mut self,
         audit: &mut AliasAudit,
-    ) -> Result<Option<String>, DebugError> {
+    ) -> Result<Option<UntracedChange>, DebugError> {
+        let aliased = |description| Ok(Some(UntracedChange::Aliased(description)));
         let span = self.outcome.ready_ns.unwrap_or(0)..self.timeline.end_ns();
         for node in 0..self.plan.nodes.len() {
             let probe = OutsideChangeProbe::new(self.plan, node);
-            if probe.mounts.is_empty() {
-                continue;
-            }
             let probe = self
                 .timeline
                 .observe(node, span.clone(), probe, &mut |_| false)?;
             let mut probe = std::mem::take(&mut *probe.get());
             audit.routes.append(&mut probe.routes);
+            if !probe.async_io.is_empty() {
+                return Ok(Some(UntracedChange::Async(
+                    Vec::from_iter(probe.async_io).join(", "),
+                )));
+            }
             let Some(first) = probe.changes.first() else {
                 continue;
             };
@@ -94,9 +105,9 @@ impl DebugSession<'_> {
                 };
                 let entry = probe.inside_call.as_ref().unwrap_or(&first.entry);
                 let Ok(device) = self.device_of(node, entry, &object)? else {
-                    return Ok(Some(format!(
+                    return aliased(format!(
                         "may reach `{mount}` by another path: its device is unknown"
-                    )));
+                    ));
                 };
                 devices.insert(mount, device);
             }
@@ -105,14 +116,14 @@ impl DebugSession<'_> {
             for change in probe.changes {
                 let device = self.device_of(node, &change.entry, &change.object)?;
                 if devices.values().any(|it| Some(it) == device.as_ref().ok()) {
-                    return Ok(Some(change.description));
+                    return aliased(change.description);
                 }
                 *answered.entry(change.description).or_insert(false) |= device
                     .err()
                     .is_none_or(|error| error.raw_os_error().is_some());
             }
             if let Some((change, _)) = answered.iter().find(|(_, is_answered)| !**is_answered) {
-                return Ok(Some(format!("{change}, whose device is unknown")));
+                return aliased(format!("{change}, whose device is unknown"));
             }
         }
         Ok(None)

@@ -8,17 +8,45 @@ fn io_uring_is_inconclusive_only_if_it_may_be_used_for_files() {
     let project = Project::new("");
     fs::write(project.path("ring.c"), include_str!("ring.c")).unwrap();
     build(&project, "cc -o ring ring.c");
-    let test = |run| {
+    let test = |run, check| {
         crash_test(
             &project,
-            &["--faults", "process-kill", "--run", run, "--check", "true"],
+            &["--faults", "process-kill", "--run", run, "--check", check],
         )
     };
-    test("./ring poll").expect(PASSED, &["cannot reach the I/O of ring (io_uring)"]);
-    test("./ring write").expect(
-        INCONCLUSIVE,
-        &["no fault was tried at the asynchronous I/O of ring"],
-    );
+    test("./ring poll", "true").expect(PASSED, &["cannot reach the I/O of ring (io_uring)"]);
+    for (run, check) in [
+        ("./ring write", "true"),
+        ("./ring poll; echo > a", "test -s a || ./ring write"),
+    ] {
+        test(run, check).expect(
+            INCONCLUSIVE,
+            &["no fault was tried at the asynchronous I/O of ring"],
+        );
+    }
+}
+
+#[test]
+#[ignore = "merge: boots images of the host's programs"]
+fn a_name_that_leads_to_the_disk_only_in_some_timelines_is_inconclusive() {
+    for (run, check, text) in [
+        (
+            "ln -s /data/a /tmp/a; echo > b; rm /tmp/a",
+            "echo > /tmp/a",
+            "sh changes through `/tmp/a`",
+        ),
+        (
+            "echo > a",
+            "if test -s a; then exec 7>/dev/null; else exec 7>a; fi; sh -c 'echo >&7'",
+            "sh changes through a passed descriptor",
+        ),
+    ] {
+        crash_test(
+            &Project::new(""),
+            &["--run", run, "--check", check, "--faults=process-kill"],
+        )
+        .expect(INCONCLUSIVE, &[text]);
+    }
 }
 
 #[test]

@@ -6,6 +6,7 @@ use chaosrun_vmm::world::WorldSnapshot;
 
 use super::event_log::EventBatch;
 use super::in_memory::RunSnapshot;
+use crate::run::outside_changes::OutsideContext;
 
 /// A snapshot from which branches start: the world, the checkers and the fault injector at one point
 /// of a run. It can be restored into any world of the same plan.
@@ -13,6 +14,8 @@ use super::in_memory::RunSnapshot;
 pub struct BranchSnapshot<'a> {
     pub(in crate::run) run: RunSnapshot<'a>,
     pub(in crate::run) state_hash: u64,
+    /// For each node, in an exhaustive search.
+    pub(in crate::run) outside: Vec<OutsideContext>,
 }
 
 impl BranchSnapshot<'_> {
