@@ -27,7 +27,7 @@ fn every_report_format_has_both_failures() {
     let dir = results();
     let printed = merge(&dir, "--junit=j.xml --json=r.json --ctrf=c.json");
     assert!(
-        printed.contains("2 failed, 5 passed, 1 skipped"),
+        printed.contains("2 properties failed, 5 passed, 1 skipped"),
         "{printed}"
     );
     let text = |name| fs::read_to_string(dir.path(name)).unwrap();

@@ -416,24 +416,28 @@ fn footer(
 ) {
     let totals = &document.totals;
     let mut parts: Vec<String> = Vec::new();
-    let mut part = |count: u64, word: &str, paint: TextRole| {
-        if count > 0 {
-            parts.push(style.paint(paint, &format!("{} {word}", time::thousands(count))));
-        }
-    };
-    part(totals.failed, "failed", TextRole::Bad);
-    part(
-        totals.errors,
-        if totals.errors == 1 {
-            "error"
-        } else {
-            "errors"
-        },
-        TextRole::Bad,
-    );
-    part(totals.inconclusive, "inconclusive", TextRole::Inconclusive);
-    part(totals.passed, "passed", TextRole::Good);
-    part(totals.skipped, "skipped", TextRole::Dim);
+    for (count, word, role) in [
+        (totals.failed, "failed", TextRole::Bad),
+        (totals.inconclusive, "inconclusive", TextRole::Inconclusive),
+        (totals.passed, "passed", TextRole::Good),
+        (totals.skipped, "skipped", TextRole::Dim),
+    ] {
+        let number = match count {
+            0 => continue,
+            _ if parts.is_empty() => time::counted(count, "property", "properties"),
+            _ => time::thousands(count),
+        };
+        parts.push(style.paint(role, &format!("{number} {word}")));
+    }
+    if totals.errors > 0 {
+        parts.insert(
+            0,
+            style.paint(
+                TextRole::Bad,
+                &time::counted(totals.errors, "error", "errors"),
+            ),
+        );
+    }
     if totals.checked() == 0 {
         parts.push("no property was checked".to_owned());
     }
