@@ -441,7 +441,7 @@ fn an_adapter_is_judged_byte_for_byte_and_must_follow_the_protocol() {
             &format!("sed '{edit}' adapter.c | cc -O2 -x c -o adapter -"),
         );
         let steps = if edit.contains("1 << 20") { "24" } else { "3" };
-        crash_test(
+        let result = crash_test(
             &project,
             &[
                 "--adapter",
@@ -457,8 +457,12 @@ fn an_adapter_is_judged_byte_for_byte_and_must_follow_the_protocol() {
                     "process-kill,power-loss,call-error"
                 },
             ],
-        )
-        .expect(code, &[message]);
+        );
+        let text = &result.expect(code, &[message]).text;
+        assert!(
+            !text.contains("print supports"),
+            "a greeting is no promise: {text}"
+        );
     }
 }
 

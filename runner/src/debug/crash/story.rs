@@ -189,11 +189,12 @@ impl CrashStory {
                 "more",
             );
             let (last, next) = (*lost.last()?, &self.operations[next]);
+            let after = self.describe(&self.operations[last]);
             let before = match next.action {
                 FileAction::Tell(_) => "the program reports success".to_owned(),
+                _ if self.describe(next) == after => "the next one".to_owned(),
                 _ => self.describe(next),
             };
-            let after = self.describe(&self.operations[last]);
             let order = self.sync_before_rename(&lost).unwrap_or_default();
             let text = format!(
                 "Sync {targets} after {after} and before {before}. A replay with a sync there passes.{order}"

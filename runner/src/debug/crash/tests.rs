@@ -293,3 +293,16 @@ fn a_long_path_keeps_its_file_name() {
         "{picture}"
     );
 }
+
+#[test]
+fn advice_tells_two_renames_of_the_same_names_apart() {
+    let operations = [(1, Lost), (2, Kept)].map(|(file, fate)| FileOperation {
+        fate: Some(fate),
+        ..on(file, "db", rename("/data/new"))
+    });
+    let advice = story(operations.into(), "").missing_syncs().remove(0).1;
+    assert!(
+        advice.contains("`new` to `db` and before the next one."),
+        "{advice}"
+    );
+}
