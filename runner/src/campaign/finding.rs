@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use super::bundler::ImageBundler;
 use super::clock::Deadline;
 use super::error::{CampaignError, Classify, ErrorClass};
-use super::kept_scenario::{FINDING_HINT, inline_finding};
+use super::kept_scenario::{FINDING_HINT, KeptScenario};
 use super::output::finding_dirs::FindingDirs;
 use super::output::{OutputDir, SCENARIO, writing};
 use super::recompile::compile_derived;
@@ -73,16 +73,6 @@ pub(super) enum DerivedRun {
     Control,
 }
 
-/// Where `minimize --keep` writes a finding's scenario.
-#[derive(Clone, Copy)]
-pub(super) struct KeptScenario<'a> {
-    /// The file to create. Its directory exists.
-    pub file: &'a Path,
-    /// The project's scenario, which the new file includes.
-    pub original: &'a Path,
-    pub original_text: &'a str,
-}
-
 impl FindingCandidate<'_> {
     /// The scenario's plan, with the start that the timeline had.
     pub fn plan(&self) -> Plan {
@@ -129,17 +119,11 @@ impl FindingCandidate<'_> {
     ) -> Result<RunReport, CampaignError> {
         let unminimized = self.unminimized();
         let reproducer = minimized.map_or(&unminimized, |minimized| &minimized.difference);
-        if let Some(KeptScenario {
-            file,
-            original,
-            original_text,
-        }) = self.keep
-        {
+        if let Some(keep @ KeptScenario { file, original, .. }) = self.keep {
             let dir = file.parent().filter(|dir| *dir != Path::new(""));
             let dir = dir.unwrap_or(Path::new("."));
             let text = self.text_including(original, dir, reproducer, minimized);
-            let name = file.file_stem().unwrap_or_default().to_string_lossy();
-            let text = inline_finding(&text, &name, dir, (original, original_text)).unwrap_or(text);
+            let text = keep.detach(text, dir);
             writing(file, || ExportKind::Scenario.write(file, text.as_bytes()))
                 .classify(ErrorClass::Host)?;
             (self.sweep.campaign).note(&format!("saved the scenario as {}", file.display()));
@@ -266,9 +250,7 @@ impl FindingCandidate<'_> {
         if let Some(minimized) = minimized.filter(|minimized| minimized.faults_before > 0) {
             header.push_str(&format!("It {}.\n", minimized.claim()));
         }
-        if self.keep.is_none() {
-            header.push_str(FINDING_HINT);
-        }
+        header.push_str(FINDING_HINT);
         scenario_text(&name, &header, plan, original, dir, reproducer)
     }
 

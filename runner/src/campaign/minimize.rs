@@ -11,7 +11,8 @@ pub(super) use self::passes::minimize_finding;
 use super::bundler::ImageBundler;
 use super::context::Campaign;
 use super::error::{CampaignError, Classify, ErrorClass};
-use super::finding::{FindingCandidate, KeptScenario, failed_properties};
+use super::finding::{FindingCandidate, failed_properties};
+use super::kept_scenario::KeptScenario;
 use super::load::SeedChoice;
 use super::output::finding_dirs::FindingDirs;
 use super::output::{OutputDir, writing};
@@ -36,6 +37,19 @@ pub struct MinimizeOptions {
     pub keep: Option<PathBuf>,
 }
 
+impl MinimizeOptions {
+    fn check_keep(&self, recording: &Recording) -> Result<(), MinimizeError> {
+        let mut texts = recording.texts.values();
+        match self.keep.clone() {
+            Some(file) if file.exists() => Err(MinimizeError::KeepFileExists { file }),
+            Some(_) if texts.any(|text| text.contains(crate::crash_test::HEADER)) => {
+                Err(MinimizeError::KeptCrashTest)
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
 /// A recording cannot be minimized.
 #[derive(Debug, Error, Diagnostic)]
 enum MinimizeError {
@@ -45,6 +59,14 @@ enum MinimizeError {
         help("pass the name of a new file to `--keep`")
     )]
     KeepFileExists { file: PathBuf },
+    #[error(
+        "a crash test's finding runs old copies of your programs, so it cannot be a regression test"
+    )]
+    #[diagnostic(
+        code(chaosrun::minimize::crash_test),
+        help("add the `chaosrun crash-test` command itself to your tests")
+    )]
+    KeptCrashTest,
     /// Minimized scenarios include the recorded one, so its text is needed.
     #[error("`{}` does not contain the text of its scenario", recording.display())]
     #[diagnostic(
@@ -76,10 +98,10 @@ impl Campaign {
         minimize: &MinimizeOptions,
         options: &RunOptions,
     ) -> Result<RunResults, CampaignError> {
-        if let Some(file) = minimize.keep.clone().filter(|file| file.exists()) {
-            return Err(MinimizeError::KeepFileExists { file }).classify(ErrorClass::Usage);
-        }
         let recording = super::recording::read(path)?;
+        minimize
+            .check_keep(&recording)
+            .classify(ErrorClass::Usage)?;
         let is_wanted = |name: &&str| {
             minimize
                 .property
@@ -127,13 +149,14 @@ impl Campaign {
         let dirs = FindingDirs::open(self, &out_dir, options.discard_findings)
             .classify(ErrorClass::Host)?;
         let original = resolve_path(&recording.folder, &recording.file);
+        let sources = recording.texts.iter();
+        let sources = Vec::from_iter(
+            sources.map(|(name, text)| (resolve_path(&recording.folder, name), &**text)),
+        );
         let keep = minimize.keep.as_deref().map(|file| KeptScenario {
             file,
             original: &original,
-            original_text: recording
-                .texts
-                .get(&recording.file)
-                .map_or("", String::as_str),
+            sources: &sources,
         });
         let reports = minimize_all(&sweep, &dirs, &properties, (seed, keep))?;
         let unwritten = out_dir

@@ -43,7 +43,7 @@ pub(crate) mod host;
 mod images;
 pub(crate) mod inputs;
 mod json_file;
-mod kept_scenario;
+pub(crate) mod kept_scenario;
 mod known;
 mod known_retry;
 mod load;

@@ -12,9 +12,8 @@ use thiserror::Error;
 use super::{Exit, Failure, OrExit, files};
 use crate::artifact::DEFAULT_OUTPUT_DIR;
 use crate::boot::MachineEngine;
+use crate::campaign::kept_scenario::OPTIONS_HEADER;
 use crate::scenario::load_found;
-
-const HEADER: &str = "Written for options of the command line. Findings include this file.";
 
 #[derive(Debug, clap::Args)]
 pub(super) struct SuiteArgs {
@@ -84,7 +83,7 @@ impl SuiteArgs {
             .join("input");
         let path = dir.join("scenario.kdl");
         let written = fs::create_dir_all(&dir).and_then(|()| {
-            if fs::read_to_string(&path).is_ok_and(|text| !text.contains(HEADER)) {
+            if fs::read_to_string(&path).is_ok_and(|text| !text.contains(OPTIONS_HEADER)) {
                 return Err(io::Error::other(
                     "it exists, and chaosrun has not written it",
                 ));
@@ -118,6 +117,6 @@ impl SuiteArgs {
             .child(NodeBuilder::new("include").arg(included.to_string_lossy()))
             .children(engine.map(|engine| NodeBuilder::new("engine").arg(engine.get_name())))
             .children(commands)
-            .into_file(HEADER)
+            .into_file(OPTIONS_HEADER)
     }
 }

@@ -18,7 +18,7 @@ use programs::ProgramCollector;
 pub(crate) use scenario::{TestedFilesystem, described_subject};
 
 /// The first line of a generated scenario. Only a directory that has it is replaced.
-const HEADER: &str = "Written by `chaosrun crash-test`, which replaces this directory.";
+pub(crate) const HEADER: &str = "Written by `chaosrun crash-test`, which replaces this directory.";
 const SCENARIO: &str = "scenario.kdl";
 /// The [`CrashTest`] from which the scenario beside it was written.
 const OPTIONS: &str = "options.json";

@@ -267,6 +267,37 @@ fn a_check_waits_for_recovery_and_each_of_its_cases_is_a_property() {
         .has_verdict("nothing is lost", "pass");
 }
 
+#[test]
+#[ignore = "takes over 10 CPU seconds"]
+fn a_kept_scenario_has_the_commands_and_outlives_the_output() {
+    let project = store("");
+    run(&project, &COMMANDS).exits(PROPERTY_FAILED);
+    let minimize = |arguments: &[&str]| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
+        command
+            .current_dir(project.path(""))
+            .arg("minimize")
+            .args(arguments);
+        let output = command.output().unwrap();
+        assert_eq!(output.status.code(), PROPERTY_FAILED, "{output:?}");
+    };
+    minimize(&["out", "--keep=run.kdl"]);
+    minimize(&["out/minimal/findings/001", "--keep=finding.kdl"]);
+    fs::rename(project.path("test.kdl"), project.path("base.kdl")).unwrap();
+    for name in ["run.kdl", "finding.kdl"] {
+        fs::remove_dir_all(project.path("out")).unwrap();
+        let text = fs::read_to_string(project.path(name)).unwrap();
+        assert!(!text.contains("To keep it"), "{text}");
+        write(
+            &project,
+            "test.kdl",
+            0o644,
+            text.replace("test.kdl", "base.kdl"),
+        );
+        run(&project, &[]).has_verdict("nothing is lost", "fail");
+    }
+}
+
 /// The time from power-on to readiness, in seconds, with one service and these `ready` settings.
 fn wait_for(name: &str, command: &str, ready: &str) -> u64 {
     let project = stack(&format!("ready {ready}; run duration=\"100ms\""));

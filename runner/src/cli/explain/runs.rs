@@ -122,6 +122,9 @@ codes! {
     "resume::unusable", "no search to resume",
         "The directory's `checkpoint.json` is missing, damaged or from a newer version.",
         "Give the output directory of `chaosrun explore`, or start a new search.";
+    "minimize::crash_test", "`--keep` does not apply to a crash test",
+        "Its scenario runs copies of the programs, which the next crash test replaces.",
+        "Use the `chaosrun crash-test` command as the regression test.";
     "minimize::exists", "the file for `--keep` exists",
         "chaosrun does not overwrite a scenario.",
         "Choose another name, or delete the file.";
