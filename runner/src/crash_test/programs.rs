@@ -330,7 +330,46 @@ impl ProgramCollector {
                 self.add_program(Path::new(word), false)?;
             }
         }
+        if searches {
+            self.resolve_in_script(&real, &text)?;
+        }
         Ok(())
+    }
+
+    /// Gives the copy of a shell script absolute paths like a command, unless it changes its directory.
+    fn resolve_in_script(&mut self, script: &Path, text: &str) -> Result<(), CrashTestError> {
+        let has_word = |line: &str, is_wanted: fn(&str) -> bool| {
+            !line.trim_start().starts_with('#')
+                && line
+                    .split(|letter| SEPARATORS.contains(letter))
+                    .any(is_wanted)
+        };
+        let is_whole = start_of(script, MAX_SCRIPT_BYTES + 1) == text.as_bytes();
+        if !is_whole
+            || text
+                .lines()
+                .any(|line| has_word(line, |word| ["cd", "pushd"].contains(&word)))
+        {
+            return Ok(());
+        }
+        let mut resolved = String::new();
+        for line in text.split_inclusive('\n') {
+            match has_word(line, |word| {
+                !word.starts_with('/') && own_program(word).is_some()
+            }) {
+                true => resolved += &self.add_command(line)?,
+                false => resolved += line,
+            }
+        }
+        if resolved == text {
+            return Ok(());
+        }
+        // The copy may be read-only.
+        let copy = self.root.place(script);
+        fs::remove_file(&copy)
+            .and_then(|()| fs::write(&copy, resolved))
+            .and_then(|()| fs::set_permissions(&copy, script.metadata()?.permissions()))
+            .map_err(CrashTestError::at(&copy))
     }
 
     pub fn finish(mut self) -> Result<StagedPrograms, CrashTestError> {
