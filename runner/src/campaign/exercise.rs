@@ -406,6 +406,25 @@ pub(super) fn add_run_notes(plan: &Plan, origins: &PlanOrigins, report: &mut Run
     report.notes.extend(notes);
 }
 
+/// Keeps a fix from passing just because the call or event at which a fault was recorded is gone.
+pub(super) fn require_recorded_triggers(plan: &Plan, reports: &mut [RunReport]) {
+    for report in reports.iter_mut().filter(|it| it.verdict == Verdict::Pass) {
+        let mut triggers = plan.faults.schedule.iter().map(|trigger| &trigger.name);
+        if triggers
+            .any(|name| !plan.optional.contains(name) && !report.exercised.fired.contains_key(name))
+        {
+            let name = "exercised: the recorded faults";
+            report.properties.push(PropertyResult {
+                origin: PropertyOrigin::BuiltIn,
+                reason: "the changed program never reached the point of a fault, so this run cannot confirm \
+                         the fix; repeat the command that found the failure".to_owned(),
+                ..PropertyResult::new(name, PropertyKind::Reachable, Verdict::Inconclusive)
+            });
+            *report = report.clone().finish();
+        }
+    }
+}
+
 /// The runs that are judged together.
 pub(super) struct ExerciseScope<'a> {
     pub scenario: &'a SelectedScenario,

@@ -274,7 +274,9 @@ impl Campaign {
             FindingDirs::for_new_search(self, sweep.out_dir, true).classify(ErrorClass::Host)?;
         }
         let mut reports = sweep.reports_past_suppressed()?;
-        if !options.repeats_recorded_faults {
+        if options.repeats_recorded_faults {
+            super::exercise::require_recorded_triggers(sweep.selected.plan(), &mut reports);
+        } else {
             super::exercise::judge(&sweep.exercise_scope(), &mut reports, None);
         }
         Ok(SweepResult {

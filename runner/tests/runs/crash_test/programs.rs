@@ -186,6 +186,11 @@ fn check_fix_uses_the_changed_program() {
             "```text /opt/crash-test/save ```",
         ],
     );
+    chaosrun(
+        &project,
+        &["minimize", "out/findings/001", "--keep=bug.kdl"],
+    )
+    .expect(USAGE, &["add the `chaosrun crash-test` command itself"]);
     let check = ["check-fix", "out/findings/001"];
     chaosrun(&project, &check).expect(PROPERTY_FAILED, &[]);
     add_script(
@@ -194,7 +199,8 @@ fn check_fix_uses_the_changed_program() {
         "#!/bin/sh\necho 1 > new && mv new counter\n",
     );
     chaosrun(&project, &[check[0], check[1], "--no-build"]).expect(USAGE, &["forbids copying"]);
-    chaosrun(&project, &check).expect(PASSED, &[]);
+    // The kill was at a write to `counter`, which no longer happens.
+    chaosrun(&project, &check).expect(INCONCLUSIVE, &["repeat the command that found"]);
 
     fs::rename(project.path("out/findings"), project.path("out/earlier-1")).unwrap();
     add_script(&project, "save", "#!/bin/sh\necho 1 > counter\n");
@@ -205,11 +211,7 @@ fn check_fix_uses_the_changed_program() {
     ];
     chaosrun(&project, &check).expect(PROPERTY_FAILED, &[]);
     chaosrun(&project, &["findings", "out"]).expect(PASSED, &["(from an earlier search)"]);
-    add_script(
-        &project,
-        "save",
-        "#!/bin/sh\necho 1 > new && mv new counter\n",
-    );
+    add_script(&project, "save", "#!/bin/sh\necho 1 1<> counter\n");
     chaosrun(&project, &check[..2]).expect(PASSED, &[]);
 }
 
@@ -284,4 +286,25 @@ fn a_check_that_cannot_be_repeated_gets_hints() {
             "raise `--timeout`",
         ],
     );
+}
+
+#[test]
+fn a_script_finds_programs_by_relative_paths_unless_it_changes_its_directory() {
+    let project = Project::new("");
+    fs::create_dir_all(project.path("build")).unwrap();
+    add_script(&project, "build/app", "#!/bin/sh\n");
+    let here = project.path("").canonicalize().unwrap();
+    let copies = project
+        .path("chaosrun-out/crash-test/input/root")
+        .join(here.strip_prefix("/").unwrap());
+    let app = here.join("build/app").display().to_string();
+    for (first, expected) in [("cd /tmp", "./build/app"), ("# it's no cd", &app)] {
+        let text = |app| format!("#!/bin/sh\n{first}\nall=$({app} list) > ./out\n");
+        add_script(&project, "check", &text("./build/app"));
+        crash_test(&project, &["--run=true", "--check=./check", "--print"]).expect(PASSED, &[]);
+        let read = |path| fs::read_to_string(path).unwrap();
+        assert_eq!(read(copies.join("check")), text(expected));
+        assert_eq!(read(project.path("check")), text("./build/app"));
+    }
+    assert!(copies.join("build/app").is_file());
 }
