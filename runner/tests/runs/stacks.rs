@@ -262,6 +262,24 @@ fn a_check_waits_for_recovery_and_each_of_its_cases_is_a_property() {
         r#"a "write" <is> lost"#
     );
     result.prints("db lost power for 100 ms");
+    let mut triage = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
+    let output = triage
+        .arg("triage")
+        .arg(project.path("out"))
+        .output()
+        .unwrap();
+    let text = String::from_utf8(output.stdout).unwrap();
+    let steps = [
+        "Repeat this",
+        "cgi-bin/add >>",
+        "Inject this fault",
+        "run this check",
+    ];
+    assert!(
+        steps.map(|step| text.find(step).expect(&text)).is_sorted(),
+        "{text}"
+    );
+    assert!(!text.contains("chaosrun-guest idle"), "{text}");
     run(&store("sync"), &COMMANDS)
         .exits(PASSED)
         .has_verdict("nothing is lost", "pass");

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use chaosrun_language::plan::suite::{SuiteCommand, SuiteRole};
 use serde_json::Value;
 
 use crate::crash_test::described_subject;
@@ -135,6 +136,7 @@ fn steps(plan: &Plan, session: &mut DebugSession<'_>) -> Vec<TriageStep> {
     for nodes in plan
         .nodes
         .chunk_by(|one, other| guests(one) == guests(other))
+        .filter(|nodes| !nodes[0].runs_suite)
     {
         for process in &nodes[0].workloads {
             match plan.guests.get(&process.guest).map(|guest| &guest.program) {
@@ -147,6 +149,9 @@ fn steps(plan: &Plan, session: &mut DebugSession<'_>) -> Vec<TriageStep> {
         }
     }
     steps.extend(clients);
+    for command in &plan.suite {
+        steps.extend(suite_steps(command, session));
+    }
     let stores = plan
         .guests
         .keys()
@@ -167,6 +172,28 @@ fn move_to_neutral_directory(script: &str, steps: &mut [TriageStep]) {
     for text in steps.iter_mut().flat_map(|it| [&mut it.text, &mut it.code]) {
         *text = text.replace(&format!("{directory}/"), SCRIPT_DIRECTORY);
     }
+}
+
+/// A `load` or `check`, after the scripts that it names by an absolute path.
+fn suite_steps(command: &SuiteCommand, session: &mut DebugSession<'_>) -> Vec<TriageStep> {
+    let scripts = named_scripts(&serde_json::json!({"run": command.command}));
+    let scripts = scripts.iter().take(MAX_FILES).filter_map(|path| {
+        session.seek_to(session.outcome().ready_ns?).ok()?;
+        let text = session.read_text(&command.node, Path::new(path), MAX_FILE_BYTES)?;
+        Some(TriageStep::new(format!("Create {path}."), text))
+    });
+    let service = command.node.strip_suffix("-run").unwrap_or(&command.node);
+    let text = match command.role {
+        SuiteRole::Load => {
+            format!("Repeat this on a separate machine with the files of {service}.")
+        }
+        _ => {
+            format!("Once all services have recovered, run this check with the files of {service}.")
+        }
+    };
+    let mut step = TriageStep::new(text, &command.command);
+    step.follows_faults = command.role != SuiteRole::Load;
+    scripts.chain([step]).collect()
 }
 
 fn client_step(spec: &WorkloadSpec) -> TriageStep {
@@ -305,7 +332,14 @@ fn process_steps(plan: &Plan, nodes: &[NodeSpec], process: &ProcessSpec) -> Vec<
         );
         lines.dedup();
         let names = Vec::from_iter(nodes.iter().map(|node| &*node.name)).join(", ");
-        let text = format!("Start {} on {names}{disks}.", process.guest);
+        let mut text = format!("Start {} on {names}{disks}.", process.guest);
+        let is_image = plan
+            .guests
+            .get(&process.guest)
+            .is_some_and(|it| matches!(it.program, GuestSource::Image { .. }));
+        if is_image && !lines.concat().is_empty() {
+            text += " Give its image this command.";
+        }
         return vec![TriageStep::new(text, lines.join("\n"))];
     };
     let adapter = settings["adapter"].as_array().into_iter().flatten();
