@@ -82,12 +82,15 @@ fn faults_before(event: &CallEvent) -> Vec<ExhaustiveFault> {
         pattern(!random, 32),
     );
     let (cut, journal) = (PowerLoss(None), PowerLoss(Some(CrashState::First(0))));
+    // `even` and `odd` never separate pages two apart. These lose every third page.
+    let thirds = [0b110, 0b101, 0b011].map(|bits| pattern(bits, 3));
+    let at_sync = [Kill, cut, journal, even, odd].into_iter().chain(thirds);
     match event.call.kind {
         _ if &*event.call.program == IDLE_PROGRAM => {
             vec![Kill, cut, journal, even, odd, some, others]
         }
-        CallKind::Fsync | CallKind::Fdatasync => vec![Kill, cut, journal, even, odd, Error("EIO")],
-        CallKind::Sync => vec![Kill, cut, journal, even, odd],
+        CallKind::Fsync | CallKind::Fdatasync => at_sync.chain([Error("EIO")]).collect(),
+        CallKind::Sync => at_sync.collect(),
         CallKind::Write => vec![Kill, others, Error("ENOSPC"), Error("short")],
         CallKind::Rename => vec![Kill, cut, journal, Error("ENOSPC")],
         CallKind::Unlink | CallKind::Truncate => vec![Kill, cut, journal, Error("EIO")],
