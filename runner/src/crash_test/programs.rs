@@ -152,10 +152,19 @@ impl ProgramCollector {
 
     /// Adds what a command needs. Returns it with absolute paths, because it runs in the data directory.
     pub fn add_command(&mut self, command: &str) -> Result<String, CrashTestError> {
+        self.add_words(command, |_| true)
+    }
+
+    fn add_words(
+        &mut self,
+        command: &str,
+        is_wanted: fn(&str) -> bool,
+    ) -> Result<String, CrashTestError> {
         let mut rewritten = String::new();
         for piece in command.split_inclusive(|letter| SEPARATORS.contains(letter)) {
             let word = piece.trim_end_matches(|letter| SEPARATORS.contains(letter));
-            match self.add_word(word)? {
+            let added = is_wanted(word).then(|| self.add_word(word));
+            match added.transpose()?.flatten() {
                 Some(path) if !word.starts_with('/') => rewritten += &quoted(&path, &rewritten),
                 _ => rewritten += word,
             }
@@ -336,7 +345,7 @@ impl ProgramCollector {
         Ok(())
     }
 
-    /// Gives the copy of a shell script absolute paths like a command, unless it changes its directory.
+    /// Makes the paths of executables absolute in the copy of a shell script, unless it changes directory.
     fn resolve_in_script(&mut self, script: &Path, text: &str) -> Result<(), CrashTestError> {
         let has_word = |line: &str, is_wanted: fn(&str) -> bool| {
             !line.trim_start().starts_with('#')
@@ -352,12 +361,12 @@ impl ProgramCollector {
         {
             return Ok(());
         }
+        // A name such as `dump.sql` may be data, which must stay on the tested disk.
+        let is_program = |word: &str| word.find('/') > Some(0) && is_executable(Path::new(word));
         let mut resolved = String::new();
         for line in text.split_inclusive('\n') {
-            match has_word(line, |word| {
-                !word.starts_with('/') && own_program(word).is_some()
-            }) {
-                true => resolved += &self.add_command(line)?,
+            match has_word(line, is_program) {
+                true => resolved += &self.add_words(line, is_program)?,
                 false => resolved += line,
             }
         }

@@ -292,6 +292,7 @@ fn a_check_that_cannot_be_repeated_gets_hints() {
 fn a_script_finds_programs_by_relative_paths_unless_it_changes_its_directory() {
     let project = Project::new("");
     fs::create_dir_all(project.path("build")).unwrap();
+    fs::write(project.path("dump.sql"), "").unwrap();
     add_script(&project, "build/app", "#!/bin/sh\n");
     let here = project.path("").canonicalize().unwrap();
     let copies = project
@@ -299,7 +300,7 @@ fn a_script_finds_programs_by_relative_paths_unless_it_changes_its_directory() {
         .join(here.strip_prefix("/").unwrap());
     let app = here.join("build/app").display().to_string();
     for (first, expected) in [("cd /tmp", "./build/app"), ("# it's no cd", &app)] {
-        let text = |app| format!("#!/bin/sh\n{first}\nall=$({app} list) > ./out\n");
+        let text = |app| format!("#!/bin/sh\n{first}\nall=$({app} list) > ./dump.sql\n");
         add_script(&project, "check", &text("./build/app"));
         crash_test(&project, &["--run=true", "--check=./check", "--print"]).expect(PASSED, &[]);
         let read = |path| fs::read_to_string(path).unwrap();
