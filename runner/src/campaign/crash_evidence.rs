@@ -249,6 +249,12 @@ impl Sweep<'_> {
                 "let the program open its files below the mount point, without a link or `chroot`, or change \
                  the disk's `mount` in the scenario",
             ),
+            Some(Some(UntracedChange::HostFile(name))) => (
+                format!(
+                    "`{name}` was taken for a program of this host, but the commands use it as data"
+                ),
+                "remove it from the working directory, or write absolute paths for both files",
+            ),
             None => (
                 "the replay that looks for untraced changes did not finish".to_owned(),
                 "continue with `chaosrun resume` and the output directory",

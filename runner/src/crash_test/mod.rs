@@ -1,5 +1,6 @@
 //! Crash tests: compiles a few commands or an adapter to an ordinary scenario, with its programs.
 
+mod host_files;
 mod node;
 mod programs;
 mod python;
@@ -14,6 +15,7 @@ use miette::Diagnostic;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+pub(crate) use host_files::{host_files, may_be_program};
 use programs::ProgramCollector;
 pub(crate) use scenario::{TestedFilesystem, described_subject};
 

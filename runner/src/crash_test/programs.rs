@@ -6,7 +6,7 @@ use std::path::{Component, Path, PathBuf};
 use std::{fs, io};
 
 use super::root::{StagedRoot, start_of};
-use super::{CrashTestError, ProgramSource, node, python, versions};
+use super::{CrashTestError, ProgramSource, host_files, node, python, versions};
 
 /// The directory of links to the programs that were found in the host's `PATH`.
 const LINKS: &str = "/chaosrun-bin";
@@ -36,6 +36,8 @@ pub(super) struct ProgramCollector {
     guest_dirs: &'static [&'static str],
     env: BTreeMap<String, String>,
     own_files: BTreeSet<PathBuf>,
+    /// The relative names in commands that have become paths of the host.
+    replaced: BTreeSet<String>,
     /// The words that have been looked up, and the scripts that have been read.
     seen: BTreeSet<String>,
     /// The names of the Python interpreters, with their paths on the host.
@@ -58,6 +60,10 @@ fn has_extension(path: &Path, extensions: &[&str]) -> bool {
         .is_some_and(|own| extensions.iter().any(|extension| own == *extension))
 }
 
+pub(super) fn is_script_name(path: &Path) -> bool {
+    has_extension(path, &SCRIPT_EXTENSIONS)
+}
+
 fn find_in_path(name: &str) -> Option<PathBuf> {
     let directories = std::env::var_os("PATH")?;
     let paths = std::env::split_paths(&directories).map(|directory| directory.join(name));
@@ -70,7 +76,7 @@ fn find_in_path(name: &str) -> Option<PathBuf> {
 /// left from a run on the host.
 fn own_program(word: &str) -> Option<PathBuf> {
     let path = Path::new(word);
-    let is_script = path.is_file() && has_extension(path, &SCRIPT_EXTENSIONS);
+    let is_script = path.is_file() && is_script_name(path);
     (is_script || word.contains('/') && is_executable(path)).then(|| absolute(path).ok())?
 }
 
@@ -125,6 +131,7 @@ impl ProgramCollector {
             },
             env: env.iter().cloned().collect(),
             own_files: BTreeSet::new(),
+            replaced: BTreeSet::new(),
             seen: BTreeSet::new(),
             interpreters: BTreeMap::new(),
             python_scripts: Vec::new(),
@@ -165,7 +172,10 @@ impl ProgramCollector {
             let word = piece.trim_end_matches(|letter| SEPARATORS.contains(letter));
             let added = is_wanted(word).then(|| self.add_word(word));
             match added.transpose()?.flatten() {
-                Some(path) if !word.starts_with('/') => rewritten += &quoted(&path, &rewritten),
+                Some(path) if !word.starts_with('/') => {
+                    rewritten += &quoted(&path, &rewritten);
+                    self.replaced.extend(host_files::data_name(word));
+                }
                 _ => rewritten += word,
             }
             rewritten += &piece[word.len()..];
@@ -383,6 +393,17 @@ impl ProgramCollector {
 
     pub fn finish(mut self) -> Result<StagedPrograms, CrashTestError> {
         let mut defaults = BTreeMap::from([("HOME", "/tmp".to_owned())]);
+        if !self.replaced.is_empty() {
+            let here = absolute(Path::new(".")).map_err(CrashTestError::at(Path::new(".")))?;
+            let here = here.to_string_lossy();
+            let words = [&*here]
+                .into_iter()
+                .chain(self.replaced.iter().map(String::as_str));
+            defaults.insert(
+                host_files::VARIABLE,
+                shlex::try_join(words).unwrap_or_default(),
+            );
+        }
         for (name, path) in std::mem::take(&mut self.interpreters) {
             let found = python::add(&mut self.root, &path, &self.python_scripts)?;
             self.versions.extend(found.versions);

@@ -56,6 +56,8 @@ pub enum ChangedObject {
 pub struct OutsideChange {
     pub entry: ThreadTransition,
     pub object: ChangedObject,
+    /// The path that opened a descriptor, if it is known.
+    pub file: Option<String>,
     pub description: String,
 }
 
@@ -176,6 +178,7 @@ impl OutsideChangeProbe {
         self.changes.push(OutsideChange {
             entry: ThreadTransition::of(thread),
             object,
+            file: file.map(str::to_owned),
             description: format!("{} changes through {name}", line(program, 40)),
         });
         Some(())

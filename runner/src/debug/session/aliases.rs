@@ -1,13 +1,17 @@
 //! Asks a guest's kernel whether the changes that seem to be outside its mounted disks really are.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsStr;
 use std::io;
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
 
 use chaosrun_simulator::internal::{ChangedObject, OutsideChangeProbe, ThreadTransition};
 use syscalls::Sysno;
 
 use super::guest_calls::GuestCaller;
 use super::{DebugError, DebugSession};
+use crate::crash_test::{host_files, may_be_program};
 
 /// A change to a disk at which no fault can be injected.
 pub(crate) enum UntracedChange {
@@ -15,6 +19,8 @@ pub(crate) enum UntracedChange {
     Async(String),
     /// A description of the program and its way to the disk.
     Aliased(String),
+    /// A relative name that the commands use for data, although it became the path of a host's file.
+    HostFile(String),
 }
 
 /// What the replays of a search's timelines have established so far.
@@ -73,6 +79,34 @@ impl DebugSession<'_> {
         })?)
     }
 
+    /// The name of a host's file whose copy is changed, or which is on a disk at the end of the run.
+    fn host_file_as_data(
+        &mut self,
+        node: usize,
+        probe: &OutsideChangeProbe,
+    ) -> Result<Option<String>, DebugError> {
+        let plan = self.plan;
+        for (copy, name) in host_files(plan) {
+            let is_copy = |path: &[u8]| Path::new(OsStr::from_bytes(path)) == copy;
+            let is_changed = probe.changes.iter().any(|change| {
+                change
+                    .file
+                    .as_ref()
+                    .is_some_and(|file| is_copy(file.as_bytes()))
+                    || matches!(&change.object, ChangedObject::Path { name, .. } if is_copy(name))
+            });
+            self.timeline.go_to(self.timeline.end_ns())?;
+            let has_twin = probe.mounts.iter().any(|mount| {
+                self.file_mode(&plan.nodes[node].name, &Path::new(mount).join(&name))
+                    .is_some_and(|mode| may_be_program(&name, mode))
+            });
+            if is_changed || has_twin {
+                return Ok(Some(name));
+            }
+        }
+        Ok(None)
+    }
+
     /// Describes the first change to a mounted disk, since the nodes were ready, that is not traced as one.
     pub(crate) fn untraced_change(
         &mut self,
@@ -91,6 +125,9 @@ impl DebugSession<'_> {
                 return Ok(Some(UntracedChange::Async(
                     Vec::from_iter(probe.async_io).join(", "),
                 )));
+            }
+            if let Some(name) = self.host_file_as_data(node, &probe)? {
+                return Ok(Some(UntracedChange::HostFile(name)));
             }
             let Some(first) = probe.changes.first() else {
                 continue;

@@ -380,6 +380,12 @@ impl DebugSession<'_> {
         String::from_utf8(self.with_files(node, path, read).ok()??).ok()
     }
 
+    /// The type and permissions of a file, if it can be found.
+    pub(super) fn file_mode(&mut self, node: &str, path: &Path) -> Option<u32> {
+        let status = self.with_files(node, path, |files, path| files.status(path, true));
+        status.ok().map(|(mode, _)| mode)
+    }
+
     /// A file's content or a directory's tar archive, and whether it is the latter.
     pub(crate) fn copy_out(
         &mut self,

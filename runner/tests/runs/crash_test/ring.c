@@ -7,8 +7,12 @@
 #include <sys/syscall.h>
 #include <unistd.h>
 
+#ifndef FLAGS
+#define FLAGS 0
+#endif
+
 int main(int count, char **arguments) {
-    struct io_uring_params parameters = {0};
+    struct io_uring_params parameters = {.flags = FLAGS};
     int ring = (int)syscall(SYS_io_uring_setup, 1, &parameters), access = PROT_READ | PROT_WRITE;
     unsigned *queue = mmap(0, 4096, access, MAP_SHARED, ring, IORING_OFF_SQ_RING);
     struct io_uring_sqe *entry = mmap(0, sizeof *entry, access, MAP_SHARED, ring, IORING_OFF_SQES);
@@ -22,5 +26,8 @@ int main(int count, char **arguments) {
         entry->poll_events = POLLOUT;
     }
     queue[parameters.sq_off.tail / sizeof *queue] = 1;
+    if (FLAGS & IORING_SETUP_SQPOLL) {
+        return usleep(1000);
+    }
     return syscall(SYS_io_uring_enter, ring, 1, 1, IORING_ENTER_GETEVENTS, 0, 0) != 1;
 }

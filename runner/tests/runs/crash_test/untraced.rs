@@ -135,3 +135,43 @@ fn linux_aio_and_chroot_are_inconclusive() {
             .expect(INCONCLUSIVE, &[text]);
     }
 }
+
+#[test]
+#[ignore = "boots images of the host's programs"]
+fn data_that_is_named_like_a_script_of_the_host_is_inconclusive() {
+    let project = Project::new("");
+    fs::write(project.path("dump.sql"), "stale\n").unwrap();
+    add_script(&project, "save", "#!/bin/sh\necho 1 > dump.sql\n");
+    let taken = "`dump.sql` was taken for a program";
+    for (run, code, text) in [
+        ("./save", INCONCLUSIVE, taken),
+        ("echo > a; echo 1 >> ./dump.sql", INCONCLUSIVE, taken),
+        ("echo > a; sed -i s/stale/1/ dump.sql", INCONCLUSIVE, taken),
+        ("cat dump.sql ./save > save", PASSED, "0 findings"),
+    ] {
+        let options = [
+            "--run",
+            run,
+            "--check=grep . dump.sql",
+            "--faults=process-kill",
+        ];
+        crash_test(&project, &options).expect(code, &[text]);
+    }
+}
+
+#[test]
+#[ignore = "boots an image of the host's programs"]
+fn a_write_that_the_kernel_polls_for_is_inconclusive() {
+    let project = Project::new("");
+    fs::write(project.path("ring.c"), include_str!("ring.c")).unwrap();
+    build(&project, "cc -DFLAGS=IORING_SETUP_SQPOLL -o ring ring.c");
+    crash_test(
+        &project,
+        &[
+            "--run=./ring write",
+            "--check=true",
+            "--faults=process-kill",
+        ],
+    )
+    .expect(INCONCLUSIVE, &["asynchronous I/O of ring"]);
+}
