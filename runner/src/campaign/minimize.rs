@@ -181,6 +181,7 @@ impl Campaign {
         let origins = PlanOrigins {
             files: recording.files.clone(),
             texts: recording.texts.clone(),
+            image_references: recording.image_references.clone(),
             ..PlanOrigins::default()
         };
         SelectedScenario::from_recording(self, path, recording, origins, hash)

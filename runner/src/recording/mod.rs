@@ -33,6 +33,7 @@ pub(crate) use objects::share;
 
 use crate::artifact::node_image::NodeImage;
 use crate::artifact::provenance::{PinnedPackages, Provenance};
+use crate::outcome::exercise::ExerciseAccount;
 use crate::outcome::model::Verdict;
 use crate::plan::{Plan, PlanOrigins};
 use crate::run::RunOutcome;
@@ -67,6 +68,9 @@ pub struct Recording {
     /// this text.
     #[serde(default)]
     pub texts: BTreeMap<String, String>,
+    /// See [`PlanOrigins::image_references`].
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) image_references: BTreeMap<String, String>,
     /// The plan that was run.
     pub plan: Plan,
     /// The paths of the input files on the recording host, by content hash.
@@ -202,6 +206,7 @@ impl Recording {
             build: crate::run::build_id(),
             file: inputs.file.to_owned(),
             texts: inputs.origins.texts.clone(),
+            image_references: inputs.origins.image_references.clone(),
             plan: inputs.plan.clone(),
             files: inputs.origins.files.clone(),
             folder: std::env::current_dir().unwrap_or_default(),
@@ -273,6 +278,14 @@ impl Recording {
                 .iter()
                 .flat_map(bundle::BundleManifest::versions),
         )
+    }
+
+    /// What the run exercised. Empty for the recordings of releases that did not count it.
+    pub(crate) fn exercised(&self) -> ExerciseAccount {
+        let last = self.events.last();
+        let last = last.and_then(|line| serde_json::from_str::<serde_json::Value>(line).ok());
+        last.and_then(|event| ExerciseAccount::deserialize(&event["account"]).ok())
+            .unwrap_or_default()
     }
 
     /// Whether the recording refers to a payload that was not found in an object store.

@@ -250,6 +250,28 @@ const COMMANDS: [&str; 4] = [
     "tests: sh check.sh",
 ];
 
+fn triage(project: &Project) -> String {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
+    let output = command.arg("triage").arg(project.path("out")).output();
+    String::from_utf8(output.unwrap().stdout).unwrap()
+}
+
+#[test]
+#[ignore = "takes over 10 CPU seconds"]
+fn the_title_of_a_bug_report_has_the_last_line_of_the_check() {
+    let project = store("");
+    let check = "--check=tests: echo counting; sh check.sh >/dev/null || ! echo 3 rows are gone";
+    run(&project, &[COMMANDS[0], COMMANDS[1], check]).exits(PROPERTY_FAILED);
+    let text = triage(&project);
+    assert!(
+        text.lines()
+            .next()
+            .unwrap()
+            .ends_with("the check fails: 3 rows are gone"),
+        "{text}"
+    );
+}
+
 #[test]
 fn a_check_waits_for_recovery_and_each_of_its_cases_is_a_property() {
     let project = store("");
@@ -262,18 +284,13 @@ fn a_check_waits_for_recovery_and_each_of_its_cases_is_a_property() {
         r#"a "write" <is> lost"#
     );
     result.prints("db lost power for 100 ms");
-    let mut triage = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
-    let output = triage
-        .arg("triage")
-        .arg(project.path("out"))
-        .output()
-        .unwrap();
-    let text = String::from_utf8(output.stdout).unwrap();
+    let text = triage(&project);
     let steps = [
         "Repeat this",
         "cgi-bin/add >>",
         "Inject this fault",
         "run this check",
+        "image localhost/chaosrun-probe:1 for db, owner",
     ];
     assert!(
         steps.map(|step| text.find(step).expect(&text)).is_sorted(),

@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::github::{code, escape, fenced, paragraph};
 use super::terminal::{self, TerminalStyle};
-use crate::outcome::finding::Finding;
+use crate::outcome::finding::{Finding, PROGRAM_OUTPUT};
 use crate::outcome::model::{Evidence, PropertyResult, RunInfo, RunReport};
 use crate::outcome::{text, time};
 
@@ -155,9 +155,23 @@ impl<'a> TriageReport<'a> {
         out + &self.details()
     }
 
+    /// The last words of a check whose summary has only its exit status.
+    fn command_failure(&self) -> Option<String> {
+        let mut evidence = self.finding.evidence.iter();
+        let status = self.finding.summary.strip_prefix("it ended with ")?;
+        let output = evidence.find(|it| it.label == PROGRAM_OUTPUT);
+        let last = output.and_then(|it| it.text.trim().lines().next_back());
+        Some(format!(
+            "the check fails: {}",
+            last.unwrap_or(status).trim()
+        ))
+    }
+
     /// What happened, and after which kinds of faults if all of them are needed.
     fn title(&self) -> String {
-        let summary = &self.finding.summary;
+        let summary = &self
+            .command_failure()
+            .unwrap_or_else(|| self.finding.summary.clone());
         let summary = text::line(
             summary
                 .split_once(" without faults, ")

@@ -73,6 +73,9 @@ pub struct PlanOrigins {
     /// use.
     #[serde(default)]
     pub texts: BTreeMap<String, String>,
+    /// The reference of each image that was named by one, by guest.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub image_references: BTreeMap<String, String>,
 }
 
 /// A plan together with its source information.

@@ -1,6 +1,6 @@
 //! Describes a plan to someone who does not know chaosrun: the promise, the steps and the versions.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use chaosrun_language::plan::suite::{SuiteCommand, SuiteRole};
@@ -43,6 +43,7 @@ pub(crate) fn describe(
         subject.clone_into(&mut context.system);
     }
     context.versions = recording.package_versions();
+    context.versions.extend(image_versions(recording));
     context
         .versions
         .push(format!("chaosrun {}", recording.recorded_by()));
@@ -54,6 +55,19 @@ pub(crate) fn describe(
     });
     context.builds = Vec::from_iter(BTreeSet::from_iter(builds));
     context
+}
+
+/// Each named image, with the guests that run it.
+fn image_versions(recording: &Recording) -> Vec<String> {
+    let mut users: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for (name, guest) in &recording.plan.guests {
+        let tag = guest.container.tag.as_ref();
+        if let Some(image) = recording.image_references.get(name).or(tag) {
+            users.entry(image).or_default().push(name);
+        }
+    }
+    let users = users.iter();
+    Vec::from_iter(users.map(|(image, names)| format!("image {image} for {}", names.join(", "))))
 }
 
 /// The name that a scenario uses for a variant.

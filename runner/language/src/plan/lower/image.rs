@@ -46,6 +46,10 @@ impl Lowerer<'_> {
         })?;
         let path = self.sources.resolve(text.value, text.span);
         let origin = self.image_origin(block, text, &path)?;
+        if let ImageOrigin::Registry { reference, .. } = origin {
+            let references = &mut self.origins.image_references;
+            references.insert(guest.to_owned(), reference.to_owned());
+        }
         let (tag, wants_facts) = (
             block.text("image-tag"),
             !compat::is_first_model(&self.model),
