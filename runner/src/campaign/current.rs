@@ -68,7 +68,7 @@ impl Campaign {
             seeds: SeedChoice::One(recording.tape.seed()),
             out: Some(recording::beside(path, "current")),
             replay: ReplayMode::None,
-            repeats_recorded_faults: true,
+            recorded: Some(recording.exercised()),
             ..RunOptions::default()
         };
         let files = std::slice::from_ref(&file);

@@ -406,17 +406,38 @@ pub(super) fn add_run_notes(plan: &Plan, origins: &PlanOrigins, report: &mut Run
     report.notes.extend(notes);
 }
 
+/// Whether `current` lacks a trigger of the recorded run, or a kind of fault that had an effect in it.
+fn lacks_recorded_fault(
+    plan: &Plan,
+    recorded: &ExerciseAccount,
+    current: &ExerciseAccount,
+) -> bool {
+    let has_fired = |name: &String| match recorded.is_empty() {
+        true => !plan.optional.contains(name),
+        false => recorded.fired.contains_key(name),
+    };
+    let mut triggers = plan.faults.schedule.iter().map(|trigger| &trigger.name);
+    triggers.any(|name| has_fired(name) && !current.fired.contains_key(name))
+        || recorded.faults.iter().any(|(source, kinds)| {
+            kinds.iter().any(|(kind, counts)| {
+                let now = current.faults.get(source).and_then(|kinds| kinds.get(kind));
+                counts.effective > 0 && now.is_none_or(|now| now.effective == 0)
+            })
+        })
+}
+
 /// Keeps a fix from passing just because the call or event at which a fault was recorded is gone.
-pub(super) fn require_recorded_triggers(plan: &Plan, reports: &mut [RunReport]) {
+pub(super) fn require_recorded_faults(
+    plan: &Plan,
+    recorded: &ExerciseAccount,
+    reports: &mut [RunReport],
+) {
     for report in reports.iter_mut().filter(|it| it.verdict == Verdict::Pass) {
-        let mut triggers = plan.faults.schedule.iter().map(|trigger| &trigger.name);
-        if triggers
-            .any(|name| !plan.optional.contains(name) && !report.exercised.fired.contains_key(name))
-        {
+        if lacks_recorded_fault(plan, recorded, &report.exercised) {
             let name = "exercised: the recorded faults";
             report.properties.push(PropertyResult {
                 origin: PropertyOrigin::BuiltIn,
-                reason: "the changed program never reached the point of a fault, so this run cannot confirm \
+                reason: "a recorded fault did not strike the changed program, so this run cannot confirm \
                          the fix; repeat the command that found the failure".to_owned(),
                 ..PropertyResult::new(name, PropertyKind::Reachable, Verdict::Inconclusive)
             });

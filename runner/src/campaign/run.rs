@@ -274,8 +274,8 @@ impl Campaign {
             FindingDirs::for_new_search(self, sweep.out_dir, true).classify(ErrorClass::Host)?;
         }
         let mut reports = sweep.reports_past_suppressed()?;
-        if options.repeats_recorded_faults {
-            super::exercise::require_recorded_triggers(sweep.selected.plan(), &mut reports);
+        if let Some(recorded) = &options.recorded {
+            super::exercise::require_recorded_faults(sweep.selected.plan(), recorded, &mut reports);
         } else {
             super::exercise::judge(&sweep.exercise_scope(), &mut reports, None);
         }

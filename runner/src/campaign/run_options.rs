@@ -33,8 +33,8 @@ pub struct RunOptions {
     pub findings: Option<FindingsStore>,
     /// After a pass, run the canaries: faults that no system can survive. A missed one is inconclusive.
     pub canaries: bool,
-    /// Whether the faults are those of a recording, so that one without effect only gets a note.
-    pub(crate) repeats_recorded_faults: bool,
+    /// What a recording exercised, if its faults are repeated. The run is judged against that.
+    pub(crate) recorded: Option<crate::outcome::exercise::ExerciseAccount>,
 }
 
 impl RunOptions {

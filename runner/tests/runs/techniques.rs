@@ -42,11 +42,17 @@ fn faults_at_calls_and_flushes_find_a_lost_write_and_are_minimized_to_one_trigge
             "{finding}"
         );
     }
-    let unminimized = race(
-        &store("early", "techniques=crash-states minimize=#false"),
-        "monotonic: kept",
-    );
+    let project = store("early", "techniques=crash-states minimize=#false");
+    let unminimized = race(&project, "monotonic: kept");
     assert!(unminimized.contains("probe"), "{unminimized}");
+
+    let check_fix = || project.execute(&mut chaosrun(&project, &["check-fix", "out/findings/001"]));
+    check_fix().exits(PROPERTY_FAILED);
+    // This is no fix, but it removes the flush at which the search aimed.
+    let file = project.path("test.kdl");
+    let text = fs::read_to_string(&file).unwrap();
+    fs::write(&file, text.replace("\"early\"", "\"unsynced\"")).unwrap();
+    check_fix().exits(INCONCLUSIVE).prints("did not strike");
 }
 
 #[test]
