@@ -29,6 +29,20 @@ fn texts(block: &ScenarioBlock, key: &str) -> Vec<String> {
         .collect()
 }
 
+fn post_start_commands(block: &ScenarioBlock) -> Vec<PostStartCommand> {
+    let hooks = block.blocks("post-start").map(|hook| PostStartCommand {
+        command: texts(hook, "command"),
+        user: hook.text("user").map(str::to_owned),
+        cwd: hook.text("cwd").map(str::to_owned),
+        env: hook
+            .map("env")
+            .into_iter()
+            .map(|(name, value)| (name.value, value))
+            .collect(),
+    });
+    hooks.collect()
+}
+
 impl Lowerer<'_> {
     /// Finds, pulls or builds a guest's image, and fills in `container`.
     pub(super) fn image(
@@ -87,22 +101,12 @@ impl Lowerer<'_> {
                 .amount("image-volumes")
                 .map(|size| (guest.to_owned(), size)),
         );
-        let hooks = block.blocks("post-start").map(|hook| PostStartCommand {
-            command: texts(hook, "command"),
-            user: hook.text("user").map(str::to_owned),
-            cwd: hook.text("cwd").map(str::to_owned),
-            env: hook
-                .map("env")
-                .into_iter()
-                .map(|(name, value)| (name.value, value))
-                .collect(),
-        });
         *container = ContainerSpec {
             tag: tag.map(str::to_owned),
             groups: texts(block, "groups"),
             init: block.bool("init"),
             stop_signal: self.stop_signal(block),
-            post_start: hooks.collect(),
+            post_start: post_start_commands(block),
             facts: image.facts,
             limits: self.resource_limits(block),
             may_exit: false,
