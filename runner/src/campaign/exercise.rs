@@ -412,12 +412,9 @@ fn lacks_recorded_fault(
     recorded: &ExerciseAccount,
     current: &ExerciseAccount,
 ) -> bool {
-    let has_fired = |name: &String| match recorded.is_empty() {
-        true => !plan.optional.contains(name),
-        false => recorded.fired.contains_key(name),
-    };
+    let is_due = |name: &String| !plan.optional.contains(name) || recorded.fired.contains_key(name);
     let mut triggers = plan.faults.schedule.iter().map(|trigger| &trigger.name);
-    triggers.any(|name| has_fired(name) && !current.fired.contains_key(name))
+    triggers.any(|name| is_due(name) && !current.fired.contains_key(name))
         || recorded.faults.iter().any(|(source, kinds)| {
             kinds.iter().any(|(kind, counts)| {
                 let now = current.faults.get(source).and_then(|kinds| kinds.get(kind));
