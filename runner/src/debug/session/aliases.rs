@@ -96,10 +96,11 @@ impl DebugSession<'_> {
                     || matches!(&change.object, ChangedObject::Path { name, .. } if is_copy(name))
             });
             self.timeline.go_to(self.timeline.end_ns())?;
-            let has_twin = probe.mounts.iter().any(|mount| {
-                self.file_mode(&plan.nodes[node].name, &Path::new(mount).join(&name))
-                    .is_some_and(|mode| may_be_program(&name, mode))
-            });
+            let mut has_twin = false;
+            for mount in &probe.mounts {
+                let mode = self.file_mode(&plan.nodes[node].name, &Path::new(mount).join(&name))?;
+                has_twin |= mode.is_some_and(|mode| may_be_program(&name, mode));
+            }
             if is_changed || has_twin {
                 return Ok(Some(name));
             }

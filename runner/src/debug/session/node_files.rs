@@ -380,10 +380,13 @@ impl DebugSession<'_> {
         String::from_utf8(self.with_files(node, path, read).ok()??).ok()
     }
 
-    /// The type and permissions of a file, if it can be found.
-    pub(super) fn file_mode(&mut self, node: &str, path: &Path) -> Option<u32> {
-        let status = self.with_files(node, path, |files, path| files.status(path, true));
-        status.ok().map(|(mode, _)| mode)
+    /// The type and permissions of a file, if it exists.
+    pub(super) fn file_mode(&mut self, node: &str, path: &Path) -> Result<Option<u32>, DebugError> {
+        use io::ErrorKind::{NotADirectory, NotFound};
+        self.with_files(node, path, |files, path| match files.status(path, true) {
+            Err(error) if matches!(error.kind(), NotFound | NotADirectory) => Ok(None),
+            status => status.map(|(mode, _)| Some(mode)),
+        })
     }
 
     /// A file's content or a directory's tar archive, and whether it is the latter.
