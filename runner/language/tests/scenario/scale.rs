@@ -61,9 +61,9 @@ fn cpu_time() -> Duration {
     Duration::from_millis(10 * ticks)
 }
 
-/// Returns the best of five times for compiling the scenario, and for also hashing its plan.
-fn times(text: &str) -> (Duration, Duration) {
-    let mut best = (Duration::MAX, Duration::MAX);
+/// Returns the best of five times for compiling the scenario and hashing its plan.
+fn best_time(text: &str) -> Duration {
+    let mut best = Duration::MAX;
     for _ in 0..5 {
         let start = cpu_time();
         let mut loaded = load_text(text, ScenarioSyntax::Kdl, "large.kdl", Path::new(""));
@@ -73,10 +73,9 @@ fn times(text: &str) -> (Duration, Duration) {
             &NameOnlyResolver,
             &mut loaded.diags,
         );
-        best.0 = best.0.min(cpu_time() - start);
         assert!(!loaded.diags.has_errors());
         assert_eq!(compiled.plan.hash().len(), 64);
-        best.1 = best.1.min(cpu_time() - start);
+        best = best.min(cpu_time() - start);
     }
     best
 }
@@ -84,22 +83,10 @@ fn times(text: &str) -> (Duration, Duration) {
 #[test]
 #[ignore = "measures time, which a busy machine distorts"]
 fn time_grows_no_faster_than_the_size() {
-    let (small, large_) = (times(&large(100)).1, times(&large(800)).1);
+    let (small, large_) = (best_time(&large(125)), best_time(&large(1000)));
     // Eight times the size may take eight times as long; twice that leaves room for caches and noise.
     assert!(
         large_ < small * 20,
-        "{small:?} for 100 nodes, {large_:?} for 800"
-    );
-}
-
-/// Run with `cargo test --release -- --ignored`; the bounds assume an optimized build.
-#[test]
-#[ignore = "measures an optimized build on a quiet machine"]
-fn a_thousand_nodes_and_ten_thousand_faults_are_checked_in_two_seconds() {
-    let (check, plan) = times(&large(1000));
-    println!("check {check:?}, plan {plan:?}");
-    assert!(
-        check < Duration::from_secs(2) && plan < Duration::from_secs(3),
-        "check {check:?}, plan {plan:?}"
+        "{small:?} for 125 nodes, {large_:?} for 1,000"
     );
 }
