@@ -137,7 +137,7 @@ fn linux_aio_and_chroot_are_inconclusive() {
 }
 
 #[test]
-#[ignore = "boots images of the host's programs"]
+#[ignore = "merge: boots images of the host's programs"]
 fn data_that_is_named_like_a_script_of_the_host_is_inconclusive() {
     let project = Project::new("");
     fs::write(project.path("dump.sql"), "stale\n").unwrap();
@@ -160,7 +160,7 @@ fn data_that_is_named_like_a_script_of_the_host_is_inconclusive() {
 }
 
 #[test]
-#[ignore = "boots an image of the host's programs"]
+#[ignore = "merge: boots an image of the host's programs"]
 fn a_write_that_the_kernel_polls_for_is_inconclusive() {
     let project = Project::new("");
     fs::write(project.path("ring.c"), include_str!("ring.c")).unwrap();
