@@ -15,7 +15,7 @@ use miette::Diagnostic;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-pub(crate) use host_files::{host_files, may_be_program};
+pub(crate) use host_files::may_be_program;
 use programs::ProgramCollector;
 pub(crate) use scenario::{TestedFilesystem, described_subject};
 

@@ -5,6 +5,8 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Component, Path, PathBuf};
 use std::{fs, io};
 
+use chaosrun_simulator::internal::HOST_FILES_VARIABLE;
+
 use super::root::{StagedRoot, start_of};
 use super::{CrashTestError, ProgramSource, host_files, node, python, versions};
 
@@ -215,8 +217,12 @@ impl ProgramCollector {
                 "build it first, or make it executable with `chmod +x`",
             ));
         }
-        for word in &mut words {
-            *word = self.add_word(word)?.unwrap_or(word.clone());
+        for (index, word) in words.iter_mut().enumerate() {
+            if let Some(path) = self.add_word(word)? {
+                self.replaced
+                    .extend(host_files::data_name(word).filter(|_| index > 0));
+                *word = path;
+            }
         }
         Ok(words)
     }
@@ -400,7 +406,7 @@ impl ProgramCollector {
                 .into_iter()
                 .chain(self.replaced.iter().map(String::as_str));
             defaults.insert(
-                host_files::VARIABLE,
+                HOST_FILES_VARIABLE,
                 shlex::try_join(words).unwrap_or_default(),
             );
         }

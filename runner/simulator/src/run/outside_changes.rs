@@ -4,9 +4,10 @@
 
 mod aliases;
 mod async_io;
+pub(crate) mod host_files;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use chaosrun_vmm::machine::{MachineProbe, ProbedThread};
 use chaosrun_vmm::trace::file_role;
@@ -14,6 +15,7 @@ use syscalls::Sysno;
 
 use self::aliases::AliasHistory;
 use self::async_io::RingQueues;
+use self::host_files::host_files;
 use crate::internal::ThreadTransition;
 use crate::outcome::text::line;
 use crate::plan::Plan;
@@ -69,6 +71,8 @@ pub struct OutsideChangeProbe {
     /// A call by a thread that sees the disks at their mount points.
     pub inside_call: Option<ThreadTransition>,
     pub changes: Vec<OutsideChange>,
+    /// The paths on the disks that are named like the [`host_files()`], each with the last call that used it.
+    pub namesakes: Vec<(PathBuf, Option<ThreadTransition>)>,
     /// The programs that may have used asynchronous I/O for a file, each with its interface.
     pub async_io: BTreeSet<String>,
     /// Hashes of a program, the role of a file or the number of a descriptor, and the calls that decide
@@ -110,8 +114,14 @@ impl OutsideChangeProbe {
     #[doc(hidden)]
     pub fn new(plan: &Plan, node: usize) -> Self {
         let disks = plan.nodes[node].disks.iter();
+        let mounts = Vec::from_iter(disks.filter_map(|disk| disk.mount.clone()));
+        let mut namesakes = Vec::new();
+        for (_, name) in host_files(plan) {
+            namesakes.extend(mounts.iter().map(|it| (Path::new(it).join(&name), None)));
+        }
         Self {
-            mounts: disks.filter_map(|disk| disk.mount.clone()).collect(),
+            mounts,
+            namesakes,
             ..Self::default()
         }
     }
@@ -146,7 +156,13 @@ impl OutsideChangeProbe {
             Some(call) => Some(call.file.as_deref()?),
             None => None,
         };
-        if file.is_some_and(|file| self.is_mounted(file)) {
+        if let Some(file) = file.filter(|file| self.is_mounted(file)) {
+            let mut namesakes = self.namesakes.iter_mut();
+            if let Some((_, last)) = namesakes.find(|(path, _)| path == Path::new(file))
+                && last.replace(ThreadTransition::of(thread)).is_none()
+            {
+                self.add_route(program, file);
+            }
             self.inside_call
                 .get_or_insert_with(|| ThreadTransition::of(thread));
             return None;

@@ -6,12 +6,14 @@ use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-use chaosrun_simulator::internal::{ChangedObject, OutsideChangeProbe, ThreadTransition};
+use chaosrun_simulator::internal::{
+    ChangedObject, OutsideChangeProbe, ThreadTransition, host_files,
+};
 use syscalls::Sysno;
 
 use super::guest_calls::GuestCaller;
 use super::{DebugError, DebugSession};
-use crate::crash_test::{host_files, may_be_program};
+use crate::crash_test::may_be_program;
 
 /// A change to a disk at which no fault can be injected.
 pub(crate) enum UntracedChange {
@@ -65,28 +67,61 @@ fn read_device(mut caller: GuestCaller<'_>, object: &ChangedObject) -> io::Resul
     caller.get(8)
 }
 
+fn read_mode(mut caller: GuestCaller<'_>, path: &Path) -> io::Result<u32> {
+    const ST_MODE: usize = 24;
+    let buffer = caller.put_path(path.as_os_str().as_bytes())?;
+    caller.call(Sysno::stat, &[buffer, buffer])?;
+    let status = caller.get(ST_MODE as u64 + 2)?;
+    Ok(u16::from_le_bytes([status[ST_MODE], status[ST_MODE + 1]]).into())
+}
+
 impl DebugSession<'_> {
-    fn device_of(
+    /// Makes calls in place of the one that a thread is entering.
+    fn ask_at<T>(
         &mut self,
         node: usize,
         entry: &ThreadTransition,
-        object: &ChangedObject,
-    ) -> Result<io::Result<Vec<u8>>, DebugError> {
+        ask: impl Fn(GuestCaller<'_>) -> io::Result<T>,
+    ) -> Result<io::Result<T>, DebugError> {
         self.timeline.go_to(entry.at_ns)?;
         Ok(self.timeline.with_scratch_world(|world| {
             let caller = GuestCaller::attach(world, node, Some(entry.thread)).with_buffer();
-            Ok(caller.and_then(|caller| read_device(caller, object)))
+            Ok(caller.and_then(&ask))
         })?)
     }
 
-    /// The name of a host's file whose copy is changed, or which is on a disk at the end of the run.
+    /// Whether a disk has a program called `name` when that is last used, or at the end of the run.
+    fn has_namesake(
+        &mut self,
+        node: usize,
+        probe: &OutsideChangeProbe,
+        name: &str,
+    ) -> Result<bool, DebugError> {
+        let plan = self.plan;
+        for mount in &probe.mounts {
+            let path = Path::new(mount).join(name);
+            if let Some((_, Some(entry))) = probe.namesakes.iter().find(|it| it.0 == path) {
+                let mode = self.ask_at(node, entry, |caller| read_mode(caller, &path))?;
+                if may_be_program(name, mode.ok()) {
+                    return Ok(true);
+                }
+            }
+            self.timeline.go_to(self.timeline.end_ns())?;
+            let mode = self.file_mode(&plan.nodes[node].name, &path)?;
+            if mode.is_some() && may_be_program(name, mode) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// The name of a host's file whose copy is changed, or which has a namesake on a disk.
     fn host_file_as_data(
         &mut self,
         node: usize,
         probe: &OutsideChangeProbe,
     ) -> Result<Option<String>, DebugError> {
-        let plan = self.plan;
-        for (copy, name) in host_files(plan) {
+        for (copy, name) in host_files(self.plan) {
             let is_copy = |path: &[u8]| Path::new(OsStr::from_bytes(path)) == copy;
             let is_changed = probe.changes.iter().any(|change| {
                 change
@@ -95,13 +130,7 @@ impl DebugSession<'_> {
                     .is_some_and(|file| is_copy(file.as_bytes()))
                     || matches!(&change.object, ChangedObject::Path { name, .. } if is_copy(name))
             });
-            self.timeline.go_to(self.timeline.end_ns())?;
-            let mut has_twin = false;
-            for mount in &probe.mounts {
-                let mode = self.file_mode(&plan.nodes[node].name, &Path::new(mount).join(&name))?;
-                has_twin |= mode.is_some_and(|mode| may_be_program(&name, mode));
-            }
-            if is_changed || has_twin {
+            if is_changed || self.has_namesake(node, probe, &name)? {
                 return Ok(Some(name));
             }
         }
@@ -142,7 +171,7 @@ impl DebugSession<'_> {
                     follows_link: true,
                 };
                 let entry = probe.inside_call.as_ref().unwrap_or(&first.entry);
-                let Ok(device) = self.device_of(node, entry, &object)? else {
+                let Ok(device) = self.ask_at(node, entry, |it| read_device(it, &object))? else {
                     return aliased(format!(
                         "may reach `{mount}` by another path: its device is unknown"
                     ));
@@ -152,7 +181,8 @@ impl DebugSession<'_> {
             // A thread can be killed while it is asked, so one answer stands for similar changes.
             let mut answered = BTreeMap::new();
             for change in probe.changes {
-                let device = self.device_of(node, &change.entry, &change.object)?;
+                let device =
+                    self.ask_at(node, &change.entry, |it| read_device(it, &change.object))?;
                 if devices.values().any(|it| Some(it) == device.as_ref().ok()) {
                     return aliased(change.description);
                 }

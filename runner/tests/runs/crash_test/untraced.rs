@@ -160,6 +160,65 @@ fn data_that_is_named_like_a_script_of_the_host_is_inconclusive() {
 }
 
 #[test]
+#[ignore = "boots several images of the host's programs"]
+fn a_short_lived_file_that_is_named_like_a_program_of_the_host_is_inconclusive() {
+    let project = Project::new("");
+    fs::write(project.path("dump.sql"), "stale\n").unwrap();
+    let script = "#!/bin/sh\necho > $1$2; chmod $3 $1$2; rm $1$2\n";
+    add_script(&project, "stage", script);
+    let taken = "was taken for a program";
+    for (run, check, code, text) in [
+        ("./stage dump .sql 644", "cat dump.sql", INCONCLUSIVE, taken),
+        (
+            "echo > a",
+            "test -s a || ./stage dump .sql 644; cat dump.sql",
+            INCONCLUSIVE,
+            taken,
+        ),
+        ("./stage st age 755", "true", INCONCLUSIVE, taken),
+        ("./stage st age 644", "true", PASSED, "0 findings"),
+    ] {
+        let options = ["--run", run, "--check", check, "--faults=process-kill"];
+        crash_test(&project, &options).expect(code, &[text]);
+    }
+}
+
+#[test]
+#[ignore = "boots an image of the host's programs"]
+fn an_adapter_that_changes_a_script_of_the_host_is_inconclusive() {
+    let project = Project::new("");
+    fs::write(project.path("log.sql"), "").unwrap();
+    let adapter = r#"#!/bin/sh
+echo opened >> "$1"
+echo supports put get max-value=64
+while read id request key value; do
+    if [ $request = put ]; then
+        echo $value > $2/new && mv $2/new $2/$key && echo $id ok
+    else
+        echo $id ok $(cat $2/$key)
+    fi
+done
+"#;
+    add_script(&project, "store", adapter);
+    for (adapter, code, text) in [
+        (
+            "./store log.sql",
+            INCONCLUSIVE,
+            "`log.sql` was taken for a program",
+        ),
+        ("./store /tmp/other", PASSED, "0 findings"),
+    ] {
+        let options = [
+            "--adapter",
+            adapter,
+            "--operations=8",
+            "--faults=process-kill",
+        ];
+        crash_test(&project, &options).expect(code, &[text]);
+    }
+}
+
+#[test]
 #[ignore = "merge: boots an image of the host's programs"]
 fn a_write_that_the_kernel_polls_for_is_inconclusive() {
     let project = Project::new("");
