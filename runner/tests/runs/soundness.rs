@@ -96,7 +96,9 @@ fn assert_service_sound(name: &str, generator: &str) {
         "nats" => (
             "without=faults",
             "without-crashes",
-            r#"workload log { options replicas="1" }; faults { quiet "40s" }"#,
+            // A single replica has no peer to transfer its leadership to.
+            r#"workload log { options replicas="1"; actions backup change-members }
+               faults { quiet "40s" }"#,
         ),
         // A crash while it creates a quorum queue can leave that unusable.
         "rabbitmq" => ("", "all-after-setup", ""),
