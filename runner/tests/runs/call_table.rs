@@ -2,7 +2,16 @@
 
 use std::process::Command;
 
-use crate::runs::harness::{PASSED, Project};
+use crate::runs::harness::{PASSED, PROPERTY_FAILED, Project};
+
+fn compile(project: &Project, name: &str) {
+    let source = format!("{}/tests/runs/{name}", env!("CARGO_MANIFEST_DIR"));
+    chaosrun_testkit::packages::run(
+        Command::new("cc")
+            .args(["-static", &source, "-o"])
+            .arg(project.path("app")),
+    );
+}
 
 #[test]
 fn unusual_calls_match_their_kind_and_file() {
@@ -18,12 +27,7 @@ fn unusual_calls_match_their_kind_and_file() {
             run duration="500ms"
         }"#,
     );
-    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/runs/call_table.c");
-    chaosrun_testkit::packages::run(
-        Command::new("cc")
-            .args(["-static", source, "-o"])
-            .arg(project.path("app")),
-    );
+    compile(&project, "call_table.c");
     let result = project.run(&[]);
     let console = String::from_utf8(result.exits(PASSED).file("consoles/n1.log")).unwrap();
     let hits = Vec::from_iter(
@@ -37,4 +41,43 @@ fn unusual_calls_match_their_kind_and_file() {
         "{console}"
     );
     result.has_note("cannot reach the I/O of app (Linux AIO)");
+}
+
+#[test]
+#[ignore = "boots six machines, and searches two"]
+fn only_a_trigger_fails_an_unlock() {
+    let at = r#"faults { at "50ms" { call-error error=ENOLCK } }"#;
+    let search = r#"faults { random rate="1/1000h" from=call-error optional=#true; quiet "100ms" }
+        explore rounds=4 techniques=call-sites minimize=#false"#;
+    let trigger = "faults { before syscall=lock { call-error error=ENOLCK } }";
+    for (call, more, forbidden, code) in [
+        ("flock", at, "lock", PROPERTY_FAILED),
+        ("fcntl", at, "lock", PROPERTY_FAILED),
+        ("fcntl", search, "lock", PROPERTY_FAILED),
+        ("fcntl", search, "unlock", PASSED),
+        ("fcntl", trigger, "unlock", PROPERTY_FAILED),
+        (
+            "fcntl",
+            &format!("model 2; {at}"),
+            "unlock",
+            PROPERTY_FAILED,
+        ),
+    ] {
+        let project = Project::new(&format!(
+            r#"scenario test schema=1 {{
+                guest app binary=app {{ args {call} }}
+                node n1 {{ guest app; disk data size="16MiB" filesystem=ext4 mount="/data" }}
+                ready console=started
+                properties {{ never error console="cannot {forbidden}" }}
+                run duration="500ms"
+                {more}
+            }}"#
+        ));
+        compile(&project, "call_table_locks.c");
+        let result = project.run(&[]);
+        if code == PROPERTY_FAILED {
+            result.prints(&format!("printed `cannot {forbidden}`"));
+        }
+        result.exits(code);
+    }
 }

@@ -34,6 +34,8 @@ pub enum CallKind {
     Read,
     /// A call that may create a file or directory, or empty a file as it opens it.
     Create,
+    /// A `lock` call that releases its lock. Before model 3, it is [`Self::Lock`].
+    Unlock,
 }
 
 impl CallKind {
@@ -47,7 +49,7 @@ impl CallKind {
             Self::Rename => "rename",
             Self::Unlink => "unlink",
             Self::Truncate => "truncate",
-            Self::Lock => "lock",
+            Self::Lock | Self::Unlock => "lock",
             Self::Send => "send",
             Self::Receive => "receive",
             Self::Connect => "connect",
@@ -61,6 +63,11 @@ impl CallKind {
     /// Whether the call makes earlier writes durable.
     pub const fn is_sync(self) -> bool {
         matches!(self, Self::Fsync | Self::Fdatasync | Self::Sync)
+    }
+
+    /// Whether the call takes or releases a file lock.
+    pub const fn is_lock(self) -> bool {
+        matches!(self, Self::Lock | Self::Unlock)
     }
 
     /// Whether such calls are observed and trapped only on request. They are frequent, and few faults apply.

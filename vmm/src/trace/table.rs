@@ -7,6 +7,8 @@ use crate::model::MachineModel;
 
 /// F_SETLK, F_SETLKW and their open file description variants.
 const LOCK_COMMANDS: [u32; 4] = [6, 7, 37, 38];
+const F_UNLCK: u16 = 2;
+const LOCK_UN: u64 = 8;
 const MS_SYNC: u64 = 4;
 const MAP_SHARED: u64 = 0x01;
 const MAP_ANONYMOUS: u64 = 0x20;
@@ -62,12 +64,23 @@ pub(super) fn kinds(
         unlink | unlinkat => [Some(CallKind::Unlink), None],
         truncate | ftruncate | fallocate => [Some(CallKind::Truncate), None],
         fcntl if !LOCK_COMMANDS.contains(&(thread.argument(1) as u32)) => [None, None],
+        flock | fcntl if model.traces_all_calls() && unlocks(number, thread) => {
+            [Some(CallKind::Unlock), None]
+        }
         flock | fcntl => [Some(CallKind::Lock), None],
         sendto | sendmsg | sendmmsg => [None, Some(CallKind::Send)],
         read | readv | recvfrom | recvmsg | recvmmsg => [None, Some(CallKind::Receive)],
         connect => [None, Some(CallKind::Connect)],
         accept | accept4 => [None, Some(CallKind::Accept)],
         _ => [None, None],
+    }
+}
+
+fn unlocks(number: Sysno, thread: ThreadView<'_>) -> bool {
+    match number {
+        Sysno::flock => thread.argument(1) & LOCK_UN != 0,
+        // The type is the first field of `struct flock`.
+        _ => thread.bytes(thread.argument(2)) == Some(F_UNLCK.to_le_bytes()),
     }
 }
 

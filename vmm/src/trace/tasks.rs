@@ -369,7 +369,9 @@ impl TaskTable {
                 (on_socket?, Some(port).filter(|port| *port != 0), target)
             }
         };
-        let context = [kind as u64, target, thread.stack_hash()];
+        // Scenarios have one name for both kinds of lock call.
+        let named = if kind.is_lock() { CallKind::Lock } else { kind };
+        let context = [named as u64, target, thread.stack_hash()];
         let site = process
             .program
             .bytes()

@@ -72,7 +72,10 @@ impl ContextTracker {
         }
         let (stage, is_idle) = (injector.stage, &*call.program == IDLE_PROGRAM);
         let is_change = event.phase == CallPhase::Before
-            && !matches!(call.kind, CallKind::Read | CallKind::Lock);
+            && !matches!(
+                call.kind,
+                CallKind::Read | CallKind::Lock | CallKind::Unlock
+            );
         let previous = if is_change {
             std::mem::replace(&mut self.previous, call.site)
         } else {

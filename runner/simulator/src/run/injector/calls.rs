@@ -312,6 +312,16 @@ impl FaultInjector<'_> {
                     };
                 }
             }
+            // A failed unlock would block a correct program forever, so the error waits for a lock.
+            TrapPurpose::Fault(fault)
+                if event.call.kind == CallKind::Unlock
+                    && matches!(
+                        fault.action,
+                        FaultEffect::Operation(OperationAction::CallError { .. })
+                    ) =>
+            {
+                self.arm_trap(&[event.node], trap, TrapPurpose::Fault(fault));
+            }
             TrapPurpose::Fault(fault) => self.start_or_skip(at, &fault),
             TrapPurpose::Probe { attempt, repeats } => {
                 if self.inject_probe(at, event, attempt, repeats) {

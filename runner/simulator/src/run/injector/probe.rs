@@ -125,7 +125,7 @@ impl<'p> FaultInjector<'p> {
         let permits = self.permits(at, event.node);
         let is_flush = matches!(event.phase, CallPhase::Flush(_));
         // A crash at a lock leaves the same state as one at the neighboring write.
-        let may_crash = event.call.kind != CallKind::Lock;
+        let may_crash = !event.call.kind.is_lock();
         for &permit in permits
             .iter()
             .filter(|permit| may_crash && is_crash(permit.kind))
@@ -207,6 +207,7 @@ impl<'p> FaultInjector<'p> {
                 _ => FaultKind::Operation(CallError),
             };
             if error.calls.contains(&event.call.kind.name())
+                && event.call.kind != CallKind::Unlock
                 && find(&[FaultKind::Operation(CallError), implied]).is_some()
             {
                 faults.push(SiteFault::Error(error.name));
