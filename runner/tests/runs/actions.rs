@@ -61,3 +61,18 @@ fn a_finding_has_only_the_action_that_it_needs_and_the_setting_that_was_drawn() 
         .args(["reproduce", "out/findings/001", "--current"]);
     project.execute(&mut current).exits(PROPERTY_FAILED);
 }
+
+#[test]
+#[ignore = "boots two machines"]
+fn a_skipped_action_is_counted_under_its_name() {
+    let faults = r#"faults {
+        random-actions #false
+        at "10ms" { power-loss n2 }
+        at "20ms" { action compact n2 name=late }
+    }
+    run duration"#;
+    let project = Project::new(&SCENARIO.replace("run duration", faults));
+    let result = project.run(&["-E", "scenario(large)"]);
+    let counts = &result.report()["exercised"]["faults"]["late"];
+    assert_eq!(counts["action compact"]["skipped"], 1, "{counts}");
+}

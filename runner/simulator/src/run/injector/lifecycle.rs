@@ -8,7 +8,7 @@ use super::prepare::PreparedFault;
 use super::queue::ScheduledEvent;
 use super::{ActiveFault, FaultAction, FaultInjector, FaultTransition};
 use crate::outcome::event::InjectedFault as FaultEvent;
-use crate::plan::fault::{FaultEffect, FaultSpec};
+use crate::plan::fault::{ActionUse, FaultEffect, FaultSpec};
 
 fn uses_budget(source: &str) -> bool {
     ![ENVIRONMENT, BARE_STOP].contains(&source)
@@ -184,7 +184,11 @@ impl NodeControl<'_> {
     pub(super) fn record_skipped(&mut self, source: &str, action: &FaultEffect) {
         let fault = self.fault_event(action, &PreparedFault::default(), None);
         let id = self.fresh_host_id();
-        self.ledger.count_skipped(source, &fault.name);
+        let kind = match action {
+            FaultEffect::Action(ActionUse::Action { id, .. }) => &format!("action {id}"),
+            _ => &fault.name,
+        };
+        self.ledger.count_skipped(source, kind);
         self.actions.push(FaultAction::Record {
             id,
             source: source.to_owned(),
