@@ -190,8 +190,7 @@ impl<'a> ExerciseAudit<'a> {
             false if matches!(&trigger.trigger, FaultTrigger::Call(call) if call.file.is_some()) => {
                 format!(
                     "the trigger never fired, so `{name}` was never injected (`file` is the path with \
-                     which a file \
-                 was opened; `chaosrun strace` lists the calls)"
+                     which a file was opened; `strace` in `chaosrun debug` lists the calls)"
                 )
             }
             false => format!("the trigger never fired, so `{name}` was never injected"),

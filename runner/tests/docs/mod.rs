@@ -4,6 +4,7 @@
 
 mod commands;
 mod links;
+mod mentions;
 mod page;
 mod paths;
 mod repository;
