@@ -115,6 +115,24 @@ fn assert_service_sound(name: &str, generator: &str) {
             "without-write-errors",
             r#"faults { quiet "45s" }; run duration="57s""#,
         ),
+        // Debian 12's SQLite can lose commits after a rollback to a savepoint (docs/BUGS.md).
+        "sqlite" => (
+            "",
+            "all",
+            r#"workload set {
+                env LD_LIBRARY_PATH="/opt/lib"
+                file "/opt" build="micromamba create -qy -p $OUT -c conda-forge libsqlite=3.54.1"
+            }"#,
+        ),
+        // Debian 12's ZooKeeper needs an operator to remove an empty log (docs/BUGS.md).
+        "zookeeper" => (
+            "",
+            "all",
+            r##"guest zookeeper {
+                command sh -c #"for f in /data/*/log.*; do test -s $f || rm -f $f; done; exec /start "$@""# \
+                    sh "{index}" "{peers 'server.{index}={ip}:2888:3888' ' '}"
+            }"##,
+        ),
         _ => ("", "all", ""),
     };
     assert_sound(
