@@ -105,11 +105,19 @@ fn etcd() {
     assert_service("etcd", "local-reads", "✗ history");
     // Depending on what the power loss drops, a write is lost or a member cannot restart.
     sweep(&scenario("services/etcd"), "without-fsync", "1..20", 1);
-    assert_generators_pass(
-        "etcd",
-        "etcd",
-        "register cas-register set log unique-ids lock",
-    );
+    assert_generators_pass("etcd", "etcd", "register cas-register set unique-ids lock");
+}
+
+#[test]
+#[ignore = "takes minutes"]
+fn etcd_watches_are_sound_only_in_a_later_release() {
+    let base = scenario("services/etcd");
+    assert!(sweep(&base, "watches", "1..20", 1).contains("✗ history: log"));
+    let file = tempfile::NamedTempFile::with_suffix(".kdl").unwrap();
+    let text =
+        format!("scenario later schema=1 {{ include {base:?} variant=watches; suite forky }}");
+    std::fs::write(&file, text).unwrap();
+    sweep(file.path(), "later", "1..4", 0);
 }
 
 #[test]
