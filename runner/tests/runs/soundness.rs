@@ -124,15 +124,6 @@ fn assert_service_sound(name: &str, generator: &str) {
                 file "/opt" build="micromamba create -qy -p $OUT -c conda-forge libsqlite=3.54.1"
             }"#,
         ),
-        // Debian 12's ZooKeeper needs an operator to remove an empty log (docs/BUGS.md).
-        "zookeeper" => (
-            "",
-            "all",
-            r##"guest zookeeper {
-                command sh -c #"for f in /data/*/log.*; do test -s $f || rm -f $f; done; exec /start "$@""# \
-                    sh "{index}" "{peers 'server.{index}={ip}:2888:3888' ' '}"
-            }"##,
-        ),
         _ => ("", "all", ""),
     };
     assert_sound(
