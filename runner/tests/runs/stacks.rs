@@ -173,10 +173,13 @@ fn the_probe_sees_the_same_under_podman() {
     );
     write(&project, "storage.conf", 0o644, storage);
     let script = "trap 'podman-compose --in-pod false down --timeout 0; podman network prune --force' EXIT
+        ip link set lo up &&
         podman load --input bin/docker.tar && podman-compose --in-pod false up --detach && sleep 15 &&
         podman logs probe_app_1 && podman logs probe_sidecar_1";
-    let mut shell = Command::new("sh");
-    shell.args(["-c", script]).current_dir(project.path(""));
+    // Keeps podman's firewall rules off the host, and the probe's unknown names from the host's DNS server.
+    let mut shell = Command::new("unshare");
+    shell.args(["--net", "sh", "-c", script]);
+    shell.current_dir(project.path(""));
     shell.env("CONTAINERS_CONF", project.path("containers.conf"));
     let output = shell
         .env("CONTAINERS_STORAGE_CONF", project.path("storage.conf"))
