@@ -16,13 +16,18 @@ HASHICORP_RAFT = {"go": "golang-go"} | {
     for name in ["raft", "raft-boltdb"]
 }
 
+BROWSER = {"chromium": "chromium", "/usr/share/fonts/truetype": "fonts-dejavu-core"}
+
 # Tests that need programs, by a part of their name; each program with its Debian package.
 PROGRAMS = {
     "test/nix/": {"nix": "nix-bin", "cpio": "cpio"},
     "test/outside/compose": {name: name for name in ["docker-registry", "skopeo", "umoci"]},
+    "test/outside/dashboard": BROWSER,
+    "test/outside/pages": BROWSER,
     "same_under_podman": {name: name for name in ["podman", "runc", "iptables"]}
+    | {"ip": "iproute2"}
     | {f"/usr/lib/podman/{name}": name for name in ["netavark", "aardvark-dns"]},
-    "bugs_and_puzzles": {"go": "golang-go"},
+    "fresh_boots::puzzles": {"go": "golang-go"},
     "templates_of_adapters": {"go": "golang-go"},
     "sqlite_and_lmdb": {"/usr/include/sqlite3.h": "libsqlite3-dev", "/usr/include/lmdb.h": "liblmdb-dev"},
     "hashicorp_raft": HASHICORP_RAFT,
@@ -31,7 +36,7 @@ PROGRAMS = {
 }
 
 # Tests whose servers come from conda-forge.
-CONDA = ["/conda::", "services_are_the_same", "published_bugs_notice"]
+CONDA = ["/conda::", "::garage", "::mongodb", "published_bugs_notice"]
 
 
 def check(part: str, test: IgnoredTest) -> None:

@@ -1,6 +1,8 @@
 //! End-to-end runs of the examples in `scenarios/`, each with its expected verdict. The language
 //! crate tests that their KDL and TOML forms are equivalent.
 
+mod fresh_boots;
+
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -140,85 +142,4 @@ fn every_example_is_run_here() {
             assert!(text.contains(&format!("\"{stem}.")), "{stem} is not run");
         }
     }
-}
-
-#[test]
-#[ignore = "executes hundreds of boots"]
-fn examples_are_the_same_when_all_boots_are_executed() {
-    assert_same_with_fresh_boots("scenarios");
-}
-
-#[test]
-#[ignore = "executes hundreds of boots, and needs `go`"]
-fn bugs_and_puzzles_are_the_same_when_all_boots_are_executed() {
-    assert_same_with_fresh_boots("scenarios/bugs");
-    assert_same_with_fresh_boots("scenarios/puzzles");
-}
-
-#[test]
-#[ignore = "runs each server at least twenty times, and needs micromamba"]
-fn services_are_the_same_when_all_boots_are_executed() {
-    assert_same_with_fresh_boots("scenarios/services");
-}
-
-/// Compares five seeds of each scenario in `dir` with and without `--boot fresh`.
-fn assert_same_with_fresh_boots(dir: &str) {
-    let entries = std::fs::read_dir(root().join(dir)).expect("the path exists");
-    let mut files: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
-    // The TOML versions compile to the same plans.
-    files.retain(|file| file.extension().is_some_and(|ending| ending == "kdl"));
-    files.sort();
-    assert!(!files.is_empty(), "{dir}");
-    for file in files {
-        let [once, fresh] = ["once", "fresh"].map(|boot| {
-            let out = ScratchDir::new();
-            let mut command = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
-            command.arg("run").arg(&file).arg("--out").arg(out.path());
-            command.args([
-                "--seeds",
-                "1..5",
-                "--replay",
-                "none",
-                "--boot",
-                boot,
-                "--message-format",
-                "json",
-            ]);
-            let output = command.output().expect("start the command");
-            let all: serde_json::Value = serde_json::from_slice(&output.stdout)
-                .unwrap_or_else(|_| panic!("{}", String::from_utf8_lossy(&output.stderr)));
-            let reports = all["reports"]
-                .as_array()
-                .expect("the output has reports")
-                .iter();
-            let facts = |report: &serde_json::Value| {
-                let hash = report["run"]["state_hash"]
-                    .as_str()
-                    .expect("each report has a state hash");
-                (hash.to_owned(), report["properties"].clone())
-            };
-            (
-                reports.map(facts).collect::<Vec<_>>(),
-                events_below(out.path()),
-            )
-        });
-        let file = file.display();
-        assert!(once.0.len() >= 5 && !once.1.is_empty(), "{file}");
-        assert_eq!(once.0, fresh.0, "{file}");
-        assert!(once.1 == fresh.1, "{file}: events differ");
-        eprintln!(
-            "{file}: {} runs agree, {} with their events",
-            once.0.len(),
-            once.1.len()
-        );
-    }
-}
-
-/// Returns the hashes of all `events.jsonl` files under `dir`, sorted by path.
-fn events_below(dir: &std::path::Path) -> Vec<blake3::Hash> {
-    let pattern = format!("{}/**/events.jsonl", dir.display());
-    let files = glob::glob(&pattern).expect("the glob is valid").flatten();
-    files
-        .map(|file| blake3::hash(&std::fs::read(file).expect("the path exists")))
-        .collect()
 }
