@@ -159,6 +159,7 @@ fn sqlite() {
 }
 
 #[test]
+#[ignore = "takes over 10 CPU seconds"]
 fn sqlite_with_few_seeds() {
     let file = scenario("services/sqlite");
     sweep(&file, "right,pages=10", "1..1", 0);

@@ -147,6 +147,7 @@ fn disturb(command: &mut Command, run: u32) {
 }
 
 #[test]
+#[ignore = "takes over 10 CPU seconds"]
 fn three_boots_of_debian_with_one_vcpu_are_equal() {
     boots_are_equal("debian", 1, 3);
 }

@@ -39,7 +39,7 @@ fn started(command: &mut Command) -> (Running, String, JoinHandle<Vec<String>>) 
 }
 
 #[test]
-#[ignore = "merge: needs Chromium"]
+#[ignore = "takes over 10 CPU seconds"]
 fn the_dashboard_follows_a_search_from_start_to_report() {
     let dir = ScratchDir::new();
     let scenario = concat!(

@@ -238,7 +238,7 @@ const HOSTILE: &str = "</script><script>window.hurt = 1</script>\
     <img src=x onerror='window.hurt = 1'>\u{1b}[2J\u{202e}";
 
 #[test]
-#[ignore = "merge: needs Chromium"]
+#[ignore = "takes over 10 CPU seconds"]
 fn a_report_of_a_hundred_thousand_hostile_events_and_fifty_findings_is_usable() {
     let text = fs::read(report().join("report.json")).unwrap();
     let document: ReportDocument = serde_json::from_slice(&text).unwrap();

@@ -173,7 +173,7 @@ fn a_race_in_code_that_runs_once_is_found_by_a_second_pass() {
 }
 
 #[test]
-#[ignore = "merge: needs the tiny kernel"]
+#[ignore = "takes over 10 CPU seconds"]
 fn input_search_solves_a_maze_and_writes_a_reproducer() {
     let project = maze(r#"mode="inputs" rounds=400 branches=8"#);
     let result = project.run(&[]);

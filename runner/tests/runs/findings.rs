@@ -23,7 +23,7 @@ const NONDETERMINISM: Option<i32> = Some(6);
 const SEARCH: &str = r#"run duration="1s"; explore mode="hybrid" rounds=3 branches=8"#;
 
 #[test]
-#[ignore = "merge: needs the tiny kernel"]
+#[ignore = "takes over 10 CPU seconds"]
 fn a_use_before_initialization_is_found() {
     let explore = r#"mode="schedule" rounds=10 checkpoint-every="100ms""#;
     let project = puzzle("half-made", r#"vcpus 2; interleave "races""#, explore);

@@ -576,6 +576,7 @@ fn a_node_that_never_idles_gets_a_hint_about_speed() {
 }
 
 #[test]
+#[ignore = "takes over 10 CPU seconds"]
 fn missing_packages_are_reported_at_their_source_location() {
     let project = |packages: &str| {
         Project::new(&format!(

@@ -300,7 +300,7 @@ fn creator(repairs: bool, more: &str) -> Project {
 }
 
 #[test]
-#[ignore = "merge: needs the tiny kernel"]
+#[ignore = "takes over 10 CPU seconds"]
 fn crashes_in_the_first_start_find_a_half_created_store() {
     let (search, property) = (
         "explore techniques=first-start rounds=2",
