@@ -34,7 +34,7 @@ pub const RDI: usize = 7;
 /// The flags that are randomized at the start of a case: the status flags and DF.
 const RANDOM_FLAGS: u64 = 0xcd5;
 const TRAP_FLAG: u64 = 1 << 8;
-const ALIGNMENT_CHECK: u64 = 1 << 18;
+pub const ALIGNMENT_CHECK: u64 = 1 << 18;
 const ID_FLAG: u64 = 1 << 21;
 
 /// A case under construction.

@@ -9,6 +9,7 @@
 
 mod builder;
 mod compare;
+mod deviations;
 mod emulated;
 mod exclusions;
 mod fixups;
@@ -74,7 +75,7 @@ struct CpuPair {
     background: Vec<u8>,
     /// The host's expected differences from Intel.
     quirks_seen: QuirkCounts,
-    /// The number of cases not run on the host, by reason.
+    /// The number of comparisons that were left out, by reason.
     obstacles: BTreeMap<&'static str, u64>,
 }
 
@@ -152,6 +153,12 @@ impl CpuPair {
             self.quirks_seen.record(quirk);
         }
         let found = compare::compare(case, native, &expected);
+        if !found.is_empty()
+            && let Some(why) = deviations::explain(case, native, &expected)
+        {
+            *self.obstacles.entry(why).or_default() += 1;
+            return (vec![], String::new());
+        }
         let mut kinds: Vec<String> = found
             .iter()
             .map(|difference| difference.kind.clone())
@@ -217,7 +224,7 @@ fn run(
     }
     let mut host_notes = pair.quirks_seen.text();
     for (why, count) in &pair.obstacles {
-        host_notes += &format!("    not run on this host, {count} times: {why}\n");
+        host_notes += &format!("    not compared on this host, {count} times: {why}\n");
     }
     (report, impossible, host_notes)
 }
@@ -469,6 +476,27 @@ fn comparison_sees_a_wrong_register_and_a_wrong_byte() {
         .collect();
     assert_eq!(kinds, ["gpr", "memory", "memory at"]);
     assert!(compare::compare(&case, &right, &right).is_empty());
+}
+
+#[test]
+fn an_alignment_fault_is_a_known_deviation_only_for_a_misaligned_vector_under_checks() {
+    const MOVUPS: [u8; 3] = [0x0f, 0x10, 0x01];
+    const MOV: [u8; 3] = [0x48, 0x8b, 0x01];
+    let is_intel = chaosrun_cpu_vendor::host() == chaosrun_cpu_vendor::Vendor::Intel;
+    for (bytes, offset, flags, is_known) in [
+        (MOVUPS, 1, builder::ALIGNMENT_CHECK, is_intel),
+        (MOVUPS, 0, builder::ALIGNMENT_CHECK, false),
+        (MOVUPS, 1, 0, false),
+        (MOV, 1, builder::ALIGNMENT_CHECK, false),
+    ] {
+        let mut case = plain_case(&bytes, 0, layout::WINDOW + offset);
+        let native = run_natively(&case);
+        let mut faulted = native.clone();
+        faulted.vector = 17;
+        case.regs.rflags |= flags;
+        let reason = deviations::explain(&case, &native, &faulted);
+        assert_eq!(reason.is_some(), is_known, "{bytes:x?} {offset} {flags}");
+    }
 }
 
 #[test]
