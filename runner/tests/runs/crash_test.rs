@@ -90,6 +90,51 @@ fn build(project: &Project, command: &str) {
     assert!(status.unwrap().success(), "{command}");
 }
 
+/// Only the second of its reads returns data. Names that differ in digits share a call site.
+const REWRITER: &str = r#"
+#include <fcntl.h>
+#include <stdio.h>
+#include <unistd.h>
+int main(void) {
+    char text[64];
+    int empty = open("k0", O_RDONLY), data = open("k1", O_RDONLY), length = 0;
+    for (int turn = 0; turn < 200; turn++) {
+        int count = read(turn ? data : empty, text + length, 8);
+        if (count < 0) ON_ERROR;
+        length += count;
+    }
+    return write(creat("new", 0644), text, length) < length || rename("new", "k1");
+}
+"#;
+
+#[test]
+#[ignore = "merge: runs crash tests"]
+fn an_ignored_read_error_is_found_although_most_reads_are_at_the_end_of_a_file() {
+    for (on_error, code, text) in [
+        (
+            "{ if (turn) break; continue; }",
+            PROPERTY_FAILED,
+            "EIO was returned by a read",
+        ),
+        ("return 1", PASSED, " 0 findings"),
+    ] {
+        let project = Project::new("");
+        fs::write(
+            project.path("rewrite.c"),
+            REWRITER.replace("ON_ERROR", on_error),
+        )
+        .unwrap();
+        build(&project, "cc -o rewrite rewrite.c");
+        let options = [
+            "--setup=: > k0; echo 1 > k1",
+            "--run=./rewrite",
+            "--check=test -s k1",
+            "--faults=call-error",
+        ];
+        crash_test(&project, &options).expect(code, &[text]);
+    }
+}
+
 /// A project with the adapter that `chaosrun sdk` prints, as the file `name`.
 fn with_template(language: &str, name: &str) -> Project {
     let project = Project::new("");

@@ -2,7 +2,7 @@
 //!
 //! A stack says little about a script or a generic helper. So a site counts again for its first call, for
 //! each call that precedes it, and during recovery. What a crash makes of a flush depends on its data, so
-//! several flushes of a site count.
+//! several flushes of a site count. So do several reads.
 
 use std::collections::BTreeMap;
 
@@ -18,6 +18,8 @@ use crate::plan::workload::IDLE_PROGRAM;
 /// After its first flush of some size, a site gets so many crash states at each of so many further ones.
 const LATER_FLUSH_STATES: u64 = 3;
 const LATER_FLUSHES: u32 = 6;
+/// Each of a site's first reads counts, because an ignored error does no harm at the end of a file.
+const FIRST_READS: u32 = 4;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct CallContext {
@@ -91,17 +93,19 @@ impl ContextTracker {
             .entry(visit_key(event, None, Some(first)))
             .or_default();
         *count = count.saturating_add(1);
+        let is_early_read = call.kind == CallKind::Read && *count <= FIRST_READS;
+        let position = if is_early_read { *count } else { previous };
         let (class, detail) = match stage.error {
             Some((kind, site)) if is_idle && kind.is_sync() && !stage.has_crashed => {
                 (ContextClass::AfterFailedSync, site)
             }
             Some(_) => (ContextClass::AfterError, 0),
-            None if stage.has_crashed => (ContextClass::Recovery, previous),
+            None if stage.has_crashed => (ContextClass::Recovery, position),
             None if *count == 1 => (ContextClass::First, 0),
             None if event.phase == CallPhase::Flush(1) => {
                 (ContextClass::Later, *count % LATER_FLUSHES)
             }
-            None => (ContextClass::Later, previous),
+            None => (ContextClass::Later, position),
         };
         let hash = (mix(class as u64 + 1, detail.into()) >> 49) as u16;
         Some(CallContext {
