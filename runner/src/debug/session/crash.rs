@@ -52,9 +52,13 @@ pub(crate) struct ExplainedCrash {
     /// The name of the fault in the plan.
     pub source: String,
     calls: Vec<FileCall>,
+    entries: SiteEntries,
     phase: CallPhase,
     ready_ns: u64,
 }
+
+/// The time and site of every call. A trigger also counts those that a story omits, such as failed ones.
+type SiteEntries = Vec<(u64, u32)>;
 
 impl ExplainedCrash {
     /// When and in which thread the operation with this index returned, and the trigger that reaches the
@@ -64,12 +68,8 @@ impl ExplainedCrash {
         let is_after = self.phase == CallPhase::After;
         let target = self.calls[..=hit].iter().rfind(|it| it.call.is_some())?;
         let (call, from) = (target.call.as_ref()?, &self.calls[index]);
-        let is_same = |other: &&FileCall| {
-            other
-                .call
-                .as_ref()
-                .is_some_and(|other| other.site == call.site)
-        };
+        let span = from.entry.at_ns + 1..=target.entry.at_ns;
+        let is_counted = |(at_ns, site): &&(u64, u32)| *site == call.site && span.contains(at_ns);
         let trigger = CallTrigger {
             syscalls: vec![call.kind.name().to_owned()],
             after: is_after,
@@ -82,14 +82,7 @@ impl ExplainedCrash {
             file: None,
             port: None,
             site: Some(call.site),
-            nth: Some(
-                self.calls
-                    .get(index + 1..=hit)?
-                    .iter()
-                    .filter(is_same)
-                    .count() as u64,
-            )
-            .filter(|n| *n > 0)?,
+            nth: Some(self.entries.iter().filter(is_counted).count() as u64).filter(|n| *n > 0)?,
             start_ns: (from.returned_ns? + 1).checked_sub(self.ready_ns)?,
             on: "all".to_owned(),
             times: 1,
@@ -308,7 +301,7 @@ impl DebugSession<'_> {
         at_ns: u64,
         site: Option<u32>,
         is_error: bool,
-    ) -> Result<(Vec<FileCall>, usize), DebugError> {
+    ) -> Result<(Vec<FileCall>, usize, SiteEntries), DebugError> {
         self.timeline.go_to(at_ns - 1)?;
         let boot = self.timeline.boot_span(node);
         let since_ns = boot
@@ -330,8 +323,9 @@ impl DebugSession<'_> {
                 .take_while(|it| it.operation.action != FileAction::Idle);
             calls.splice(hit.., reaction.take(1 + MAX_AFTER));
         }
-        let mut kept = Vec::new();
+        let (mut kept, mut entries) = (Vec::new(), Vec::new());
         for mut call in calls {
+            entries.extend(call.call.as_ref().map(|it| (call.entry.at_ns, it.site)));
             let is_hit = Some(call.entry.at_ns) == hit_ns;
             let is_noise = call.operation.action == FileAction::Read
                 || call
@@ -350,7 +344,7 @@ impl DebugSession<'_> {
             .iter()
             .position(|it| Some(it.entry.at_ns) == hit_ns)
             .unwrap_or(kept.len());
-        Ok((kept, hit))
+        Ok((kept, hit, entries))
     }
 
     /// Explains the last fault on a node's storage. `failure` is the text of the failure.
@@ -383,7 +377,7 @@ impl DebugSession<'_> {
                 is_during: matches!(phase, CallPhase::Flush(_)),
             },
         };
-        let (calls, hit) =
+        let (calls, hit, entries) =
             self.calls_around(node, at_ns, site, matches!(kind, StorageFault::Error(_)))?;
         let mut operations = Vec::from_iter(calls.iter().map(|call| call.operation.clone()));
         follow_renames(&mut operations);
@@ -425,6 +419,7 @@ impl DebugSession<'_> {
             node,
             source,
             calls,
+            entries,
             phase,
             ready_ns,
         }))
