@@ -90,7 +90,7 @@ fn build(project: &Project, command: &str) {
     assert!(status.unwrap().success(), "{command}");
 }
 
-/// Only the second of its reads returns data. Names that differ in digits share a call site.
+/// Only one of its 200 reads returns data. Names that differ in digits share a call site.
 const REWRITER: &str = r#"
 #include <fcntl.h>
 #include <stdio.h>
@@ -99,7 +99,7 @@ int main(void) {
     char text[64];
     int empty = open("k0", O_RDONLY), data = open("k1", O_RDONLY), length = 0;
     for (int turn = 0; turn < 200; turn++) {
-        int count = read(turn ? data : empty, text + length, 8);
+        int count = read(turn == 100 ? data : empty, text + length, 8);
         if (count < 0) ON_ERROR;
         length += count;
     }
@@ -111,11 +111,7 @@ int main(void) {
 #[ignore = "merge: runs crash tests"]
 fn an_ignored_read_error_is_found_although_most_reads_are_at_the_end_of_a_file() {
     for (on_error, code, text) in [
-        (
-            "{ if (turn) break; continue; }",
-            PROPERTY_FAILED,
-            "EIO was returned by a read",
-        ),
+        ("continue", PROPERTY_FAILED, "EIO was returned by a read"),
         ("return 1", PASSED, " 0 findings"),
     ] {
         let project = Project::new("");

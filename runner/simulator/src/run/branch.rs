@@ -11,6 +11,7 @@ use chaosrun_vmm::world::{World, WorldCounters};
 use super::call_sites::{SiteSampler, SiteVisit};
 use super::controller::RunController;
 use super::decisions::{DecisionTracker, RandomDecision};
+use super::exhaustive_probe::ExhaustiveProbe;
 use super::failure::ObservedFailure;
 use super::monitor::evidence::{self, flood_errors};
 use super::observed::ObservedState;
@@ -43,7 +44,7 @@ pub struct BranchRunner<'a> {
     /// The edges that the last branch hit before its timeline's first fault, if it observed edges.
     pub(crate) faultless_edges: Vec<u32>,
     /// One for each node, in an exhaustive search.
-    outside_probes: Vec<SharedProbe<OutsideChangeProbe>>,
+    exhaustive_probes: Vec<SharedProbe<ExhaustiveProbe>>,
 }
 
 /// The counters at the start of a branch, which its outcome is relative to.
@@ -118,7 +119,7 @@ impl<'a> BranchRunner<'a> {
             survives_failures: false,
             observed_edges: None,
             faultless_edges: Vec::new(),
-            outside_probes: Vec::new(),
+            exhaustive_probes: Vec::new(),
         }
     }
 
@@ -288,7 +289,7 @@ impl<'a> BranchRunner<'a> {
         observer: &mut dyn RunObserver,
     ) -> Result<BranchOutcome<'a>, RunError> {
         let baseline = self.baseline(from);
-        self.attach_outside_probes(from);
+        self.attach_exhaustive_probes(from);
         let simulation = &mut self.simulation;
         simulation.pause_ns = until_ns;
         simulation.controller.peaks = Some(PeakTracker::default());
@@ -331,6 +332,13 @@ impl<'a> BranchRunner<'a> {
                 let calls = simulation.world.take_observed_calls();
                 calls.for_each(|call| sites.add(&call, &simulation.controller));
             }
+            for (node, probe) in self.exhaustive_probes.iter().enumerate() {
+                for (read, is_at_end) in probe.get().finished_reads.drain(..) {
+                    if let Some(sites) = &mut self.sites {
+                        sites.finish_read(node, read, is_at_end);
+                    }
+                }
+            }
             if end.is_none() && simulation.controller.has_failed() {
                 end = Some(RunEndReason::Failed);
             }
@@ -338,31 +346,32 @@ impl<'a> BranchRunner<'a> {
         note_faultless(simulation);
         self.faultless_edges = faultless.iter().map(|hit| hit.way).collect();
         simulation.world.observe_calls(false);
-        (0..self.outside_probes.len()).for_each(|node| simulation.world.set_probe(node, None));
+        (0..self.exhaustive_probes.len()).for_each(|node| simulation.world.set_probe(node, None));
         self.peaks = simulation.controller.peaks.take().unwrap_or_default();
         self.outcome(from, baseline, end)
     }
 
-    fn attach_outside_probes(&mut self, from: &BranchSnapshot<'a>) {
-        self.outside_probes.clear();
+    fn attach_exhaustive_probes(&mut self, from: &BranchSnapshot<'a>) {
+        self.exhaustive_probes.clear();
         if self.plan.faults.exhaustive.is_empty() {
             return;
         }
         for (node, spec) in self.plan.nodes.iter().enumerate() {
-            let probe = SharedProbe::new(OutsideChangeProbe::new(self.plan, node));
-            probe.get().context = from.outside.get(node).cloned().unwrap_or_default();
+            let probe = SharedProbe::new(ExhaustiveProbe::default());
+            probe.get().outside = OutsideChangeProbe::new(self.plan, node);
+            probe.get().outside.context = from.outside.get(node).cloned().unwrap_or_default();
             if spec.engine != EngineSetting::Kvm {
                 self.simulation.world.set_probe(node, probe.handle());
             }
-            self.outside_probes.push(probe);
+            self.exhaustive_probes.push(probe);
         }
     }
 
     /// The [routes](OutsideChangeProbe::routes) of the last branch.
     pub(crate) fn take_outside_routes(&mut self) -> Vec<u64> {
-        let probes = self.outside_probes.drain(..);
+        let probes = self.exhaustive_probes.drain(..);
         probes
-            .flat_map(|probe| std::mem::take(&mut probe.get().routes))
+            .flat_map(|probe| std::mem::take(&mut probe.get().outside.routes))
             .collect()
     }
 
@@ -465,9 +474,9 @@ impl<'a> BranchRunner<'a> {
         let state_hash = self.simulation.world.state_hash()?.unchained() as u64;
         let run = self.simulation.snapshot()?;
         let outside = self
-            .outside_probes
+            .exhaustive_probes
             .iter()
-            .map(|probe| probe.get().context.clone())
+            .map(|probe| probe.get().outside.context.clone())
             .collect();
         Ok(BranchSnapshot {
             run,

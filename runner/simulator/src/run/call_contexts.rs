@@ -2,7 +2,8 @@
 //!
 //! A stack says little about a script or a generic helper. So a site counts again for its first call, for
 //! each call that precedes it, and during recovery. What a crash makes of a flush depends on its data, so
-//! several flushes of a site count. So do several reads.
+//! several flushes of a site count. So do several reads that return data, because an ignored error does no
+//! harm at the end of a file.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +19,7 @@ use crate::plan::workload::IDLE_PROGRAM;
 /// After its first flush of some size, a site gets so many crash states at each of so many further ones.
 const LATER_FLUSH_STATES: u64 = 3;
 const LATER_FLUSHES: u32 = 6;
-/// Each of a site's first reads counts, because an ignored error does no harm at the end of a file.
+/// So many of a site's first reads that return data each count. The later ones count as one.
 const FIRST_READS: u32 = 4;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,6 +43,12 @@ pub(crate) enum ContextClass {
     AfterFailedSync,
 }
 
+impl ContextClass {
+    fn hash(self, detail: u32) -> u16 {
+        (mix(self as u64 + 1, detail.into()) >> 49) as u16
+    }
+}
+
 impl CallContext {
     /// How many of the faults at `event` are tried in this context.
     pub const fn max_probes(self, event: &CallEvent) -> u64 {
@@ -57,6 +64,8 @@ impl CallContext {
 pub(super) struct ContextTracker {
     /// How often each site has occurred, by its key without a hash.
     counts: BTreeMap<u64, u32>,
+    /// How many reads of each site have returned data, before a crash and in recovery.
+    data_reads: BTreeMap<(u32, bool), u32>,
     /// The site of the last call that changed a disk.
     previous: u32,
 }
@@ -93,25 +102,30 @@ impl ContextTracker {
             .entry(visit_key(event, None, Some(first)))
             .or_default();
         *count = count.saturating_add(1);
-        let is_early_read = call.kind == CallKind::Read && *count <= FIRST_READS;
-        let position = if is_early_read { *count } else { previous };
         let (class, detail) = match stage.error {
             Some((kind, site)) if is_idle && kind.is_sync() && !stage.has_crashed => {
                 (ContextClass::AfterFailedSync, site)
             }
             Some(_) => (ContextClass::AfterError, 0),
-            None if stage.has_crashed => (ContextClass::Recovery, position),
+            None if stage.has_crashed => (ContextClass::Recovery, previous),
             None if *count == 1 => (ContextClass::First, 0),
             None if event.phase == CallPhase::Flush(1) => {
                 (ContextClass::Later, *count % LATER_FLUSHES)
             }
-            None => (ContextClass::Later, position),
+            None => (ContextClass::Later, previous),
         };
-        let hash = (mix(class as u64 + 1, detail.into()) >> 49) as u16;
         Some(CallContext {
-            hash,
+            hash: class.hash(detail),
             errors: injector.exhaustive_errors(controller.since_ready(), event),
             class,
         })
+    }
+
+    /// Refines the context of a read that has returned data.
+    pub fn count_data_read(&mut self, site: u32, context: &mut CallContext) {
+        let is_recovery = context.class == ContextClass::Recovery;
+        let count = self.data_reads.entry((site, is_recovery)).or_default();
+        *count = (*count).min(FIRST_READS) + 1;
+        context.hash = context.class.hash(*count);
     }
 }

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::activity::{RareActivity, mix};
 use super::call_contexts::{CallContext, ContextClass, ContextTracker};
 use super::controller::RunController;
+use super::exhaustive_probe::ReadId;
 use crate::plan::Plan;
 use crate::validation::{require, require_plausible};
 
@@ -144,6 +145,8 @@ pub(super) struct SiteSampler {
     visits: [BTreeMap<u64, (u64, SiteVisit)>; 2],
     states: BTreeMap<Option<usize>, InferredState>,
     contexts: ContextTracker,
+    /// The reads whose context awaits their result, by node.
+    pending_reads: BTreeMap<(usize, ReadId), SiteVisit>,
 }
 
 impl SiteSampler {
@@ -173,8 +176,48 @@ impl SiteSampler {
         transition: Option<u32>,
         controller: &RunController<'_>,
     ) {
-        let visits = &mut self.visits[usize::from(transition.is_some())];
         let context = self.contexts.next(event, controller);
+        let visit = || {
+            let probes = controller
+                .injector()
+                .possible_probes(controller.since_ready(), event);
+            (probes > 0).then(|| SiteVisit {
+                event: event.clone(),
+                probes: context.map_or(probes, |context| probes.min(context.max_probes(event))),
+                count: 1,
+                transition,
+                is_peripheral: transition.is_none() && is_peripheral(controller.plan, event),
+                context,
+            })
+        };
+        if context.is_none() || event.call.kind != CallKind::Read {
+            self.offer(event, transition, context, visit);
+        } else if let Some(visit) = visit() {
+            let read = (event.time.as_nanos(), event.call.site);
+            self.pending_reads.insert((event.node, read), visit);
+        }
+    }
+
+    pub fn finish_read(&mut self, node: usize, read: ReadId, is_at_end: bool) {
+        let Some(mut visit) = self.pending_reads.remove(&(node, read)) else {
+            return;
+        };
+        if let Some(context) = visit.context.as_mut().filter(|_| !is_at_end) {
+            self.contexts
+                .count_data_read(visit.event.call.site, context);
+        }
+        self.offer(&visit.event, None, visit.context, || Some(visit.clone()));
+    }
+
+    /// Counts an occurrence, and keeps its `visit` if it ranks first so far.
+    fn offer(
+        &mut self,
+        event: &CallEvent,
+        transition: Option<u32>,
+        context: Option<CallContext>,
+        visit: impl FnOnce() -> Option<SiteVisit>,
+    ) {
+        let visits = &mut self.visits[usize::from(transition.is_some())];
         let (key, is_full) = (
             visit_key(event, transition, context),
             visits.len() >= MAX_SITES,
@@ -195,23 +238,15 @@ impl SiteSampler {
             None if is_full => return,
             None => 1,
         };
-        if let probes @ 1.. = controller
-            .injector()
-            .possible_probes(controller.since_ready(), event)
-        {
-            let visit = SiteVisit {
-                event: event.clone(),
-                probes: context.map_or(probes, |context| probes.min(context.max_probes(event))),
-                count,
-                transition,
-                is_peripheral: transition.is_none() && is_peripheral(controller.plan, event),
-                context,
-            };
-            visits.insert(key, (rank, visit));
+        if let Some(visit) = visit() {
+            visits.insert(key, (rank, SiteVisit { count, ..visit }));
         }
     }
 
     pub fn take(&mut self) -> Vec<SiteVisit> {
+        while let Some(&(node, read)) = self.pending_reads.keys().next() {
+            self.finish_read(node, read, false);
+        }
         let mut visits = Vec::new();
         for (_, visit) in std::mem::take(self)
             .visits

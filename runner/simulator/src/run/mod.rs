@@ -19,6 +19,7 @@ pub mod cluster;
 mod collect;
 mod controller;
 mod decisions;
+mod exhaustive_probe;
 pub(crate) mod failure;
 #[doc(hidden)]
 pub mod fuzz;

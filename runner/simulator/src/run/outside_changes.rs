@@ -20,7 +20,7 @@ use crate::internal::ThreadTransition;
 use crate::outcome::text::line;
 use crate::plan::Plan;
 
-const RAX: usize = 0;
+pub(super) const RAX: usize = 0;
 
 fn arguments(thread: &ProbedThread<'_>) -> [u64; 6] {
     [7, 6, 2, 10, 8, 9].map(|index| thread.regs[index])
