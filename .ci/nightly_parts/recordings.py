@@ -72,16 +72,19 @@ def record(binary: Path, work: Path, parallel: int) -> list[Recording]:
 def require_every_fault(binary: Path, recordings: list[Recording]) -> None:
     """Requires every kind of fault that the schema allows in an `at` block, and thus every family."""
     schema = json.loads(output(binary, "schema", "scenario"))
-    kinds = set(schema["$defs"]["at"]["properties"]) - {"time"}
+    kinds = set(schema["$defs"]["at"]["properties"]) - {"time", "optional"}
     injected: Counter[str] = Counter()
     families = defaultdict(set)
     for recording in recordings:
-        # A report does not count faults that were left out or had no effect.
+        # Each had an effect, or the run would have been inconclusive.
         [report] = json.loads((recording.folder / "report.json").read_bytes())["reports"]
         injected += report["faults_injected"]
         for line in (recording.folder / "events.jsonl").read_bytes().splitlines():
             if fault := json.loads(line).get("fault"):
                 families[fault["type"]].add(fault["name"])
+                # A report does not count actions as faults.
+                if fault["name"] == "action" and fault["details"]["stage"] == "begin":
+                    injected["action"] += 1
     for family, names in sorted(families.items()):
         print(f"{family} faults: {', '.join(f'{injected[name]} {name}' for name in sorted(names))}")
     missing = ", ".join(sorted(kinds - set(injected)))
