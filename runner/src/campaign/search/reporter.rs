@@ -58,7 +58,7 @@ fn aim_of(report: &RunReport) -> Option<Vec<&str>> {
     };
     let (trigger, fault) = step.fault.split_once(" { ")?;
     let names_call = |word: &&str| {
-        !["nth=", "start=", "on="]
+        !["nth=", "start=", "on=", "flush="]
             .iter()
             .any(|key| word.starts_with(key))
     };
