@@ -42,11 +42,12 @@ fuzz *arguments:
 hunt seconds='7200':
     CHAOSRUN_HUNT_SECONDS={{ seconds }} cargo test --release --test system -- jit_fuzz --ignored --nocapture
 
-# Regenerate the schemas and the references in docs/SCENARIOS.md and docs/COMMANDS.md.
+# Regenerate the schemas and the references in docs/SCENARIOS.md, docs/COMMANDS.md and docs/COMPATIBILITY.md.
 docs:
     cargo run --release -- schema --write schemas
     CHAOSRUN_WRITE_DOCS=1 cargo test --release --test scenario reference
     CHAOSRUN_WRITE_DOCS=1 cargo test --release -p chaosrun --lib command_reference
+    CHAOSRUN_WRITE_DOCS=1 cargo test --release --test rules
 
 # Regenerate the golden hash chains that all hosts must agree on. Say in the commit why they changed.
 golden:

@@ -17,6 +17,7 @@ const PROGRAM: &[&str] = &[
     "../sdk/protocol/src",
     "../vmm/src",
     "../vmm/chance/src",
+    "../vmm/model/src",
     "../vmm/x86/src",
 ];
 

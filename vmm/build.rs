@@ -15,6 +15,7 @@ const WORKSPACE: &[&str] = &[
     "x86/Cargo.toml",
     "chance/src",
     "chance/Cargo.toml",
+    "model/src",
     "../sdk/protocol/src",
     "../sdk/protocol/Cargo.toml",
     "../Cargo.lock",

@@ -1,10 +1,11 @@
-//! Deprecated names that keep programs written against release 678e370 compiling.
+//! Deprecated names that keep programs written against earlier releases compiling.
 
 #![allow(deprecated, missing_docs)]
 
 use std::sync::Arc;
 
 use chaosrun_compat::aliases;
+use chaosrun_model::ModelRule;
 use chaosrun_x86::{CodeStore, CpuState, PageBytes};
 
 use crate::devices::lapic::LapicState;
@@ -19,6 +20,7 @@ use crate::machine::sched::{Timeslice, VcpuScheduler};
 use crate::machine::{
     Interleaving, Machine, ReplayedBoot, ReplayedBootState, RestoreConstraints, StateHash,
 };
+use crate::model::MachineModel;
 use crate::page_store::{PageList, PageStore};
 use crate::ram::{GuestRam, GuestRamError, RamSnapshot, WarmCaches};
 use crate::tape::{StreamState, StreamTopic, Tape, TapeHints};
@@ -319,6 +321,32 @@ aliases! {
         fn glimpsed(&mut self, node: usize) -> bool = take_pages_written;
         fn drawn(&mut self, node: usize) -> Vec<StreamState> = stream_positions;
         fn underway(&self) -> Vec<InFlightInfo> = frames_in_flight;
+    }
+}
+
+impl MachineModel {
+    #[doc(hidden)]
+    #[deprecated(note = "compare the model with `MachineModel::V2`")]
+    pub const fn reseeds_guest_kernels(self) -> bool {
+        self.has(ModelRule::KernelReseeding)
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "compare the model with `MachineModel::V2`")]
+    pub const fn normalizes_scripts(self) -> bool {
+        self.has(ModelRule::NormalizedLineEnds)
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "compare the model with `MachineModel::V2`")]
+    pub const fn has_separate_guest_tool(self) -> bool {
+        self.has(ModelRule::SeparateGuestTool)
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "compare the model with `MachineModel::V3`")]
+    pub const fn has_hpet(self) -> bool {
+        self.has(ModelRule::KvmPlatform)
     }
 }
 

@@ -1,12 +1,12 @@
 //! Machine models: numbered versions of the simulator's behavior, like QEMU's versioned machine
 //! types. A model covers what affects a run but is not specified by its compiled scenario.
 //!
-//! A released model never changes, so its recordings keep replaying. Every difference between
-//! models in this crate and in the CPU is a method of [`MachineModel`]; other code calls those
-//! instead of comparing model numbers.
+//! A released model never changes, so its recordings keep replaying. The crate `chaosrun-model` lists the
+//! differences between models.
 
 use std::fmt;
 
+use chaosrun_model::{LAST_RELEASED_MODEL, ModelRule, NEWEST_MODEL};
 use chaosrun_x86::CpuModel;
 use serde::{Deserialize, Serialize};
 
@@ -22,8 +22,10 @@ pub enum MachineModel {
     V1,
     /// The behavior of release e4ee711a.
     V2,
-    /// The model of new runs. docs/COMPATIBILITY.md lists the differences between models.
+    /// The behavior of release eecdd3a2.
     V3,
+    /// The model of new runs.
+    V4,
 }
 
 /// A model number that this build does not implement.
@@ -35,8 +37,8 @@ pub enum MachineModel {
 pub struct UnknownModel(pub u32);
 
 impl MachineModel {
-    /// All models, oldest first. `.ci/release` extends this list.
-    const ALL: &[Self] = &[Self::V1, Self::V2, Self::V3];
+    /// All models, oldest first. `.ci/release --open-model` extends this list.
+    const ALL: [Self; NEWEST_MODEL as usize] = [Self::V1, Self::V2, Self::V3, Self::V4];
 
     /// The model of new runs.
     pub const NEWEST: Self = Self::ALL[Self::ALL.len() - 1];
@@ -48,7 +50,14 @@ impl MachineModel {
 
     /// Whether the model has been released. An unreleased one may differ between two builds.
     pub const fn is_released(self) -> bool {
-        self.number() < Self::NEWEST.number()
+        self.number() <= LAST_RELEASED_MODEL
+    }
+
+    /// Whether the model has a rule.
+    #[doc(hidden)]
+    #[inline]
+    pub const fn has(self, rule: ModelRule) -> bool {
+        rule.applies_to(self.number())
     }
 
     /// The CPU of this model: x86-64-v3 with `avx2`, otherwise x86-64-v2.
@@ -62,69 +71,14 @@ impl MachineModel {
     /// Mixed into every link of the state hash chain, so that a run under the wrong model diverges at
     /// its first hash instead of wherever the models happen to differ.
     pub(crate) const fn hash_salt(self) -> u128 {
-        match self {
-            Self::V1 => 0,
-            _ => self.number() as u128,
+        match self.has(ModelRule::NumberedStateHash) {
+            true => self.number() as u128,
+            false => 0,
         }
     }
 
-    /// Whether virtio-blk advertises `size_max`, which keeps requests within the disk's size limit
-    /// per operation.
-    pub(crate) const fn limits_block_segments(self) -> bool {
-        !matches!(self, Self::V1)
-    }
-
-    /// Whether overlapping `disk-slow` faults all apply, rather than only the oldest.
-    pub(crate) const fn adds_up_disk_delays(self) -> bool {
-        !matches!(self, Self::V1)
-    }
-
-    /// Whether `interleave "races"` stalls a vCPU that runs alone.
-    pub(crate) const fn stalls_vcpus(self) -> bool {
-        !matches!(self, Self::V1)
-    }
-
-    /// Whether guest kernels reseed their random number generator when a run's seed replaces the boot seed.
-    pub const fn reseeds_guest_kernels(self) -> bool {
-        !matches!(self, Self::V1)
-    }
-
-    /// Whether CRLF line ends and byte order marks are removed from the user's scripts when they
-    /// are copied into a guest.
-    pub const fn normalizes_scripts(self) -> bool {
-        !matches!(self, Self::V1)
-    }
-
-    /// Whether `chaosrun-guest` is a program of its own, rather than a link to init.
-    pub const fn has_separate_guest_tool(self) -> bool {
-        !matches!(self, Self::V1)
-    }
-
-    /// Whether the tracer knows `openat2`, `execveat`, `copy_file_range`, `splice`, `link`, `rmdir`, the
-    /// flags of `pwritev2`, and the file of an `msync`.
-    pub(crate) const fn traces_all_calls(self) -> bool {
-        !matches!(self, Self::V1 | Self::V2)
-    }
-
-    /// Whether call sites ignore the random parts of file names, and not only words with digits.
-    pub(crate) const fn identifies_files_by_role(self) -> bool {
-        !matches!(self, Self::V1 | Self::V2)
-    }
-
-    /// Whether there is an [HPET counter](crate::devices::hpet), and the ACPI registers that Linux needs to
-    /// use it. The ACPI tables declare them only on KVM.
-    pub const fn has_hpet(self) -> bool {
-        !matches!(self, Self::V1 | Self::V2)
-    }
-
-    /// Whether the KVM engine hides XSAVEC, which some hosts lack, and XSAVEOPT, whose writes depend on when
-    /// the host last interrupted the guest.
-    pub(crate) const fn hides_xsave_variants(self) -> bool {
-        !matches!(self, Self::V1 | Self::V2)
-    }
-
     pub(crate) fn is_implied(&self) -> bool {
-        *self == Self::V1
+        *self == Self::default()
     }
 }
 
@@ -154,12 +108,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn models_are_numbered_without_gaps_and_only_the_newest_is_unreleased() {
+    fn models_are_numbered_without_gaps() {
         let newest = MachineModel::NEWEST.number();
         for number in 1..=newest {
             let model = MachineModel::try_from(number).unwrap();
             assert_eq!(model.number(), number);
-            assert_eq!(model.is_released(), number < newest, "{model}");
+            assert!(model.is_released() || number == newest, "{model}");
         }
         for number in [0, newest + 1] {
             assert_eq!(MachineModel::try_from(number), Err(UnknownModel(number)));

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
+use chaosrun_model::ModelRule;
+
 use crate::{ComposeHost, ComposeProblem, ComposeSpan, Declaration};
 
 const MAX_FILE_BYTES: usize = 1 << 20;
@@ -20,8 +22,7 @@ pub(crate) struct ComposeContext<'a> {
     pub dotenv: BTreeMap<String, String>,
     pub project_name: String,
     pub project_directory: PathBuf,
-    /// Whether the machine model is 3 or later.
-    pub has_model_3: bool,
+    model: u32,
     /// The files whose `include` is being read.
     pub including: Vec<PathBuf>,
     /// A set, so that a problem in an anchor is reported once.
@@ -31,7 +32,7 @@ pub(crate) struct ComposeContext<'a> {
 impl<'a> ComposeContext<'a> {
     pub fn new(host: &'a mut dyn ComposeHost, model: u32) -> Self {
         Self {
-            has_model_3: model >= 3,
+            model,
             including: Vec::new(),
             host,
             directories: BTreeMap::new(),
@@ -41,6 +42,11 @@ impl<'a> ComposeContext<'a> {
             project_directory: PathBuf::new(),
             problems: BTreeSet::new(),
         }
+    }
+
+    /// Whether the scenario's machine model has a rule.
+    pub const fn has(&self, rule: ModelRule) -> bool {
+        rule.applies_to(self.model)
     }
 
     pub fn error(

@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use chaosrun_model::ModelRule;
+
 use crate::context::{ComposeContext, clean, clip};
 use crate::storage::DISK_SIZE;
 use crate::yaml::Yaml;
@@ -229,7 +231,7 @@ fn limits(cx: &mut ComposeContext, node: &Yaml) -> Vec<Declaration> {
     let mut out = Vec::new();
     for (name, limit) in node
         .entries()
-        .filter(|_| cx.has_model_3)
+        .filter(|_| cx.has(ModelRule::ContainerLimits))
         .collect::<Vec<_>>()
     {
         let values = ["soft", "hard"].map(|key| {

@@ -8,6 +8,7 @@ use KeyRule::{
     Any, Block, Choice, Command, Duration, Flag, Ignored, List, Named, Newer, Only, Prefixed,
     Refused, Required, Size, Text,
 };
+use chaosrun_model::ModelRule;
 
 enum KeyRule {
     /// Has no meaning in a simulation, so it is neither checked nor reported.
@@ -28,8 +29,8 @@ enum KeyRule {
     Only(&'static [&'static str], &'static KeyRule),
     /// Values with this prefix are supported, and the rule applies to all others.
     Prefixed(&'static str, &'static KeyRule),
-    /// The rule of machine model 3, and that of the older ones.
-    Newer(&'static KeyRule, &'static KeyRule),
+    /// The first rule applies if the machine model has the feature, and otherwise the second.
+    Newer(ModelRule, &'static KeyRule, &'static KeyRule),
     /// A warning with its consequence.
     Ignored(&'static str),
     /// An error with its reason.
@@ -59,8 +60,8 @@ const AMD64: &[&str] = &[
     "linux/amd64/v2",
     "linux/amd64/v3",
 ];
-const OLD_MODEL: KeyRule = Ignored("it needs machine model 3");
-const REPLICAS: KeyRule = Newer(&Text, &Only(&["1"], &OLD_MODEL));
+const OLD_MODEL: KeyRule = Ignored("it needs a newer machine model");
+const REPLICAS: KeyRule = Newer(ModelRule::ServiceReplicas, &Text, &Only(&["1"], &OLD_MODEL));
 const NETWORK_MODE: KeyRule = Only(
     &["", "none", "bridge", "default"],
     &Refused(
@@ -104,7 +105,11 @@ const SERVICE: KeyTable = &[
     ),
     (
         "network_mode",
-        Newer(&Prefixed("service:", &NETWORK_MODE), &NETWORK_MODE),
+        Newer(
+            ModelRule::Sidecars,
+            &Prefixed("service:", &NETWORK_MODE),
+            &NETWORK_MODE,
+        ),
     ),
     (
         "pid ipc",
@@ -170,7 +175,10 @@ const SERVICE: KeyTable = &[
         "domainname",
         Ignored("the node has no domain; put the full name in `hostname`"),
     ),
-    ("extra_hosts", Newer(&Named(&Command), &OLD_MODEL)),
+    (
+        "extra_hosts",
+        Newer(ModelRule::ContainerNames, &Named(&Command), &OLD_MODEL),
+    ),
     ("mac_address", MAC),
     (
         "mem_reservation mem_swappiness memswap_limit",
@@ -189,7 +197,10 @@ const SERVICE: KeyTable = &[
         "read_only",
         Only(&["false"], &Ignored("the root file system is writable")),
     ),
-    ("shm_size", Newer(&Size, &OLD_MODEL)),
+    (
+        "shm_size",
+        Newer(ModelRule::ContainerLimits, &Size, &OLD_MODEL),
+    ),
     (
         "stdin_open tty",
         Only(
@@ -205,10 +216,17 @@ const SERVICE: KeyTable = &[
         "storage_opt",
         Ignored("the root file system has 4 GiB for writes"),
     ),
-    ("sysctls", Newer(&Named(&Text), &OLD_MODEL)),
+    (
+        "sysctls",
+        Newer(ModelRule::ContainerLimits, &Named(&Text), &OLD_MODEL),
+    ),
     (
         "ulimits",
-        Newer(&Named(&Block(&[("soft hard", Text)])), &OLD_MODEL),
+        Newer(
+            ModelRule::ContainerLimits,
+            &Named(&Block(&[("soft hard", Text)])),
+            &OLD_MODEL,
+        ),
     ),
 ];
 
@@ -510,7 +528,9 @@ fn check_value(cx: &mut ComposeContext, node: &Yaml, key: &str, rule: &KeyRule) 
         (Any, _) | (_, YamlValue::Null) => {}
         (Only(values, _), _) if is_one_of(values) => {}
         (Prefixed(prefix, _), _) if text.is_some_and(|text| text.starts_with(prefix)) => {}
-        (Newer(new, old), _) => check_value(cx, node, key, if cx.has_model_3 { new } else { old }),
+        (Newer(feature, new, old), _) => {
+            check_value(cx, node, key, if cx.has(*feature) { new } else { old })
+        }
         (Only(_, rule) | Prefixed(_, rule) | Required(rule), _) => check_value(cx, node, key, rule),
         (Ignored(help), _) => cx.warn(
             node.key_span,

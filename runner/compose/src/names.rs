@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
+use chaosrun_model::ModelRule;
+
 use crate::Declaration;
 use crate::context::ComposeContext;
 use crate::placement::ServicePlacement;
@@ -21,7 +23,7 @@ pub(crate) fn aliases(
     let mut names = BTreeSet::from([name]);
     names.extend(service["container_name"].non_empty());
     names.extend(service["hostname"].non_empty());
-    if !cx.has_model_3 {
+    if !cx.has(ModelRule::ContainerNames) {
         names.extend(
             service["networks"]
                 .entries()
@@ -63,7 +65,9 @@ pub(crate) fn qualified(
         .into_iter()
         .flatten();
     let mut names = BTreeSet::from_iter(names.map(|name| format!("{name}.{domain}")));
-    names.retain(|name| cx.has_model_3 && name.len() <= 253 && name.split('.').all(is_label));
+    names.retain(|name| {
+        cx.has(ModelRule::ContainerNames) && name.len() <= 253 && name.split('.').all(is_label)
+    });
     (!names.is_empty())
         .then(|| Declaration::texts("alias", service.key_span, names.iter().map(String::as_str)))
 }
@@ -75,7 +79,7 @@ pub(crate) fn own_hosts(
     placement: &ServicePlacement,
 ) -> Vec<Declaration> {
     let mut out = Vec::new();
-    if !cx.has_model_3 {
+    if !cx.has(ModelRule::ContainerNames) {
         return out;
     }
     for link in service["links"].items() {

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use chaosrun_model::ModelRule;
+
 use crate::context::{ComposeContext, clip};
 use crate::scalars::{MAX_NAME, NameAllocator};
 use crate::suite::TestSuite;
@@ -68,7 +70,7 @@ impl<'a> ServicePlacement<'a> {
             owners: BTreeMap::new(),
             nodes,
         };
-        if cx.has_model_3 {
+        if cx.has(ModelRule::Sidecars) {
             placement.place_sidecars(cx, suite);
         }
         placement
@@ -228,7 +230,7 @@ fn replicas(cx: &mut ComposeContext, service: &Yaml) -> usize {
     let mut counts = [&service["scale"], &service["deploy"]["replicas"]].into_iter();
     let Some(count) = counts
         .find(|count| !count.is_null())
-        .filter(|_| cx.has_model_3)
+        .filter(|_| cx.has(ModelRule::ServiceReplicas))
     else {
         return 1;
     };

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use chaosrun_model::ModelRule;
+
 use crate::context::ComposeContext;
 use crate::placement::{ServicePlacement, condition, dependencies, network_owner};
 use crate::scalars::{self, MAX_NAME, NameAllocator};
@@ -66,10 +68,9 @@ pub(crate) fn declare(
             .map_or(first_use, |network| network.key_span);
         let network = Declaration::text("network", span, &stack.network_names[name]);
         out.push(
-            network.with(
-                subnet(cx, &project["networks"][name])
-                    .or_else(|| implied_subnet(project, name).filter(|_| cx.has_model_3)),
-            ),
+            network.with(subnet(cx, &project["networks"][name]).or_else(|| {
+                implied_subnet(project, name).filter(|_| cx.has(ModelRule::ImpliedSubnets))
+            })),
         );
     }
     [out, nodes, suite.declarations.clone()].concat()
@@ -162,7 +163,7 @@ impl<'a> ComposeStack<'a> {
             let address = networks[name]["ipv4_address"].declare("address");
             let aliases = networks[name]["aliases"]
                 .declare("alias")
-                .filter(|_| cx.has_model_3);
+                .filter(|_| cx.has(ModelRule::ContainerNames));
             out.push(
                 Declaration::text("network", span, valid)
                     .with(address)
@@ -243,7 +244,7 @@ impl<'a> ComposeStack<'a> {
         // It also takes a while to start a container, which gives the dependency a head start.
         let delay = match state {
             "healthy" => Some("5s"),
-            "started" if cx.has_model_3 => Some("500ms"),
+            "started" if cx.has(ModelRule::StartDelay) => Some("500ms"),
             _ => None,
         };
         let delay = delay.map(|delay| Declaration::text("delay", span, delay));
@@ -292,7 +293,7 @@ fn sysctls(cx: &ComposeContext, node: &Yaml) -> Option<Declaration> {
         .entries()
         .filter_map(|(name, value)| Some(Declaration::text(name, value.key_span, value.text()?)));
     let all = Declaration::bare("sysctl", node.span).with(entries);
-    Some(all).filter(|all| cx.has_model_3 && !all.children.is_empty())
+    Some(all).filter(|all| cx.has(ModelRule::ContainerLimits) && !all.children.is_empty())
 }
 
 /// The subnet of a network that was created outside the project, as far as its static addresses tell.

@@ -11,6 +11,7 @@ use crate::placement::ServicePlacement;
 use crate::scalars::{self, MAX_NAME, NameAllocator};
 use crate::yaml::Yaml;
 use crate::{ComposeSpan, Declaration};
+use chaosrun_model::ModelRule;
 
 pub(crate) const DISK_SIZE: &str = "4GiB";
 /// A disk's name is its virtio serial number.
@@ -160,7 +161,7 @@ impl<'a> ProjectStorage<'a> {
                     && other.source == mount.source
                     && other.entry["volume"]["subpath"].is_null()
             };
-            if !cx.has_model_3 || has_replicas || !overlapping().all(is_local) {
+            if !cx.has(ModelRule::Sidecars) || has_replicas || !overlapping().all(is_local) {
                 remote.push((index, mount));
                 continue;
             }
@@ -185,7 +186,9 @@ impl<'a> ProjectStorage<'a> {
         let mut current: Option<(&ServiceMount, String)> = None;
         for (index, mount) in remote {
             current.take_if(|(root, _)| !root.contains(mount));
-            if current.is_none() && cx.has_model_3 && matches!(mount.source, MountOrigin::Volume(_))
+            if current.is_none()
+                && cx.has(ModelRule::Sidecars)
+                && matches!(mount.source, MountOrigin::Volume(_))
             {
                 let message = format!(
                     "the volume `{}` can't lose data",
@@ -242,7 +245,8 @@ impl<'a> ProjectStorage<'a> {
                 }
                 _ => return None,
             };
-            let is_bind = cx.has_model_3 && mount.entry["type"].text() == Some("bind");
+            let is_bind =
+                cx.has(ModelRule::BindMounts) && mount.entry["type"].text() == Some("bind");
             let how = match is_bind && !self.shared.contains_key(&index) {
                 true => Declaration::text(
                     "bind",
@@ -305,7 +309,10 @@ impl<'a> ProjectStorage<'a> {
                 }
             });
         }
-        for member in members.iter().filter(|_| cx.has_model_3) {
+        for member in members
+            .iter()
+            .filter(|_| cx.has(ModelRule::ContainerLimits))
+        {
             let size = &self.project["services"][member]["shm_size"];
             let is_taken = self
                 .of_service(member)

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use chaosrun_model::ModelRule;
+
 use crate::context::{ComposeContext, clip, suggest};
 use crate::yaml::Yaml;
 use crate::{Declaration, scalars};
@@ -29,7 +31,7 @@ impl TestSuite {
         };
         let settings = project
             .entry("x-chaosrun")
-            .filter(|it| cx.has_model_3 && !it.is_null());
+            .filter(|it| cx.has(ModelRule::LoadsAndChecks) && !it.is_null());
         if let Some(wrong) = settings.filter(|it| it.map().is_none()) {
             cx.invalid(wrong.span, "x-chaosrun", "a mapping with `load` or `check`");
         }

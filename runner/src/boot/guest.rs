@@ -22,6 +22,7 @@ use crate::campaign::error::Classify;
 use crate::campaign::host::is_linux;
 use crate::campaign::{Campaign, CampaignError, ErrorClass};
 use crate::doctor;
+use crate::plan::ModelRule;
 use crate::recording::MachineSpec;
 
 /// The maximum size of an initrd, in bytes.
@@ -230,7 +231,7 @@ impl LoadedGuest {
         let hash = |bytes| blake3::hash(bytes).to_hex().to_string();
         let mut cmdline = self.options.cmdline.clone();
         if self.engine == EngineKind::Kvm
-            && self.options.model.has_hpet()
+            && self.options.model.has(ModelRule::KvmPlatform)
             && self.options.kernel != KernelName::TinyKvm.name()
             && is_linux(&self.kernel_bytes)
         {

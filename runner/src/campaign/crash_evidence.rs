@@ -15,6 +15,7 @@ use crate::debug::session::{AliasAudit, DebugSession, ExplainedCrash, UntracedCh
 use crate::explore::search::Search;
 use crate::outcome::model::{Evidence, RunReport};
 use crate::outcome::{Finding, Verdict};
+use crate::plan::ModelRule;
 use crate::plan::Plan;
 use crate::plan::fault::FaultTrigger;
 use crate::plan::model::{EngineSetting, Filesystem};
@@ -110,7 +111,7 @@ impl CrashReplayer<'_> {
         let has_crash = ["kill", "power-loss", "process-kill", "call-error"]
             .iter()
             .any(|kind| kinds.contains(*kind));
-        has_crash && self.plan.model >= 3 && disks.any(|disk| disk.mount.is_some())
+        has_crash && self.plan.has(ModelRule::CrashTests) && disks.any(|disk| disk.mount.is_some())
     }
 
     /// Explains a finding of the run that `session` has replayed. Nothing is added if a replay fails.

@@ -17,6 +17,7 @@ mod tests;
 use std::sync::{Arc, LazyLock};
 
 use chaosrun_chance::Chance;
+use chaosrun_model::ModelRule;
 use serde::Serialize;
 use twox_hash::XxHash3_128;
 
@@ -233,7 +234,7 @@ impl VirtualDisk {
             DiskOperation::Flush => DiskExtent::ALL,
             DiskOperation::Read | DiskOperation::Write => DiskExtent { offset, len },
         };
-        let limit = if self.model.adds_up_disk_delays() {
+        let limit = if self.model.has(ModelRule::AdditiveDiskDelays) {
             usize::MAX
         } else {
             1

@@ -3,6 +3,7 @@
 //! As on a PC, an unclaimed read returns all ones and an unclaimed write is dropped. Both are
 //! counted.
 
+use chaosrun_model::ModelRule;
 use chaosrun_x86::{Bus, BusAccess, UserContext};
 
 use super::platform::{MachinePlatform, PlatformState};
@@ -43,7 +44,7 @@ impl MachinePlatform {
         }
         if let Some(offset) = gpa.checked_sub(hpet::BASE)
             && offset < hpet::SIZE
-            && self.tape.model().has_hpet()
+            && self.tape.model().has(ModelRule::KvmPlatform)
         {
             return Some(MmioTarget::Hpet(offset));
         }
@@ -180,7 +181,7 @@ impl Bus for MachinePlatform {
 
     fn read_port(&mut self, at: &mut BusAccess, port: u16, size: u8) -> u32 {
         let mut value = 0;
-        let has_pm1 = self.tape.model().has_hpet();
+        let has_pm1 = self.tape.model().has(ModelRule::KvmPlatform);
         for index in 0..u16::from(size.min(4)) {
             let byte = self.serve(at, |state, now, effects| match port.wrapping_add(index) {
                 port if has_pm1 && pm1::owns(port) => state.reset.read_pm1(port),
@@ -214,7 +215,7 @@ impl Bus for MachinePlatform {
             });
             return;
         }
-        let has_pm1 = self.tape.model().has_hpet();
+        let has_pm1 = self.tape.model().has(ModelRule::KvmPlatform);
         for (index, byte) in (0..).zip(value.to_le_bytes()).take(size.into()) {
             self.serve(at, |state, now, effects| match port.wrapping_add(index) {
                 port if has_pm1 && pm1::owns(port) => state.reset.write_pm1(port, byte, effects),

@@ -1,6 +1,7 @@
 //! A machine's run loop: schedules vCPUs, delivers interrupts, services devices and skips idle
 //! time.
 
+use chaosrun_model::ModelRule;
 use chaosrun_x86::{ActivityState, CpuExit};
 
 use super::boot_snapshot::IdleJump;
@@ -89,7 +90,7 @@ impl Machine {
 
     fn next_timeslice(&mut self) -> Option<Timeslice> {
         let runnable = self.runnable();
-        match self.machine_model.stalls_vcpus()
+        match self.machine_model.has(ModelRule::LoneVcpuStalls)
             && self.platform.state.introduced
             && self.engine.vcpus() > 1
         {

@@ -2,6 +2,7 @@
 
 use std::io::{self, Read, Write};
 
+use chaosrun_model::ModelRule;
 use chaosrun_x86::PAGE_SIZE;
 use serde::{Deserialize, Serialize};
 
@@ -166,7 +167,7 @@ impl VmSnapshot {
         state.validate(config)?;
         outputs.validate(state.clock.now())?;
         let may_stall = matches!(config.interleaving, Interleaving::Races { .. })
-            && config.tape.model().stalls_vcpus()
+            && config.tape.model().has(ModelRule::LoneVcpuStalls)
             && config.vcpus > 1
             && state.introduced;
         self.scheduler.validate(config.vcpus, may_stall)?;

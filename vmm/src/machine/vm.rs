@@ -4,6 +4,7 @@
 use std::io::Write;
 use std::sync::Arc;
 
+use chaosrun_model::ModelRule;
 use chaosrun_x86::{CodeStore, CpuModel};
 
 use super::acpi;
@@ -89,7 +90,8 @@ impl Machine {
     pub fn new(config: &MachineConfig<'_>) -> Result<Self, MachineError> {
         config.check_vcpus()?;
         let mut ram = GuestRam::new(config.memory)?;
-        let adapts_to_kvm = config.engine == EngineKind::Kvm && config.tape.model().has_hpet();
+        let adapts_to_kvm =
+            config.engine == EngineKind::Kvm && config.tape.model().has(ModelRule::KvmPlatform);
         let rsdp = acpi::install(&mut ram, config.vcpus, &config.virtio(), adapts_to_kvm)?;
         let source = BootSource {
             kernel: config.kernel,

@@ -1,5 +1,6 @@
 //! What each system call does, and which of its arguments name its file or socket.
 
+use chaosrun_model::ModelRule;
 use syscalls::x86_64::Sysno;
 
 use super::{CallKind, ThreadView};
@@ -42,19 +43,21 @@ pub(super) fn kinds(
 ) -> [Option<CallKind>; 2] {
     use Sysno::*;
     match number {
-        msync if model.traces_all_calls() && thread.argument(2) & MS_SYNC == 0 => [None, None],
-        copy_file_range | splice | pwritev2 if model.traces_all_calls() => {
+        msync if model.has(ModelRule::MoreTracedCalls) && thread.argument(2) & MS_SYNC == 0 => {
+            [None, None]
+        }
+        copy_file_range | splice | pwritev2 if model.has(ModelRule::MoreTracedCalls) => {
             [Some(CallKind::Write), Some(CallKind::Send)]
         }
-        read | readv | preadv2 if model.traces_all_calls() => {
+        read | readv | preadv2 if model.has(ModelRule::MoreTracedCalls) => {
             [Some(CallKind::Read), Some(CallKind::Receive)]
         }
-        pread64 | preadv if model.traces_all_calls() => [Some(CallKind::Read), None],
-        _ if model.traces_all_calls() && may_create(number, thread) => {
+        pread64 | preadv if model.has(ModelRule::MoreTracedCalls) => [Some(CallKind::Read), None],
+        _ if model.has(ModelRule::MoreTracedCalls) && may_create(number, thread) => {
             [Some(CallKind::Create), None]
         }
-        link | linkat if model.traces_all_calls() => [Some(CallKind::Rename), None],
-        rmdir if model.traces_all_calls() => [Some(CallKind::Unlink), None],
+        link | linkat if model.has(ModelRule::MoreTracedCalls) => [Some(CallKind::Rename), None],
+        rmdir if model.has(ModelRule::MoreTracedCalls) => [Some(CallKind::Unlink), None],
         fsync => [Some(CallKind::Fsync), None],
         fdatasync => [Some(CallKind::Fdatasync), None],
         sync | syncfs | msync => [Some(CallKind::Sync), None],
@@ -64,7 +67,7 @@ pub(super) fn kinds(
         unlink | unlinkat => [Some(CallKind::Unlink), None],
         truncate | ftruncate | fallocate => [Some(CallKind::Truncate), None],
         fcntl if !LOCK_COMMANDS.contains(&(thread.argument(1) as u32)) => [None, None],
-        flock | fcntl if model.traces_all_calls() && unlocks(number, thread) => {
+        flock | fcntl if model.has(ModelRule::MoreTracedCalls) && unlocks(number, thread) => {
             [Some(CallKind::Unlock), None]
         }
         flock | fcntl => [Some(CallKind::Lock), None],
@@ -102,7 +105,7 @@ pub(super) fn object(number: Sysno, model: MachineModel) -> CallObject {
     use Sysno::*;
     let path = |directory, name| CallObject::Path { directory, name };
     match number {
-        msync if model.traces_all_calls() => CallObject::Mapping,
+        msync if model.has(ModelRule::MoreTracedCalls) => CallObject::Mapping,
         sync | msync => CallObject::Everything,
         unlink | rmdir | truncate | open | creat | mkdir => path(None, 0),
         rename | link | symlink => path(None, 1),
@@ -117,7 +120,9 @@ pub(super) fn object(number: Sysno, model: MachineModel) -> CallObject {
 
 /// Whether the call's own flags make its write durable.
 pub(super) fn syncs_by_flag(number: Sysno, thread: ThreadView<'_>, model: MachineModel) -> bool {
-    number == Sysno::pwritev2 && model.traces_all_calls() && thread.argument(5) & RWF_SYNCS != 0
+    number == Sysno::pwritev2
+        && model.has(ModelRule::MoreTracedCalls)
+        && thread.argument(5) & RWF_SYNCS != 0
 }
 
 /// Whether the table of tasks needs the call's result.
@@ -126,7 +131,7 @@ pub(super) fn changes_process(number: Sysno, thread: ThreadView<'_>, model: Mach
     match number {
         open | openat | creat | socket | bind | accept | accept4 => true,
         dup | dup2 | dup3 | fcntl | chdir | fchdir | execve => true,
-        _ if !model.traces_all_calls() => false,
+        _ if !model.has(ModelRule::MoreTracedCalls) => false,
         mmap => thread.argument(3) & (MAP_SHARED | MAP_ANONYMOUS) == MAP_SHARED,
         openat2 | execveat | mremap => true,
         _ => false,

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use chaosrun_model::ModelRule;
 use serde::{Deserialize, Serialize};
 use syscalls::x86_64::Sysno;
 
@@ -178,7 +179,7 @@ impl TaskTable {
                 let field = |index: u64| thread.word(first.wrapping_add(8 * index));
                 self.on_clone(thread, field(0)?, field(5)?.wrapping_add(field(6)?))?;
             }
-            Sysno::execveat if !self.model.traces_all_calls() => {}
+            Sysno::execveat if !self.model.has(ModelRule::MoreTracedCalls) => {}
             Sysno::execve | Sysno::execveat => {
                 let path = thread.string(if number == Sysno::execve {
                     first
@@ -194,7 +195,7 @@ impl TaskTable {
                 let id = self.thread_id(thread)?;
                 self.forget_thread(id);
             }
-            Sysno::munmap if self.model.traces_all_calls() => {
+            Sysno::munmap if self.model.has(ModelRule::MoreTracedCalls) => {
                 self.process(thread)?.unmap(first, second)
             }
             Sysno::close => self.process(thread)?.set(first as u32 as u64, None),
@@ -351,7 +352,7 @@ impl TaskTable {
         };
         let (kind, port, target) = match file {
             None => (on_file?, None, 0),
-            Some(OpenFile::File { ref path, .. }) if model.identifies_files_by_role() => (
+            Some(OpenFile::File { ref path, .. }) if model.has(ModelRule::FileRoles) => (
                 on_file?,
                 None,
                 file_role(path).bytes().map(u64::from).fold(0, mix),

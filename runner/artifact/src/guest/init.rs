@@ -37,7 +37,7 @@ pub(crate) static INIT_PROGRAM: BuiltinProgram = BuiltinProgram {
     embedded: INIT,
 };
 
-/// Exists only in models with `MachineModel::has_separate_guest_tool`.
+/// Exists only in models with `ModelRule::SeparateGuestTool`.
 pub(crate) static GUEST_TOOL: BuiltinProgram = BuiltinProgram {
     name: "guest",
     package: "guests/tools",
@@ -261,7 +261,7 @@ mod tests {
     #[ignore = "builds the programs of every release"]
     fn released_models_get_the_programs_that_their_archives_build() {
         let store = ArtifactStore::open(ArtifactProgress::Silent).unwrap();
-        for model in 1..MachineModel::NEWEST.number() {
+        for model in (1..).take_while(|model| archive(*model).is_some()) {
             let programs = [&INIT_PROGRAM, &GUEST_TOOL, &VOIDSTAR].into_iter();
             for program in programs.filter(|program| program.is_in(&sources_of(model))) {
                 let built = from_archive(&store, program, model, archive(model).unwrap());
@@ -279,6 +279,23 @@ mod tests {
             let model = MachineModel::try_from(number).unwrap();
             assert_eq!(whole, model.is_released(), "model {model}");
         }
+    }
+
+    /// New runs would otherwise use the archive, and silently ignore the change.
+    #[test]
+    fn guest_programs_change_only_under_an_unreleased_model() {
+        let Some(newest) = archive(MachineModel::NEWEST.number()) else {
+            return;
+        };
+        let archived = unpack(newest).unwrap();
+        let is_same = |(path, text): &(&str, &str)| {
+            ["Cargo.toml", "Cargo.lock"].contains(path)
+                || archived.get(*path).is_some_and(|old| old == text)
+        };
+        assert!(
+            same_sources(&archived, SOURCES) && SOURCES.iter().all(is_same),
+            "run `.ci/release --open-model` first"
+        );
     }
 
     #[test]

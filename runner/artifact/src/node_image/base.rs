@@ -13,7 +13,8 @@ use crate::error::ArtifactError;
 use crate::initrd::Initrd;
 use crate::packages::library_links::missing_library_links;
 use crate::source::BuildContext;
-use crate::{build_step, erofs, packages, squashfs};
+use crate::{build_step, erofs, squashfs};
+use chaosrun_language::plan::ModelRule;
 use chaosrun_language::plan::kernel::KernelName;
 use chaosrun_language::plan::model::{
     AddedFile, Artifact, BuildStep, DiskSpec, FileContent, GuestSource, GuestSpec, NodeSpec,
@@ -241,8 +242,12 @@ impl ImageBuilder<'_> {
         whole: &RootSource<'_>,
         tree: &mut Initrd,
     ) -> Result<(), ArtifactError> {
-        if let (RootSource::Packages(names, artifact), 3..) = (whole, self.plan.model) {
-            let root = packages::wanted(self.store, names, artifact)?.path;
+        if let RootSource::Packages(names, artifact) = whole
+            && self.plan.has(ModelRule::LibraryLinks)
+        {
+            let root = TreeRequest::new(names, self.lock)
+                .wanted(self.store, artifact)?
+                .path;
             for (link, target) in missing_library_links(&root) {
                 let link = tree.resolve(&link);
                 if !tree.contains(&link) {

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use chaosrun_protocol::node as guest;
 use chaosrun_vmm::devices::hpet;
-use chaosrun_vmm::model::MachineModel;
 
 use super::start::LaunchSpec;
+use chaosrun_language::plan::ModelRule;
 use chaosrun_language::plan::kernel::KernelName;
 use chaosrun_language::plan::model::{
     DiskSpec, EngineSetting, FileContent, GuestSource, GuestSpec, NodeSpec, Plan, ProcessSpec,
@@ -38,19 +38,15 @@ pub(super) fn cmdline(plan: &Plan, node: &NodeSpec) -> String {
         NO_TX_INTERRUPTS.to_owned(),
         format!("loglevel={}", node.console.loglevel),
     ];
-    let model = MachineModel::try_from(plan.model);
     if node.engine == EngineSetting::Kvm
         && node.kernel.name != KernelName::TinyKvm
-        && model.is_ok_and(MachineModel::has_hpet)
+        && plan.has(ModelRule::KvmPlatform)
     {
         words.push(hpet::LINUX_PARAMETER.to_owned());
     }
     if node.kernel.name == KernelName::Debian {
         words.extend(DEBIAN_PARAMETERS.map(str::to_owned));
-        if plan.has_service_checks()
-            && !node.runs_suite
-            && model.is_ok_and(MachineModel::has_separate_guest_tool)
-        {
+        if plan.has_service_checks() && !node.runs_suite && plan.has(ModelRule::SeparateGuestTool) {
             words.push(REPORT_CORE_DUMPS.to_owned());
         }
     }

@@ -1,5 +1,6 @@
 //! The names that resolve on a node.
 
+use chaosrun_language::plan::ModelRule;
 use chaosrun_language::plan::model::{NicSpec, NodeSpec, Plan};
 use chaosrun_protocol::node::Host;
 
@@ -8,7 +9,8 @@ use chaosrun_protocol::node::Host;
 /// that it shares with the node, and from machine model 3 on knows no other.
 pub(super) fn hosts(plan: &Plan, viewer: &NodeSpec, is_container: bool) -> Vec<Host> {
     let is_shared = |nic: &NicSpec| viewer.nics.iter().any(|own| own.network == nic.network);
-    let is_visible = |nic: &NicSpec| !is_container || plan.model < 3 || is_shared(nic);
+    let is_visible =
+        |nic: &NicSpec| !is_container || !plan.has(ModelRule::ContainerNames) || is_shared(nic);
     let mut hosts = Vec::new();
     let mut add = |name: &String, address: &str| {
         hosts.extend(address.parse().map(|address| Host {

@@ -23,7 +23,6 @@ use std::sync::Arc;
 
 use chaosrun_protocol::setup::UPGRADES;
 use chaosrun_vmm::disk::DiskBacking;
-use chaosrun_vmm::model::MachineModel;
 
 use crate::disk_image::DiskFile;
 use crate::error::ArtifactError;
@@ -32,6 +31,7 @@ use crate::initrd::{Compression, Initrd, normalize_script};
 use crate::kernel::KernelArtifact;
 use crate::sparse::SparseContent;
 use crate::store::ArtifactStore;
+use chaosrun_language::plan::ModelRule;
 use chaosrun_language::plan::PlanOrigins;
 use chaosrun_language::plan::kernel::KernelName;
 use chaosrun_language::plan::model::{
@@ -409,7 +409,7 @@ impl<'a> ImageBuilder<'a> {
 
     fn add_guest_tool(&self, root: &mut Initrd) -> Result<(), ArtifactError> {
         let model = self.plan.model;
-        if MachineModel::try_from(model).is_ok_and(MachineModel::has_separate_guest_tool) {
+        if self.plan.has(ModelRule::SeparateGuestTool) {
             let tool = init::for_model(self.store, &init::GUEST_TOOL, model)?;
             Ok(root.file(root.resolve(GUEST_TOOL_PATH), 0o755, tool)?)
         } else {
@@ -526,7 +526,7 @@ impl<'a> ImageBuilder<'a> {
     }
 
     fn normalizes_scripts(&self) -> bool {
-        MachineModel::try_from(self.plan.model).is_ok_and(MachineModel::normalizes_scripts)
+        self.plan.has(ModelRule::NormalizedLineEnds)
     }
 
     /// The converted content, if this is a script with CRLF line ends or a byte order mark and the

@@ -120,7 +120,7 @@ impl PageCollector {
 
 /// The code of the programs under test, or `None` if a node has an initrd that chaosrun did not build.
 pub fn program_pages(plan: &Plan, images: &[NodeImage]) -> Option<ProgramPages> {
-    if plan.model < 3 || images.iter().any(|image| image.identity.is_none()) {
+    if images.iter().any(|image| image.identity.is_none()) {
         return None;
     }
     let with_runtimes = plan.guests.values().any(|guest| guest.covered);

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use chaosrun_language::plan::ModelRule;
 use chaosrun_language::plan::model::{DiskSpec, GuestSpec, NodeSpec, Plan, ReadinessProbe};
 use chaosrun_language::scenario::vocab::RESOURCE_LIMITS;
 use chaosrun_protocol::node::{self as guest, NodeConfig};
@@ -272,7 +273,7 @@ impl LaunchSpec {
 impl ImageBuilder<'_> {
     /// Whether the machine model runs images as containers and supports Antithesis's library.
     pub(super) fn has_containers(&self) -> bool {
-        self.plan.model > 1
+        self.plan.has(ModelRule::Containers)
     }
 
     /// The kernel modules for the SDK's output files, containers, upgrades and shared volumes.

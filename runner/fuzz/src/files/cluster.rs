@@ -8,6 +8,7 @@ use chaosrun::artifact::sparse::SparseContent;
 use chaosrun::campaign::report::{ReportContext, build_report};
 use chaosrun::executor::{ClusterSpec, RunExecutor, RunRange, RunRequest, RunTask, execute_all};
 use chaosrun::outcome::model::{HostTiming, ReportDocument, RunReport};
+use chaosrun::plan::ModelRule;
 use chaosrun::plan::fault::FaultTrigger;
 use chaosrun::plan::model::{EngineSetting, NodeSpec};
 use chaosrun::plan::{Plan, PlanOrigins};
@@ -115,7 +116,7 @@ pub fn require_few_faults(plan: &Plan) -> FuzzResult {
         .map(|scheduled| &scheduled.trigger);
     let repeats =
         triggers.any(|trigger| matches!(trigger, FaultTrigger::Between { times: 256.., .. }));
-    match repeats || plan.model == 1 && plan.faults.budget.gap_ns > 0 {
+    match repeats || !plan.has(ModelRule::BoundedGapRetries) && plan.faults.budget.gap_ns > 0 {
         true => Err("too costly".into()),
         false => Ok(()),
     }

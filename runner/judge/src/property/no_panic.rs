@@ -15,6 +15,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
+use chaosrun_language::plan::ModelRule;
 use regex::Regex;
 
 use super::check_result::{CheckResult, ObservationRef};
@@ -111,7 +112,7 @@ impl NoPanicChecker {
 
     /// A failure ends a run, so the recordings of earlier machine models need the earlier rules.
     pub(super) const fn for_model(mut self, model: u32) -> Self {
-        self.knows_hooks = model >= 3;
+        self.knows_hooks = ModelRule::PanicHooks.applies_to(model);
         self
     }
 

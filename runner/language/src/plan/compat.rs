@@ -1,54 +1,16 @@
-//! Backward compatibility of plans: serde defaults for fields that older plans lack, and the rules
-//! that differ between machine models.
+//! Backward compatibility of plans: serde defaults for fields that older plans lack.
 
 use serde::{Deserialize, Deserializer};
 
 use super::model::{CoverageSource, DEFAULT_DATE_NS, FaultLayer};
 
 pub(super) const fn first_model() -> u32 {
-    1
+    chaosrun_model::FIRST_MODEL
 }
 
 /// Model 1 is not serialized, so that stored plans keep their hashes.
 pub(super) const fn is_first_model(model: &u32) -> bool {
     *model == first_model()
-}
-
-/// Whether a file that is executable on the host is executable in the guest. Model 1 always uses
-/// 0644.
-pub(super) const fn keeps_executable_bit(model: u32) -> bool {
-    !is_first_model(&model)
-}
-
-/// Whether CRLF line endings in TOML multi-line strings become LF. Model 1 preserves them.
-pub(super) const fn normalizes_line_ends(model: u32) -> bool {
-    !is_first_model(&model)
-}
-
-/// Whether `/text/i` is a regular expression with a flag. Older models match it as plain text.
-pub(super) const fn reads_pattern_flags(model: u32) -> bool {
-    model >= 3
-}
-
-/// Whether a run grows so that its default quiet period can decide its recovery checks.
-pub(super) const fn extends_quiet_period(model: u32) -> bool {
-    model >= 3
-}
-
-/// Whether the workload program records final reads of a bank, and reads a template's `error`. The checks
-/// of transfers, of mutual exclusion and of MySQL's isolation come with that program.
-pub(super) const fn has_second_workload_program(model: u32) -> bool {
-    model >= 3
-}
-
-/// Whether faults on `all` leave out the node that runs Maelstrom's clients and services.
-pub(super) const fn spares_maelstrom_clients(model: u32) -> bool {
-    model >= 3
-}
-
-/// Whether the history of Maelstrom's `lin-kv` is checked without a property that names it.
-pub(super) const fn checks_maelstrom_history(model: u32) -> bool {
-    model >= 3
 }
 
 pub(super) const fn date() -> i64 {

@@ -36,6 +36,8 @@ use crate::scenario::vocab::NEWEST_MODEL;
 use crate::scenario::{LoadedFile, Scenario};
 
 pub use artifacts::{ArtifactResolver, NameOnlyResolver};
+#[doc(hidden)]
+pub use chaosrun_model::ModelRule;
 pub use lower::default_explore;
 #[doc(hidden)]
 pub use lower::{PatternDoubt, pattern_doubt};

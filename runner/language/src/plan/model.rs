@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 
+use chaosrun_model::ModelRule;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -91,6 +92,14 @@ pub struct Plan {
 }
 
 impl Plan {
+    /// Whether the plan's machine model has a rule.
+    #[doc(hidden)]
+    #[inline]
+    #[must_use]
+    pub const fn has(&self, rule: ModelRule) -> bool {
+        rule.applies_to(self.model)
+    }
+
     /// The nodes, without those that run `load` and `check` commands or store shared volumes.
     #[must_use]
     pub fn selectable_nodes(&self) -> &[NodeSpec] {

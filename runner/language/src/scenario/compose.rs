@@ -8,6 +8,7 @@ use chaosrun_compose::{
     ComposeHost, ComposeOptions, ComposeScope, ComposeSpan, Declaration, DeclarationValue,
     translate_in,
 };
+use chaosrun_model::ModelRule;
 
 use super::access::{HostAccess, ScenarioDir};
 use super::block::ScenarioBlock;
@@ -183,13 +184,18 @@ impl ComposeLoader<'_> {
         }
         let mut entries: Vec<TreeEntry> = translation.declarations.into_iter().map(entry).collect();
         let has_checks = self.outer.has_checks || entries.iter().any(|entry| entry.key == "check");
-        // No network fault can hit a single node. Older models keep their plans.
+        // No network fault can hit a single node.
         let count = |key| entries.iter().filter(|entry| entry.key == key).count();
-        let has_links = scope.model < 3 || count("node") > 1 + count("leave-out");
+        let has_links = !ModelRule::NoLoneNetworkFaults.applies_to(scope.model)
+            || count("node") > 1 + count("leave-out");
         let network = if has_links { NETWORK_FAULTS } else { "" };
         let mut defaults = DEFAULTS.to_owned();
         if is_standalone {
-            let wait = if scope.model >= 3 { WAIT_FOR_JOBS } else { "" };
+            let wait = if ModelRule::AwaitedJobs.applies_to(scope.model) {
+                WAIT_FOR_JOBS
+            } else {
+                ""
+            };
             let rest = if has_checks {
                 WITH_CHECKS
             } else {

@@ -139,7 +139,10 @@ fn mistakes_are_reported_by_name() {
             "set client=etcd; network lan",
             "can't reach all of its servers",
         ),
-        ("set client=etcd; model 1", "model 1 has no workloads"),
+        (
+            "set client=etcd; model 1",
+            "`workload` needs machine model 2",
+        ),
         ("set client=etcd; workload set client=redis", "twice"),
         (
             "set client=etcd; faults { at \"1s\" { kill workload } }",

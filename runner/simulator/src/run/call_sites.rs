@@ -90,15 +90,14 @@ pub(super) fn visit_key(
     context | u64::from(event.call.site) << 16 | u64::from(phase << 8 | size)
 }
 
-/// Searches under older models keep their order of sites.
+/// Whether a call is on a file outside the node's data disks.
 fn is_peripheral(plan: &Plan, event: &CallEvent) -> bool {
     let mut mounts = plan.nodes[event.node]
         .disks
         .iter()
         .flat_map(|disk| &disk.mount)
         .peekable();
-    plan.model >= 3
-        && mounts.peek().is_some()
+    mounts.peek().is_some()
         && event
             .call
             .file

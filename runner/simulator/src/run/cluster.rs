@@ -164,7 +164,7 @@ fn config(
     let covered = explore.and_then(|explore| plan.node_sets.get(explore.coverage_on.as_ref()?));
     for (index, (node, image)) in plan.nodes.iter().zip(images).enumerate() {
         let mut engine_options = engine_options;
-        let is_client = plan.model >= 3 && !plan.is_server(index);
+        let is_client = !plan.is_server(index);
         if covered.map_or(is_client, |covered| !covered.contains(&node.name)) {
             engine_options.coverage = CoverageScope::Nothing;
         }

@@ -97,12 +97,3 @@ pub fn tape(plan: &Plan, seed: u64) -> Tape {
 pub fn build_id() -> String {
     format!("{}{}", chaosrun_vmm::SOURCES, env!("CHAOSRUN_DRIVING"))
 }
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn the_language_and_the_machines_agree_on_the_newest_model() {
-        let newest = crate::scenario::vocab::NEWEST_MODEL;
-        assert_eq!(super::MachineModel::NEWEST.number(), newest);
-    }
-}

@@ -278,7 +278,7 @@ impl<'a> FindingReporter<'a> {
             failure.signature.cloned().unwrap_or_default(),
         );
         let mut provenance = format!("`chaosrun explore` found it in round {}.", witness.round);
-        if self.sweep.selected.plan().model >= 3 && !signature.is_empty() {
+        if !signature.is_empty() {
             provenance += &format!(
                 "\nIt was first seen as: {}",
                 short_line(&signature.to_string())

@@ -32,6 +32,15 @@ pub const EXCEPTIONS: &[Allowed] = &[
         paths: &["language/src/plan/network.rs"],
         why: "the key takes effect through the nodes' addresses, which are derived from it",
     },
+    Allowed {
+        rule: "machine_models",
+        what: "model",
+        paths: &[
+            "judge/src/property/sample.rs",
+            "vmm/src/devices/lapic/mod.rs",
+        ],
+        why: "these are a history's model and the APIC's destination model",
+    },
     used_by_cpu_cases("iced-x86"),
     used_by_cpu_cases("rand_chacha"),
     image_fact("ImageFacts.volumes"),

@@ -6,7 +6,8 @@
 pub const PACKAGES: &[(&str, &[&str])] = &[
     ("chaosrun-chance", &[]),
     ("chaosrun-compat", &[]),
-    ("chaosrun-compose", &[]),
+    ("chaosrun-model", &[]),
+    ("chaosrun-compose", &["chaosrun-model"]),
     ("chaosrun-distributed", &[]),
     ("chaosrun-kvm-trace", &[]),
     ("chaosrun-registry", &[]),
@@ -19,6 +20,7 @@ pub const PACKAGES: &[(&str, &[&str])] = &[
         &[
             "chaosrun-chance",
             "chaosrun-compat",
+            "chaosrun-model",
             "chaosrun-x86",
             "chaosrun-protocol",
         ],
@@ -29,6 +31,7 @@ pub const PACKAGES: &[(&str, &[&str])] = &[
             "chaosrun-chance",
             "chaosrun-compat",
             "chaosrun-compose",
+            "chaosrun-model",
             "chaosrun-protocol",
         ],
     ),

@@ -17,6 +17,7 @@ mod items;
 mod known;
 mod layers;
 mod lengths;
+mod machine_models;
 mod manifest;
 mod modules;
 mod order;
@@ -71,6 +72,8 @@ fn findings(sources: &Sources) -> Vec<Finding> {
         order::findings,
         plan_fields::findings,
         type_names::findings,
+        machine_models::findings,
+        evidence::findings,
     ];
     let mut found: Vec<_> = rules.iter().flat_map(|rule| rule(sources)).collect();
     found.sort();

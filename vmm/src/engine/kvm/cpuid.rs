@@ -1,6 +1,7 @@
 //! CPUID for the KVM engine: the exact engine's CPU model, minus the features that would expose the
 //! host, checked against the host's capabilities.
 
+use chaosrun_model::ModelRule;
 use chaosrun_x86::CpuModel;
 use kvm_bindings::{
     CpuId, KVM_CPUID_FLAG_SIGNIFCANT_INDEX, KVM_MAX_CPUID_ENTRIES, kvm_cpuid_entry2,
@@ -83,7 +84,7 @@ fn leaf(machine: MachineModel, model: &CpuModel, id: u32, function: u32, index: 
             registers[1] &= !NOT_OF_ALL_HOSTS[0];
             registers[2] &= !NOT_OF_ALL_HOSTS[1];
         }
-        0xd if index == 1 && machine.hides_xsave_variants() => registers = [0; 4],
+        0xd if index == 1 && machine.has(ModelRule::HiddenXsaveVariants) => registers = [0; 4],
         0x8000_0001 => registers[3] &= !RDTSCP,
         _ => {}
     }

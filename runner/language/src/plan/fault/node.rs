@@ -5,6 +5,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{FaultScope, FaultTarget};
+use crate::plan::ModelRule;
 use crate::plan::lower::Lowerer;
 use crate::plan::model::DurationRange;
 use crate::scenario::block::ScenarioBlock;
@@ -49,7 +50,7 @@ impl CrashState {
         let state = match Vec::from_iter(block.text(key)?.split_whitespace())[..] {
             ["none"] => Some(Self::First(0)),
             ["all"] => Some(Self::All),
-            ["holes"] if key == "keep" && lower.has_third_model() => Some(Self::Holes),
+            ["holes"] if key == "keep" && lower.has(ModelRule::StorageOptions) => Some(Self::Holes),
             ["first", count] => count.parse().ok().map(Self::First),
             ["all", "but", page] => page.parse().ok().filter(|page| *page > 0).map(Self::AllBut),
             ["pattern", digits] => Self::parse_pattern(digits),
@@ -66,7 +67,7 @@ impl CrashState {
             );
         }
         lower
-            .require_second_model(key, block.span_of(key))
+            .require(ModelRule::AimedFaults, key, block.span_of(key))
             .and(state)
     }
 }
@@ -158,7 +159,7 @@ impl NodeAction {
                 },
                 keep: CrashState::lower(lower, block, "keep"),
                 write_back: {
-                    lower.require_third_model(block, &["write-back"]);
+                    lower.require_for_keys(ModelRule::StorageOptions, block, &["write-back"]);
                     CrashState::lower(lower, block, "write-back")
                 },
             },

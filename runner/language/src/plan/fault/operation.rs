@@ -4,6 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{FaultScope, FaultTarget};
+use crate::plan::ModelRule;
 use crate::plan::lower::Lowerer;
 use crate::scenario::block::ScenarioBlock;
 use crate::scenario::vocab::OperationFaultKind;
@@ -51,9 +52,9 @@ impl InjectableError {
     /// program that handles signals, so others need not expect it.
     #[doc(hidden)]
     pub fn drawable(model: u32) -> impl Iterator<Item = Self> {
-        Self::ALL
-            .into_iter()
-            .filter(move |error| model < 3 || error.name != "EINTR")
+        Self::ALL.into_iter().filter(move |error| {
+            !ModelRule::NoRandomInterruptions.applies_to(model) || error.name != "EINTR"
+        })
     }
 
     /// Looks up an error by name.
@@ -124,7 +125,7 @@ impl OperationAction {
         lower: &mut Lowerer<'_>,
         block: &ScenarioBlock,
     ) -> Option<Self> {
-        lower.require_second_model(block.section.name, block.span)?;
+        lower.require(ModelRule::AimedFaults, block.section.name, block.span)?;
         let target = lower.target(block)?;
         let mut connection = || {
             Some(ConnectionFilter {
@@ -138,7 +139,7 @@ impl OperationAction {
             OperationFaultKind::CallError => {
                 let error = block.text("error")?.to_owned();
                 if error == InjectableError::SHORT.name {
-                    lower.require_third_model(block, &["error"]);
+                    lower.require(ModelRule::StorageOptions, &error, block.span_of("error"));
                 }
                 Self::CallError { target, error }
             }

@@ -2,48 +2,16 @@
 
 use super::Lowerer;
 use super::fault::FaultWindow;
-use crate::plan::compat;
+use crate::plan::ModelRule;
 use crate::plan::fault::{CallTrigger, FaultTrigger, InjectableError};
 use crate::scenario::block::ScenarioBlock;
 use crate::scenario::codes;
 use crate::scenario::diag::Diag;
-use crate::scenario::source::Span;
 use crate::scenario::suggest::one_of;
 
 const SOCKET_CALLS: [&str; 4] = ["send", "receive", "connect", "accept"];
 
 impl Lowerer<'_> {
-    /// Reports a feature that the scenario's pinned machine model lacks.
-    pub(in crate::plan) fn require_second_model(
-        &mut self,
-        feature: &str,
-        span: Span,
-    ) -> Option<()> {
-        if !compat::is_first_model(&self.model) {
-            return Some(());
-        }
-        let diag = Diag::error(
-            codes::CONFLICTING_KEYS,
-            format!("machine model 1 has no `{feature}`"),
-        );
-        self.push(
-            diag.label(span, "needs model 2 or later")
-                .help("remove `model 1`"),
-        );
-        None
-    }
-
-    pub(in crate::plan) const fn has_third_model(&self) -> bool {
-        self.model >= 3
-    }
-
-    /// Reports each of `keys` that the block has, if the scenario pins a model that lacks them.
-    pub(in crate::plan) fn require_third_model(&mut self, block: &ScenarioBlock, keys: &[&str]) {
-        if !self.has_third_model() {
-            self.reject_keys(block, keys, "needs machine model 3");
-        }
-    }
-
     /// Reads a glob pattern, which must start with one of `prefixes`.
     pub(in crate::plan) fn glob(
         &mut self,
@@ -87,7 +55,7 @@ impl Lowerer<'_> {
         block: &ScenarioBlock,
         window: &FaultWindow,
     ) -> Option<(FaultTrigger, String)> {
-        self.require_second_model("syscall", block.span_of("syscall"))?;
+        self.require(ModelRule::AimedFaults, "syscall", block.span_of("syscall"))?;
         let after = block.section.name == "after";
         let start_ns = block.amount("start")?;
         self.check_in_window("`start`", start_ns, block.span_of("start"), window)?;
@@ -122,7 +90,7 @@ impl Lowerer<'_> {
                 &["syscall", "file", "port", "site"],
                 "can't be combined with `edge`",
             );
-            self.require_third_model(block, &["edge"]);
+            self.require_for_keys(ModelRule::EdgeTriggers, block, &["edge"]);
             (trigger.syscalls, trigger.site) = (vec!["edge".to_owned()], Some(edge as u32));
         }
         let label = format!("@{} {}", block.section.name, trigger.syscalls.join(","));
@@ -161,12 +129,8 @@ impl Lowerer<'_> {
                 "port"
             };
             self.reject_keys(block, &[key], &reason);
-            if ["read", "create"].contains(&call) && self.model < 3 {
-                self.reject_keys(
-                    block,
-                    &["syscall"],
-                    &format!("needs machine model 3 for `{call}`"),
-                );
+            if ["read", "create"].contains(&call) {
+                self.require(ModelRule::MoreTracedCalls, call, block.span_of("syscall"));
             }
             if trigger.flush.is_some() && !call.ends_with("sync") && call != "write" {
                 self.reject_keys(block, &["flush"], &reason);

@@ -8,6 +8,7 @@ use serde::Deserialize;
 
 use super::enums::choice;
 use super::{Lowerer, NodeSymbol, clip, sorted};
+use crate::plan::ModelRule;
 use crate::plan::guest::{GuestSource, GuestSpec};
 use crate::plan::kernel::{DebianKernel, KernelName};
 use crate::plan::model::{
@@ -531,7 +532,7 @@ impl Lowerer<'_> {
         for nic in &nics {
             let Some(name) = &nic.name else { continue };
             self.used.insert(("network", name.value.clone()));
-            self.require_third_model(nic, &["alias"]);
+            self.require_for_keys(ModelRule::ContainerNames, nic, &["alias"]);
             if !self.networks.contains_key(&name.value) {
                 self.undefined_network(&name.value, name.span);
             } else if out.iter().any(|n| n.network == name.value) {

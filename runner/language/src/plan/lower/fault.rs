@@ -7,7 +7,7 @@ use serde::Deserialize;
 use super::enums::variant;
 use super::property::wants_service_checks;
 use super::{Lowerer, clip};
-use crate::plan::compat;
+use crate::plan::ModelRule;
 use crate::plan::fault::{
     FaultEffect, FaultPlan, FaultSpec, FaultTrigger, ScheduledFaults, TriggerSignal,
 };
@@ -151,12 +151,12 @@ impl Lowerer<'_> {
     fn varies(&mut self, faults: &ScenarioBlock) -> bool {
         faults.bool("vary")
             && self
-                .require_second_model("vary", faults.span_of("vary"))
+                .require(ModelRule::AimedFaults, "vary", faults.span_of("vary"))
                 .is_some()
     }
 
     fn exhaustive_kinds(&mut self, faults: &ScenarioBlock) -> Vec<FaultKind> {
-        self.require_third_model(faults, &["exhaustive"]);
+        self.require_for_keys(ModelRule::CrashTests, faults, &["exhaustive"]);
         let names = super::sorted(faults.texts("exhaustive"));
         names
             .iter()
@@ -168,7 +168,7 @@ impl Lowerer<'_> {
     fn overtime(&self, body: &ScenarioBlock, faults: &ScenarioBlock, quiet_ns: u64) -> u64 {
         let checks_recovery =
             body.has("workload") || wants_service_checks(body) && self.has_service();
-        match checks_recovery && !faults.has("quiet") && compat::extends_quiet_period(self.model) {
+        match checks_recovery && !faults.has("quiet") && self.has(ModelRule::ExtendedQuietPeriod) {
             true => RECOVERY_NS.saturating_sub(quiet_ns),
             false => 0,
         }

@@ -6,8 +6,8 @@ use std::path::Path;
 
 use super::enums::choice;
 use super::{Lowerer, clip};
+use crate::plan::ModelRule;
 use crate::plan::artifacts::{ArtifactLookupError, CargoPackage, KERNELS};
-use crate::plan::compat;
 use crate::plan::kernel::{self, DebianKernel, KernelName, suite_problem};
 use crate::plan::model::{AddedFile, Artifact, BuildStep, FileContent, KernelSpec};
 use crate::scenario::block::ScenarioBlock;
@@ -348,7 +348,7 @@ impl Lowerer<'_> {
         let metadata =
             from.and_then(|from| self.sources.resolve(from.value, from.span).metadata().ok());
         let keeps_bit =
-            compat::keeps_executable_bit(self.model) && matches!(content, FileContent::Artifact(_));
+            self.has(ModelRule::ExecutableFiles) && matches!(content, FileContent::Artifact(_));
         match metadata.map(|metadata| metadata.permissions().mode() & 0o7777) {
             Some(mode) if block.has("bind") => mode,
             Some(mode) if keeps_bit && mode & 0o111 != 0 => 0o755,

@@ -5,6 +5,7 @@ use serde::Deserialize;
 use super::enums::{choice, variant};
 use super::files::PathKind;
 use super::{Lowerer, clip, image, sorted};
+use crate::plan::ModelRule;
 use crate::plan::container::ContainerSpec;
 use crate::plan::entry_problem;
 use crate::plan::model::{
@@ -224,7 +225,7 @@ impl Lowerer<'_> {
         if let Some(user) = block.spanned_text("user")
             && GuestUser::parse(user.value).is_none()
             // Docker has more forms, which are checked against the image.
-            && (crate::plan::compat::is_first_model(&self.model)
+            && (!self.has(ModelRule::Containers)
                 || !block.has("image") && !block.has("build-image"))
         {
             let title = format!("`{}` is not a valid user", clip(user.value));
@@ -266,7 +267,7 @@ impl Lowerer<'_> {
         let ready = block.block("ready").cloned()?;
         self.defer_texts(&ready, &["command"], &[]);
         if ready.has("timeout") {
-            self.require_second_model("timeout", ready.span_of("timeout"));
+            self.require(ModelRule::Containers, "timeout", ready.span_of("timeout"));
         }
         let command = ready.texts("command").into_iter().map(|text| text.value);
         let command: Vec<String> = command.collect();
@@ -290,7 +291,7 @@ impl Lowerer<'_> {
             (None, false) => Some(ReadinessProbe::Command(command)),
             (Some(port), false) => Some(ReadinessProbe::PortThenCommand(port, command)),
             (None, true) if ready.has("state") => {
-                self.require_second_model("state", ready.span_of("state"))?;
+                self.require(ModelRule::Containers, "state", ready.span_of("state"))?;
                 Some(match ready.text("state") {
                     Some("completed") => ReadinessProbe::Completed,
                     _ => ReadinessProbe::Started,

@@ -5,8 +5,8 @@ use std::path::Path;
 
 use super::enums::variant;
 use super::{Lowerer, clip};
+use crate::plan::ModelRule;
 use crate::plan::artifacts::{ArtifactLookupError, ImageOrigin, ImageRequest};
-use crate::plan::compat;
 use crate::plan::container::{
     ContainerSpec, PostStartCommand, ResourceLimit, TESTS_DIRECTORY, signal_number,
 };
@@ -52,7 +52,7 @@ impl Lowerer<'_> {
         container: &mut ContainerSpec,
     ) -> Option<GuestSource> {
         for key in IMAGE_KEYS.iter().filter(|key| block.has(key.name)) {
-            self.require_second_model(key.name, block.span_of(key.name))?;
+            self.require(ModelRule::Containers, key.name, block.span_of(key.name))?;
         }
         let build = block.block("build-image");
         let text = build.map_or(block.spanned_text("image"), |build| {
@@ -64,10 +64,7 @@ impl Lowerer<'_> {
             let references = &mut self.origins.image_references;
             references.insert(guest.to_owned(), reference.to_owned());
         }
-        let (tag, wants_facts) = (
-            block.text("image-tag"),
-            !compat::is_first_model(&self.model),
-        );
+        let (tag, wants_facts) = (block.text("image-tag"), self.has(ModelRule::Containers));
         let request = ImageRequest {
             guest,
             path,
@@ -113,14 +110,15 @@ impl Lowerer<'_> {
         };
         if wants_facts && block.blocks("file").any(|file| self.adds_tests(file)) {
             let facts = &mut container.facts;
-            facts.has_only_added_tests |= !facts.is_for_antithesis && self.model >= 3;
+            facts.has_only_added_tests |=
+                !facts.is_for_antithesis && self.has(ModelRule::AntithesisDetection);
             (facts.has_tests, facts.is_for_antithesis) = (true, true);
         }
         Some(GuestSource::Image { file: image.file })
     }
 
     fn resource_limits(&mut self, guest: &ScenarioBlock) -> BTreeMap<String, ResourceLimit> {
-        self.require_third_model(guest, &["ulimit"]);
+        self.require_for_keys(ModelRule::ContainerLimits, guest, &["ulimit"]);
         let limits = guest.blocks("ulimit").filter_map(|limit| {
             let soft = limit.int("soft")?;
             let hard = limit.int("hard").unwrap_or(soft);
@@ -142,7 +140,7 @@ impl Lowerer<'_> {
     /// Reports the `bind` keys of files that cannot be bind mounts.
     pub(super) fn check_binds(&mut self, owner: &ScenarioBlock, is_image: bool) {
         for file in owner.blocks("file") {
-            self.require_third_model(file, &["bind"]);
+            self.require_for_keys(ModelRule::BindMounts, file, &["bind"]);
             if !is_image || !file.has("from") || file.has("build") {
                 self.reject_keys(
                     file,
@@ -160,7 +158,9 @@ impl Lowerer<'_> {
                 .get(name)
                 .is_some_and(|(guest, _)| matches!(guest.program, GuestSource::Image { .. }))
         };
-        self.model >= 3 && is_image(guest) && earlier.iter().any(|process| is_image(&process.guest))
+        self.has(ModelRule::Sidecars)
+            && is_image(guest)
+            && earlier.iter().any(|process| is_image(&process.guest))
     }
 
     pub(super) fn check_sidecar(&mut self, name: &str, span: Span) {
@@ -235,7 +235,7 @@ impl Lowerer<'_> {
 
     /// Whether any guest runs as a container, and so may have a stop signal.
     pub(in crate::plan) fn has_containers(&self) -> bool {
-        !compat::is_first_model(&self.model)
+        self.has(ModelRule::Containers)
             && self
                 .guests
                 .values()
@@ -275,7 +275,8 @@ pub(super) fn apply_facts(
         guest.ready = Some(ReadinessProbe::Command(facts.health_command.clone()));
         guest.ready_timeout_ns = guest.ready_timeout_ns.or(facts.health_timeout_ns);
         // A job often reuses the image of a server.
-        guest.container.may_exit =
-            model >= 3 && block.has("ready") && (block.has("command") || block.has("args"));
+        guest.container.may_exit = ModelRule::AwaitedJobs.applies_to(model)
+            && block.has("ready")
+            && (block.has("command") || block.has("args"));
     }
 }

@@ -16,6 +16,7 @@ mod image;
 mod line_endings;
 mod link;
 mod merged_packages;
+mod model_rules;
 mod mounts;
 mod network;
 mod pattern;
@@ -39,7 +40,8 @@ use std::sync::Arc;
 use super::artifacts::ArtifactResolver;
 use super::fault::ActionSpec;
 use super::model::{DrawnSettings, FORMAT, GuestSpec, Plan, ProcessSpec};
-use super::{CompiledPlan, PlanOrigins, ScenarioLocation, compat};
+use super::{CompiledPlan, PlanOrigins, ScenarioLocation};
+use crate::plan::ModelRule;
 use crate::scenario::Scenario;
 use crate::scenario::block::ScenarioBlock;
 use crate::scenario::codes;
@@ -104,7 +106,7 @@ pub(super) fn lower(
     default_model: u32,
 ) -> CompiledPlan {
     let model = (scenario.body.unsigned("model")).map_or(default_model, |model| model as u32);
-    let mut body = match compat::normalizes_line_ends(model) {
+    let mut body = match ModelRule::NormalizedLineEnds.applies_to(model) {
         true => line_endings::normalized(&scenario.body, sources),
         false => Cow::Borrowed(&scenario.body),
     };
@@ -159,7 +161,7 @@ fn lower_body(mut ctx: Lowerer<'_>, scenario: &Scenario, body: &ScenarioBlock) -
         .chain(stores)
         .collect();
     ctx.command_actions(body);
-    ctx.require_third_model(body, &["setting"]);
+    ctx.require_for_keys(ModelRule::Maintenance, body, &["setting"]);
     let ready = ctx.ready(body);
     let start = ctx.start(body);
     let mut run = ctx.run(body, &nodes);

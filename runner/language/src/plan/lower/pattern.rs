@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use regex::{Regex, RegexBuilder};
 
 use super::{Lowerer, clip};
-use crate::plan::compat;
+use crate::plan::ModelRule;
 use crate::plan::model::ConsolePattern;
 use crate::scenario::block::ScenarioBlock;
 use crate::scenario::codes;
@@ -34,7 +34,7 @@ impl Lowerer<'_> {
     /// Parses a pattern: plain text, or a regular expression between slashes.
     pub(super) fn pattern(&mut self, block: &ScenarioBlock, key: &str) -> Option<ConsolePattern> {
         let text = block.spanned_text(key)?;
-        let flagged = expand_flags(text.value).filter(|_| compat::reads_pattern_flags(self.model));
+        let flagged = expand_flags(text.value).filter(|_| self.has(ModelRule::PatternFlags));
         let (pattern, warning) = match flagged.as_deref().or(between_slashes(text.value)) {
             None if text.value.is_empty() => {
                 self.push(

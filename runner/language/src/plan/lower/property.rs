@@ -7,7 +7,7 @@ use serde::Deserialize;
 use super::enums::{choice, variant};
 use super::selector::maelstrom_workload;
 use super::{Lowerer, clip};
-use crate::plan::compat;
+use crate::plan::ModelRule;
 use crate::plan::fault::FaultPlan;
 use crate::plan::history::HistoryCheck;
 use crate::plan::model::RestartPolicy;
@@ -140,7 +140,7 @@ impl Lowerer<'_> {
         let history = "lin-kv";
         let names = self.nodes.iter().flat_map(|node| &node.guests);
         let mut used = names.filter_map(|name| self.guests.get(name));
-        if compat::checks_maelstrom_history(self.model)
+        if self.has(ModelRule::CheckedMaelstromHistory)
             && used.any(|(guest, _)| maelstrom_workload(guest) == Some(history))
             && out
                 .values()

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::Lowerer;
 use super::enums::{choice, variant};
+use crate::plan::ModelRule;
 use crate::plan::compat;
 use crate::plan::container::ImageFacts;
 use crate::plan::explore::SiteFilter;
@@ -28,7 +29,8 @@ impl Lowerer<'_> {
     /// The facts of the images that expect Antithesis's protocol.
     pub(super) fn antithesis_images(&self) -> impl Iterator<Item = &ImageFacts> {
         let is_used = |name: &String| {
-            self.model < 3 || self.nodes.iter().any(|node| node.guests.contains(name))
+            !self.has(ModelRule::AntithesisDetection)
+                || self.nodes.iter().any(|node| node.guests.contains(name))
         };
         let used = self.guests.iter().filter(move |(name, _)| is_used(name));
         used.map(|(_, (guest, _))| &guest.container.facts)
@@ -80,7 +82,7 @@ impl Lowerer<'_> {
         };
         let first_setup = match block.text("on") {
             Some("first-setup") => self
-                .require_second_model("on", block.span_of("on"))
+                .require(ModelRule::Containers, "on", block.span_of("on"))
                 .is_some(),
             Some("auto") => self.antithesis_images().next().is_some(),
             _ => false,
@@ -90,9 +92,9 @@ impl Lowerer<'_> {
             && self
                 .antithesis_images()
                 .all(|facts| facts.has_only_added_tests);
-        self.require_third_model(block, &["wait-for-jobs"]);
+        self.require_for_keys(ModelRule::AwaitedJobs, block, &["wait-for-jobs"]);
         let wait_for_jobs = block.amount("wait-for-jobs");
-        let waits_by_name = self.has_third_model() && block.text("on") == Some("auto");
+        let waits_by_name = self.has(ModelRule::AwaitedJobs) && block.text("on") == Some("auto");
         ReadySpec {
             setup_grace_ns: may_go_on.then_some(SETUP_GRACE_NS),
             job_grace_ns: wait_for_jobs.or(waits_by_name.then_some(JOB_GRACE_NS)),
@@ -110,9 +112,7 @@ impl Lowerer<'_> {
         let Some(block) = body.block("start") else {
             return StartSpec::default();
         };
-        if self.model < 3 {
-            self.reject_keys(body, &["start"], "needs machine model 3");
-        }
+        self.require_for_keys(ModelRule::StartChanges, body, &["start"]);
         StartSpec {
             vcpus: block.unsigned("vcpus").map(|vcpus| vcpus as u32),
             crash: block
@@ -262,7 +262,7 @@ impl Lowerer<'_> {
             .into_iter()
             .filter(|key| fork.has(key))
         {
-            self.require_second_model(key, fork.span_of(key));
+            self.require(ModelRule::AimedFaults, key, fork.span_of(key));
         }
         let probe = <[i64; 4]>::try_from(fork.ints("probe")).ok();
         if probe.is_none() || !fork.has("faults") {
@@ -272,12 +272,9 @@ impl Lowerer<'_> {
                 "needs four numbers, and a seed in `faults`",
             );
         }
-        if self.model < 3 || !fork.has("faults") {
-            self.reject_keys(
-                fork,
-                &["quiet-after", "calm"],
-                "needs machine model 3, and a seed in `faults`",
-            );
+        self.require_for_keys(ModelRule::ShortAndCalmForks, fork, &["quiet-after", "calm"]);
+        if !fork.has("faults") {
+            self.reject_keys(fork, &["quiet-after", "calm"], "needs a seed in `faults`");
         }
         ForkSpec {
             at_ns: fork.amount("time").unwrap_or(0),

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Lowerer, clip};
-use crate::plan::compat;
+use crate::plan::ModelRule;
 use crate::plan::fault::{FaultTarget, NodePick};
 use crate::plan::guest::GuestSpec;
 use crate::plan::workload::SYSTEM_NODES;
@@ -156,7 +156,7 @@ impl Lowerer<'_> {
     pub(super) fn without_workload_node(&mut self, set: String, span: Span) -> Option<String> {
         let Some(system) = self.sets.get(SYSTEM_NODES) else {
             return Some(
-                match set == "all" && compat::spares_maelstrom_clients(self.model) {
+                match set == "all" && self.has(ModelRule::SparedMaelstromClients) {
                     true => self.without_maelstrom_clients(set),
                     false => set,
                 },

@@ -5,6 +5,7 @@ use std::net::Ipv4Addr;
 
 use super::enums::choice;
 use super::{Lowerer, clip};
+use crate::plan::ModelRule;
 use crate::plan::container::{ExtraHost, NodeDependency, StartCondition};
 use crate::plan::model::{GuestSource, NodeSpec, ProcessSpec};
 use crate::scenario::block::ScenarioBlock;
@@ -93,9 +94,11 @@ impl Lowerer<'_> {
         let mut spans = BTreeMap::new();
         for (index, block) in self.node_blocks.clone().iter().enumerate() {
             for key in STACK_KEYS.iter().filter(|key| block.has(key.name)) {
-                self.require_second_model(key.name, block.span_of(key.name));
+                self.require(ModelRule::Containers, key.name, block.span_of(key.name));
             }
-            self.require_third_model(block, &["bind", "host", "sysctl"]);
+            self.require_for_keys(ModelRule::BindMounts, block, &["bind"]);
+            self.require_for_keys(ModelRule::ContainerNames, block, &["host"]);
+            self.require_for_keys(ModelRule::ContainerLimits, block, &["sysctl"]);
             self.check_host_targets(block);
             for dependency in block.blocks("depends-on") {
                 let Some(name) = dependency.spanned_text("node") else {
@@ -140,7 +143,7 @@ impl Lowerer<'_> {
 
     /// Prepares the nodes of `set` to boot `guest` in place of their first guest.
     pub(in crate::plan) fn upgrade(&mut self, guest: Spanned<&str>, set: &str) -> Option<String> {
-        self.require_second_model("restart guest=", guest.span)?;
+        self.require(ModelRule::Containers, "restart guest=", guest.span)?;
         self.used.insert(("guest", guest.value.to_owned()));
         let Some((new, _)) = self.guests.get(guest.value).cloned() else {
             let known = Vec::from_iter(self.guests.keys().cloned());
@@ -158,8 +161,9 @@ impl Lowerer<'_> {
                 continue;
             }
             let sources = || node.guests.iter().map(|name| &self.guests[name].0.program);
-            let is_image =
-                |it: &GuestSource| self.model >= 3 && matches!(it, GuestSource::Image { .. });
+            let is_image = |it: &GuestSource| {
+                self.has(ModelRule::Sidecars) && matches!(it, GuestSource::Image { .. })
+            };
             let problem = if node.guests.is_empty() {
                 Some("it has no guest to replace")
             } else if sources()

@@ -7,6 +7,7 @@ use super::cluster::{names_of, templates};
 use super::fault::UniqueNames;
 use super::workload::{set_block, set_text};
 use super::{Lowerer, clip, network};
+use crate::plan::ModelRule;
 use crate::plan::model::{
     GuestSource, GuestSpec, NetworkSpec, NodeSpec, RestartPolicy, TopologySpec,
 };
@@ -32,7 +33,7 @@ impl Lowerer<'_> {
         nodes: &mut Vec<NodeSpec>,
         networks: &mut [NetworkSpec],
     ) -> Vec<SuiteCommand> {
-        self.require_third_model(body, &["load", "check"]);
+        self.require_for_keys(ModelRule::LoadsAndChecks, body, &["load", "check"]);
         let (mut suite, mut names) = (Vec::new(), UniqueNames::default());
         for (index, block) in body.blocks("load").chain(body.blocks("check")).enumerate() {
             let [Some(command), Some(like)] = ["command", "in"].map(|key| block.spanned_text(key))

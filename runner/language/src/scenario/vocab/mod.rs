@@ -36,7 +36,7 @@ pub(crate) use workload::{CLIENT_GENERATORS, GENERATORS};
 pub use crate::compat::scenario_vocab::*;
 
 /// The machine model of a scenario that pins none.
-pub const NEWEST_MODEL: u32 = 3;
+pub const NEWEST_MODEL: u32 = chaosrun_model::NEWEST_MODEL;
 
 /// The kind of item that a name refers to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

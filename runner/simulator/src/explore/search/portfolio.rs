@@ -15,6 +15,7 @@ use super::stages::{ForkStage, StageId, StartStage};
 use super::{PlannedBranch, Search};
 use crate::explore::strategy::{Strategy, StrategyStats};
 use crate::outcome::summary::CallSiteSummary;
+use crate::plan::ModelRule;
 use crate::plan::Plan;
 use crate::plan::fault::FaultTrigger;
 use crate::plan::model::{
@@ -89,8 +90,7 @@ pub struct Portfolio {
 /// Whether the corpus runs by default beside a workload. Few of its branches reach the final reads, so it
 /// needs something that no other technique has: states that the user has named, or threads to schedule.
 fn guides_workload(plan: &Plan, explore: &ExploreSpec) -> bool {
-    plan.model < 3
-        || explore.mode != ExploreMode::Hybrid
+    explore.mode != ExploreMode::Hybrid
         || !explore.goals.is_empty()
         || !explore.logs.is_empty()
         || plan.nodes.iter().any(|node| node.vcpus > 1)
@@ -106,7 +106,19 @@ fn has_faults(plan: &Plan) -> bool {
 
 /// Whether the search may inject faults of its own.
 fn adds_faults(plan: &Plan, explore: &ExploreSpec) -> bool {
-    plan.model > 1 && matches!(explore.mode, ExploreMode::Hybrid | ExploreMode::Faults)
+    plan.has(ModelRule::AimedFaults)
+        && matches!(explore.mode, ExploreMode::Hybrid | ExploreMode::Faults)
+}
+
+/// Whether the machine model has the mechanism that a technique uses. Otherwise the technique's findings
+/// could not be written as scenarios. The model has no other say in what a search chooses.
+fn can_run(technique: SearchTechnique, plan: &Plan) -> bool {
+    match technique {
+        SearchTechnique::Edges => plan.has(ModelRule::EdgeTriggers),
+        SearchTechnique::FirstStart => plan.has(ModelRule::StartChanges),
+        SearchTechnique::Calm => plan.has(ModelRule::ShortAndCalmForks),
+        _ => true,
+    }
 }
 
 /// A technique's weight, which is zero if it is not used.
@@ -135,7 +147,7 @@ fn weight_of(
         }
         SearchTechnique::Corpus if has_faults(plan) => 4,
         SearchTechnique::Corpus => 8,
-        _ if !adds_faults(plan, explore) => 0,
+        _ if !adds_faults(plan, explore) || !can_run(technique, plan) => 0,
         SearchTechnique::Environment if needs_final_reads(plan) => 4,
         SearchTechnique::Environment => 2 * u64::from(has_faults(plan)),
         SearchTechnique::Sequences if plan.nodes.len() > 2 => 10 * u64::from(repeats),
@@ -144,12 +156,7 @@ fn weight_of(
         SearchTechnique::CallSites if plan.nodes.len() <= 2 => 6,
         SearchTechnique::CallSites => 3,
         // The benchmark shows no gain over plain seeds.
-        SearchTechnique::Transitions => 2 * u64::from(plan.model < 3 || is_selected),
-        SearchTechnique::Edges | SearchTechnique::FirstStart | SearchTechnique::Calm
-            if plan.model < 3 =>
-        {
-            0
-        }
+        SearchTechnique::Transitions => 2 * u64::from(is_selected),
         SearchTechnique::Calm => 12 * u64::from(is_selected || !plan.faults.actions.is_empty()),
         SearchTechnique::Edges => 2 * u64::from(counts_edges),
         SearchTechnique::FirstStart => 2 * u64::from(has_start_crashes),
@@ -166,7 +173,7 @@ impl Portfolio {
     #[doc(hidden)]
     pub fn new(plan: &Plan, explore: &ExploreSpec, seeds: &[u64], expects_failures: bool) -> Self {
         let unguided = Self {
-            avoids_repeats: plan.model >= 3,
+            avoids_repeats: true,
             survives_failures: expects_failures,
             ..Self::default()
         };
@@ -211,7 +218,7 @@ impl Portfolio {
             short: ShortTimelines::for_plan(plan),
             filters: explore.sites.clone(),
             start_crashes,
-            adds_vcpus: plan.model >= 3 && !plan.single_vcpu_servers().is_empty(),
+            adds_vcpus: plan.has(ModelRule::StartChanges) && !plan.single_vcpu_servers().is_empty(),
             downtime_ns: least_downtime_ns(plan),
             is_single_node: restarts_at_once(plan),
             awaits_goal,
@@ -459,7 +466,22 @@ mod tests {
         let probes = |rest| portfolio("", rest).uses(SearchTechnique::Transitions);
         assert!(!probes("explore"));
         assert!(probes("explore techniques=transitions"));
-        assert!(probes("model 2; explore"));
+    }
+
+    #[test]
+    fn an_older_model_lacks_only_the_techniques_that_it_cannot_run() {
+        let workload = "workload set client=redis; explore";
+        let mut expected = portfolio("", workload).shares;
+        let is_new = |share: &TechniqueShare| {
+            matches!(
+                share.technique,
+                Some(SearchTechnique::Edges | SearchTechnique::FirstStart)
+            )
+        };
+        assert!(expected.iter().any(is_new));
+        expected.retain(|share| !is_new(share));
+        let older = portfolio("", &format!("model 2; {workload}"));
+        assert_eq!((older.shares, older.avoids_repeats), (expected, true));
     }
 
     #[test]

@@ -7,6 +7,7 @@ use chaosrun_vmm::tape::Stream;
 use serde::{Deserialize, Serialize};
 
 use super::PlannedBranch;
+use crate::plan::ModelRule;
 use crate::plan::Plan;
 use crate::plan::fault::{FaultEffect, NodeAction, ProcessAction};
 use crate::plan::property::PropertyCheck;
@@ -51,7 +52,7 @@ impl ShortTimelines {
         let servers =
             servers.or_else(|| plan.has_checks().then(|| plan.selectable_nodes().len()))?;
         let mut faults = plan.faults.schedule.iter().flat_map(|block| &block.faults);
-        let is_suitable = plan.model >= 3
+        let is_suitable = plan.has(ModelRule::ShortAndCalmForks)
             && plan.faults.quiet_from_ns < plan.run.duration_ns
             && plan.guests.values().all(|guest| guest.tests.is_none())
             && !plan

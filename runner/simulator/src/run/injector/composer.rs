@@ -13,6 +13,7 @@ use chaosrun_vmm::tape::sdk_stream;
 
 use super::queue::ScheduledEvent;
 use super::{FaultAction, FaultInjector};
+use crate::plan::ModelRule;
 use audit::TestAudit;
 
 const MAX_CONCURRENT_DRIVERS: u64 = 4;
@@ -118,7 +119,7 @@ impl FaultInjector<'_> {
             paths.truncate(MAX_COMMANDS);
         }
         let like = listing.commands.like.clone();
-        if !self.rules.protects_test_commands() {
+        if !self.plan.has(ModelRule::ProtectedTestCommands) {
             self.composer
                 .listings
                 .retain(|(other, _), _| *other != node);
@@ -144,7 +145,7 @@ impl FaultInjector<'_> {
     /// Whether faults have to wait, because `first_` runs or may be about to.
     pub(super) fn is_setting_up_test(&self) -> bool {
         matches!(self.composer.stage, TestStage::Listing | TestStage::First)
-            && self.rules.protects_test_commands()
+            && self.plan.has(ModelRule::ProtectedTestCommands)
     }
 
     /// Retries starting a test that is waiting for its nodes.
@@ -168,7 +169,7 @@ impl FaultInjector<'_> {
                 .index
                 .guests_with_tests()
                 .all(|(node, _)| self.control.nodes.accepts_requests(node));
-        if !can_begin && self.rules.protects_test_commands() {
+        if !can_begin && self.plan.has(ModelRule::ProtectedTestCommands) {
             self.composer.stage = TestStage::Listing;
             return;
         }
@@ -274,7 +275,7 @@ impl FaultInjector<'_> {
     fn may_end_test(&self, step: &TestStep) -> bool {
         step.role != Role::Finally
             || self.composer.audit.killed_driver.is_none()
-            || !self.rules.protects_test_commands()
+            || !self.plan.has(ModelRule::ProtectedTestCommands)
     }
 
     /// Starts the final command once no other command is running and its node accepts requests.

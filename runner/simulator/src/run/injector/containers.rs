@@ -5,6 +5,7 @@ use chaosrun_protocol::setup::{BOOT_GUEST, START_PROGRAMS, SYNC_DISKS};
 use super::control::NodeControl;
 use super::queue::ScheduledEvent;
 use super::{FaultAction, FaultInjector};
+use crate::plan::ModelRule;
 use crate::plan::model::{DiskSpec, GuestSource};
 
 impl NodeControl<'_> {
@@ -22,7 +23,7 @@ impl NodeControl<'_> {
     /// Takes the requests to init that are pending before the cluster is ready.
     pub(crate) fn take_startup_actions(&mut self) -> Vec<FaultAction> {
         let is_request = |action: &mut FaultAction| matches!(action, FaultAction::World(_));
-        match self.rules.has_containers() {
+        match self.plan.has(ModelRule::Containers) {
             true => self.actions.extract_if(.., is_request).collect(),
             false => Vec::new(),
         }
@@ -37,7 +38,7 @@ impl NodeControl<'_> {
                 .workloads
                 .iter()
                 .filter_map(|process| plan.guests.get(&process.guest));
-            if self.rules.has_containers()
+            if self.plan.has(ModelRule::Containers)
                 && node.disks.iter().any(DiskSpec::is_root_overlay)
                 && guests.any(|guest| matches!(guest.program, GuestSource::Image { .. }))
                 && self.nodes.accepts_requests(index)
@@ -51,7 +52,7 @@ impl NodeControl<'_> {
 impl FaultInjector<'_> {
     /// Handles `ANTITHESIS_STOP_FAULTS`: heals the cluster, and starts no fault for `duration_ns`.
     pub(crate) fn stop_faults(&mut self, now: u64, duration_ns: u64) {
-        if self.rules.has_containers() && duration_ns > 0 {
+        if self.plan.has(ModelRule::Containers) && duration_ns > 0 {
             self.stopped_until = self.stopped_until.max(now.saturating_add(duration_ns));
             self.queue.add(now, ScheduledEvent::HealAll);
             self.queue.add(self.stopped_until, ScheduledEvent::Retry);

@@ -9,9 +9,9 @@ use chaosrun_vmm::world::{OperationCommand, WorldCommand};
 use super::FaultAction;
 use super::init_requests::{InitFault, PendingRequest};
 use super::ledger::FaultLedger;
-use super::model::InjectorRules;
 use super::nodes::NodeFaultStates;
 use super::plan_index::PlanIndex;
+use crate::plan::ModelRule;
 use crate::plan::Plan;
 
 /// The state that faults have put the nodes in, and the commands that are on their way to them.
@@ -19,7 +19,6 @@ use crate::plan::Plan;
 pub(crate) struct NodeControl<'p> {
     pub(super) plan: &'p Plan,
     pub(super) index: PlanIndex<'p>,
-    pub(super) rules: InjectorRules,
     /// The time of the event being handled.
     pub(super) now: u64,
     pub(super) nodes: NodeFaultStates,
@@ -41,7 +40,6 @@ impl<'p> NodeControl<'p> {
         Self {
             plan,
             index,
-            rules: InjectorRules::of(plan),
             now: 0,
             nodes: NodeFaultStates::new(plan),
             ledger: FaultLedger::default(),
@@ -76,7 +74,7 @@ impl<'p> NodeControl<'p> {
     /// An ID for something that no guest may notice, such as a trap or a skipped fault. Requests to init
     /// carry an ordinary ID, whose length changes the guest's timing.
     pub(super) fn fresh_host_id(&mut self) -> u64 {
-        if self.plan.model == 1 {
+        if !self.plan.has(ModelRule::SeparateHostIds) {
             return self.fresh_id();
         }
         self.host_ids += 1;

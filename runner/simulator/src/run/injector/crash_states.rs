@@ -4,7 +4,8 @@ use chaosrun_chance::Chance;
 use chaosrun_vmm::trace::{CallEvent, CallPhase};
 use twox_hash::XxHash3_64;
 
-use super::model::InjectorRules;
+use super::FaultInjector;
+use crate::plan::ModelRule;
 use crate::plan::fault::{CrashState, FaultEffect, FaultSpec, NodeAction};
 
 /// The `torn` and `keep` of a power loss.
@@ -102,9 +103,9 @@ fn mixed_count(pages: u64, phase: CallPhase) -> u64 {
     }
 }
 
-impl InjectorRules {
+impl FaultInjector<'_> {
     pub(super) fn crash_state_count(&self, event: &CallEvent) -> u64 {
-        match self.scatters_crash_states() {
+        match self.plan.has(ModelRule::ScatteredCrashStates) {
             true => mixed_count(event.unflushed_pages, event.phase),
             false => 3 * event.unflushed_pages,
         }
@@ -118,7 +119,7 @@ impl InjectorRules {
             let count = self.crash_state_count(event);
             let pass = (attempt / count).to_le_bytes();
             let salt = XxHash3_64::oneshot_with_seed(event.time.as_nanos(), &pass);
-            let fates = match self.scatters_crash_states() {
+            let fates = match self.plan.has(ModelRule::ScatteredCrashStates) {
                 true => mixed(attempt % count, pages, event.phase, salt),
                 false => enumerated(attempt % count, pages),
             };

@@ -10,6 +10,7 @@ use super::FaultInjector;
 use super::calls::one_of;
 use super::queue::ScheduledEvent;
 use super::storm::log_uniform_over;
+use crate::plan::ModelRule;
 use crate::plan::fault::{
     DiskAction, DiskOpFilter, FaultEffect, FaultSpec, FaultTarget, FrameFilter, NetworkAction,
     NodeAction, NodePick,
@@ -110,7 +111,7 @@ impl FaultInjector<'_> {
 
     fn draw_added_latency_ns(&mut self) -> Option<u64> {
         let has_slow_links = self.random.tape.hints().sequences
-            && self.rules.slows_links_of_sequences()
+            && self.plan.has(ModelRule::SlowSequenceLinks)
             && self.index.node_set(self.index.system_nodes()).len() > 2;
         let (stream, (least_us, most_us)) = (self.random.stream(ENVIRONMENT), ADDED_LATENCY_US);
         if has_slow_links {

@@ -125,7 +125,7 @@ impl FaultInjector<'_> {
             // This is the file system's own commit record. Without it, the disk is as after the first flush.
             CallPhase::Flush(2..) if event.unflushed_pages == 1 => vec![ExhaustiveFault::Flush(0)],
             CallPhase::Flush(_) => {
-                let states = (0..self.rules.crash_state_count(event).min(MAX_CRASH_STATES))
+                let states = (0..self.crash_state_count(event).min(MAX_CRASH_STATES))
                     .map(ExhaustiveFault::Flush);
                 (event.unflushed_pages > 0 && self.may_tear(event))
                     .then_some(ExhaustiveFault::Holes)
@@ -166,7 +166,7 @@ impl FaultInjector<'_> {
             duration: None,
         };
         if let ExhaustiveFault::Flush(state) = chosen {
-            self.rules.set_crash_state(&mut fault, event, state);
+            self.set_crash_state(&mut fault, event, state);
         }
         if let FaultEffect::Node(NodeAction::PowerLoss { torn, .. }) = &mut fault.action
             && !self.may_tear(event)

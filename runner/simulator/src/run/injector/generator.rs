@@ -5,6 +5,7 @@ use chaosrun_vmm::tape::fault_stream;
 use super::FaultInjector;
 use super::kinds::{DrawContext, draw};
 use super::queue::ScheduledEvent;
+use crate::plan::ModelRule;
 use crate::plan::fault::{FaultGenerator, FaultSpec, FaultTarget, NodePick};
 use crate::scenario::vocab::{Family, FaultKind};
 
@@ -41,8 +42,9 @@ impl FaultInjector<'_> {
                 .any(|event| event == ScheduledEvent::Generator(index))
         };
         let generators = self.plan.faults.random.iter().enumerate();
-        let lost = generators
-            .filter(|(index, _)| !self.rules.redraws_all_generators() && !is_queued(*index));
+        let lost = generators.filter(|(index, _)| {
+            !self.plan.has(ModelRule::RedrawnGenerators) && !is_queued(*index)
+        });
         lost.map(|(_, generator)| generator.name.as_str()).collect()
     }
 

@@ -8,10 +8,21 @@ use super::prepare::PreparedFault;
 use super::queue::ScheduledEvent;
 use super::{ActiveFault, FaultAction, FaultInjector, FaultTransition};
 use crate::outcome::event::InjectedFault as FaultEvent;
+use crate::plan::ModelRule;
+use crate::plan::Plan;
 use crate::plan::fault::{ActionUse, FaultEffect, FaultSpec};
 
 fn uses_budget(source: &str) -> bool {
     ![ENVIRONMENT, BARE_STOP].contains(&source)
+}
+
+/// The most retries at the end of one `gap`. Each retry schedules another for every fault that still waits,
+/// so their number grows factorially. The limit takes effect when more than six faults are due at once.
+fn max_gap_retries(plan: &Plan) -> u32 {
+    match plan.has(ModelRule::BoundedGapRetries) {
+        true => 128,
+        false => u32::MAX,
+    }
 }
 
 impl FaultInjector<'_> {
@@ -19,7 +30,6 @@ impl FaultInjector<'_> {
         FaultResolver {
             plan: self.plan,
             index: &self.index,
-            rules: self.rules,
             nodes: &self.control.nodes,
             calls: &self.calls,
             ambush: &self.ambush,
@@ -61,7 +71,7 @@ impl FaultInjector<'_> {
         if !is_free && !self.budget.allows(at, &prepared.cost, active, &down) {
             // Retry when the gap ends. Otherwise this fault would wait until another one ends.
             if let Some(gap_end) = self.budget.gap_end().filter(|gap_end| *gap_end > at)
-                && self.budget.add_retry(self.rules.max_gap_retries())
+                && self.budget.add_retry(max_gap_retries(self.plan))
             {
                 self.queue.add(gap_end, ScheduledEvent::Retry);
             }

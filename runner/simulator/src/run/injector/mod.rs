@@ -36,7 +36,6 @@ mod init_requests;
 mod kinds;
 mod ledger;
 mod lifecycle;
-mod model;
 mod nodes;
 pub(crate) mod permits;
 mod plan_index;
@@ -71,7 +70,6 @@ use commands::OneShotCommand;
 use composer::TestComposer;
 use control::NodeControl;
 use effect::UndoStep;
-use model::InjectorRules;
 use plan_index::PlanIndex;
 use queue::{FaultQueue, ScheduledEvent};
 use sequence::SequenceState;
@@ -88,7 +86,7 @@ pub use details::fault_to_kdl;
 pub(crate) use environment::ENVIRONMENT;
 pub(crate) use exhaustive::TimelineStage;
 pub(crate) use ledger::FaultLedger;
-pub(crate) use model::restarts_at_once;
+pub(crate) use permits::restarts_at_once;
 pub(crate) use permits::{allows_early_crash, least_downtime_ns};
 pub(crate) use probe::PROBE;
 pub(super) use repair::class_for_checkers;
@@ -159,7 +157,6 @@ struct ActiveFault {
 pub struct FaultInjector<'p> {
     plan: &'p Plan,
     pub(crate) index: PlanIndex<'p>,
-    rules: InjectorRules,
     random: FaultStreams,
     pub(crate) control: NodeControl<'p>,
     queue: FaultQueue,
@@ -199,7 +196,6 @@ impl<'p> FaultInjector<'p> {
             plan,
             control: NodeControl::new(plan, index.clone()),
             index,
-            rules: InjectorRules::of(plan),
             random: FaultStreams::new(tape),
             triggers: TriggerStates::default(),
             queue: FaultQueue::default(),

@@ -7,7 +7,8 @@ use super::budget::FaultCost;
 use super::calls::one_of;
 use super::queue::ScheduledEvent;
 use super::storm::log_uniform_over;
-use super::{FaultInjector, is_crash, restarts_at_once};
+use super::{FaultInjector, is_crash};
+use crate::plan::ModelRule;
 use crate::plan::Plan;
 use crate::plan::fault::{
     FaultEffect, FaultGenerator, FaultSpec, FaultTrigger, NetworkAction, NodeAction,
@@ -99,6 +100,11 @@ pub(crate) fn least_downtime_ns(plan: &Plan) -> u64 {
         .map(|generator| generator.duration)
         .chain(scheduled.map(|it| it.1));
     durations.map(|duration| duration.min_ns).max().unwrap_or(0)
+}
+
+/// Whether a search's crashes last no longer than they must. Only other nodes could notice.
+pub(crate) fn restarts_at_once(plan: &Plan) -> bool {
+    plan.has(ModelRule::InstantLoneRestart) && plan.nodes.len() == 1
 }
 
 impl<'p> FaultInjector<'p> {

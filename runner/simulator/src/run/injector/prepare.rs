@@ -7,7 +7,6 @@ use super::budget::FaultCost;
 use super::calls::CallTraps;
 use super::details::FaultDetail;
 use super::effect::ResolvedEffect;
-use super::model::InjectorRules;
 use super::nodes::NodeFaultStates;
 use super::plan_index::PlanIndex;
 use super::storm::StormState;
@@ -54,7 +53,6 @@ pub(super) struct FaultTraits {
 pub(super) struct FaultResolver<'a> {
     pub plan: &'a Plan,
     pub index: &'a PlanIndex<'a>,
-    pub rules: InjectorRules,
     pub nodes: &'a NodeFaultStates,
     pub calls: &'a CallTraps,
     pub ambush: &'a AmbushState,

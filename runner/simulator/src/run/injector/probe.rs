@@ -9,6 +9,7 @@ use super::crash_states::crashes_of_attempt;
 use super::permits::{FaultPermit, PermitSource};
 use super::storm::log_uniform_over;
 use super::{FaultInjector, is_crash, restarts_at_once};
+use crate::plan::ModelRule;
 use crate::plan::fault::{
     ConnectionFilter, FaultEffect, FaultSpec, InjectableError, NodeAction, NodePick,
     OperationAction,
@@ -107,10 +108,10 @@ impl<'p> FaultInjector<'p> {
             return self.exhaustive_faults(at, event).len() as u64;
         }
         let each = match event.phase {
-            CallPhase::Flush(_) if self.rules.scatters_crash_states() => {
-                self.rules.crash_state_count(event).min(MAX_COUNTED_STATES)
+            CallPhase::Flush(_) if self.plan.has(ModelRule::ScatteredCrashStates) => {
+                self.crash_state_count(event).min(MAX_COUNTED_STATES)
             }
-            CallPhase::Flush(_) => self.rules.crash_state_count(event),
+            CallPhase::Flush(_) => self.crash_state_count(event),
             _ => 1,
         };
         each * self.site_faults(at, event).len() as u64
@@ -230,7 +231,8 @@ impl<'p> FaultInjector<'p> {
             return false;
         }
         let faults = self.site_faults(at, event);
-        let first = first_fault(&faults, event).filter(|_| self.rules.probes_likeliest_first());
+        let first =
+            first_fault(&faults, event).filter(|_| self.plan.has(ModelRule::LikeliestProbeFirst));
         let index = attempt as usize + first.unwrap_or(event.call.site as usize);
         let Some(chosen) = index.checked_rem(faults.len()).map(|index| faults[index]) else {
             return false;
@@ -243,10 +245,12 @@ impl<'p> FaultInjector<'p> {
             true => self.random.stream(PROBE).any(),
             false => u64::from(attempt) / faults.len() as u64,
         };
-        self.rules.set_crash_state(&mut fault, event, state);
+        self.set_crash_state(&mut fault, event, state);
         let max_repeats = match chosen {
             SiteFault::Hold(FREE_HOLD_NS) => MAX_HOLD_REPEATS,
-            _ if is_flush && self.rules.scatters_crash_states() => crashes_of_attempt(attempt) - 1,
+            _ if is_flush && self.plan.has(ModelRule::ScatteredCrashStates) => {
+                crashes_of_attempt(attempt) - 1
+            }
             _ => 0,
         };
         self.try_start(at, &fault) && repeats < max_repeats

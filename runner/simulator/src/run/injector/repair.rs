@@ -7,6 +7,7 @@ use chaosrun_protocol::setup::{CHECK_DISKS, WATCH_HEALTH};
 use super::FaultInjector;
 use super::control::NodeControl;
 use crate::outcome::event::InjectedFault;
+use crate::plan::ModelRule;
 use crate::plan::model::RestartPolicy;
 use crate::property::observation::{InitObservation, ProcessExitStatus};
 
@@ -40,7 +41,7 @@ impl FaultInjector<'_> {
     /// Asks a node's init for the checks of the quiet period, if that has begun and init is listening.
     pub(super) fn inspect_healed_node(&mut self, now: u64, node: usize) {
         if !self.is_quiet(now)
-            || !self.rules.inspects_healed_nodes()
+            || !self.plan.has(ModelRule::RecoveryChecks)
             || !self.control.nodes.accepts_requests(node)
         {
             return;
@@ -84,7 +85,7 @@ impl FaultInjector<'_> {
         report: &mut InitObservation,
     ) {
         let plan = self.plan;
-        let will_recheck = self.rules.inspects_healed_nodes()
+        let will_recheck = self.plan.has(ModelRule::RecoveryChecks)
             && self.index.checks_services()
             && plan.faults.quiet_from_ns < plan.run.duration_ns;
         let status = self.control.nodes.get_mut(node);

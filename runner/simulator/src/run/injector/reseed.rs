@@ -8,6 +8,7 @@ use chaosrun_vmm::world::WorldCommand;
 use super::FaultInjector;
 use super::control::NodeControl;
 use super::queue::ScheduledEvent;
+use crate::plan::ModelRule;
 use crate::plan::fault::FaultTrigger;
 use crate::run::TapePolicy;
 
@@ -18,7 +19,7 @@ impl FaultInjector<'_> {
     pub fn switch_tape(&mut self, now: u64, tape: &Tape) {
         let leaves_boot_seed = self.random.tape.has_boot_seed()
             && tape.seed_of(StreamTopic::Inputs) != self.random.tape.seed_of(StreamTopic::Inputs);
-        if leaves_boot_seed && tape.model().reseeds_guest_kernels() {
+        if leaves_boot_seed && tape.model().has(ModelRule::KernelReseeding) {
             (0..self.plan.nodes.len()).for_each(|node| self.control.reseed_kernel(node));
         }
         let faults_changed = tape.seed_of(StreamTopic::Faults)
@@ -40,7 +41,7 @@ impl FaultInjector<'_> {
                 }
                 _ => false,
             });
-            let redraws_all = self.rules.redraws_all_generators();
+            let redraws_all = self.plan.has(ModelRule::RedrawnGenerators);
             for item in drawn {
                 if !(redraws_all && matches!(item, ScheduledEvent::Generator(_))) {
                     self.reschedule(now, item);
@@ -101,7 +102,7 @@ impl FaultInjector<'_> {
             return;
         };
         let scheduled = &self.plan.faults.schedule[trigger];
-        let is_exact = self.rules.redraws_all_generators();
+        let is_exact = self.plan.has(ModelRule::RedrawnGenerators);
         let stream = self.random.stream(&scheduled.name);
         let at = match (&scheduled.trigger, item) {
             (

@@ -16,6 +16,7 @@ use super::probe::SiteFault;
 use super::queue::ScheduledEvent;
 use super::storm::log_uniform_over;
 use super::{FaultInjector, is_crash};
+use crate::plan::ModelRule;
 use crate::scenario::vocab::{ClockKind, DiskKind, FaultKind, NetworkKind, NodeKind, ProcessKind};
 
 /// The source of a sequence's faults, and the name of its stream.
@@ -94,7 +95,8 @@ impl FaultInjector<'_> {
                 .iter()
                 .any(|kind| *kind == PARTITION || is_crash(*kind))
             && self.sequence_style().replaces_outages
-            && (self.control.now < self.sequence_due || !self.rules.limits_idle_sequences())
+            && (self.control.now < self.sequence_due
+                || !self.plan.has(ModelRule::IdleSequenceLimit))
     }
 
     /// Abandons the current sequence, and schedules a new one if the tape enables them.
@@ -248,7 +250,7 @@ impl FaultInjector<'_> {
         let chosen = faults.get(self.random.stream(SEQUENCE).below(faults.len() as u64) as usize);
         if let Some(mut fault) = chosen.and_then(|fault| self.draw_site_fault(SEQUENCE, *fault)) {
             let state = self.random.stream(SEQUENCE).any();
-            self.rules.set_crash_state(&mut fault, event, state);
+            self.set_crash_state(&mut fault, event, state);
             self.try_start(at, &fault);
         }
     }

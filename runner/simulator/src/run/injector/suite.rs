@@ -10,6 +10,7 @@ use super::FaultInjector;
 use super::queue::ScheduledEvent;
 use crate::outcome::Verdict;
 use crate::outcome::time::human_duration;
+use crate::plan::ModelRule;
 use crate::plan::model::ReadinessProbe;
 use crate::plan::suite::{HEALTH_LIMIT_NS, SuiteRole};
 use crate::property::CheckResult;
@@ -168,7 +169,7 @@ impl FaultInjector<'_> {
     /// Starts to wait for healthy services, at the start of the quiet period.
     pub(super) fn await_health(&mut self, at: u64) {
         let plan = self.plan;
-        self.suite.holds_last_step = self.rules.inspects_healed_nodes()
+        self.suite.holds_last_step = self.plan.has(ModelRule::RecoveryChecks)
             && self.last_fault.is_some()
             && plan.guests.values().any(|guest| guest.tests.is_some())
             && plan

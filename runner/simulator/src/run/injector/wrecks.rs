@@ -7,6 +7,7 @@ use regex::Regex;
 
 use super::control::NodeControl;
 use crate::outcome::{PropertyKind, Verdict};
+use crate::plan::ModelRule;
 use crate::plan::model::GuestSource;
 use crate::plan::property::PropertyCheck;
 use crate::plan::workload::RecoveryGoal;
@@ -21,7 +22,7 @@ static DAMAGE: LazyLock<Regex> = LazyLock::new(|| {
 
 impl NodeControl<'_> {
     pub(in crate::run) fn watch_for_wreck(&mut self, node: usize, line: &str) {
-        let is_watched = self.rules.inspects_healed_nodes();
+        let is_watched = self.plan.has(ModelRule::RecoveryChecks);
         let status = self.nodes.get_mut(node);
         status.is_wrecked |= is_watched && status.has_damaged_disk && DAMAGE.is_match(line);
     }

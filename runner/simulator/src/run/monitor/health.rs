@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use chaosrun_protocol::setup::PORTS_EVENT;
 use serde::Deserialize;
 
+use crate::plan::ModelRule;
 use crate::plan::Plan;
 use crate::property::ServicesChecker;
 use crate::property::checker::Checker;
@@ -30,7 +31,8 @@ struct NodePorts {
 impl HealthMonitor {
     /// Returns `None` if nothing in the plan waits for health.
     pub fn new(plan: &Plan) -> Option<Self> {
-        let has_tests = plan.model >= 3 && plan.guests.values().any(|guest| guest.tests.is_some());
+        let has_tests = plan.has(ModelRule::RecoveryChecks)
+            && plan.guests.values().any(|guest| guest.tests.is_some());
         (has_tests || plan.has_checks()).then(|| Self {
             services: ServicesChecker::new("", plan),
             ports: BTreeMap::new(),

@@ -7,6 +7,7 @@ mod request;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use chaosrun_model::ModelRule;
 use chaosrun_x86::CpuMemory;
 use serde::{Deserialize, Serialize};
 
@@ -43,7 +44,7 @@ const CONFIG_SIZE: usize = 60;
 /// The transport of a device for `disk`, after reset.
 pub(super) fn transport(disk: &VirtualDisk, model: MachineModel) -> MmioTransport {
     let mut features = FEATURE_SEGMENTS_MAX | FEATURE_BLOCK_SIZE;
-    if model.limits_block_segments() {
+    if model.has(ModelRule::BlockSegmentLimit) {
         features |= FEATURE_SIZE_MAX;
     }
     if disk.read_only() {

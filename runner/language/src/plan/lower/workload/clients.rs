@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::plan::compat;
+use crate::plan::ModelRule;
 use crate::plan::lower::{Lowerer, clip};
 use crate::plan::workload::{HttpTemplate, WorkloadClient, WorkloadGenerator};
 use crate::scenario::block::ScenarioBlock;
@@ -170,13 +170,8 @@ impl Lowerer<'_> {
                     let what = format!("{} option", client.name());
                     self.report_undefined(&what, &name.value, name.span, &names, None);
                 }
-                Some(&WAIT_AOF) if !self.has_third_model() => {
-                    let diag =
-                        Diag::error(codes::CONFLICTING_KEYS, "machine model 2 has no `wait-aof`");
-                    self.push(
-                        diag.label(name.span, "needs model 3 or later")
-                            .help("remove `model 2`"),
-                    );
+                Some(&WAIT_AOF) if !self.has(ModelRule::Maintenance) => {
+                    self.require(ModelRule::Maintenance, &name.value, name.span);
                 }
                 Some((_, _, allowed)) if !allowed.is_empty() && !allowed.contains(&&*value) => {
                     let title = format!("the option `{}` can't be `{}`", name.value, clip(&value));
@@ -237,13 +232,12 @@ impl Lowerer<'_> {
             error,
             ..
         } = &template;
-        if !error.is_empty() && !compat::has_second_workload_program(self.model) {
-            let diag = Diag::error(
-                codes::CONFLICTING_KEYS,
-                "machine model 2 has no `request error=`",
+        if !error.is_empty() {
+            self.require(
+                ModelRule::StricterWorkloads,
+                "request error=",
+                request.span_of("error"),
             );
-            let diag = diag.label(request.span_of("error"), "needs model 3 or later");
-            self.push(diag.help("remove `model 2`"));
         }
         let is_word = !method.is_empty() && method.bytes().all(|byte| byte.is_ascii_uppercase());
         for (key, is_valid, rule, example) in [

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use super::enums::{choice, variant};
 use super::{Lowerer, clip, guest};
-use crate::plan::compat;
+use crate::plan::ModelRule;
 use crate::plan::history::HistoryCheck;
 use crate::plan::model::{EventRate, GuestSource, NodeSpec};
 use crate::plan::property::{ConsistencyLevel, PropertyCheck, PropertySpec};
@@ -153,12 +153,7 @@ impl Lowerer<'_> {
         body: &ScenarioBlock,
         block: &'a ScenarioBlock,
     ) -> Option<PendingWorkload<'a>> {
-        if compat::is_first_model(&self.model) {
-            let diag = Diag::error(codes::CONFLICTING_KEYS, "machine model 1 has no workloads")
-                .label(block.span, "needs model 2 or later");
-            self.push(diag.help("remove `model 1`"));
-            return None;
-        }
+        self.require(ModelRule::Workloads, "workload", block.span)?;
         let client = self.workload_client(block)?;
         let generator = self.workload_generator(block, client)?;
         let is_sql = matches!(client, WorkloadClient::Postgres | WorkloadClient::Mysql);
@@ -346,7 +341,7 @@ impl Lowerer<'_> {
         let mut defaults = HistoryCheck::new(spec.generator.model());
         defaults.level = matches!(spec.generator, ListAppend | RwRegister)
             .then(|| default_level(spec, self.model));
-        if compat::has_second_workload_program(self.model) {
+        if self.has(ModelRule::StricterWorkloads) {
             defaults.opening_balance =
                 (spec.generator == Bank).then_some(spec.balance.cast_signed());
             defaults.min_lease_ns = (spec.generator == Lock).then_some(MIN_LEASE_NS);
@@ -390,7 +385,7 @@ fn default_level(spec: &WorkloadSpec, model: u32) -> ConsistencyLevel {
     match (spec.isolation, spec.client) {
         // InnoDB's writes see rows that were committed after the transaction's snapshot.
         (Some(ConsistencyLevel::RepeatableRead), WorkloadClient::Mysql)
-            if compat::has_second_workload_program(model) =>
+            if ModelRule::StricterWorkloads.applies_to(model) =>
         {
             ConsistencyLevel::ReadCommitted
         }

@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use super::placement::{adapter_guest, set, set_text};
+use crate::plan::ModelRule;
 use crate::plan::disk::ROOT;
 use crate::plan::lower::Lowerer;
 use crate::plan::model::{DiskSource, DiskSpec, NodeSpec};
@@ -158,13 +159,7 @@ impl Lowerer<'_> {
     }
 
     fn check_store_keys(&mut self, block: &ScenarioBlock, kind: &str) -> Option<()> {
-        if self.model < 3 {
-            return self.refuse_store(
-                block.span,
-                &format!("`{kind}` needs machine model 3"),
-                "remove `model`",
-            );
-        }
+        self.require(ModelRule::CrashTests, kind, block.span)?;
         let foreign: &[&str] = match kind {
             KEY_VALUE => &["setup", "run", "check"],
             _ => &["client", "command", "operations", "concurrency"],

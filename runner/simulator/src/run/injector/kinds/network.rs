@@ -4,6 +4,7 @@ use chaosrun_chance::Chance;
 use chaosrun_vmm::world::{LinkFault, LinkFaultKind, WorldCommand};
 
 use super::{DrawContext, MS};
+use crate::plan::ModelRule;
 use crate::plan::fault::{FrameFilter, NetworkAction, PartitionLayout};
 use crate::plan::model::DurationRange;
 use crate::plan::workload::SYSTEM_NODES;
@@ -181,7 +182,7 @@ impl FaultResolver<'_> {
             NetworkAction::Heal { networks } => {
                 let detail = self
                     .network_detail(networks)
-                    .filter(|_| self.rules.names_healed_network());
+                    .filter(|_| self.plan.has(ModelRule::NamedHealEvents));
                 let networks = self.index.networks(networks);
                 let effects = vec![ResolvedEffect::Network(NetworkEffect::Heal { networks })];
                 Some(PreparedFault {

@@ -4,6 +4,7 @@ use chaosrun_protocol::control::{Action as GuestAction, DAMAGE_FILE};
 use chaosrun_vmm::world::{ConnectionFault, ConnectionFaultKind, OperationCommand};
 
 use super::{DrawContext, MS};
+use crate::plan::ModelRule;
 use crate::plan::fault::{ConnectionFilter, FaultTarget, InjectableError, OperationAction};
 use crate::run::injector::FaultInjector;
 use crate::run::injector::control::NodeControl;
@@ -250,8 +251,8 @@ impl FaultInjector<'_> {
             return false;
         };
         let (node, disk) = (event.node, super::super::mounted_disk(self.plan, event));
-        let drops =
-            self.plan.model >= 3 && disk.is_some_and(|disk| !disk.options.contains("data=journal"));
+        let drops = self.plan.has(ModelRule::LossyFailedSyncs)
+            && disk.is_some_and(|disk| !disk.options.contains("data=journal"));
         self.control.nodes.get_mut(node).has_suspect_disk |= drops;
         drops
     }

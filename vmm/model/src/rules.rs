@@ -1,0 +1,177 @@
+//! The table of rules. The comments are also the list in docs/COMPATIBILITY.md, so their links are
+//! relative to that page.
+
+macro_rules! rules {
+    ($(model $model:literal { $($(#[doc = $line:literal])+ $rule:ident,)* })*) => {
+        /// A behavior that one machine model introduced, and that all later ones have.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        #[non_exhaustive]
+        pub enum ModelRule {
+            $($($(#[doc = $line])+ $rule,)*)*
+        }
+
+        impl ModelRule {
+            /// Every rule with its description, oldest first.
+            pub const ALL: &[(Self, &str)] = &[$($((Self::$rule, concat!($($line),+)),)*)*];
+
+            /// The model that introduced the rule.
+            #[inline]
+            #[must_use]
+            pub const fn since(self) -> u32 {
+                match self {
+                    $($(Self::$rule => $model,)*)*
+                }
+            }
+        }
+    };
+}
+
+rules! {
+    model 2 {
+        /// The state hash covers the model's number.
+        NumberedStateHash,
+        /// virtio-blk advertises its largest segment.
+        BlockSegmentLimit,
+        /// Overlapping `disk-slow` faults add up. In model 1, only the oldest applies.
+        AdditiveDiskDelays,
+        /// `interleave "races"` also stalls a vCPU that runs alone.
+        LoneVcpuStalls,
+        /// Many faults can wait for a `gap` at once. In model 1, more than about ten stall the run.
+        BoundedGapRetries,
+        /// Traps and skipped faults do not change the IDs of requests to init.
+        SeparateHostIds,
+        /// Kernels are reseeded when the run's seed replaces `ready seed`.
+        KernelReseeding,
+        /// A file that is executable on the host is executable in the guest.
+        ExecutableFiles,
+        /// Scripts lose CRLF line ends and a byte order mark, and TOML's multi-line strings lose CRLF.
+        NormalizedLineEnds,
+        /// Faults wait for `first_` commands, and `finally_` is skipped after a killed driver. A test waits
+        /// until every guest has listed its commands.
+        ProtectedTestCommands,
+        /// `chaosrun-guest` is a separate program, not a link to init.
+        SeparateGuestTool,
+        /// Images run as [containers](COMPOSE.md#images), with shared volumes, a start order, upgrades and
+        /// [Antithesis's library](SDK.md#antithesis). In model 1, an image is only a root file system.
+        Containers,
+        /// There are [faults at system calls](CALLS.md) and on connections, crash states, `vary`, and the
+        /// sequences and probes of searches.
+        AimedFaults,
+        /// There are [workloads](WORKLOADS.md).
+        Workloads,
+    }
+    model 3 {
+        /// Every `random` block keeps its rate after a fork or `ready seed`. In older models, one whose first
+        /// fault falls after its window injects nothing, and forks lower the rate of the others.
+        RedrawnGenerators,
+        /// The scenario's own outages return while sequences find no system call.
+        IdleSequenceLimit,
+        /// Sequences in a varied environment always get a slow network.
+        SlowSequenceLinks,
+        /// The event of a `heal` names its network.
+        NamedHealEvents,
+        /// The default quiet period lasts 10 seconds, even if that extends the run.
+        ExtendedQuietPeriod,
+        /// Health checks are repeated during [recovery](VERDICTS.md#recovery), and a node with an unusable
+        /// file system is rebooted. `eventually_` and `finally_` commands wait for healthy services.
+        RecoveryChecks,
+        /// Probes and sequences try scattered [crash states](design/search.md#crash-states).
+        ScatteredCrashStates,
+        /// The probes of a call on a file begin with the likeliest fault.
+        LikeliestProbeFirst,
+        /// Probes and sequences restart a lone node at once.
+        InstantLoneRestart,
+        /// A `fork` can start the quiet period early, or leave out disruptions.
+        ShortAndCalmForks,
+        /// A fault can follow an `edge` of a program.
+        EdgeTriggers,
+        /// A `start` block can crash a node's first start, or add vCPUs.
+        StartChanges,
+        /// The [calls](CALLS.md#calls) `read`, `create`, `openat2`, `execveat`, `copy_file_range`, `splice`,
+        /// `link` and `rmdir`, the flags of `pwritev2` and the file of an `msync` are traced. Only a trigger
+        /// can fail an unlock.
+        MoreTracedCalls,
+        /// Call sites ignore the random parts of file names, and not only words with digits.
+        FileRoles,
+        /// `random` and searches never choose `EINTR`.
+        NoRandomInterruptions,
+        /// A [failed sync](CALLS.md#errors) drops its pages.
+        LossyFailedSyncs,
+        /// There are short writes, `holes`, `write-back`, and a disk's `options` and `sector-size`.
+        StorageOptions,
+        /// There are [crash tests](CRASH-TEST.md), and findings show what a crash lost.
+        CrashTests,
+        /// There are [actions and settings](WORKLOADS.md#actions), and `wait-aof`.
+        Maintenance,
+        /// The checks of `cas-register`, `bank` and `lock`, a request's `error`, and the level of MySQL's
+        /// `repeatable-read` are as [documented](WORKLOADS.md).
+        StricterWorkloads,
+        /// Faults on `all` or `any` spare the machine of Maelstrom's clients.
+        SparedMaelstromClients,
+        /// Maelstrom's `lin-kv` is checked by default.
+        CheckedMaelstromHistory,
+        /// `no-panic` recognizes the message of a Rust panic hook.
+        PanicHooks,
+        /// `/text/i` is a regular expression.
+        PatternFlags,
+        /// A library gets the link with its SONAME, if its package leaves that to `ldconfig`.
+        LibraryLinks,
+        /// KVM guests have an [HPET](KVM.md#time-and-interrupts), and start with all components enabled in
+        /// XCR0.
+        KvmPlatform,
+        /// The CPUID of KVM guests hides XSAVEC, which some hosts lack, and XSAVEOPT, whose writes depend on
+        /// the host's interrupts.
+        HiddenXsaveVariants,
+        /// There are [`load` and `check`](FROM-COMPOSE.md#loads-and-checks).
+        LoadsAndChecks,
+        /// A Compose service can have replicas.
+        ServiceReplicas,
+        /// Containers can share a node, and the volumes that only they use.
+        Sidecars,
+        /// Bind mounts are mounts, not copies.
+        BindMounts,
+        /// Aliases belong to one network, `links` and `extra_hosts` apply, and a container knows only the
+        /// names on its own networks.
+        ContainerNames,
+        /// `ulimits`, `sysctls` and `shm_size` apply.
+        ContainerLimits,
+        /// An external network gets the subnet of its static addresses.
+        ImpliedSubnets,
+        /// A service starts half a second after one that it depends on.
+        StartDelay,
+        /// A stack waits for its jobs, which may exit despite their image's health check.
+        AwaitedJobs,
+        /// A stack of one node gets no network faults by default.
+        NoLoneNetworkFaults,
+        /// Only images that a node runs, and that were made for Antithesis, must signal their setup.
+        AntithesisDetection,
+    }
+}
+
+/// The changes that no code on the host asks for, each with the model that introduced it. Every released
+/// model runs its own archived init, guest tools and workload program.
+pub const GUEST_PROGRAM_CHANGES: &[(u32, &str)] = &[
+    (
+        2,
+        "Nodes have a default route, `/tmp` stays on a root disk, the guest's files in `/tmp` and `/run` \
+         are visible, and init repairs a torn ext4 superblock or journal commit.",
+    ),
+    (
+        2,
+        "init reads irregular JSON lines and a program's last output, and reports unreadable output and \
+         failed starts. Several guests of a node can have test commands.",
+    ),
+    (
+        2,
+        "Nodes with `chaosrun-guest` have the single-file SDKs, and report core dumps to `service-checks`.",
+    ),
+    (
+        2,
+        "Maelstrom's protocol, services and workloads are as [documented](SERVICES.md).",
+    ),
+    (3, "`process-kill` stops all processes before any dies."),
+    (
+        3,
+        "The workloads' clients handle demotions and errors as [documented](WORKLOADS.md).",
+    ),
+];
