@@ -99,10 +99,7 @@ impl ArtifactResolver for HostFiles {
                 blake3: known.hash,
                 size_bytes: known.bytes,
             }),
-            _ => Ok(Artifact::Recipe {
-                name: names.join(" "),
-                blake3: packages::recipe(names),
-            }),
+            _ => Ok(packages::unfetched(names)),
         }
     }
 

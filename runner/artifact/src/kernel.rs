@@ -3,10 +3,14 @@
 use std::fs;
 use std::path::PathBuf;
 
-use chaosrun_language::plan::kernel::DebianKernel;
+use chaosrun_language::plan::kernel::{DebianKernel, KernelName};
+use chaosrun_language::plan::lock::{LockSubject, ScenarioLock};
+use chaosrun_language::plan::model::{Artifact, KernelSpec};
 
+use crate::debian::exact;
 use crate::error::ArtifactError;
 use crate::source::ArtifactSource;
+use crate::store::ArtifactStore;
 use crate::{debian, tiny};
 
 /// A bootable kernel on the host.
@@ -75,6 +79,36 @@ pub fn kernel_recipe(name: &str) -> Option<String> {
     let sources = builtin_sources();
     let source = sources.iter().find(|source| source.name() == name)?;
     Some(source.recipe())
+}
+
+/// The built-in or Debian kernel that a plan names, fetched or built on a cache miss.
+pub(crate) fn planned_kernel(
+    store: &ArtifactStore,
+    spec: &KernelSpec,
+    lock: &ScenarioLock,
+) -> Result<KernelArtifact, ArtifactError> {
+    let (name, is_debian) = (spec.artifact(), spec.name == KernelName::Debian);
+    let current = match lock.get(LockSubject::Kernel(&spec.choice)) {
+        Some(locked) if is_debian => exact::fetch_locked(store, &spec.choice, locked)?,
+        _ => store.kernel(&name)?,
+    };
+    let found = match &spec.image {
+        Artifact::Recipe { blake3, .. } => {
+            (kernel_recipe(&name).as_ref() == Some(blake3)).then_some(current)
+        }
+        Artifact::Content { blake3, .. } => {
+            let is_planned = |kernel: &KernelArtifact| kernel.hash == *blake3;
+            // A stored plan may refer to the kernel that had this name before an update.
+            match Some(current)
+                .filter(is_planned)
+                .or_else(|| store.cached_kernel(&name, blake3))
+            {
+                None if is_debian => exact::find_earlier_kernel(store, &spec.choice, &is_planned)?,
+                found => found,
+            }
+        }
+    };
+    found.ok_or(ArtifactError::OtherKernel { name })
 }
 
 /// The source that a kernel name resolves to.

@@ -62,6 +62,7 @@ mod host_files;
 mod host_tools;
 pub mod initrd;
 mod kernel;
+mod lock;
 pub mod node_image;
 pub mod packages;
 mod process;
@@ -93,6 +94,7 @@ pub use store::ArtifactStore;
 /// Items for chaosrun's other crates. They can change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::debian::exact::find_earlier_kernel;
     pub use crate::guest::bundle::write_bundle;
     pub use crate::node_image::programs::{code_pages, is_executable, program_pages};
 }

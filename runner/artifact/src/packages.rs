@@ -8,23 +8,26 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-use crate::archive::{PinnedPackages, Stanza, closure, deb, relations};
+use crate::archive::{PackageCatalog, Stanza, closure, deb, locked, relations};
 use crate::cache::ProducedArtifact;
 use crate::error::ArtifactError;
 use crate::process;
 use crate::source::BuildContext;
 use crate::store::ArtifactStore;
 use crate::tree::{TreeHashDetail, hash_tree};
-use chaosrun_language::plan::entry_problem;
-use chaosrun_language::plan::kernel::suite_problem;
+use chaosrun_language::plan::lock::LockedPackages;
 use chaosrun_language::plan::model::Artifact;
 use postinst::emulate_postinst;
 
 pub(crate) mod alternatives;
 pub(crate) mod library_links;
+mod lookup;
 mod postinst;
 mod python;
+
+pub(crate) use lookup::{TreeRequest, is_intact, listed_packages, with_hash};
 
 #[doc(hidden)]
 pub use crate::compat::packages::*;
@@ -85,9 +88,6 @@ const EXCLUDE_MARK: char = '-';
 /// The prefix of the list entry that names the suite.
 const SUITE_MARK: char = '@';
 
-/// Ends the first line of a listing if all packages can be fetched from Debian again.
-const DEBIAN_MARKER: &str = " debian";
-
 /// A cached root file system of unpacked packages.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PackageRoot {
@@ -130,29 +130,7 @@ fn excluded_paths(names: &[String]) -> Vec<&'static str> {
 /// # Errors
 /// A name is malformed, or the packages cannot be fetched.
 pub fn tree(store: &ArtifactStore, names: &[String]) -> Result<PackageRoot, ArtifactError> {
-    // Verification is deferred until the tree is read: a large tree is read only once, into a root
-    // disk.
-    cached(store, names)?.map_or_else(|| obtain(store, names), Ok)
-}
-
-/// The verified tree of these packages, fetched if it is missing or damaged.
-fn obtain(store: &ArtifactStore, names: &[String]) -> Result<PackageRoot, ArtifactError> {
-    for name in names {
-        let why = match name.strip_prefix(SUITE_MARK) {
-            Some(suite) => suite_problem(suite),
-            None => entry_problem(name),
-        };
-        if let Some(why) = why {
-            return Err(ArtifactError::BadPackageName {
-                name: name.clone(),
-                why,
-            });
-        }
-    }
-    let recipe = recipe(names);
-    let make = |context: &BuildContext<'_>| fetch(&sorted(names), context);
-    let listing = store.obtain(&cache_name(&recipe), &recipe, &make)?;
-    read(store, &listing)
+    TreeRequest::unlocked(names).tree(store)
 }
 
 /// The tree of these packages, if the cache has it.
@@ -163,63 +141,14 @@ pub fn cached(
     store: &ArtifactStore,
     names: &[String],
 ) -> Result<Option<PackageRoot>, ArtifactError> {
-    let recipe = recipe(names);
-    match store.lookup(&cache_name(&recipe), &recipe)? {
-        Some(listing) => read(store, &listing).map(Some),
-        None => Ok(None),
-    }
+    TreeRequest::unlocked(names).cached(store)
 }
 
-/// The cached tree of these packages with their exact versions, if they are all Debian's.
-pub(super) fn pinned(
-    store: &ArtifactStore,
-    names: &[String],
-) -> Option<(PackageRoot, PinnedPackages)> {
-    let recipe = recipe(names);
-    let listing = store.lookup(&cache_name(&recipe), &recipe).ok()??;
-    let text = fs::read_to_string(&listing).ok()?;
-    let mut lines = text.lines();
-    lines
-        .next()
-        .filter(|first| first.ends_with(DEBIAN_MARKER))?;
-    let pinned = PinnedPackages::parse(suite(names), lines);
-    Some((read(store, &listing).ok()?, pinned))
-}
-
-/// The tree that a plan names, fetched on a cache miss. Its files are not verified.
-///
-/// # Errors
-/// The tree is not available, or differs from the one that the plan was compiled with.
-pub(super) fn wanted(
-    store: &ArtifactStore,
-    names: &[String],
-    wanted: &Artifact,
-) -> Result<PackageRoot, ArtifactError> {
-    let found = tree(store, names)?;
-    let same = match wanted {
-        Artifact::Content { blake3, .. } => *blake3 == found.hash,
-        Artifact::Recipe { blake3, .. } => *blake3 == recipe(names),
-    };
-    match same {
-        true => Ok(found),
-        false => Err(ArtifactError::Changed { path: found.path }),
-    }
-}
-
-/// The path of the tree that a plan names, verified, and fetched again if it is missing or damaged.
-///
-/// # Errors
-/// See [`wanted`]. Also fails if the tree was damaged before the cache stored its hash.
-pub(super) fn verified(
-    store: &ArtifactStore,
-    names: &[String],
-    wanted: &Artifact,
-) -> Result<PathBuf, ArtifactError> {
-    obtain(store, names)?;
-    let found = self::wanted(store, names, wanted)?;
-    match store.cache.intact_tree(&found.path).as_ref() == Some(&found.hash) {
-        true => Ok(found.path),
-        false => Err(ArtifactError::Changed { path: found.path }),
+/// How a plan identifies a tree that the cache does not have.
+pub(crate) fn unfetched(names: &[String]) -> Artifact {
+    Artifact::Recipe {
+        name: names.join(" "),
+        blake3: recipe(names),
     }
 }
 
@@ -228,32 +157,17 @@ fn suite(names: &[String]) -> Option<&str> {
     names.iter().find_map(|name| name.strip_prefix(SUITE_MARK))
 }
 
-fn cache_name(recipe: &str) -> String {
-    format!("packages-{recipe:.16}")
-}
-
 fn sorted(names: &[String]) -> Vec<String> {
     let set: BTreeSet<&String> = names.iter().collect();
     set.into_iter().cloned().collect()
 }
 
-/// Parses a tree's listing, which is its cache object. The first line has the tree's hash and size,
-/// and each further line has a package.
-fn read(store: &ArtifactStore, listing: &Path) -> Result<PackageRoot, ArtifactError> {
-    let text = fs::read_to_string(listing).map_err(ArtifactError::io("read", listing))?;
-    let mut lines = text.lines();
-    let mut first = lines.next().unwrap_or_default().split(' ');
-    let hash = first.next().unwrap_or_default().to_owned();
-    let bytes = first.next().and_then(|n| n.parse().ok()).unwrap_or(0);
-    Ok(PackageRoot {
-        path: store.tree_of_object(listing),
-        hash,
-        bytes,
-        versions: lines.map(ToOwned::to_owned).collect(),
-    })
-}
-
-fn fetch(names: &[String], context: &BuildContext<'_>) -> Result<ProducedArtifact, ArtifactError> {
+/// The packages that a list now stands for, with the catalog to download them from.
+pub(crate) fn resolve(
+    store: &ArtifactStore,
+    names: &[String],
+) -> Result<(Vec<Stanza>, Arc<PackageCatalog>), ArtifactError> {
+    let names = &sorted(names);
     let mut wanted: Vec<String> = names
         .iter()
         .filter(|name| !name.starts_with([EXCLUDE_MARK, SUITE_MARK]))
@@ -266,11 +180,44 @@ fn fetch(names: &[String], context: &BuildContext<'_>) -> Result<ProducedArtifac
     if !wanted.iter().any(|name| name.starts_with(LIBC_BIN)) {
         wanted.push(LIBC_BIN.to_owned());
     }
-    let archives = &context.store.archives;
-    let (all, catalog) = archives.find(suite(names), |catalog| closure(catalog, &wanted))?;
-    let stanzas = runtime_closure(&wanted, names, all);
-    let into = context.scratch.join("packages");
-    let downloaded = catalog.download(&stanzas, &into, context.progress)?;
+    let (all, catalog) = store
+        .archives
+        .find(suite(names), |catalog| closure(catalog, &wanted))?;
+    Ok((runtime_closure(&wanted, names, all), catalog))
+}
+
+/// Downloads the packages of a list. Returns the files, their versions, and whether they are Debian's.
+fn download(
+    names: &[String],
+    lock: Option<&LockedPackages>,
+    context: &BuildContext<'_>,
+) -> Result<(Vec<PathBuf>, LockedPackages, bool), ArtifactError> {
+    if let Some(lock) = lock {
+        return Ok((
+            locked::download(lock, suite(names), context)?,
+            lock.clone(),
+            true,
+        ));
+    }
+    let (stanzas, catalog) = resolve(context.store, names)?;
+    let files = catalog.download(
+        &stanzas,
+        &context.scratch.join("packages"),
+        context.progress,
+    )?;
+    let packages = locked::of_stanzas(&stanzas);
+    if catalog.is_debian {
+        locked::remember(context.store, &packages)?;
+    }
+    Ok((files, packages, catalog.is_debian))
+}
+
+fn fetch(
+    names: &[String],
+    lock: Option<&LockedPackages>,
+    context: &BuildContext<'_>,
+) -> Result<ProducedArtifact, ArtifactError> {
+    let (downloaded, packages, is_debian) = download(names, lock, context)?;
     let root = context.scratch.join("root");
     let step = context.progress.spinner("unpacking");
     let mut offers = Vec::new();
@@ -293,10 +240,10 @@ fn fetch(names: &[String], context: &BuildContext<'_>) -> Result<ProducedArtifac
         hash_tree(&root, TreeHashDetail::FileSystem, &|_| true).map_err(|problem| {
             ArtifactError::io("read", &root)(io::Error::other(problem.to_string()))
         })?;
-    let origin = if catalog.is_debian { DEBIAN_MARKER } else { "" };
+    let origin = if is_debian { lookup::DEBIAN_MARKER } else { "" };
     let mut listing = format!("{hash} {bytes}{origin}\n");
-    for stanza in &stanzas {
-        listing += &format!("{} {}\n", stanza.package, stanza.version);
+    for (name, version) in &packages.versions {
+        listing += &format!("{name} {version}\n");
     }
     let file = context.scratch.join("listing");
     fs::write(&file, listing).map_err(ArtifactError::io("write", &file))?;

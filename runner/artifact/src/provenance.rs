@@ -6,10 +6,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use crate::archive::locked;
 use crate::debian::{self, layout};
 use crate::error::ArtifactError;
 use crate::node_image::ImageBuilder;
-use crate::packages;
+use crate::packages::{self, TreeRequest};
 use crate::store::ArtifactStore;
 use chaosrun_language::plan::kernel::KernelName;
 use chaosrun_language::plan::model::{GuestSource, KernelSpec};
@@ -68,8 +69,8 @@ impl Provenance {
         for guest in plan.guests.values() {
             if let GuestSource::Packages { packages, tree } = &guest.program
                 && found.trees.iter().all(|known| known.names != *packages)
-                && let Some((cached, pinned)) = packages::pinned(store, packages)
-                && cached.hash == tree.hash()
+                && let Some(cached) = packages::with_hash(store, tree.hash())
+                && let Some(pinned) = packages::listed_packages(&cached, packages)
             {
                 found.trees.push(PackageTree {
                     names: packages.clone(),
@@ -103,12 +104,10 @@ pub fn programs(
 
 fn kernel_packages(store: &ArtifactStore, kernel: &KernelSpec) -> Option<PinnedPackages> {
     let cached = store.cached_kernel(&kernel.artifact(), kernel.image.hash());
-    let tree = cached
-        .filter(|_| kernel.name != KernelName::File)?
-        .modules?;
-    let listing = fs::read_to_string(tree.join(debian::PACKAGES)).ok()?;
-    let suite = kernel.choice.suite.as_deref();
-    Some(PinnedPackages::parse(suite, listing.lines()))
+    debian::listed_packages(
+        &cached.filter(|_| kernel.name != KernelName::File)?,
+        &kernel.choice,
+    )
 }
 
 /// The kernel with this hash: from the cache, or else from its packages.
@@ -131,9 +130,14 @@ pub fn cached_tree(
     names: &[String],
     pinned: &PinnedPackages,
 ) -> Option<PathBuf> {
-    let (cached, now) = packages::pinned(store, names)?;
-    let is_intact = || store.cache.intact_tree(&cached.path).as_ref() == Some(&cached.hash);
-    (now == *pinned && is_intact()).then_some(cached.path)
+    let lock = locked::remembered(store, &pinned.versions);
+    let request = TreeRequest {
+        names,
+        locked: lock.as_ref(),
+    };
+    let cached = request.cached(store).ok()??;
+    let is_same = packages::listed_packages(&cached, names)? == *pinned;
+    (is_same && packages::is_intact(store, &cached)).then_some(cached.path)
 }
 
 /// The files of a tree that are as Debian ships them, by their path with a merged `/usr`. Links are not

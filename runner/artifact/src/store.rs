@@ -21,7 +21,7 @@ pub struct ArtifactStore {
     pub(crate) cache: ArtifactCache,
     pub(crate) archives: CatalogSet,
     sources: Vec<Box<dyn ArtifactSource>>,
-    progress: ArtifactProgress,
+    pub(crate) progress: ArtifactProgress,
     /// Whether the build steps and cargo builds of plans may run.
     commands: bool,
 }
@@ -109,8 +109,22 @@ impl ArtifactStore {
         };
         let source = named.source();
         let (name, recipe) = (source.name(), source.recipe());
-        let entry = self.entry(name, &recipe, &|context| source.produce(context))?;
-        Ok(self.kernel_of(entry))
+        self.obtain_kernel(name, &recipe, &|context| source.produce(context))
+    }
+
+    /// Like [`Self::obtain`], for a kernel.
+    pub(crate) fn obtain_kernel(
+        &self,
+        name: &str,
+        recipe: &str,
+        make: &dyn Fn(&BuildContext<'_>) -> Result<ProducedArtifact, ArtifactError>,
+    ) -> Result<KernelArtifact, ArtifactError> {
+        Ok(self.kernel_of(self.entry(name, recipe, make)?))
+    }
+
+    /// The kernel that is cached under `name`. Its modules are not verified.
+    pub(crate) fn lookup_kernel(&self, name: &str) -> Option<KernelArtifact> {
+        Some(self.kernel_of(self.cache.entry(name).ok()??))
     }
 
     /// The kernel with this hash, if the cache has it with intact modules. `name` may since have

@@ -24,6 +24,7 @@ use crate::FuzzTarget;
 pub const TARGETS: &[FuzzTarget] = &[
     KDL,
     TOML,
+    LOCK,
     COMPOSE,
     HISTORY,
     SDK_LINES,
@@ -60,6 +61,15 @@ pub const TOML: FuzzTarget = FuzzTarget {
     seeds: text::toml_seeds,
     max_len: 8192,
     test_runs: 200,
+};
+
+/// The locks of scenarios.
+pub const LOCK: FuzzTarget = FuzzTarget {
+    name: "lock",
+    run: |input| drop(text::lock(input)),
+    seeds: text::lock_seeds,
+    max_len: 4096,
+    test_runs: 1000,
 };
 
 /// Compose files with their overrides and variables, compiled.

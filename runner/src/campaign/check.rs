@@ -1,5 +1,6 @@
 //! Compilation of scenario files into plans, with all of their errors and warnings.
 
+pub(crate) mod lock;
 mod memoized;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -67,6 +68,8 @@ pub(crate) struct CheckOptions {
     pub model: u32,
     /// Report host commands and reads outside the scenario's directory as errors.
     pub no_build: bool,
+    /// Compile as if the scenario had no lock.
+    pub ignores_lock: bool,
 }
 
 /// Compiles scenario files. A fragment that was found in a directory is not an error. It gets a warning if
@@ -98,6 +101,7 @@ fn check(file: &ScenarioFile, options: CheckOptions) -> CheckedFile {
         presence_only,
         model,
         no_build,
+        ignores_lock,
     } = options;
     let mut loaded = scenario::load_with_model(&file.path, file.in_directory, no_build, model);
     let files = MemoizedFiles::new(HostFiles {
@@ -111,6 +115,13 @@ fn check(file: &ScenarioFile, options: CheckOptions) -> CheckedFile {
     let compile =
         |scenario| compile_with_model(scenario, &loaded.sources, &files, &mut loaded.diags, model);
     let mut plans: Vec<CompiledPlan> = loaded.scenarios.iter().map(compile).collect();
+    if !ignores_lock
+        && !loaded.diags.has_errors()
+        && !plans.is_empty()
+        && let Err(diag) = lock::apply(&loaded.sources, &mut plans, options)
+    {
+        loaded.diags.push(*diag);
+    }
     if loaded.diags.has_errors() {
         plans.clear();
     }

@@ -149,6 +149,7 @@ fn locate(recording: &Recording, no_build: bool) -> Option<PathBuf> {
             presence_only: true,
             model: NEWEST_MODEL,
             no_build,
+            ignores_lock: true,
         };
         let mut plans = check_files(&found, options)
             .into_iter()

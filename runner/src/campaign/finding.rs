@@ -24,6 +24,7 @@ use crate::outcome::model::{ErrorCause, RunReport, ToolError};
 use crate::outcome::signature::FailureSignature;
 use crate::outcome::text::short_line;
 use crate::plan::Plan;
+use crate::plan::lock::ScenarioLock;
 use crate::plan::model::{ForkSpec, RedrawSpec};
 use crate::property::ReachabilityTally;
 
@@ -127,6 +128,15 @@ impl FindingCandidate<'_> {
             writing(file, || ExportKind::Scenario.write(file, text.as_bytes()))
                 .classify(ErrorClass::Host)?;
             (self.sweep.campaign).note(&format!("saved the scenario as {}", file.display()));
+            if !keep.lock.is_empty() {
+                let (path, text) = (ScenarioLock::path_for(file), keep.lock.to_string());
+                writing(&path, || ExportKind::Report.write(&path, text.as_bytes()))
+                    .classify(ErrorClass::Host)?;
+                self.sweep.campaign.note(&format!(
+                    "locked its kernel and packages in {}",
+                    path.display()
+                ));
+            }
         }
         let dir = dirs.create(self.number).classify(ErrorClass::Host)?;
         // If minimizing was skipped or interrupted this time, an earlier result may be better.

@@ -60,7 +60,8 @@ enum MissingInput {
     #[error("`{0}` has changed since the run")]
     Changed(String),
     #[error(
-        "the kernel `{0}` has been updated since the run, and the cache no longer has the old one"
+        "the kernel `{0}` has been updated since the run, and neither the cache nor \
+         Debian's archives have the old one"
     )]
     Kernel(String),
     #[error(transparent)]

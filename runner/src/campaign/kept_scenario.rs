@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use kdl::{KdlDocument, KdlNode};
 
 use crate::explore::reproducer::relocate;
+use crate::plan::lock::ScenarioLock;
 
 /// The last line of a finding's header.
 pub(super) const FINDING_HINT: &str =
@@ -23,6 +24,8 @@ pub(super) struct KeptScenario<'a> {
     pub original: &'a Path,
     /// The path and text of that scenario and of the files that it includes.
     pub sources: &'a [(PathBuf, &'a str)],
+    /// The versions of the recorded kernels and packages. It is empty if there are none to write.
+    pub lock: &'a ScenarioLock,
 }
 
 impl KeptScenario<'_> {

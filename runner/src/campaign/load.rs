@@ -108,6 +108,7 @@ impl Campaign {
             presence_only: false,
             model,
             no_build,
+            ignores_lock: false,
         };
         let (mut all, mut errors) = (Vec::new(), None);
         for checked in check_files(&files::find(paths, no_build)?, options) {

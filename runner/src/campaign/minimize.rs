@@ -4,6 +4,7 @@ mod passes;
 
 use std::path::{Path, PathBuf};
 
+use chaosrun_artifact::internal::lock_as_run;
 use miette::Diagnostic;
 use thiserror::Error;
 
@@ -25,6 +26,7 @@ use super::sweep::Sweep;
 use crate::outcome::model::RunReport;
 use crate::outcome::signature::FailureSignature;
 use crate::plan::PlanOrigins;
+use crate::plan::lock::{LockSubject, ScenarioLock};
 use crate::recording::{Recording, resolve_path};
 
 /// Options of [`Campaign::minimize`].
@@ -33,7 +35,8 @@ use crate::recording::{Recording, resolve_path};
 pub struct MinimizeOptions {
     /// The property to minimize. By default, every property that failed in the recording.
     pub property: Option<String>,
-    /// A new file that also receives the first finding's scenario, for use as a regression test.
+    /// A new file that also receives the first finding's scenario, for use as a regression test. The
+    /// versions of its Debian kernels and packages go into a lock beside it.
     pub keep: Option<PathBuf>,
 }
 
@@ -131,9 +134,10 @@ impl Campaign {
         recompile::locate(self, &mut scenario, &recording.folder, out_dir.path())?;
         let mut images = self.images(&scenario)?;
         images.prepare_node_removal(self, &scenario);
-        if let Some(dir) = minimize.keep.as_deref().and_then(Path::parent) {
-            writing(dir, || std::fs::create_dir_all(dir)).classify(ErrorClass::Host)?;
-        }
+        let lock = match &minimize.keep {
+            Some(file) => self.prepare_keep(file, &recording)?,
+            None => ScenarioLock::default(),
+        };
         let mut policy = self.policy_for([scenario.plan()]);
         policy.writable.push(out.clone());
         self.confine(policy)?;
@@ -157,12 +161,43 @@ impl Campaign {
             file,
             original: &original,
             sources: &sources,
+            lock: &lock,
         });
         let reports = minimize_all(&sweep, &dirs, &properties, (seed, keep))?;
         let unwritten = out_dir
             .write_documents(&reports, &|name| scenario.source_text(name))
             .err();
         Ok(RunResults::new(reports, vec![out], unwritten))
+    }
+
+    /// Does the part of `--keep` that the sandbox would forbid, and returns the lock for `file`.
+    fn prepare_keep(
+        &self,
+        file: &Path,
+        recording: &Recording,
+    ) -> Result<ScenarioLock, CampaignError> {
+        let dir = file.parent().unwrap_or(file);
+        writing(dir, || std::fs::create_dir_all(dir)).classify(ErrorClass::Host)?;
+        // The lock of a deleted scenario with this name would apply to the new one.
+        let leftover = ScenarioLock::path_for(file);
+        if leftover.is_file() {
+            writing(&leftover, || std::fs::remove_file(&leftover)).classify(ErrorClass::Host)?;
+        }
+        let (store, mut lock) = (self.store()?, ScenarioLock::default());
+        for (subject, artifact) in LockSubject::all_of(&recording.plan) {
+            let recorded = recording.pinned_packages(subject, artifact);
+            match lock_as_run(&store, (subject, artifact), recorded) {
+                Ok(packages) => lock.insert(subject, packages),
+                Err(error) => {
+                    self.note(&format!(
+                        "{} gets no lock, so it will change with Debian's updates: {error}",
+                        file.display()
+                    ));
+                    return Ok(ScenarioLock::default());
+                }
+            }
+        }
+        Ok(lock)
     }
 
     /// The scenario of a recording, with its recorded text and images.

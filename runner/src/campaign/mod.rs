@@ -28,6 +28,7 @@ mod coverage;
 mod crash_evidence;
 mod current;
 mod debugger;
+mod earlier_kernel;
 mod edited_scenario;
 mod edits;
 pub(crate) mod error;

@@ -52,6 +52,7 @@ pub(super) fn compile_derived(
         node.workloads.clone_from(&own.workloads);
     }
     compiled.origins.files.clone_from(&original.origins.files);
+    compiled.origins.lock.clone_from(&original.origins.lock);
     Some(compiled)
 }
 

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use miette::Diagnostic;
 use thiserror::Error;
 
+use super::earlier_kernel::with_earlier_kernels;
 use super::error::Classify;
 use super::inputs::check_recorded_images;
 use super::output::{RECORDING_FILE, START_FILE};
@@ -19,9 +20,10 @@ use super::{
     Campaign, CampaignError, ErrorClass, RunOptions, RunResults, SeedChoice, SelectedScenario,
     recompile, snapshot,
 };
+use crate::artifact::ArtifactError;
 use crate::explore::checkpoint::{CheckpointError, FILE_NAME, SearchCheckpoint, plan_hash};
 use crate::filter::FilterSubject;
-use crate::recording::{self, resolve_path};
+use crate::recording::{self, Recording, resolve_path};
 use crate::scenario::vocab::NEWEST_MODEL;
 
 /// New limits for a resumed search. `None` keeps the limit that the search had.
@@ -51,15 +53,28 @@ enum ResumeError {
         dir: PathBuf,
         source: CheckpointError,
     },
-    #[error("`{scenario}` in `{file}` has changed since the search began")]
+    #[error(
+        "`{scenario}` in `{file}`, or a program or package that it uses, has changed since the search began"
+    )]
     #[diagnostic(
         code(chaosrun::resume::other_scenario),
         help(
-            "this search has no `{START_FILE}`, so it needs the original scenario, programs and kernel. Its \
-             findings are untouched, and `chaosrun check-fix` checks each against the current build"
+            "this search has no `{START_FILE}`, so it needs the original scenario, programs and packages. \
+             Its findings are untouched, and `chaosrun check-fix` checks each against the current build"
         )
     )]
     ScenarioChanged { scenario: String, file: String },
+    #[error(
+        "the search began with another plan, and the earlier kernels that could explain this cannot be \
+         fetched"
+    )]
+    #[diagnostic(
+        code(chaosrun::resume::other_scenario),
+        help(
+            "if the scenario and its programs are unchanged, try again when Debian's archives can be reached"
+        )
+    )]
+    KernelUnknown { source: ArtifactError },
     #[error("a resumed search keeps its seed and its output directory")]
     #[diagnostic(
         code(chaosrun::resume::begun),
@@ -162,32 +177,45 @@ impl Campaign {
         // The checkpoint names the scenario, and neither is trusted.
         let store = self.store_for_stored_plans()?;
         let file = resolve_path(&checkpoint.folder, &checkpoint.file);
-        let mut found = None;
+        let entries = fs::read_dir(dir.join("findings"))
+            .into_iter()
+            .flatten()
+            .flatten();
+        let findings: Vec<(PathBuf, Recording)> = entries
+            .filter_map(|entry| {
+                Some((
+                    entry.path(),
+                    recording::read(&entry.path().join(RECORDING_FILE)).ok()?,
+                ))
+            })
+            .collect();
+        let is_same = |one: &&SelectedScenario| plan_hash(one.plan()) == checkpoint.plan;
+        let mut all = Vec::new();
         // The checkpoint has only the plan's hash, which covers the machine model.
         for model in 1..=NEWEST_MODEL {
-            let all = self.load_with(std::slice::from_ref(&file), model, Some(&store), seeds)?;
+            all.extend(self.load_with(std::slice::from_ref(&file), model, Some(&store), seeds)?);
             if all.is_empty() {
                 return Err(self.filtered_out());
             }
-            found = all
-                .into_iter()
-                .find(|one| plan_hash(&one.compiled.plan) == checkpoint.plan);
-            if found.is_some() {
+            if all.iter().any(|one| is_same(&one)) {
                 break;
             }
         }
-        let scenario = found.ok_or_else(|| scenario_changed(checkpoint))?;
+        let scenario = match all.iter().find(is_same) {
+            Some(same) => same.clone(),
+            None => {
+                let plans = Vec::from_iter(findings.iter().map(|(_, finding)| &finding.plan));
+                with_earlier_kernels(&store, &all, &plans, &checkpoint.plan)
+                    .map_err(|source| ResumeError::KernelUnknown { source })
+                    .classify(ErrorClass::Host)?
+                    .ok_or_else(|| scenario_changed(checkpoint))?
+            }
+        };
         // The plan does not cover init. With another init, the findings would not reproduce and be replaced.
         let images = self.images_in(&store, &scenario)?;
-        for entry in fs::read_dir(dir.join("findings"))
-            .into_iter()
-            .flatten()
-            .flatten()
-        {
-            if let Ok(finding) = recording::read(&entry.path().join(RECORDING_FILE))
-                && finding.images.len() == images.len()
-            {
-                check_recorded_images(&entry.path(), &finding, &images)?;
+        for (path, finding) in &findings {
+            if finding.images.len() == images.len() {
+                check_recorded_images(path, finding, &images)?;
             }
         }
         Ok(scenario)

@@ -58,6 +58,7 @@ pub(super) fn check_all(files: &[ScenarioFile], presence_only: bool) -> Vec<Chec
             presence_only,
             model: NEWEST_MODEL,
             no_build: no_build(),
+            ignores_lock: false,
         },
     )
 }

@@ -9,6 +9,7 @@ use super::run::CommonRunArgs;
 use super::{Exit, Failure, units};
 use crate::campaign::MinimizeOptions;
 use crate::export::ExportKind;
+use crate::plan::lock::ScenarioLock;
 
 /// Reduce a recorded failure to the faults that it needs.
 ///
@@ -22,7 +23,8 @@ pub(super) struct MinimizeArgs {
     property: Option<String>,
     /// Also write the scenario to this new file, to keep as a regression test.
     ///
-    /// If several properties failed, it is the scenario of the first.
+    /// FILE.lock gets the versions of its Debian kernel and packages. If several properties failed, it is
+    /// the scenario of the first.
     #[arg(long, value_name = "FILE")]
     keep: Option<PathBuf>,
     /// Minimize for at most this much host time, such as `10m`, and keep the smallest result so far.
@@ -38,9 +40,10 @@ impl MinimizeArgs {
             property: self.property,
             keep: self.keep,
         };
-        let campaign = self
-            .options
-            .campaign_exporting(ExportKind::Scenario.file(minimize.keep.as_ref()));
+        let mut exports = ExportKind::Scenario.file(minimize.keep.as_ref());
+        let lock = minimize.keep.as_deref().map(ScenarioLock::path_for);
+        exports.extend(ExportKind::Report.file(lock.as_ref()));
+        let campaign = self.options.campaign_exporting(exports);
         let mut options = self.options.run_options();
         options.time_budget = self.time_budget.map(Duration::from_nanos);
         let results = campaign.minimize(&self.recording, &minimize, &options)?;

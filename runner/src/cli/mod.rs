@@ -41,6 +41,7 @@ mod history;
 mod import;
 mod interrupt;
 mod list;
+mod lock;
 mod logging;
 mod man;
 mod merge;
@@ -116,6 +117,7 @@ enum CliCommand {
     CheckFix(check_fix::CheckFixArgs),
     Plan(plan::PlanArgs),
     Fmt(fmt::FmtArgs),
+    Lock(lock::LockArgs),
     Explain(explain::ExplainArgs),
     List(list::ListArgs),
     Schema(schema::SchemaArgs),
@@ -165,6 +167,7 @@ impl CliCommand {
             Self::CheckFix(args) => args.run(),
             Self::Plan(args) => args.run(),
             Self::Fmt(args) => args.run(),
+            Self::Lock(args) => args.run(),
             Self::Explain(args) => args.run(),
             Self::List(args) => args.run(),
             Self::Schema(args) => args.run(),

@@ -19,6 +19,8 @@ use crate::artifact::node_image::{DiskContent, DiskImage, NodeImage};
 use crate::artifact::provenance::{self, DebugProgram, PinnedPackages, Provenance};
 use crate::artifact::sparse::SparseContent;
 use crate::artifact::{ArtifactError, ArtifactStore};
+use crate::plan::lock::LockSubject;
+use crate::plan::model::Artifact;
 
 const PACKED_IMAGES: EnvelopeFormat = EnvelopeFormat {
     magic: *b"CRIMAGE\n",
@@ -254,6 +256,26 @@ impl BlobTable {
 }
 
 impl BundleManifest {
+    /// The packages of a plan's kernel or package tree, if the bundle references them.
+    pub(super) fn pinned_packages(
+        &self,
+        subject: LockSubject<'_>,
+        artifact: &Artifact,
+    ) -> Option<&PinnedPackages> {
+        match subject {
+            LockSubject::Kernel(_) => self.nodes.iter().find_map(|node| match &node.kernel {
+                BundledKernel::Debian { blake3, packages } if blake3 == artifact.hash() => {
+                    Some(packages)
+                }
+                _ => None,
+            }),
+            LockSubject::Tree(names) => {
+                let tree = self.trees.iter().find(|tree| tree.names == names);
+                tree.map(|tree| &tree.packages)
+            }
+        }
+    }
+
     /// The Debian packages that the bundle references instead of embedding.
     pub fn references(&self) -> Vec<&PinnedPackages> {
         let kernels = self.nodes.iter().filter_map(|node| match &node.kernel {

@@ -35,6 +35,8 @@ use crate::artifact::node_image::NodeImage;
 use crate::artifact::provenance::{PinnedPackages, Provenance};
 use crate::outcome::exercise::ExerciseAccount;
 use crate::outcome::model::Verdict;
+use crate::plan::lock::LockSubject;
+use crate::plan::model::Artifact;
 use crate::plan::{Plan, PlanOrigins};
 use crate::run::RunOutcome;
 
@@ -278,6 +280,18 @@ impl Recording {
                 .iter()
                 .flat_map(bundle::BundleManifest::versions),
         )
+    }
+
+    /// The packages of one of the plan's kernels or package trees, unless the recording embeds them.
+    pub(crate) fn pinned_packages(
+        &self,
+        subject: LockSubject<'_>,
+        artifact: &Artifact,
+    ) -> Option<PinnedPackages> {
+        self.bundle
+            .as_ref()?
+            .pinned_packages(subject, artifact)
+            .cloned()
     }
 
     /// What the run exercised. Empty for the recordings of releases that did not count it.

@@ -10,13 +10,13 @@ use super::{TestDir, assert_exit, bare, stdout};
 const MAIN: &str = "/archive/debian";
 const SECURITY: &str = "/archive/debian-security";
 
-struct Host {
-    dir: TestDir,
-    archive: Archive,
+pub(super) struct Host {
+    pub dir: TestDir,
+    pub archive: Archive,
 }
 
 /// The packages of a kernel that prints its version.
-fn kernel(version: &str) -> Vec<Package> {
+pub(super) fn kernel(version: &str) -> Vec<Package> {
     let name = format!("linux-image-{version}-cloud-amd64");
     let code = [bare::print(&format!("ready {version}\n")), bare::spin()].concat();
     let modules = format!("lib/modules/{version}");
@@ -35,7 +35,7 @@ fn kernel(version: &str) -> Vec<Package> {
 
 /// Packages with an incompressible 4 MiB program, plus the base packages that every package tree
 /// includes.
-fn tool(version: &str) -> Vec<Package> {
+pub(super) fn tool(version: &str) -> Vec<Package> {
     let mut program = vec![0; 4 << 20];
     let mut hasher = blake3::Hasher::new();
     hasher
@@ -56,14 +56,14 @@ fn tool(version: &str) -> Vec<Package> {
 }
 
 impl Host {
-    fn new() -> Self {
+    pub fn new() -> Self {
         let (dir, archive) = (TestDir::new(), Archive::start());
         fs::write(dir.path("keys.gpg"), public(&archive.key)).unwrap();
         archive.publish(MAIN, "bookworm", "", &[kernel("6.1-1"), tool("1")].concat());
         Self { dir, archive }
     }
 
-    fn command(&self, args: &[&str]) -> Command {
+    pub fn command(&self, args: &[&str]) -> Command {
         let mut command = self.dir.command(args);
         for name in ["all", "http", "https", "no"].map(|name| format!("{name}_proxy")) {
             command.env_remove(&name).env_remove(name.to_uppercase());
@@ -83,7 +83,7 @@ impl Host {
         self.command(args).output().unwrap()
     }
 
-    fn requests(&self) -> Vec<String> {
+    pub fn requests(&self) -> Vec<String> {
         std::mem::take(&mut self.archive.state.lock().unwrap().requests)
     }
 
@@ -309,20 +309,11 @@ fn a_recording_names_debians_files_and_gets_them_back_after_an_update() {
         69,
         &["does not have tool 1", "check-fix"],
     );
-    let snapshot = |package: &Package, hash: &str, deb: Vec<u8>| {
-        let files = format!(
-            r#"{{"result": [{{"architecture": "arm64", "hash": "ff"}},
-                {{"architecture": "amd64", "hash": "{hash}"}}]}}"#
-        );
-        let path = format!("/mr/binary/{}/{}/binfiles", package.name, package.version);
-        host.archive.put(&path, files.into());
-        host.archive.put(&format!("/file/{hash}"), deb);
-    };
     let (old_tool, old_kernel) = (&tool("1")[0], &kernel("6.1-1")[1]);
-    snapshot(old_kernel, "0a", old_kernel.deb());
-    snapshot(old_tool, "0b", tool("2")[0].deb());
+    host.archive.snapshot(old_kernel, old_kernel.deb());
+    host.archive.snapshot(old_tool, tool("2")[0].deb());
     assert_exit(&reproduce("out"), 69, &["differ from the recorded ones"]);
-    snapshot(old_tool, "0b", old_tool.deb());
+    host.archive.snapshot(old_tool, old_tool.deb());
     assert_exit(
         &reproduce("out"),
         0,

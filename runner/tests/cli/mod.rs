@@ -11,6 +11,7 @@ pub mod bare;
 mod doctor_full;
 mod kernels;
 mod kvm;
+mod locks;
 mod machine_snapshots;
 mod mirrors;
 mod pure_commands;

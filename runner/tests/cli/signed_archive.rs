@@ -12,6 +12,7 @@ use pgp::ser::Serialize;
 use pgp::types::Password;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
+use serde_json::json;
 use sha2::{Digest, Sha256};
 
 /// A package with its files.
@@ -50,10 +51,14 @@ impl Package {
             tar.into_inner().unwrap()
         };
         let data = zstd::encode_all(&tar(&self.files)[..], 1).unwrap();
+        let control = format!("Package: {}\nDepends: {}\n", self.name, self.depends);
         let mut deb = ar::Builder::new(Vec::new());
         for (name, content) in [
             ("debian-binary", b"2.0\n".to_vec()),
-            ("control.tar", tar(&[])),
+            (
+                "control.tar",
+                tar(&[("control".to_owned(), control.into())]),
+            ),
             ("data.tar.zst", data),
         ] {
             let header = ar::Header::new(name.into(), content.len() as u64);
@@ -119,6 +124,26 @@ impl Archive {
     pub fn put(&self, path: &str, body: Vec<u8>) {
         let mut state = self.state.lock().unwrap();
         state.files.insert(path.to_owned(), body);
+    }
+
+    /// Makes the snapshot archive's interface list a package, and serve `deb` as its file.
+    pub fn snapshot(&self, package: &Package, deb: Vec<u8>) {
+        let (listing, hash) = (format!("/mr/binary/{}/", package.name), sha256(&deb));
+        let files = json!({"result": [
+            {"architecture": "arm64", "hash": "ff"},
+            {"architecture": "amd64", "hash": hash},
+        ]});
+        self.put(
+            &format!("{listing}{}/binfiles", package.version),
+            files.to_string().into(),
+        );
+        self.put(&format!("/file/{hash}"), deb);
+        let paths = Vec::from_iter(self.state.lock().unwrap().files.keys().cloned());
+        let versions = paths
+            .iter()
+            .filter_map(|path| path.strip_prefix(&listing)?.strip_suffix("/binfiles"));
+        let versions = Vec::from_iter(versions.map(|version| json!({"binary_version": version})));
+        self.put(&listing, json!({"result": versions}).to_string().into());
     }
 
     /// Publishes a suite below `root`. `fields` are added to its Release file.

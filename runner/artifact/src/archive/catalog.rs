@@ -153,10 +153,8 @@ impl CatalogSet {
             .find_map(|(apt, only)| choose(&apt.index(*only).ok()?))
     }
 
-    pub(super) fn catalog(
-        &self,
-        suite: Option<&str>,
-    ) -> Result<Arc<PackageCatalog>, ArtifactError> {
+    /// The catalog of a suite, or of the default one.
+    pub fn catalog(&self, suite: Option<&str>) -> Result<Arc<PackageCatalog>, ArtifactError> {
         let mut opened = self.opened.lock().unwrap_or_else(PoisonError::into_inner);
         let key = suite.map(str::to_owned);
         if let Some(catalog) = opened.get(&key) {

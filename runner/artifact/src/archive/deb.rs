@@ -4,6 +4,8 @@ use std::fs::{self, File};
 use std::io::{self, BufReader, Read};
 use std::path::Path;
 
+use deb822_fast::borrowed::iter_paragraphs_borrowed;
+
 use crate::error::ArtifactError;
 
 /// The most bytes that are read into memory from one package.
@@ -13,6 +15,13 @@ const READ_MAX: u64 = 64 << 20;
 /// package overwrites the files of an earlier one.
 pub(super) fn file_name(package: &str) -> String {
     format!("{}_.deb", package.replace('/', "_"))
+}
+
+/// The package that a downloaded file belongs to, according to the file's name.
+pub(crate) fn package_name(file: &Path) -> &str {
+    let name = file.file_name().and_then(|name| name.to_str());
+    name.and_then(|name| name.split('_').next())
+        .unwrap_or_default()
 }
 
 /// Unpacks a package's files below `root`, with their permissions.
@@ -29,15 +38,23 @@ pub(crate) fn unpack(package: &Path, root: &Path) -> Result<(), ArtifactError> {
 
 /// A package's `postinst` script; empty if it has none.
 pub(crate) fn postinst(package: &Path) -> Result<String, ArtifactError> {
-    let read = || {
-        read_below(
-            BufReader::new(File::open(package)?),
-            "control.tar",
-            "postinst",
-        )
-    };
-    let scripts = read().map_err(ArtifactError::io("read", package))?;
-    Ok(String::from_utf8_lossy(&scripts.concat()).into_owned())
+    control_file(package, "postinst")
+}
+
+/// A package's `Depends` field; empty if it has none.
+pub(crate) fn depends(package: &Path) -> Result<String, ArtifactError> {
+    let control = control_file(package, "control")?;
+    let paragraph = iter_paragraphs_borrowed(&control)
+        .next()
+        .and_then(Result::ok);
+    let depends = paragraph.and_then(|paragraph| Some(paragraph.get("Depends")?.join(" ")));
+    Ok(depends.unwrap_or_default())
+}
+
+fn control_file(package: &Path, name: &str) -> Result<String, ArtifactError> {
+    let read = || read_below(BufReader::new(File::open(package)?), "control.tar", name);
+    let parts = read().map_err(ArtifactError::io("read", package))?;
+    Ok(String::from_utf8_lossy(&parts.concat()).into_owned())
 }
 
 /// The contents of the regular files below a directory of a package.

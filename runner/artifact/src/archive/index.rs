@@ -84,7 +84,7 @@ impl PackageIndex {
             versions.push(stanza);
             versions.sort_by(|a, b| {
                 let by_suite = a.is_optional.cmp(&b.is_optional);
-                by_suite.then_with(|| compare(&b.version, &a.version))
+                by_suite.then_with(|| compare_versions(&b.version, &a.version))
             });
         }
     }
@@ -111,14 +111,14 @@ impl PackageIndex {
 }
 
 /// Orders versions as dpkg does. A malformed version is older than every other.
-fn compare(version: &str, other: &str) -> Ordering {
+pub(crate) fn compare_versions(version: &str, other: &str) -> Ordering {
     let parse = |text: &str| text.parse::<Version>().ok();
     parse(version).cmp(&parse(other))
 }
 
 /// Whether `version` is newer than `than`.
 pub(crate) fn is_newer(version: &str, than: &str) -> bool {
-    compare(version, than).is_gt()
+    compare_versions(version, than).is_gt()
 }
 
 /// One alternative of a dependency, such as `libc6 (>= 2.34)`.
@@ -148,7 +148,7 @@ impl<'a> PackageRelation<'a> {
     /// Whether a version satisfies the constraint.
     pub fn allows(&self, version: &str) -> bool {
         self.constraint.is_none_or(|(operator, wanted)| {
-            let order = compare(version, wanted);
+            let order = compare_versions(version, wanted);
             match operator {
                 "<<" => order.is_lt(),
                 ">>" => order.is_gt(),

@@ -264,7 +264,7 @@ fn absent(url: &str) -> ArtifactError {
     download_error(url, "the archive lists this file but does not have it")
 }
 
-fn sha256(bytes: &[u8]) -> String {
+pub(super) fn sha256(bytes: &[u8]) -> String {
     let digest = Sha256::digest(bytes);
     digest.iter().map(|byte| format!("{byte:02x}")).collect()
 }

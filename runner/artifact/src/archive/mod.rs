@@ -11,13 +11,18 @@ pub(super) mod deb;
 mod http;
 mod index;
 mod keys;
+pub(crate) mod locked;
 pub(crate) mod mirror;
 mod pinned;
 pub(crate) mod resolve;
+mod snapshot_api;
 mod sources;
 mod suite;
 
-pub(super) use catalog::CatalogSet;
-pub(super) use index::{PackageIndex, PackageRelation, Stanza, is_newer, relations};
+pub(super) use catalog::{CatalogSet, PackageCatalog};
+pub(super) use index::{
+    PackageIndex, PackageRelation, Stanza, compare_versions, is_newer, relations,
+};
 pub use pinned::PinnedPackages;
 pub(super) use resolve::closure;
+pub(super) use snapshot_api::SnapshotApi;

@@ -1,4 +1,4 @@
-//! Downloads of the exact package versions that a recording names, even after Debian has replaced
+//! Downloads of the exact package versions that a recording or a lock names, even after Debian has replaced
 //! them.
 
 use std::collections::BTreeMap;
@@ -8,13 +8,10 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use super::http::{HttpClient, download_error};
-use super::index::Stanza;
-use super::mirror::FILE_MAX;
-use super::{deb, sources};
+use super::index::{PackageIndex, Stanza};
+use super::{SnapshotApi, deb};
 use crate::cache::ProducedArtifact;
 use crate::error::ArtifactError;
-use crate::source::BuildContext;
 use crate::store::ArtifactStore;
 use chaosrun_language::plan::kernel::suite_problem;
 use chaosrun_language::plan::name_problem;
@@ -29,18 +26,6 @@ pub struct PinnedPackages {
     pub suite: Option<String>,
     /// The version of each package, by name.
     pub versions: BTreeMap<String, String>,
-}
-
-/// The snapshot archive's response to `/mr/binary/NAME/VERSION/binfiles`.
-#[derive(Deserialize)]
-struct BinaryFiles {
-    result: Vec<BinaryFile>,
-}
-
-#[derive(Deserialize)]
-struct BinaryFile {
-    architecture: String,
-    hash: String,
 }
 
 impl fmt::Display for PinnedPackages {
@@ -67,21 +52,14 @@ impl PinnedPackages {
     /// Versions that the suite no longer has come from the snapshot archive without a signature, so
     /// the caller must verify what it reads against its own hash.
     pub fn unpack(&self, store: &ArtifactStore) -> Result<PathBuf, ArtifactError> {
-        let entries = self.versions.iter();
-        let entries: Vec<String> = entries.map(|(a, b)| format!("{a}={b}")).collect();
-        // The names come from a recording, and end up in URLs and file names.
-        let suites = self.suite.iter().map(|name| (name, suite_problem(name)));
-        let packages = entries.iter().map(|name| (name, name_problem(name)));
-        if let Some((name, Some(why))) = suites.chain(packages).find(|(_, why)| why.is_some()) {
-            let name = name.clone();
-            return Err(ArtifactError::BadPackageName { name, why });
-        }
+        self.validate()?;
+        let entries = self.entries();
         let listing = format!("pinned packages 1\n{}\n", entries.join("\n"));
         let recipe = blake3::hash(listing.as_bytes()).to_hex();
         let name = format!("{}{recipe:.16}", CACHED.0);
         let object = store.obtain(&name, &recipe, &|context| {
             let root = context.scratch.join("root");
-            for package in self.download(context)? {
+            for package in self.download(store, &SnapshotApi::plain(), context.scratch)? {
                 deb::unpack(&package, &root)?;
             }
             let file = context.scratch.join("listing");
@@ -96,60 +74,66 @@ impl PinnedPackages {
         Ok(store.tree_of_object(&object))
     }
 
-    fn download(&self, context: &BuildContext<'_>) -> Result<Vec<PathBuf>, ArtifactError> {
-        let into = context.scratch.join("packages");
-        fs::create_dir_all(&into).map_err(ArtifactError::io("create", &into))?;
-        // The whole suite may have been removed from the mirrors since the recording was made.
-        let catalog = context.store.archives.catalog(self.suite.as_deref()).ok();
-        let (mut current, mut replaced): (Vec<Stanza>, _) = (Vec::new(), Vec::new());
+    fn entries(&self) -> Vec<String> {
+        let entries = self.versions.iter();
+        entries
+            .map(|(name, version)| format!("{name}={version}"))
+            .collect()
+    }
+
+    /// Checks the names, which can come from a recording, and end up in URLs and file names.
+    pub(super) fn validate(&self) -> Result<(), ArtifactError> {
+        let entries = self.entries();
+        let suites = self.suite.iter().map(|name| (name, suite_problem(name)));
+        let packages = entries.iter().map(|name| (name, name_problem(name)));
+        match suites.chain(packages).find(|(_, why)| why.is_some()) {
+            Some((name, Some(why))) => Err(ArtifactError::BadPackageName {
+                name: name.clone(),
+                why,
+            }),
+            _ => Ok(()),
+        }
+    }
+
+    /// The packages that an index lists, and the names and versions of the others.
+    pub(super) fn split(&self, index: &PackageIndex) -> (Vec<Stanza>, Vec<(&str, &str)>) {
+        let (mut listed, mut replaced) = (Vec::new(), Vec::new());
         for (name, version) in &self.versions {
-            let mut known = catalog
+            match index
+                .versions(name)
                 .iter()
-                .flat_map(|catalog| catalog.index.versions(name));
-            match known.find(|stanza| stanza.version == *version) {
-                Some(stanza) => current.push(stanza.clone()),
-                None => replaced.push((name, version)),
+                .find(|stanza| stanza.version == *version)
+            {
+                Some(stanza) => listed.push(stanza.clone()),
+                None => replaced.push((name.as_str(), version.as_str())),
             }
         }
-        let mut files = match &catalog {
-            Some(catalog) => catalog.download(&current, &into, context.progress)?,
-            None => Vec::new(),
+        (listed, replaced)
+    }
+
+    /// Downloads the packages below `scratch`, from the suite's mirror if it still has them and otherwise
+    /// through `snapshots`. Returns the files, sorted.
+    pub(super) fn download(
+        &self,
+        store: &ArtifactStore,
+        snapshots: &SnapshotApi,
+        scratch: &Path,
+    ) -> Result<Vec<PathBuf>, ArtifactError> {
+        let into = scratch.join("packages");
+        fs::create_dir_all(&into).map_err(ArtifactError::io("create", &into))?;
+        let (mut files, replaced) = match store.archives.catalog(self.suite.as_deref()) {
+            Ok(catalog) => {
+                let (listed, replaced) = self.split(&catalog.index);
+                (catalog.download(&listed, &into, store.progress)?, replaced)
+            }
+            // The whole suite may have been removed from the mirrors.
+            Err(_) => (Vec::new(), self.split(&PackageIndex::default()).1),
         };
-        let http = HttpClient::new();
         for (name, version) in replaced {
-            let what = format!("fetching {name} {version} from Debian's snapshot archive");
-            let _step = context.progress.spinner(&what);
-            files.push(from_snapshots(&http, name, version, &into)?);
+            let file = snapshots.download((name, version), &into, store.progress)?;
+            files.push(file.ok_or_else(|| snapshots.missing(name, version))?);
         }
         files.sort();
         Ok(files)
     }
-}
-
-fn from_snapshots(
-    http: &HttpClient,
-    name: &str,
-    version: &str,
-    into: &Path,
-) -> Result<PathBuf, ArtifactError> {
-    let root = sources::snapshot_service();
-    let get = |url: &str| {
-        let absent = || download_error(url, &format!("the archive does not have {name} {version}"));
-        http.get(url, FILE_MAX, &|_| {})?.ok_or_else(absent)
-    };
-    let url = format!("{root}/mr/binary/{name}/{version}/binfiles");
-    let answer = serde_json::from_slice::<BinaryFiles>(&get(&url)?);
-    let files = answer
-        .map_err(|error| download_error(&url, &error.to_string()))?
-        .result;
-    let fits = |file: &&BinaryFile| {
-        matches!(&*file.architecture, "amd64" | "all")
-            && file.hash.bytes().all(|byte| byte.is_ascii_hexdigit())
-    };
-    let file = files.iter().find(fits);
-    let file = file.ok_or_else(|| download_error(&url, "there is no package for amd64"))?;
-    let path = into.join(deb::file_name(name));
-    let bytes = get(&format!("{root}/file/{}", file.hash))?;
-    fs::write(&path, bytes).map_err(ArtifactError::io("write", &path))?;
-    Ok(path)
 }

@@ -73,9 +73,10 @@ pub(super) fn snapshot(archive: &str, day: &str) -> String {
     format!("{base}/{archive}/{}T000000Z", day.replace('-', ""))
 }
 
-/// The root URL of Debian's snapshot service, which serves its API next to `archive`.
-pub(super) fn snapshot_service() -> String {
-    let base = snapshots(DEBIAN_SNAPSHOTS);
+/// The root URL of Debian's snapshot service, which serves its API next to `archive`. `scheme` does not
+/// apply to a configured service.
+pub(super) fn snapshot_service(scheme: &str) -> String {
+    let base = snapshots(&DEBIAN_SNAPSHOTS.replacen("http", scheme, 1));
     base.strip_suffix("/archive").unwrap_or(&base).to_owned()
 }
 

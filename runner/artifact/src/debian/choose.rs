@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::archive::{self, PackageIndex, PackageRelation, Stanza, is_newer};
+use crate::archive::{self, PackageIndex, PackageRelation, Stanza, compare_versions, is_newer};
 use crate::error::ArtifactError;
 use chaosrun_language::plan::kernel::DebianKernel;
 
@@ -29,11 +29,11 @@ const KERNEL_PACKAGE_PREFIXES: &[&str] = &[
 const UNSIGNED: (&str, &str) = ("unsigned-", "-unsigned");
 
 /// The most packages that one kernel may consist of.
-const PACKAGES_MAX: usize = 32;
+pub(super) const PACKAGES_MAX: usize = 32;
 
 /// The packages of one kernel.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct KernelPackages {
+pub(crate) struct KernelPackages {
     /// The version of the `linux-image` package.
     pub version: String,
     /// The packages to download.
@@ -72,6 +72,42 @@ pub(super) fn choose(
         };
     }
     Ok(None)
+}
+
+/// The kernel that `choice` selects, followed by the earlier ones that it could have selected, newest first.
+pub(super) fn current_and_earlier(
+    archive: &PackageIndex,
+    choice: &DebianKernel,
+) -> Vec<KernelPackages> {
+    let Ok(Some(current)) = choose(archive, choice) else {
+        return Vec::new();
+    };
+    let named = choice.package.as_deref();
+    let packages = named.as_ref().map_or(METAPACKAGES, std::slice::from_ref);
+    let mut earlier: Vec<KernelPackages> = packages
+        .iter()
+        .flat_map(|package| versions(archive, package))
+        .filter_map(|start| with_kernel_dependencies(archive, &start).ok())
+        .filter(|kernel| {
+            is_newer(&current.version, &kernel.version) && allows(choice, &kernel.version)
+        })
+        .collect();
+    earlier.sort_by(|a, b| compare_versions(&b.version, &a.version));
+    earlier.dedup();
+    earlier.insert(0, current);
+    earlier
+}
+
+/// Whether a version fits the pattern of `choice`.
+pub(super) fn allows(choice: &DebianKernel, version: &str) -> bool {
+    matches(choice.version.as_deref().unwrap_or("*"), version)
+}
+
+/// Whether a package contains a part of a kernel, unlike a metapackage.
+pub(super) fn has_kernel_files(package: &str) -> bool {
+    let mut prefixes = KERNEL_PACKAGE_PREFIXES.iter();
+    let rest = prefixes.find_map(|prefix| package.strip_prefix(prefix));
+    rest.is_some_and(|rest| kernel_version(rest).is_some())
 }
 
 /// All versions of a package. For a metapackage this includes every kernel of its flavor, because
@@ -171,14 +207,8 @@ fn with_kernel_dependencies(
         }
         found.insert(stanza.package.clone(), stanza);
     }
-    // Drop metapackages, which contain no part of the kernel.
-    let of_version = |s: &Stanza| {
-        let rest = KERNEL_PACKAGE_PREFIXES
-            .iter()
-            .find_map(|p| s.package.strip_prefix(p));
-        rest.is_some_and(|rest| kernel_version(rest).is_some())
-    };
-    let packages: Vec<Stanza> = found.into_values().filter(of_version).collect();
+    found.retain(|name, _| has_kernel_files(name));
+    let packages: Vec<Stanza> = found.into_values().collect();
     let own = packages
         .iter()
         .find(|s| s.package.starts_with(KERNEL_PACKAGE_PREFIXES[0]));
@@ -195,7 +225,7 @@ fn with_kernel_dependencies(
 }
 
 /// The dependencies on kernel packages, each as a list of alternatives.
-fn relations(depends: &str) -> Vec<Vec<PackageRelation<'_>>> {
+pub(super) fn relations(depends: &str) -> Vec<Vec<PackageRelation<'_>>> {
     let is_part = |relation: &PackageRelation<'_>| {
         let part = KERNEL_PACKAGE_PREFIXES
             .iter()

@@ -1,24 +1,28 @@
 //! The artifact source for Debian's kernels, which are used exactly as Debian distributes them.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 mod choose;
+pub(crate) mod exact;
 pub(super) mod layout;
 #[cfg(test)]
 mod tests;
 
-use crate::archive::deb;
+use crate::archive::{PackageCatalog, PinnedPackages, deb, locked};
 use crate::cache::ProducedArtifact;
 use crate::error::ArtifactError;
+use crate::kernel::KernelArtifact;
 use crate::source::{ArtifactSource, BuildContext};
 use crate::store::ArtifactStore;
 use chaosrun_language::plan::kernel::DebianKernel;
-use choose::choose;
+use choose::{KernelPackages, choose};
 
 /// A file in a kernel's module tree that lists its packages, one `NAME VERSION` per line. It exists
 /// only if they can be fetched from Debian again.
-pub(super) const PACKAGES: &str = "packages";
+const PACKAGES: &str = "packages";
 
 /// A distribution kernel: by default the current one for virtual machines.
 #[derive(Debug)]
@@ -33,15 +37,6 @@ impl DebianKernelSource {
         Self {
             name: choice.name(),
             choice,
-        }
-    }
-
-    /// The requested package names, for messages.
-    fn wanted(&self) -> String {
-        let choice = &self.choice;
-        match &choice.package {
-            Some(package) => package.clone(),
-            None => choose::METAPACKAGES.join(" or "),
         }
     }
 }
@@ -70,24 +65,16 @@ impl ArtifactSource for DebianKernelSource {
     }
 
     fn produce(&self, context: &BuildContext<'_>) -> Result<ProducedArtifact, ArtifactError> {
-        let suite = self.choice.suite.as_deref();
-        let (chosen, catalog) = context.store.archives.find(suite, |catalog| {
-            choose(&catalog.index, &self.choice)?.ok_or_else(|| catalog.missing(&self.wanted()))
-        })?;
+        let (chosen, catalog) = resolve(context.store, &self.choice)?;
         let into = context.scratch.join("packages");
         let files = catalog.download(&chosen.packages, &into, context.progress)?;
-        let product = product(&files, context)?;
-        if let Some(tree) = product.tree.as_ref().filter(|_| catalog.is_debian) {
-            let lines = chosen.packages.iter();
-            let text: String = lines
-                .map(|s| format!("{} {}\n", s.package, s.version))
-                .collect();
-            let file = tree.join(PACKAGES);
-            fs::write(&file, text).map_err(ArtifactError::io("write", &file))?;
+        let lock = locked::of_stanzas(&chosen.packages);
+        if catalog.is_debian {
+            locked::remember(context.store, &lock)?;
         }
         Ok(ProducedArtifact {
             version: chosen.version,
-            ..product
+            ..product(&files, catalog.is_debian.then_some(&lock.versions), context)?
         })
     }
 
@@ -98,9 +85,36 @@ impl ArtifactSource for DebianKernelSource {
     }
 }
 
-/// Extracts the kernel and its modules from downloaded packages. The caller fills in the version.
+/// The packages of the kernel that `choice` now selects, with the catalog to download them from.
+pub(crate) fn resolve(
+    store: &ArtifactStore,
+    choice: &DebianKernel,
+) -> Result<(KernelPackages, Arc<PackageCatalog>), ArtifactError> {
+    let wanted = choice
+        .package
+        .clone()
+        .unwrap_or_else(|| choose::METAPACKAGES.join(" or "));
+    store.archives.find(choice.suite.as_deref(), |catalog| {
+        choose(&catalog.index, choice)?.ok_or_else(|| catalog.missing(&wanted))
+    })
+}
+
+/// The exact packages of a cached kernel that `choice` selected, if they are Debian's.
+pub(crate) fn listed_packages(
+    kernel: &KernelArtifact,
+    choice: &DebianKernel,
+) -> Option<PinnedPackages> {
+    let listing = fs::read_to_string(kernel.modules.as_ref()?.join(PACKAGES)).ok()?;
+    Some(PinnedPackages::parse(
+        choice.suite.as_deref(),
+        listing.lines(),
+    ))
+}
+
+/// Extracts the kernel and its modules from downloaded packages. `versions` is given if they are Debian's.
 fn product(
     packages: &[PathBuf],
+    versions: Option<&BTreeMap<String, String>>,
     context: &BuildContext<'_>,
 ) -> Result<ProducedArtifact, ArtifactError> {
     let root = context.scratch.join("root");
@@ -109,19 +123,25 @@ fn product(
         deb::unpack(package, &root)?;
     }
     drop(step);
-    let names: Vec<String> = packages
-        .iter()
-        .filter_map(|path| path.file_name()?.to_str()?.split('_').next())
-        .map(ToOwned::to_owned)
-        .collect();
-    let names = names.join(", ");
+    let names = Vec::from_iter(packages.iter().map(|file| deb::package_name(file))).join(", ");
     let found = layout::kernel(&root, &names)?;
     let file = context.scratch.join("vmlinuz");
     fs::rename(&found.kernel, &file).map_err(ArtifactError::io("move", &found.kernel))?;
     let tree = layout::modules(&root, &found.release, &names, context.scratch)?;
+    if let Some(versions) = versions {
+        let lines = versions
+            .iter()
+            .map(|(name, version)| format!("{name} {version}\n"));
+        let listing = tree.join(PACKAGES);
+        fs::write(&listing, String::from_iter(lines))
+            .map_err(ArtifactError::io("write", &listing))?;
+    }
     Ok(ProducedArtifact {
         file,
-        version: String::new(),
+        version: versions
+            .and_then(|all| all.values().next())
+            .cloned()
+            .unwrap_or_default(),
         tree: Some(tree),
     })
 }

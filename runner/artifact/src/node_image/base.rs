@@ -11,6 +11,7 @@ use crate::container::{self, ContainerSettings};
 use crate::disk_image::DiskFile;
 use crate::error::ArtifactError;
 use crate::initrd::Initrd;
+use crate::packages::TreeRequest;
 use crate::packages::library_links::missing_library_links;
 use crate::source::BuildContext;
 use crate::{build_step, erofs, squashfs};
@@ -181,7 +182,9 @@ impl ImageBuilder<'_> {
                 artifact.hash().to_owned()
             }
             RootSource::Packages(names, artifact) => {
-                packages::wanted(self.store, names, artifact)?.hash
+                TreeRequest::new(names, self.lock)
+                    .wanted(self.store, artifact)?
+                    .hash
             }
         };
         // Flattening a container image is slow, so it is cached as a disk even if it goes into
@@ -311,7 +314,7 @@ impl ImageBuilder<'_> {
             }
             RootSource::Tree(artifact) => self.contents.tree(artifact)?,
             RootSource::Packages(names, artifact) => {
-                packages::verified(self.store, names, artifact)?
+                TreeRequest::new(names, self.lock).verified(self.store, artifact)?
             }
         };
         tree.tree(&path)?;
@@ -337,7 +340,9 @@ impl ImageBuilder<'_> {
             RootSource::Tree(Artifact::Content { size_bytes, .. }) => *size_bytes,
             RootSource::Tree(Artifact::Recipe { .. }) => 0,
             RootSource::Packages(names, artifact) => {
-                packages::wanted(self.store, names, artifact)?.bytes
+                TreeRequest::new(names, self.lock)
+                    .wanted(self.store, artifact)?
+                    .bytes
             }
         };
         let added = added.iter().map(|added| added.bytes);

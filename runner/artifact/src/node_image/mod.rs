@@ -29,11 +29,13 @@ use crate::error::ArtifactError;
 use crate::guest::{self, init};
 use crate::initrd::{Compression, Initrd, normalize_script};
 use crate::kernel::KernelArtifact;
+use crate::kernel::planned_kernel;
 use crate::sparse::SparseContent;
 use crate::store::ArtifactStore;
 use chaosrun_language::plan::ModelRule;
 use chaosrun_language::plan::PlanOrigins;
 use chaosrun_language::plan::kernel::KernelName;
+use chaosrun_language::plan::lock::ScenarioLock;
 use chaosrun_language::plan::model::{
     AddedFile, Artifact, DiskSource, DiskSpec, FileContent, Filesystem, GuestSource, GuestSpec,
     NodeSpec, Plan, RootStorage,
@@ -98,6 +100,7 @@ pub fn node_images(
 pub struct ImageBuilder<'a> {
     store: &'a ArtifactStore,
     plan: &'a Plan,
+    lock: &'a ScenarioLock,
     contents: VerifiedContents<'a>,
     parts: ImageParts,
 }
@@ -139,6 +142,7 @@ impl<'a> ImageBuilder<'a> {
         Self {
             store,
             plan,
+            lock: &origins.lock,
             contents: VerifiedContents::new(origins, store.root().join("known")),
             parts: ImageParts::default(),
         }
@@ -221,20 +225,7 @@ impl<'a> ImageBuilder<'a> {
             };
             NodeKernel { kernel, bytes }
         } else {
-            let mut kernel = self.store.kernel(name)?;
-            if kernel.hash != wanted.hash() {
-                // A stored plan may refer to the kernel that had this name before an update.
-                kernel = (self.store.cached_kernel(name, wanted.hash())).unwrap_or(kernel);
-            }
-            let same = match wanted {
-                Artifact::Content { blake3, .. } => *blake3 == kernel.hash,
-                Artifact::Recipe { blake3, .. } => {
-                    super::kernel_recipe(name).as_ref() == Some(blake3)
-                }
-            };
-            if !same {
-                return Err(ArtifactError::OtherKernel { name: name.clone() });
-            }
+            let kernel = planned_kernel(self.store, &node.kernel, self.lock)?;
             let bytes = kernel.read()?.into();
             NodeKernel { kernel, bytes }
         };

@@ -25,6 +25,7 @@ fn all_seeds_are_accepted() {
     };
     check(KDL, &text::kdl);
     check(TOML, &text::toml);
+    check(LOCK, &text::lock);
     check(COMPOSE, &text::compose);
     check(HISTORY, &evidence::history);
     check(SDK_LINES, &evidence::sdk_lines);

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use chaosrun::plan::lock::ScenarioLock;
 use chaosrun::plan::{NameOnlyResolver, Plan, compile_all};
 use chaosrun::scenario::diag::{DiagFormat, render};
 use chaosrun::scenario::fuzz::{fuzz_kdl, fuzz_toml};
@@ -144,4 +145,15 @@ pub fn compose_seeds() -> Vec<Vec<u8>> {
             .join(SEPARATOR),
         b"services:\n  a:\n    image: app:1\n".to_vec(),
     ]
+}
+
+/// A lock that is accepted must be written and read back unchanged.
+pub(super) fn lock(input: &[u8]) -> FuzzResult {
+    let lock = ScenarioLock::parse(std::str::from_utf8(input)?)?;
+    assert_eq!(ScenarioLock::parse(&lock.to_string()), Ok(lock));
+    Ok(())
+}
+
+pub(super) fn lock_seeds() -> Vec<Vec<u8>> {
+    vec![include_bytes!("../../../tests/golden/inputs/workload.kdl.lock").to_vec()]
 }

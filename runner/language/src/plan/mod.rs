@@ -11,6 +11,8 @@ pub mod fault;
 pub mod guest;
 pub mod history;
 pub mod kernel;
+#[doc(hidden)]
+pub mod lock;
 mod lower;
 pub mod model;
 mod network;
@@ -78,6 +80,11 @@ pub struct PlanOrigins {
     /// The reference of each image that was named by one, by guest.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub image_references: BTreeMap<String, String>,
+    /// The exact versions of the plan's kernels and packages, if the scenario is locked. Stored files name
+    /// their versions in their own way.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub lock: lock::ScenarioLock,
 }
 
 /// A plan together with its source information.

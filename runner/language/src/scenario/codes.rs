@@ -287,6 +287,14 @@ BAD_FILE = "plan::bad_file", "a path has the wrong kind of content",
 "The path exists, but is not what the key needs: for example a directory instead of a file, \
  or a `crate` directory without a Cargo.toml.";
 
+BAD_LOCK = "plan::bad_lock", "a lock file is invalid",
+"The `.lock` file beside the scenario, or beside a file that it includes, cannot be parsed. Restore \
+ it from version control, or write a new one with `chaosrun lock --update FILE`.";
+
+STALE_LOCK = "plan::stale_lock", "a lock file lacks a kernel or packages",
+"The scenario is locked, and needs a Debian kernel or a list of packages for which the lock has no \
+ versions. `chaosrun lock FILE` adds them, and keeps the other entries.";
+
 EMPTY_SELECTOR = "plan::empty_selector", "a selector matches nothing",
 "The selector matches no node, so the fault would never be injected or the property never \
  checked. If both tags and roles are given, a node must match both.";

@@ -94,6 +94,10 @@ codes! {
     "artifact::not_a_file", "the kernel is not a regular file",
         "The path is a directory, a device or another special file.",
         "Give the path of a vmlinux or bzImage file.";
+    "artifact::not_lockable", "packages cannot be locked",
+        "They come from another archive than Debian's, such as Ubuntu's or a vendor's. Only Debian's \
+         snapshot archive is searched for replaced versions.",
+        "Name a Debian `suite` that has the packages, or add the files to the guest yourself.";
     "artifact::not_run", "a recording needs a build that is not allowed",
         "The cache lacks the output of a build command. chaosrun does not run commands from \
          recordings, which may come from anyone.",

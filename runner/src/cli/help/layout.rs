@@ -41,7 +41,7 @@ pub(super) const SHORT_OPTIONS: &[(&str, &str)] = &[
 pub(super) const GROUPS: &[(&str, &[&str])] = &[
     (
         "Write scenarios",
-        &["new", "import", "check", "fmt", "list", "plan"],
+        &["new", "import", "check", "fmt", "lock", "list", "plan"],
     ),
     (
         "Run and search",
@@ -307,6 +307,11 @@ const LAYOUTS: &[(&str, &[Section], &str)] = &[
     ),
     ("fmt", &[(MAIN, "check message-format color")], "no-build"),
     ("import", &[(MAIN, "no-build message-format color")], ""),
+    (
+        "lock",
+        &[(MAIN, "update no-build message-format color")],
+        "",
+    ),
     (
         "list",
         &[(MAIN, "filterset partition message-format no-build")],

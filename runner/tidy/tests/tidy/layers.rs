@@ -156,6 +156,6 @@ pub const MODULES: &[(&str, &str)] = &[
         "error search_event files check event context host inputs output sandbox monitor scenario exercise \
          findings_store load known remote recompile report images run_options bundler edited_scenario verify \
          shard shard_set recording site whatif sweep canaries crash_evidence sweep_start finding known_retry \
-         control debugger coverage minimize search run snapshot current merge resume",
+         control debugger coverage minimize search run snapshot current merge earlier_kernel resume",
     ),
 ];

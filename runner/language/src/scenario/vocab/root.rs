@@ -31,8 +31,8 @@ const BODY: &[KeyDef] = &[
         "suite",
         ValueType::Text,
         "The Debian suite that packages and kernels come from, such as `trixie`. The default \
-         is `bookworm` on every host. A date, as in `bookworm@2026-12-23`, pins the suite to \
-         that day, so that later runs use the same packages. See [packages](PACKAGES.md).",
+         is `bookworm` on every host. A date, as in `bookworm@2026-12-23`, selects the suite of \
+         that day. `chaosrun lock` keeps the versions. See [packages](PACKAGES.md).",
     ),
     key(
         "model",

@@ -1,0 +1,70 @@
+//! Finding a scenario file's lock, and applying it to the file's plans.
+
+use std::path::PathBuf;
+
+use chaosrun_artifact::internal::apply_lock;
+
+use super::CheckOptions;
+use crate::artifact::{ArtifactProgress, ArtifactStore};
+use crate::outcome::text::{path_argument, shell_line};
+use crate::plan::CompiledPlan;
+use crate::plan::lock::{LockSubject, ScenarioLock};
+use crate::scenario::codes;
+use crate::scenario::diag::Diag;
+use crate::scenario::source::SourceMap;
+
+/// Like [`ScenarioLock::find`]. With `no_build`, a lock must not be a link, which could lead to any file.
+pub(crate) fn find(
+    sources: &SourceMap,
+    no_build: bool,
+) -> Result<Option<(PathBuf, ScenarioLock)>, Box<Diag>> {
+    let mut paths = sources
+        .all()
+        .iter()
+        .map(|source| ScenarioLock::path_for(&source.path));
+    match paths.find(|path| no_build && path.is_symlink()) {
+        Some(link) => {
+            let message = format!("the lock `{}` is a symbolic link", link.display());
+            let diag = Diag::error(codes::HOST_ACCESS, message);
+            Err(diag
+                .help("omit `--no-build` if you trust the scenario")
+                .into())
+        }
+        None => ScenarioLock::find(sources),
+    }
+}
+
+/// Does nothing if the file that `plans` were compiled from has no lock. If only the presence of files is
+/// checked, the cache is not read.
+///
+/// # Errors
+/// The lock is invalid, or lacks something that a plan needs. The plan would otherwise change with the next
+/// update, although it looks locked.
+pub(super) fn apply(
+    sources: &SourceMap,
+    plans: &mut [CompiledPlan],
+    options: CheckOptions,
+) -> Result<(), Box<Diag>> {
+    let Some((path, lock)) = find(sources, options.no_build)? else {
+        return Ok(());
+    };
+    // Compiling works without a cache, so an unusable one counts as empty.
+    let store = match options.presence_only {
+        true => None,
+        false => ArtifactStore::open(ArtifactProgress::Silent).ok(),
+    };
+    for compiled in plans {
+        let is_missing = |(subject, _): &(LockSubject<'_>, _)| lock.get(*subject).is_none();
+        if let Some((subject, _)) = LockSubject::all_of(&compiled.plan).find(is_missing) {
+            let message = format!(
+                "the lock `{}` has no versions for {subject}",
+                path.display()
+            );
+            let command = shell_line(&["chaosrun", "lock", &path_argument(&sources.all()[0].path)]);
+            let diag = Diag::error(codes::STALE_LOCK, message);
+            return Err(diag.help(format!("`{command}` adds them")).into());
+        }
+        apply_lock(compiled, &lock, store.as_ref());
+    }
+    Ok(())
+}
