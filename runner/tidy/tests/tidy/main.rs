@@ -10,6 +10,7 @@ mod allowed;
 mod columns;
 mod crates;
 mod dependencies;
+mod evidence;
 mod exceptions;
 mod fixtures;
 mod functions;
