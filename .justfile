@@ -49,6 +49,7 @@ docs:
     CHAOSRUN_WRITE_DOCS=1 cargo test --release -p chaosrun --lib command_reference
     CHAOSRUN_WRITE_DOCS=1 cargo test --release --test rules
 
-# Regenerate the golden hash chains that all hosts must agree on. Say in the commit why they changed.
+# Regenerate the golden results of the CPU and the unreleased machine model. Say in the commit why they changed.
 golden:
     CHAOSRUN_WRITE_GOLDEN=1 cargo test --release --test system golden::
+    CHAOSRUN_WRITE_GOLDEN=1 cargo test --release --test integration golden:: -- --include-ignored --skip release_does

@@ -8,13 +8,15 @@ import sys
 from pathlib import Path
 from typing import NoReturn
 
+import tomllib
+
 ROOT = Path(__file__).resolve().parents[2]
 TARGET = ROOT / os.environ.get("CARGO_TARGET_DIR", "target")
 WORK = TARGET / "nightly"
 
-# The released commits, oldest first. docs/COMPATIBILITY.md has what each promises.
+# The released commits, oldest first, with their machine models. docs/COMPATIBILITY.md has their promises.
 RELEASE_LIST = ROOT / "runner/tests/released/releases.txt"
-RELEASES = RELEASE_LIST.read_text().split()
+RELEASES = [line.split()[0] for line in RELEASE_LIST.read_text().splitlines()]
 
 # The exit code of a part that cannot run here.
 SKIPPED = 77
@@ -61,18 +63,37 @@ def sources(commit: str, folder: Path) -> Path:
     return folder
 
 
-def build(folder: Path, name: str) -> Path:
+def build(folder: Path, name: str, *options: str) -> Path:
     """Builds the chaosrun of a source folder. All builds share their dependencies."""
     target = f"--target-dir={WORK / 'target'}"
-    run("cargo", "build", "--release", "--locked", "--package=chaosrun", target, cwd=folder)
+    run("cargo", "build", "--release", "--locked", "--package=chaosrun", target, *options, cwd=folder)
     (WORK / "bin").mkdir(exist_ok=True)
     return Path(shutil.copy(WORK / "target" / "release" / "chaosrun", WORK / "bin" / name))
+
+
+def present_profile(folder: Path) -> list[str]:
+    """The cargo options that make an old commit optimize only what the checkout does, which saves most of
+    its build time. Guests are built by another cargo process, so they keep their bytes."""
+
+    def overrides(root: Path) -> dict[str, dict[str, int]]:
+        return dict(tomllib.loads((root / "Cargo.toml").read_text())["profile"]["release"].get("package", {}))
+
+    locked = {package["name"] for package in tomllib.loads((folder / "Cargo.lock").read_text())["package"]}
+    packages = {name: {"opt-level": 0} for name in overrides(folder)} | overrides(ROOT)
+    settings = ["opt-level=0", "debug=false", "lto=false"]
+    for name, keys in packages.items():
+        if name.partition("@")[0] in locked:
+            settings += [f'package."{name}".{key}={value}' for key, value in keys.items()]
+    return ['--config=build.rustflags=["-Clto=off"]', *(f"--config=profile.release.{it}" for it in settings)]
 
 
 def release(commit: str) -> Path:
     """The chaosrun of a released commit, built once."""
     program = WORK / "bin" / commit
-    return program if program.exists() else build(sources(commit, WORK / "sources" / commit), commit)
+    if program.exists():
+        return program
+    folder = sources(commit, WORK / "sources" / commit)
+    return build(folder, commit, *present_profile(folder))
 
 
 def current() -> Path:

@@ -1,14 +1,20 @@
-"""Linux recordings, snapshots and searches of the releases work with today's build, and with a later one."""
+"""Linux recordings, snapshots and searches of the releases work with today's build, and with a later one.
+
+The releases run with a kernel that Debian has since replaced, and today's build starts with an empty cache.
+"""
 
 import json
+import os
+import re
 import shutil
 import tempfile
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from .common import RELEASES, WORK, build, current, release, require, run, sources
+from .common import RELEASE_LIST, RELEASES, WORK, build, current, output, release, require, run, sources
 from .packages import WORKLOAD
+from .tiers import CARGO_TEST
 
 # What a later release might do to the newest machine model: another processor, other fault draws and
 # another init. Each entry is a file, a text in it, and its replacement.
@@ -56,9 +62,11 @@ class Chaosrun:
     program: Path
     folder: Path
     cache: Path
+    may_build: bool = False
 
     def __call__(self, *arguments: str, code: int = 0) -> None:
-        run(self.program, *arguments, cwd=self.folder, env={"XDG_CACHE_HOME": str(self.cache)}, code=code)
+        environment = {"XDG_CACHE_HOME": str(self.cache), "CHAOSRUN_ALLOW_BUILD": str(int(self.may_build))}
+        run(self.program, *arguments, cwd=self.folder, env=environment, code=code)
 
     def read(self, name: str) -> Any:
         return json.loads((self.folder / name).read_text())
@@ -69,11 +77,42 @@ class Chaosrun:
 
 def changed() -> Path:
     folder = sources("HEAD", WORK / "sources" / "changed")
+    released = RELEASE_LIST.read_text().split()[-1]
+    if f"NEWEST_MODEL: u32 = {released};" in (folder / "vmm/model/src/lib.rs").read_text():
+        run(folder / ".ci/release", "--open-model", cwd=folder)
     for name, old, new in CHANGES:
         text = (folder / name).read_text()
         require(text.count(old) == 1, f"{name} has {old!r} once; update CHANGES")
         (folder / name).write_text(text.replace(old, new))
     return build(folder, "changed")
+
+
+def replaced_kernel() -> str:
+    """The package of the default suite's last kernel but one."""
+    if os.geteuid() == 0:
+        run("apt-get", "update")
+    names = output("apt-cache", "pkgnames", "linux-image-6.1.0-")
+    numbers = sorted(map(int, re.findall(r"^linux-image-6\.1\.0-(\d+)-cloud-amd64$", names, re.MULTILINE)))
+    require(len(numbers) > 1, "this host's apt lists an earlier kernel of bookworm")
+    return f"linux-image-6.1.0-{numbers[-2]}-cloud-amd64"
+
+
+def predate_kernel(old: Chaosrun, package: str) -> None:
+    """Leaves a release's cache as if it had fetched the kernel `debian` when `package` was current."""
+    names = ["debian", f"debian:package={package}"]
+    for name in names:
+        run(old.program, "artifact", "build", name, env={"XDG_CACHE_HOME": str(old.cache)})
+    files = [old.cache / f"chaosrun/index/{name}.json" for name in names]
+    default, earlier = (json.loads(file.read_text()) for file in files)
+    require(default["hash"] != earlier["hash"], f"the mirror has replaced {package}")
+    files[0].write_text(json.dumps(earlier | {key: default[key] for key in ["name", "recipe"]}))
+
+
+def golden_cases_are_the_same() -> None:
+    """Compares the plans and runs of each model with those of its release."""
+    folder = {release(commit).parent for commit in RELEASES[1:]}.pop()
+    test = ["--test=integration", "--", "--ignored", "golden::each_model_compiles_and_runs"]
+    run(*CARGO_TEST, *test, env={"CHAOSRUN_RELEASE_PROGRAMS": str(folder)})
 
 
 def store(old: Chaosrun) -> None:
@@ -131,7 +170,8 @@ def pinned_workload_is_the_same(old: Chaosrun, new: Chaosrun) -> None:
 
 
 def check() -> None:
-    builds = {"current": current(), "changed": changed()}
+    golden_cases_are_the_same()
+    builds, kernel = {"current": current(), "changed": changed()}, replaced_kernel()
     with tempfile.TemporaryDirectory() as temporary:
         work = Path(temporary)
         for commit in RELEASES:
@@ -145,14 +185,19 @@ def check() -> None:
         # The first release stored none of these.
         for commit in RELEASES[1:]:
             project, cache = work / f"{commit}-project" / "demo", work / f"{commit}-cache"
-            store(Chaosrun(release(commit), project, cache))
+            old = Chaosrun(release(commit), project, cache)
+            predate_kernel(old, kernel)
+            store(old)
             hashes = set()
             for name, program in builds.items():
                 new = Chaosrun(program, project, cache)
-                use(new, work / f"{commit}-{name}")
+                # The files of 678e370 need their crates to be built again.
+                may_build = commit == RELEASES[1]
+                emptied = Chaosrun(program, project, work / f"{commit}-empty", may_build)
+                use(emptied if name == "current" else new, work / f"{commit}-{name}")
                 # Earlier releases had no workloads.
                 if commit in RELEASES[2:]:
-                    pinned_workload_is_the_same(Chaosrun(release(commit), project, cache), new)
+                    pinned_workload_is_the_same(old, new)
                 new("packages.kdl", "--out", "../newest", code=1)
                 hashes.add(new.state_hash("../newest"))
             require(len(hashes) == len(builds), "the changed model differs from the current one")

@@ -5,6 +5,7 @@ mod cli;
 mod docs;
 mod examples;
 mod faults;
+mod golden;
 mod library;
 mod machines;
 mod nix;

@@ -96,6 +96,8 @@ pub use store::ArtifactStore;
 pub mod internal {
     pub use crate::debian::exact::find_earlier_kernel;
     pub use crate::guest::bundle::write_bundle;
+    pub use crate::guest::init::builtin_programs;
+    pub use crate::lock::{LockError, apply_lock, lock_as_run, lock_cached, lock_newest};
     pub use crate::node_image::programs::{code_pages, is_executable, program_pages};
 }
 

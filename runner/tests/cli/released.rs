@@ -14,14 +14,24 @@ use serde_json::Value;
 
 use super::{TestDir, assert_exit, stderr, stdout};
 
+/// The releases, oldest first, each with its machine model.
+fn all_releases() -> impl Iterator<Item = (&'static str, u32)> {
+    include_str!("../released/releases.txt")
+        .lines()
+        .map(|line| {
+            let (release, model) = line.split_once(' ').unwrap();
+            (release, model.parse().unwrap())
+        })
+}
+
 /// The releases, oldest first.
 pub(super) fn releases() -> impl Iterator<Item = &'static str> {
-    include_str!("../released/releases.txt").lines()
+    all_releases().map(|(release, _)| release)
 }
 
 /// The releases that have recordings, snapshots and searches, each with its machine model.
-pub(super) fn releases_with_models() -> impl Iterator<Item = (&'static str, u32)> {
-    releases().skip(1).zip(1..)
+pub fn releases_with_models() -> impl Iterator<Item = (&'static str, u32)> {
+    all_releases().skip(1)
 }
 
 fn copy(from: &Path, to: &Path) {
@@ -124,7 +134,7 @@ fn reports_are_read_and_new_ones_have_all_their_fields() {
 
 #[test]
 fn plans_are_read_with_their_machine_model() {
-    for (release, model) in releases_with_models().chain([("a544e72", 1)]) {
+    for (release, model) in all_releases() {
         let stored = project(release).json("plan.json");
         let plan: Plan = serde_json::from_value(stored.clone()).expect(release);
         assert_eq!(plan.model, model);
@@ -187,10 +197,9 @@ fn a_scenario_that_pins_a_model_has_the_state_hash_of_its_release() {
             dir.run(&["scenario.kdl", "--out", "out"]);
             dir.state_hash("out/report.json")
         };
-        assert_ne!(
-            hash(),
-            dir.state_hash("report.json"),
-            "the newest model should give another hash"
+        assert_eq!(
+            hash() == dir.state_hash("report.json"),
+            model == NEWEST_MODEL
         );
         dir.edit("scenario.kdl", "ready ", &format!("model {model}; ready "));
         assert_eq!(hash(), dir.state_hash("report.json"));

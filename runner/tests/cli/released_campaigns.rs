@@ -100,7 +100,10 @@ fn a_findings_store_keeps_its_findings_and_their_reproducers_run() {
 
 #[test]
 fn kvm_traces_are_compared() {
-    for dir in projects() {
+    // A release that was recorded without KVM has no trace.
+    let traced = Vec::from_iter(projects().filter(|dir| dir.path("trace.jsonl").exists()));
+    assert!(!traced.is_empty());
+    for dir in traced {
         std::fs::copy(dir.path("trace.jsonl"), dir.path("other.jsonl")).unwrap();
         let verify = || dir.run(&["trace", "verify", "trace.jsonl", "other.jsonl"]);
         assert_exit(&verify(), 0, &[]);

@@ -45,8 +45,37 @@ done
 fails merge sweep-shards --out merged
 cp merged/report.json merged.json
 fails scenario.kdl --findings known --out stored
-# This needs root and KVM.
-"$chaosrun" trace live --output trace.jsonl --events pio --no-children -- \
-    "$chaosrun" boot ./guest.elf --memory 32MiB --engine kvm --for 100us
 cp --parents --recursive -- islands/{checkpoint.json,start.snap,islands} {sweep,search}-shards/*/shard \
-    merged.json known trace.jsonl "$target"
+    merged.json known "$target"
+
+# Without root and KVM, the trace of an earlier release remains the only one.
+if ((EUID == 0)) && [[ -w /dev/kvm ]]; then
+    "$chaosrun" trace live --output "$target/trace.jsonl" --events pio --no-children -- \
+        "$chaosrun" boot ./guest.elf --memory 32MiB --engine kvm --for 100us
+fi
+
+# Suppresses every finding of a store.
+suppress() {
+    for finding in "$1"/*/; do
+        "$chaosrun" findings "$1" --suppress "$(basename -- "$finding")" --reason "ticket 1"
+    done
+}
+fails explore scenario.kdl --findings suppressed --out searched --rounds 2 --branches 2 --stop-after 0
+suppress suppressed
+cp --parents --recursive -- suppressed "$target"
+
+# The README's crash test, which runs Linux. Its store has signatures with symptoms and call sites.
+crash_test=(crash-test --packages busybox --filesystem ext4 --faults power-loss --setup 'echo 0 > counter'
+    --run 'echo 1 > new && sync new && mv new counter && echo saved'
+    --check 'if grep -q saved; then grep 1 counter; else grep . counter; fi')
+fails "${crash_test[@]}" --findings crash-suppressed --out crash-finished
+suppress crash-suppressed
+# Its first round outlasts the smallest budget that reaches it, and leaves the other sites for `resume`.
+for ((ms = 500; ms < 60000; ms += ms / 4)); do
+    rm -rf crash-test
+    "$chaosrun" "${crash_test[@]}" --cpu "${ms}ms" --out crash-test 2>crash-test.log || :
+    grep -q '"rounds":\[{' crash-test/checkpoint.json && break
+done
+grep 'faults left' crash-test.log
+cp --parents --recursive -- crash-suppressed crash-test/{input/{scenario.kdl,options.json},checkpoint.json,start.snap} \
+    "$target"

@@ -44,7 +44,7 @@ mod signatures;
 mod snapshot_cache;
 mod snapshots;
 mod soundness;
-mod stacks;
+pub mod stacks;
 mod starter;
 mod techniques;
 mod test_commands;

@@ -24,7 +24,7 @@ const NOT_AS_IN_DOCKER: [&str; 4] = [
 ];
 
 /// A container engine that has one image.
-const ENGINE: &str = r#"#!/bin/sh
+pub const ENGINE: &str = r#"#!/bin/sh
 case $1 in
     image) printf '[{"Id": "sha256:%.64s", "Os": "linux", "Architecture": "amd64"}]' \
         "$(sha256sum "$0.tar")" ;;
@@ -32,7 +32,7 @@ case $1 in
 esac
 "#;
 
-fn busybox_image() -> Vec<u8> {
+pub fn busybox_image() -> Vec<u8> {
     let busybox = chaosrun_testkit::packages::busybox();
     let mut layer = Builder::new(Vec::new());
     for (path, mode, content) in [

@@ -13,6 +13,8 @@ pub enum HostFeature {
     LimitedKvm,
     /// The privileges and tracepoints that `chaosrun trace` needs.
     Tracing,
+    /// The compilers and tools with which golden results were recorded.
+    Toolchain,
 }
 
 /// Reports that the current test, or a part of it, is skipped.

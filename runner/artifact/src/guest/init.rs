@@ -93,6 +93,19 @@ pub(crate) fn for_model(
     Ok(bytes.into())
 }
 
+/// The executables of a model's init, guest tool and library, for tests that depend on their bytes.
+///
+/// # Errors
+/// An archived program has to be built, and cargo is missing or fails.
+pub fn builtin_programs(store: &ArtifactStore, model: u32) -> Result<Vec<Vec<u8>>, ArtifactError> {
+    let sources = sources_of(model);
+    [&INIT_PROGRAM, &GUEST_TOOL, &VOIDSTAR]
+        .into_iter()
+        .filter(|program| program.is_in(&sources))
+        .map(|program| Ok(for_model(store, program, model)?.into_owned()))
+        .collect()
+}
+
 /// Builds a released model's program, unless the cache has it.
 fn from_archive(
     store: &ArtifactStore,
