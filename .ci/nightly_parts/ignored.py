@@ -2,6 +2,7 @@
 
 import os
 import shutil
+import tempfile
 from collections.abc import Callable
 from functools import partial
 
@@ -55,7 +56,11 @@ def check(part: str, test: IgnoredTest) -> None:
     # The nightly budget limits these tests.
     limits = {"CHAOSRUN_HUNT_SECONDS": "1800", "CHAOSRUN_TEST_SECONDS": "86400"}
     environment = {name: os.environ.get(name, value) for name, value in limits.items()}
-    run(*CARGO_TEST, *test.selection, "--", "--ignored", "--exact", test.name, env=environment)
+    with tempfile.NamedTemporaryFile("r") as unchecked:
+        environment["CHAOSRUN_NOT_CHECKED_LOG"] = unchecked.name
+        run(*CARGO_TEST, *test.selection, "--", "--ignored", "--exact", test.name, env=environment)
+        if reasons := unchecked.read().strip():
+            skip(reasons)
 
 
 def parts() -> dict[str, Callable[[], None]]:

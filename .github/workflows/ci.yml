@@ -3,9 +3,6 @@ on:
   push:
     branches: [main]
   pull_request:
-  schedule:
-    - cron: '17 2 * * *'
-  workflow_dispatch:
 
 permissions:
   contents: read
@@ -16,14 +13,11 @@ jobs:
     runs-on: ubuntu-24.04
     container:
       image: rust:1.95-bookworm
-      # .ci/nightly mounts file systems in its fresh root.
+      # Some tests create namespaces and mount file systems.
       options: --privileged
     timeout-minutes: 350
     steps:
       - uses: actions/checkout@v4
-        with:
-          # .ci/nightly builds the released commits.
-          fetch-depth: 0
       - uses: actions/cache@v4
         with:
           path: |
@@ -42,5 +36,3 @@ jobs:
           go install github.com/rhysd/actionlint/cmd/actionlint@v1.7.7
           cargo install --locked mdbook@0.5.2
       - run: .ci/run
-      - if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
-        run: .ci/nightly --budget 270

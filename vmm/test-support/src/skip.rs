@@ -17,7 +17,8 @@ pub enum HostFeature {
     Toolchain,
 }
 
-/// Reports that the current test, or a part of it, is skipped.
+/// Reports that the current test, or a part of it, is skipped. The reason is also appended to the file in
+/// `CHAOSRUN_NOT_CHECKED_LOG`, so that `.ci/nightly` does not count the test as passed.
 ///
 /// # Panics
 /// The feature's variable, such as `CHAOSRUN_REQUIRE_KVM`, is set.
@@ -25,5 +26,13 @@ pub fn not_checked(missing: HostFeature, why: &str) {
     let variable = format!("CHAOSRUN_REQUIRE_{missing:?}").to_uppercase();
     let is_required = std::env::var_os(&variable).is_some();
     assert!(!is_required, "{variable} is set, but: {why}");
+    if let Some(path) = std::env::var_os("CHAOSRUN_NOT_CHECKED_LOG") {
+        let log = std::fs::File::options().append(true).open(path);
+        std::io::Write::write_all(
+            &mut log.expect("open the log"),
+            format!("{why}\n").as_bytes(),
+        )
+        .expect("write the log");
+    }
     crate::announce("NOT CHECKED", &std::thread::current(), why);
 }
