@@ -202,6 +202,24 @@ impl ScenarioLock {
         })
     }
 
+    /// Checks that the lock at `path` has everything that a plan needs. The plan would otherwise change with
+    /// the next update, although it looks locked.
+    ///
+    /// # Errors
+    /// An entry is missing. The diagnostic has no help.
+    pub fn check_complete(&self, path: &Path, plan: &Plan) -> Result<(), Box<Diag>> {
+        match LockSubject::all_of(plan).find(|(subject, _)| self.get(*subject).is_none()) {
+            Some((subject, _)) => {
+                let message = format!(
+                    "the lock `{}` has no versions for {subject}",
+                    path.display()
+                );
+                Err(Diag::error(codes::STALE_LOCK, message).into())
+            }
+            None => Ok(()),
+        }
+    }
+
     /// Whether the lock has no entry.
     #[must_use]
     pub fn is_empty(&self) -> bool {

@@ -183,7 +183,8 @@ fn diagnostics_match_their_snapshots() {
 
 #[test]
 fn every_code_has_a_fixture() {
-    // These codes need special files, which the `bad_input`, `access` and `keys` tests create.
+    // These codes need special files, which the `bad_input`, `access` and `keys` tests create, and the
+    // command's `locks` tests.
     let elsewhere = [
         "unreadable",
         "unknown_language",
@@ -193,6 +194,8 @@ fn every_code_has_a_fixture() {
         "too_many_includes",
         "host_access",
         "compose",
+        "bad_lock",
+        "stale_lock",
     ];
     let named: BTreeSet<String> = fixtures()
         .iter()

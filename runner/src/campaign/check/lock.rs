@@ -8,7 +8,7 @@ use super::CheckOptions;
 use crate::artifact::{ArtifactProgress, ArtifactStore};
 use crate::outcome::text::{path_argument, shell_line};
 use crate::plan::CompiledPlan;
-use crate::plan::lock::{LockSubject, ScenarioLock};
+use crate::plan::lock::ScenarioLock;
 use crate::scenario::codes;
 use crate::scenario::diag::Diag;
 use crate::scenario::source::SourceMap;
@@ -38,8 +38,7 @@ pub(crate) fn find(
 /// checked, the cache is not read.
 ///
 /// # Errors
-/// The lock is invalid, or lacks something that a plan needs. The plan would otherwise change with the next
-/// update, although it looks locked.
+/// The lock is invalid, or lacks something that a plan needs.
 pub(super) fn apply(
     sources: &SourceMap,
     plans: &mut [CompiledPlan],
@@ -54,16 +53,10 @@ pub(super) fn apply(
         false => ArtifactStore::open(ArtifactProgress::Silent).ok(),
     };
     for compiled in plans {
-        let is_missing = |(subject, _): &(LockSubject<'_>, _)| lock.get(*subject).is_none();
-        if let Some((subject, _)) = LockSubject::all_of(&compiled.plan).find(is_missing) {
-            let message = format!(
-                "the lock `{}` has no versions for {subject}",
-                path.display()
-            );
+        lock.check_complete(&path, &compiled.plan).map_err(|diag| {
             let command = shell_line(&["chaosrun", "lock", &path_argument(&sources.all()[0].path)]);
-            let diag = Diag::error(codes::STALE_LOCK, message);
-            return Err(diag.help(format!("`{command}` adds them")).into());
-        }
+            diag.help(format!("`{command}` adds them"))
+        })?;
         apply_lock(compiled, &lock, store.as_ref());
     }
     Ok(())
