@@ -71,7 +71,7 @@ pub mod __private {
     pub use crate::lines::messages;
     pub use crate::numeric::{all, any, compared, details, named};
     pub use crate::site::{AssertSite, Counts};
-    pub use crate::transport::{date, date_moved, send};
+    pub use crate::transport::{date, date_moved, send, write_to_disk};
     #[cfg(feature = "std")]
     pub use crate::transport::{is_open, node, send_for};
     pub use crate::{ENABLED, Kind};

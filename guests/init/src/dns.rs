@@ -3,12 +3,13 @@
 //! unchanged.
 
 use std::fs;
-use std::io;
-use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4, UdpSocket};
+use std::io::{self, Read, Write};
+use std::net::{Ipv4Addr, SocketAddrV4, TcpListener, TcpStream, UdpSocket};
 use std::os::fd::{AsRawFd, RawFd};
 use std::path::Path;
 
 use chaosrun_protocol::node::Host;
+use chaosrun_sdk::random::ChaosRng;
 use simple_dns::rdata::{A, PTR, RData};
 use simple_dns::{
     CLASS, Name, OPCODE, Packet, PacketFlag, QTYPE, Question, RCODE, ResourceRecord, TYPE,
@@ -19,60 +20,138 @@ use socket2::{Domain, Socket, Type};
 const SERVER: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::new(127, 0, 0, 11), 53);
 /// The resolver configuration, which points programs to the server.
 const RESOLV_CONF: &str = "/etc/resolv.conf";
-/// Records never change during a run, but caching them gains nothing.
+/// A name stops resolving as soon as its service stops.
 const TTL_SECONDS: u32 = 0;
 /// The size of the receive buffer. Ordinary queries are much shorter.
 const QUERY_BYTES_MAX: usize = 4096;
 
-/// The server's socket and host table.
+/// The most TCP connections. A new one replaces the oldest.
+const CONNECTIONS_MAX: usize = 32;
+
+/// The server's sockets and host table.
 #[derive(Debug)]
 pub struct DnsServer {
     socket: UdpSocket,
+    /// Opened at the first query. A DNS server of the guest could not listen on port 53 beside it.
+    listener: Option<TcpListener>,
+    /// Each with the bytes that it has received of its next query.
+    connections: Vec<(TcpStream, Vec<u8>)>,
     hosts: Vec<Host>,
+    /// The addresses of the services that have stopped.
+    stopped: Vec<Ipv4Addr>,
+}
+
+/// Whether programs ask this server, because `resolv.conf` does not name only others.
+pub fn is_used() -> bool {
+    let configuration = fs::read_to_string(RESOLV_CONF).unwrap_or_default();
+    let named = Vec::from_iter(servers(&configuration));
+    named.is_empty() || named.contains(&&*SERVER.ip().to_string())
+}
+
+fn bind(kind: Type) -> io::Result<Socket> {
+    let socket = Socket::new(Domain::IPV4, kind, None)?;
+    // Let a DNS server of the guest bind port 53 on the wildcard address.
+    socket.set_reuse_address(true)?;
+    socket.set_reuse_port(true)?;
+    socket.set_nonblocking(true)?;
+    socket.bind(&SERVER.into())?;
+    Ok(socket)
 }
 
 impl DnsServer {
-    /// Starts a server for these hosts. Returns `None` if `resolv.conf` names only other servers.
+    /// Starts a server for these hosts. Returns `None` unless it [is used](is_used).
     ///
     /// # Errors
     /// `resolv.conf` cannot be written, or the address is in use.
     pub fn open(hosts: Vec<Host>) -> io::Result<Option<Self>> {
-        let configuration = fs::read_to_string(RESOLV_CONF).unwrap_or_default();
-        match servers(&configuration).next() {
-            None => configure(Path::new(RESOLV_CONF))?,
-            Some(_) if servers(&configuration).any(|server| server == SERVER.ip().to_string()) => {}
-            Some(_) => return Ok(None),
+        if !is_used() {
+            return Ok(None);
         }
-        let socket = Socket::new(Domain::IPV4, Type::DGRAM, None)?;
-        // Let a DNS server of the guest bind port 53 on the wildcard address.
-        socket.set_reuse_address(true)?;
-        socket.set_reuse_port(true)?;
-        socket.set_nonblocking(true)?;
-        socket.bind(&SERVER.into())?;
-        let socket = socket.into();
-        Ok(Some(Self { socket, hosts }))
+        if servers(&fs::read_to_string(RESOLV_CONF).unwrap_or_default())
+            .next()
+            .is_none()
+        {
+            configure(Path::new(RESOLV_CONF))?;
+        }
+        Ok(Some(Self {
+            socket: bind(Type::DGRAM)?.into(),
+            listener: None,
+            connections: Vec::new(),
+            hosts,
+            stopped: Vec::new(),
+        }))
     }
 
-    /// The descriptor to poll for queries.
-    pub fn fd(&self) -> RawFd {
-        self.socket.as_raw_fd()
+    /// The descriptors to poll for queries.
+    pub fn fds(&self) -> impl Iterator<Item = RawFd> {
+        let connections = self
+            .connections
+            .iter()
+            .map(|(stream, _)| stream.as_raw_fd());
+        let listener = self.listener.iter().map(AsRawFd::as_raw_fd);
+        [self.socket.as_raw_fd()]
+            .into_iter()
+            .chain(listener)
+            .chain(connections)
     }
 
-    /// Answers one query.
-    pub fn answer(&self) {
+    /// Makes the names of exactly these addresses unknown.
+    pub fn set_stopped(&mut self, addresses: &[String]) {
+        self.stopped = addresses
+            .iter()
+            .flat_map(|address| address.parse())
+            .collect();
+    }
+
+    /// Answers the queries that have arrived. Errors are ignored, because a client may have stopped waiting.
+    pub fn answer(&mut self) {
+        let running = self
+            .hosts
+            .iter()
+            .filter(|host| !self.stopped.contains(&host.address));
+        let hosts = Vec::from_iter(running.cloned());
         let mut buffer = [0; QUERY_BYTES_MAX];
-        let Ok((length, client)) = self.socket.recv_from(&mut buffer) else {
-            return;
-        };
-        if let Some(answer) = answer(&buffer[..length], &self.hosts) {
-            self.send(&answer, client);
+        if let Ok((length, client)) = self.socket.recv_from(&mut buffer) {
+            if self.listener.is_none() {
+                let socket = bind(Type::STREAM).ok().filter(|it| it.listen(128).is_ok());
+                self.listener = socket.map(Into::into);
+            }
+            if let Some(answer) = answer(&buffer[..length], &hosts) {
+                let _ = self.socket.send_to(&answer, client);
+            }
         }
+        if let Some(Ok((stream, _))) = self.listener.as_ref().map(TcpListener::accept)
+            && stream.set_nonblocking(true).is_ok()
+        {
+            self.connections
+                .drain(..self.connections.len().saturating_sub(CONNECTIONS_MAX - 1));
+            self.connections.push((stream, Vec::new()));
+        }
+        self.connections
+            .retain_mut(|(stream, received)| match stream.read(&mut buffer) {
+                Ok(length) => {
+                    received.extend(&buffer[..length]);
+                    length > 0 && stream.write_all(&answer_stream(received, &hosts)).is_ok()
+                }
+                Err(error) => error.kind() == io::ErrorKind::WouldBlock,
+            });
     }
+}
 
-    /// Sends a response. Errors are ignored, because the client may have stopped waiting.
-    fn send(&self, answer: &[u8], client: SocketAddr) {
-        let _ = self.socket.send_to(answer, client);
+/// Takes the complete queries out of what a connection has `received`, and returns the responses. Over TCP,
+/// each message follows its length.
+fn answer_stream(received: &mut Vec<u8>, hosts: &[Host]) -> Vec<u8> {
+    let mut responses = Vec::new();
+    while let Some((length, rest)) = received.split_first_chunk()
+        && let Some(query) = rest.get(..u16::from_be_bytes(*length).into())
+    {
+        if let Some(response) = answer(query, hosts) {
+            responses.extend((response.len() as u16).to_be_bytes());
+            responses.extend(response);
+        }
+        received.drain(..2 + query.len());
     }
+    responses
 }
 
 /// Points `resolv.conf` to this server.
@@ -147,7 +226,12 @@ fn find<'a>(question: &Question<'a>, hosts: &[Host]) -> Option<Vec<ResourceRecor
         let address = host.address.to_bits();
         record(RData::A(A { address }))
     });
-    Some(records.filter(|_| is_asked(TYPE::A)).collect())
+    let mut records = Vec::from_iter(records.filter(|_| is_asked(TYPE::A)));
+    // Docker's server shuffles the replicas of a service, and most clients take the first.
+    for last in (1..records.len()).rev() {
+        records.swap(last, ChaosRng::named("dns").below(last as u64 + 1) as usize);
+    }
+    Some(records)
 }
 
 /// The address in a reverse lookup's name, such as `2.0.1.10.in-addr.arpa`.

@@ -99,7 +99,7 @@ fn boot() -> ! {
     };
     let has_root = report::attempt("mount the root file system", layers.enter()).is_some();
     report::stage("disks");
-    network::bring_up(&config);
+    network::bring_up(&config, setup.discovers_services);
     report::stage("network");
     let all = config.mounts.iter().chain(&overlay).cloned();
     let disks = disk_full::DiskFiller::new(all.collect());

@@ -10,13 +10,14 @@ use std::path::Path;
 use chaosrun_protocol::node::{Host, Nic, NodeConfig};
 use socket2::{Domain, Socket, Type};
 
+use crate::dns;
 use crate::{report, sys};
 
 /// How long to wait for the driver to create an interface.
 const INTERFACE_TIMEOUT_MS: u64 = 5_000;
 
 /// Brings up the loopback and all other interfaces, and writes `/etc/hosts`.
-pub fn bring_up(config: &NodeConfig) {
+pub fn bring_up(config: &NodeConfig, discovers_services: bool) {
     report::attempt(
         "bring up the loopback interface",
         sys::configure_interface("lo", Ipv4Addr::LOCALHOST, mask(8), None),
@@ -31,7 +32,33 @@ pub fn bring_up(config: &NodeConfig) {
             report::attempt("add the default route", added);
         }
     }
-    report::attempt("write /etc/hosts", write_hosts(&config.hosts));
+    let is_in_dns = discovers_services && dns::is_used();
+    // Docker lists only a container's own name and its `extra_hosts`.
+    let is_peer = |host: &Host| {
+        config.nics.iter().any(|nic| {
+            let mask = mask(nic.prefix_len);
+            nic.address != host.address && nic.address & mask == host.address & mask
+        })
+    };
+    let is_shared = |host: &Host| {
+        config
+            .hosts
+            .iter()
+            .any(|it| it.name == host.name && is_peer(it))
+    };
+    let hosts = config
+        .hosts
+        .iter()
+        .filter(|host| !is_in_dns || !is_shared(host));
+    let sources = if discovers_services {
+        "files dns"
+    } else {
+        "files"
+    };
+    report::attempt(
+        "write /etc/hosts",
+        write_hosts(&Vec::from_iter(hosts.cloned()), sources),
+    );
 }
 
 /// Configures an interface and returns its name.
@@ -97,9 +124,9 @@ fn mask(prefix_len: u8) -> Ipv4Addr {
     Ipv4Addr::from_bits(bits.unwrap_or(0))
 }
 
-/// Appends the hosts to `/etc/hosts`, and makes that file the only source of names unless the guest
-/// has its own `nsswitch.conf`.
-fn write_hosts(hosts: &[Host]) -> io::Result<()> {
+/// Appends the hosts to `/etc/hosts`, and selects the `sources` of names unless the guest has its own
+/// `nsswitch.conf`.
+fn write_hosts(hosts: &[Host], sources: &str) -> io::Result<()> {
     fs::create_dir_all("/etc")?;
     let before = fs::read_to_string("/etc/hosts").ok();
     let lines = host_lines(hosts, before.is_none());
@@ -112,7 +139,7 @@ fn write_hosts(hosts: &[Host]) -> io::Result<()> {
         file.write_all(lines.as_bytes())?;
     }
     if !Path::new("/etc/nsswitch.conf").exists() {
-        fs::write("/etc/nsswitch.conf", "hosts: files\n")?;
+        fs::write("/etc/nsswitch.conf", format!("hosts: {sources}\n"))?;
     }
     // Return all addresses of a host, as Debian does by default.
     if !Path::new("/etc/host.conf").exists() {

@@ -26,12 +26,14 @@ pub fn listeners() -> BTreeSet<u16> {
 /// The listeners in a table in the format of `/proc/net/tcp`.
 pub fn listeners_in(table: &str) -> impl Iterator<Item = u16> {
     const LISTENS: &str = "0A";
+    /// The address and port of init's own DNS server.
+    const DNS: &str = "0B00007F:0035";
     table.lines().filter_map(|line| {
         let mut fields = line.split_whitespace().skip(1);
         let (local, state) = (fields.next()?, fields.nth(1)?);
         u16::from_str_radix(local.rsplit(':').next()?, 16)
             .ok()
-            .filter(|_| state == LISTENS)
+            .filter(|_| state == LISTENS && local != DNS)
     })
 }
 

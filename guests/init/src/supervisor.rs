@@ -10,6 +10,7 @@ use std::rc::Rc;
 use chaosrun_protocol::InitReport;
 use chaosrun_protocol::control::{Action, Command};
 use chaosrun_protocol::node;
+use chaosrun_protocol::setup::STOPPED_SERVICES;
 use chaosrun_protocol::setup::{
     CHECK_DISKS, ContainerSetup, NodeSetup, START_PROGRAMS, SYNC_DISKS, WATCH_HEALTH, WATCH_PORTS,
     WRITE_BACK,
@@ -54,7 +55,8 @@ pub struct Supervisor {
 }
 
 /// The programs that init runs itself.
-const BUILT_IN: [&str; 6] = [
+const BUILT_IN: [&str; 7] = [
+    STOPPED_SERVICES,
     START_PROGRAMS,
     WATCH_HEALTH,
     WATCH_PORTS,
@@ -266,7 +268,7 @@ impl Supervisor {
         }
         let children = self.children.as_ref().map(AsRawFd::as_raw_fd);
         let mut files: Vec<RawFd> = children.into_iter().chain(self.control.fd()).collect();
-        files.extend(self.dns.as_ref().map(DnsServer::fd));
+        files.extend(self.dns.iter().flat_map(DnsServer::fds));
         files.extend(self.output_files.as_ref().map(OutputFiles::fd));
         files.extend(self.holders.iter().filter_map(MemoryHolder::pending_fd));
         files.extend(self.services.iter().filter_map(Service::subreaper_fd));
@@ -280,7 +282,7 @@ impl Supervisor {
             let mut both = files.iter().zip(&ready);
             both.any(|(&other, &ready)| ready && other == file)
         };
-        if let Some(names) = self.dns.as_ref().filter(|names| is_ready(names.fd())) {
+        if let Some(names) = self.dns.as_mut().filter(|names| names.fds().any(is_ready)) {
             names.answer();
         }
         if self
@@ -455,6 +457,10 @@ impl Supervisor {
             START_PROGRAMS => self.awaits_start = false,
             WATCH_HEALTH => self.watches_health = true,
             WATCH_PORTS => _ = self.ports.get_or_insert_default(),
+            STOPPED_SERVICES => self
+                .dns
+                .iter_mut()
+                .for_each(|names| names.set_stopped(args)),
             CHECK_DISKS => return self.check_disks(),
             WRITE_BACK => {
                 write_back::apply(self.writable.as_deref().unwrap_or_default(), &args.concat())?

@@ -3,10 +3,13 @@
 //! It runs beside the store and dies with it, so it only reports its steps. The host judges them.
 
 mod adapter;
+mod canary;
 mod commands;
+mod driver_disk;
 mod key_value;
 mod load;
 mod node;
+mod output_pipe;
 mod program;
 mod reply;
 
@@ -14,10 +17,11 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
+use chaosrun_protocol::store::StoreCanary;
 use chaosrun_sdk::lifecycle;
 use chaosrun_sdk::serde_json::{Value, json};
 
-use node::DriverDisk;
+use driver_disk::DriverDisk;
 
 /// The name under which this program makes a call that the host traces.
 pub const IDLE_PROGRAM: &str = "chaosrun-idle";
@@ -47,6 +51,8 @@ struct StoreDriver<'a> {
     timeout: Duration,
     /// The number of problems since the last verification.
     problems: u32,
+    /// The canary that has yet to strike.
+    canary: Option<StoreCanary>,
 }
 
 impl StoreDriver<'_> {
@@ -75,6 +81,30 @@ impl StoreDriver<'_> {
         if is_unwritable {
             std::thread::sleep(Duration::from_millis(100));
             node::reboot();
+        }
+    }
+
+    fn finish(&self) -> ! {
+        self.report("done", json!({}));
+        loop {
+            std::thread::park();
+        }
+    }
+
+    /// Ends the workload without a verdict.
+    fn give_up(&self, reason: &str) -> ! {
+        self.report("gave-up", json!({ "reason": reason }));
+        self.finish()
+    }
+
+    /// Harms the store, if this is the run of a canary. No program may have it open.
+    fn strike_canary(&mut self) {
+        if let Some(Err(error)) = self
+            .canary
+            .take()
+            .map(|it| canary::strike(it, self.directory))
+        {
+            self.give_up(&format!("cannot change the store's files: {error}"));
         }
     }
 
@@ -118,6 +148,7 @@ pub fn drive(settings: &Value) -> ! {
         directory: Path::new(settings["directory"].as_str().unwrap_or("/")),
         timeout: Duration::from_nanos(settings["timeout_ns"].as_u64().unwrap_or(0)),
         problems: 0,
+        canary: None,
     };
     let prepare = || {
         node::enter(settings["chroot"].as_str(), driver.directory)?;
@@ -139,6 +170,10 @@ pub fn drive(settings: &Value) -> ! {
     if is_first || disk.is_none() {
         std::thread::sleep(READY_DELAY);
     }
+    if is_first {
+        driver.canary = canary::prepare(driver.directory)
+            .unwrap_or_else(|error| driver.give_up(&format!("cannot copy the store: {error}")));
+    }
     match (setup, &disk) {
         (Err(problem), _) => driver.fail(problem),
         (Ok(()), Some(disk)) if settings["check"].is_string() => {
@@ -146,8 +181,5 @@ pub fn drive(settings: &Value) -> ! {
         }
         (Ok(()), _) => key_value::drive(&mut driver, is_first),
     }
-    driver.report("done", json!({}));
-    loop {
-        std::thread::park();
-    }
+    driver.finish()
 }

@@ -23,27 +23,30 @@ const CHUNK_BYTES: usize = 4096;
 const MAX_CHECK_BYTES: usize = 4 << 20;
 const MAX_LOAD_BYTES: usize = 2048;
 /// The most directory entries in which reports are looked for.
-const MAX_ENTRIES: usize = 20_000;
-const SKIPPED_DIRECTORIES: &[&str] = &[
-    "proc",
-    "sys",
-    "dev",
-    "usr",
-    "lib",
-    "etc",
-    "node_modules",
-    "site-packages",
-    ".git",
-    ".chaosrun",
+const MAX_ENTRIES: usize = 100_000;
+/// The system and installed libraries have no reports, and many files.
+const SYSTEM_DIRECTORIES: [&str; 7] = [
+    "/proc",
+    "/sys",
+    "/dev",
+    "/usr",
+    "/lib",
+    "/etc",
+    "/.chaosrun",
 ];
+const LIBRARY_DIRECTORIES: [&str; 3] = ["node_modules", "site-packages", ".git"];
+/// Without a shell, these would be passed on as arguments.
+const SHELL_SYNTAX: [char; 8] = ['&', '|', ';', '<', '>', '$', '`', '\n'];
 
 /// Runs command `number` of the plan. Only a check has a `timeout`.
 pub fn run(number: u64, timeout: Option<Duration>, command: &str) -> i32 {
     let reports = PathBuf::from(format!("/dev/shm/chaosrun-check-{number}"));
     let mut shell = shell(command);
     let before = timeout.map(|_| {
-        ask_for_reports(&mut shell, &reports);
-        xml_files(&reports)
+        shell
+            .iter_mut()
+            .for_each(|shell| ask_for_reports(shell, &reports));
+        xml_files(&reports).0
     });
     let limit = if timeout.is_some() {
         MAX_CHECK_BYTES
@@ -51,18 +54,19 @@ pub fn run(number: u64, timeout: Option<Duration>, command: &str) -> i32 {
         MAX_LOAD_BYTES
     };
     let mut output = Vec::new();
-    let mut end = execute(shell, timeout, limit, &mut output)
+    let mut end = shell
+        .and_then(|shell| execute(shell, timeout, limit, &mut output))
         .unwrap_or_else(|error| json!({ "error": error.to_string() }));
     if timeout.is_some() || end["code"] != 0 {
         send_text(number, "output", &output);
     }
-    for (path, stamp) in before.iter().flat_map(|_| xml_files(&reports)) {
-        let is_new = before
-            .as_ref()
-            .is_some_and(|before| before.get(&path) != Some(&stamp));
-        if let Some(report) = is_new.then(|| read_report(&path)).flatten() {
+    if let Some(before) = before {
+        let (mut after, is_complete) = xml_files(&reports);
+        after.retain(|path, stamp| before.get(path) != Some(stamp));
+        for report in after.keys().filter_map(|path| read_report(path)) {
             send_text(number, "report", &report);
         }
+        end["may_lack_reports"] = (!is_complete).into();
     }
     end["command"] = number.into();
     send_event(SUITE_EVENT, &end);
@@ -70,14 +74,19 @@ pub fn run(number: u64, timeout: Option<Duration>, command: &str) -> i32 {
 }
 
 /// Images without a shell get the command's words.
-fn shell(text: &str) -> Command {
+fn shell(text: &str) -> io::Result<Command> {
     let words = match Path::new("/bin/sh").exists() {
         true => vec!["/bin/sh", "-c", text],
+        false if text.trim().contains(SHELL_SYNTAX) => {
+            return Err(io::Error::other(
+                "it uses shell syntax, but the image has no /bin/sh",
+            ));
+        }
         false => text.split_whitespace().collect(),
     };
     let mut command = Command::new(words.first().copied().unwrap_or_default());
     command.args(words.iter().skip(1));
-    command
+    Ok(command)
 }
 
 /// Makes the test runners that read options from the environment report each case. The command's own options
@@ -88,12 +97,15 @@ fn ask_for_reports(command: &mut Command, directory: &Path) {
     // Only this format of pytest has files and lines.
     let pytest =
         format!("--junitxml={directory}/pytest.xml -o junit_family=xunit1 -o junit_logging=all");
-    for (name, options) in [("PYTEST_ADDOPTS", &*pytest), ("GOFLAGS", "-v")] {
+    // Without a count, `go test` repeats an earlier success from its cache.
+    for (name, options) in [("PYTEST_ADDOPTS", &*pytest), ("GOFLAGS", "-v -count=1")] {
         command.env(
             name,
             format!("{options} {}", std::env::var(name).unwrap_or_default()),
         );
     }
+    // Without this, prove counts skipped tests as passed.
+    command.env("HARNESS_VERBOSE", "1");
     if std::env::var_os("GOTESTSUM_JUNITFILE").is_none() {
         command.env("GOTESTSUM_JUNITFILE", format!("{directory}/gotestsum.xml"));
     }
@@ -179,8 +191,8 @@ fn send_text(number: u64, kind: &str, bytes: &[u8]) {
 }
 
 /// The XML files in `reports`, the working directory and `/tmp`, with their change times. Shallow ones are
-/// found first.
-fn xml_files(reports: &Path) -> BTreeMap<PathBuf, (i64, i64)> {
+/// found first. Also returns whether all directories were read.
+fn xml_files(reports: &Path) -> (BTreeMap<PathBuf, (i64, i64)>, bool) {
     let roots = [
         Some(reports.to_owned()),
         std::env::current_dir().ok(),
@@ -193,13 +205,16 @@ fn xml_files(reports: &Path) -> BTreeMap<PathBuf, (i64, i64)> {
             seen += 1;
             let (path, kind) = (entry.path(), entry.file_type().ok());
             if kind.is_some_and(|kind| kind.is_dir())
-                && !SKIPPED_DIRECTORIES
-                    .iter()
-                    .any(|it| entry.file_name() == *it)
+                && !SYSTEM_DIRECTORIES.iter().any(|it| path == Path::new(it))
+                && !LIBRARY_DIRECTORIES.iter().any(|it| path.ends_with(it))
             {
                 pending.push_back(path);
             } else if kind.is_some_and(|kind| kind.is_file())
-                && path.extension().is_some_and(|it| it == "xml")
+                && path.extension().is_some_and(|it| {
+                    ["xml", "junit"]
+                        .iter()
+                        .any(|known| it.eq_ignore_ascii_case(known))
+                })
             {
                 found.extend(
                     entry
@@ -209,7 +224,7 @@ fn xml_files(reports: &Path) -> BTreeMap<PathBuf, (i64, i64)> {
             }
         }
     }
-    found
+    (found, seen < MAX_ENTRIES)
 }
 
 /// The file's content if it is a JUnit report. One byte over the limit tells the host that it is too long.
@@ -220,19 +235,32 @@ fn read_report(path: &Path) -> Option<Vec<u8>> {
         .take(MAX_CHECK_BYTES as u64 + 1)
         .read_to_end(&mut bytes)
         .ok()?;
-    let head = &bytes[..bytes.len().min(CHUNK_BYTES)];
-    head.windows(10)
+    let bytes = from_utf16(&bytes).map_or(bytes, String::into_bytes);
+    bytes
+        .windows(10)
         .any(|word| word == b"<testsuite")
         .then_some(bytes)
 }
 
+/// The text of a file that starts with a byte order mark of UTF-16.
+fn from_utf16(bytes: &[u8]) -> Option<String> {
+    let (units, _) = bytes.as_chunks::<2>();
+    let decode = match units.first()? {
+        [0xff, 0xfe] => u16::from_le_bytes,
+        [0xfe, 0xff] => u16::from_be_bytes,
+        _ => return None,
+    };
+    Some(String::from_utf16_lossy(&Vec::from_iter(
+        units[1..].iter().copied().map(decode),
+    )))
+}
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn outcome(command: &str, timeout: Duration) -> (Json, String) {
         let mut output = Vec::new();
-        let end = execute(shell(command), Some(timeout), 8, &mut output).unwrap();
+        let end = execute(shell(command).unwrap(), Some(timeout), 8, &mut output).unwrap();
         (end, String::from_utf8(output).unwrap())
     }
 

@@ -48,6 +48,39 @@ pub fn unshare_namespaces() -> io::Result<()> {
     check(unsafe { libc::mount(null(), c"/".as_ptr(), null(), flags, null()) }).map(drop)
 }
 
+/// The CPUs on which this thread may run.
+pub fn allowed_cpus() -> io::Result<Vec<usize>> {
+    // SAFETY: all zeros is an empty set, which outlives the calls, and every index is inside it.
+    unsafe {
+        let mut set: libc::cpu_set_t = std::mem::zeroed();
+        check(libc::sched_getaffinity(0, size_of_val(&set), &raw mut set))?;
+        let all = 0..libc::CPU_SETSIZE as usize;
+        Ok(all.filter(|cpu| libc::CPU_ISSET(*cpu, &set)).collect())
+    }
+}
+
+/// Restricts this thread to one of its [`allowed_cpus`].
+pub fn pin_to_cpu(cpu: usize) -> io::Result<()> {
+    // SAFETY: all zeros is an empty set, which outlives the calls. `CPU_SET` checks the index.
+    unsafe {
+        let mut set: libc::cpu_set_t = std::mem::zeroed();
+        libc::CPU_SET(cpu, &mut set);
+        check(libc::sched_setaffinity(
+            0,
+            size_of_val(&set),
+            &raw const set,
+        ))
+        .map(drop)
+    }
+}
+
+/// Makes this thread run before all ordinary threads, and before real-time threads of a lower priority.
+pub fn set_real_time(sched_priority: i32) -> io::Result<()> {
+    let parameters = libc::sched_param { sched_priority };
+    // SAFETY: the parameters outlive the call.
+    check(unsafe { libc::sched_setscheduler(0, libc::SCHED_FIFO, &raw const parameters) }).map(drop)
+}
+
 /// Forks a process that runs `child` and exits with its result. The caller must be single-threaded.
 pub fn fork(child: impl FnOnce() -> i32) -> io::Result<libc::pid_t> {
     // SAFETY: the process is single-threaded, so no other thread can hold a lock.

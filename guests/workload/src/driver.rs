@@ -44,7 +44,7 @@ pub struct WorkloadProgress {
     check: RefCell<Option<ServerCheck>>,
     /// How often a final read found servers that disagreed.
     disagreements: Cell<u64>,
-    /// The servers that have never answered.
+    /// The servers at which nothing has succeeded.
     unreached: RefCell<BTreeSet<&'static str>>,
     /// What currently blocks each worker.
     problems: RefCell<BTreeMap<usize, String>>,
@@ -89,7 +89,7 @@ impl WorkloadProgress {
         self.disagreements.set(self.disagreements.get() + 1);
     }
 
-    /// Records that a server has answered, even if with a refusal.
+    /// Records that something has succeeded at a server, or that it is a replica.
     pub fn mark_reached(&self, target: &ConnectTarget) {
         let is_new = self.unreached.borrow_mut().remove(&*target.server().node);
         if is_new {
@@ -214,10 +214,7 @@ async fn set_up<C: DatabaseClient>(progress: &WorkloadProgress) -> (ConnectTarge
         })
         .await;
         match result.unwrap_or_else(|_| Err(ClientError::unknown("the set-up timed out"))) {
-            Ok(()) => {
-                progress.mark_reached(&target);
-                return (target, started.elapsed());
-            }
+            Ok(()) => return (target, started.elapsed()),
             Err(error) => _ = progress.log(&target, &error),
         }
         attempt += 1;
@@ -264,7 +261,11 @@ async fn work<C: DatabaseClient>(
             Ok(op.proves_write(&result))
         };
         let result = attempt.await;
-        if result.as_ref().err().is_none_or(ClientError::is_answer) {
+        if result
+            .as_ref()
+            .err()
+            .is_none_or(ClientError::is_from_replica)
+        {
             progress.mark_reached(&session.target);
         }
         match result {

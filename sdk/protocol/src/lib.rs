@@ -34,6 +34,8 @@ pub mod node;
 pub mod port;
 pub mod report;
 pub mod setup;
+#[doc(hidden)]
+pub mod store;
 
 pub use message::{
     Assertion, DecodeError, Envelope, HIGHEST, Kind, LOWEST, Message, OpKind, Operation, Site,

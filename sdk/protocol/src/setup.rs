@@ -57,6 +57,18 @@ pub const HEALTH_EVENT: &str = "chaosrun.health";
 /// The event with which init reports the `failure` of a `ready` command, with its output.
 #[doc(hidden)]
 pub const PROBE_EVENT: &str = "chaosrun.probe";
+
+/// The event with which a workload reports its progress.
+#[doc(hidden)]
+pub const WORKLOAD_EVENT: &str = "chaosrun.workload";
+
+/// The event with which a client says that its `history` is that of compare-and-set registers.
+#[doc(hidden)]
+pub const REGISTERS_EVENT: &str = "chaosrun.registers";
+
+/// A built-in `program` whose arguments are the addresses of all services that have stopped.
+#[doc(hidden)]
+pub const STOPPED_SERVICES: &str = "chaosrun:stopped-services";
 /// A key in the details of the `SetupComplete` messages that init sends for a readiness probe.
 pub const BY_PROBE: &str = "chaosrun_probe";
 /// The program that `ANTITHESIS_STOP_FAULTS` names.
@@ -110,6 +122,10 @@ pub struct NodeSetup {
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     #[doc(hidden)]
     pub sysctls: BTreeMap<String, String>,
+    /// Whether the names of other nodes are only in DNS, and not in `/etc/hosts`.
+    #[serde(skip_serializing_if = "core::ops::Not::not")]
+    #[doc(hidden)]
+    pub discovers_services: bool,
 }
 
 /// The settings of a workload that gets namespaces and a cgroup of its own.

@@ -140,3 +140,9 @@ pub fn send(message: Message) {
 pub fn send_for(pid: u32, message: Message) {
     started().send_for(pid, message);
 }
+
+/// Has the machine write to one of its disks. Returns `None` outside chaosrun.
+#[must_use]
+pub fn write_to_disk(write: &chaosrun_protocol::store::DirectWrite<'_>) -> Option<()> {
+    matches!(started(), Transport::Port).then(|| port::send(&write.encode()))?
+}

@@ -146,6 +146,26 @@ rules! {
         /// Only images that a node runs, and that were made for Antithesis, must signal their setup.
         AntithesisDetection,
     }
+    model 4 {
+        /// The output of a crash test's `run` is a pipe, and is kept whole. In model 3 it is a disk, so a
+        /// check can miss what Node.js prints, and what follows a page of zeros or the first 16 MiB.
+        DirectDiskWrites,
+        /// Crash tests have [canaries](VERDICTS.md#canaries).
+        StoreCanaries,
+        /// A `sendto` on an unconnected socket has the port that it sends to.
+        DatagramPorts,
+        /// A `compose` block waits for jobs of any name, and never takes a service with ports or a health
+        /// check for a test runner because of its name.
+        JobsOfAnyName,
+        /// Compose services find each other through DNS, which shuffles replicas and omits stopped services.
+        ServiceDiscovery,
+        /// The `x-chaosrun` of an included Compose file applies.
+        IncludedCommands,
+        /// Checks wait until each load has succeeded once more after the faults.
+        LoadsAfterRecovery,
+        /// Every failed result of a check ends the run. In model 3, some are only reported.
+        AllCheckResults,
+    }
 }
 
 /// The changes that no code on the host asks for, each with the model that introduced it. Every released
@@ -173,5 +193,15 @@ pub const GUEST_PROGRAM_CHANGES: &[(u32, &str)] = &[
     (
         3,
         "The workloads' clients handle demotions and errors as [documented](WORKLOADS.md).",
+    ),
+    (
+        4,
+        "Checks bypass the cache of `go test`, find reports in any directory of their project, and refuse \
+         shell syntax if the image has no shell.",
+    ),
+    (
+        4,
+        "A server counts as reached only if something succeeds there. The `redis` client doubts a failed \
+         compare-and-set of a demoted server, and Maelstrom's client announces its history.",
     ),
 ];

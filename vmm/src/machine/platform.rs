@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use chaosrun_model::ModelRule;
+use chaosrun_protocol::store::DirectWrite;
 use chaosrun_x86::{BusAccess, CpuMemory, CpuState};
 use serde::{Deserialize, Serialize};
 
@@ -352,6 +354,10 @@ impl MachinePlatform {
         self.state
             .sdk
             .serve(caller, memory, &world, &mut self.effects);
+        if self.tape.model().has(ModelRule::DirectDiskWrites) {
+            self.effects
+                .retain(|effect| !write_directly(effect, &mut self.disks));
+        }
         self.apply(self.now(), self.state.clock.retired());
     }
 
@@ -482,4 +488,15 @@ fn signal(signals: &mut VcpuSignals, accepted: IpiOutcome) {
         // SMIs are ignored: without firmware there is no SMM handler.
         IpiOutcome::Smi | IpiOutcome::Ignored | IpiOutcome::Interrupt | IpiOutcome::ExtInt => {}
     }
+}
+
+/// Performs an SDK message that is a valid [`DirectWrite`], and returns whether it is one.
+fn write_directly(effect: &DeviceEffect, disks: &mut [VirtualDisk]) -> bool {
+    let DeviceEffect::Sdk(payload) = effect else {
+        return false;
+    };
+    DirectWrite::decode(payload).is_some_and(|write| {
+        let disk = disks.iter_mut().find(|disk| disk.serial() == write.disk);
+        disk.is_some_and(|disk| disk.write(write.offset, write.data, true).is_ok())
+    })
 }

@@ -359,6 +359,12 @@ impl TaskTable {
             ),
             Some(OpenFile::File { template, .. }) => (on_file?, None, template),
             Some(OpenFile::Socket { port, is_client }) => {
+                // A socket that has been neither bound nor connected belongs to a client.
+                let (port, is_client) = match port == 0 && model.has(ModelRule::DatagramPorts) {
+                    true => destination_port(number, thread)
+                        .map_or((port, is_client), |port| (port, true)),
+                    false => (port, is_client),
+                };
                 // An event loop sends everything from one place, but the size hints at the message type.
                 let has_size = matches!(number, Sysno::write | Sysno::sendto);
                 let size = if has_size {
@@ -502,4 +508,15 @@ impl OpenFile {
             Self::Socket { .. } => None,
         }
     }
+}
+
+/// The port in the address that a call sends to, if it has one.
+fn destination_port(number: Sysno, thread: ThreadView<'_>) -> Option<u16> {
+    let address = match number {
+        Sysno::sendto => thread.argument(4),
+        // The address is the first field of a message's header.
+        Sysno::sendmsg | Sysno::sendmmsg => u64::from_le_bytes(thread.bytes(thread.argument(1))?),
+        _ => return None,
+    };
+    Some(u16::from_be_bytes(thread.bytes(address.wrapping_add(2))?))
 }

@@ -7,6 +7,7 @@ use std::convert::identity;
 use std::sync::mpsc;
 use std::{io, thread};
 
+use chaosrun_protocol::setup::REGISTERS_EVENT;
 use chaosrun_protocol::{Assertion, Kind, Message, OpKind, Operation, Site};
 use chaosrun_sdk::__private::send;
 use chaosrun_sdk::lifecycle::setup_complete;
@@ -266,6 +267,7 @@ fn counter(client: &mut MaelstromClient, deltas: &[i64]) {
 
 /// Reads, writes and compares registers, and records the history `lin-kv`.
 fn registers(client: &mut MaelstromClient) {
+    event(REGISTERS_EVENT, &json!({ "history": "lin-kv" }));
     let mut process = u64::from(client.number);
     loop {
         let key = random::below(KEYS);

@@ -4,9 +4,9 @@ use std::fs::{self, File};
 use std::io;
 use std::process::Stdio;
 
-use super::node::{self, DriverDisk};
+use super::driver_disk::DriverDisk;
 use super::program::ChildProgram;
-use super::{StoreDriver, StoreProblem, abort};
+use super::{StoreDriver, StoreProblem, node, output_pipe};
 
 /// The file that `$PRINTED` names.
 const PRINTED: &str = "/tmp/chaosrun-printed";
@@ -36,16 +36,19 @@ pub fn set_up(driver: &StoreDriver<'_>) -> Result<(), StoreProblem> {
     execute(driver, "setup", [Stdio::null(), Stdio::piped()])
 }
 
+fn stream(driver: &StoreDriver<'_>, file: io::Result<impl Into<Stdio>>) -> Stdio {
+    let give_up = |error| driver.give_up(&format!("the output of `run` cannot be kept: {error}"));
+    file.map_or_else(give_up, Into::into)
+}
+
 pub fn drive(driver: &mut StoreDriver<'_>, disk: &DriverDisk, is_first: bool) {
-    let expect = |file: io::Result<File>| {
-        file.unwrap_or_else(|error| abort(&format!("cannot keep the output: {error}")))
-    };
     if is_first {
-        let streams = [Stdio::null(), expect(disk.output()).into()];
+        let streams = [Stdio::null(), stream(driver, output_pipe::open(disk))];
         if let Err(problem) = execute(driver, "run", streams) {
             driver.fail(problem);
         }
         driver.offer_crash();
+        driver.strike_canary();
         node::evict(driver.directory);
     }
     loop {
@@ -53,7 +56,7 @@ pub fn drive(driver: &mut StoreDriver<'_>, disk: &DriverDisk, is_first: bool) {
             .printed()
             .and_then(|text| fs::write(PRINTED, text))
             .and_then(|()| File::open(PRINTED));
-        match execute(driver, "check", [expect(printed).into(), Stdio::piped()]) {
+        match execute(driver, "check", [stream(driver, printed), Stdio::piped()]) {
             Ok(()) => break,
             Err(problem) => driver.fail(problem),
         }

@@ -114,12 +114,13 @@ impl KeyValueDriver<'_, '_> {
         if has_failed {
             return adapter.close(self.driver).map(|()| None);
         }
-        if steps == SHORT_LOAD && self.load.supports("reopen") {
+        if steps == SHORT_LOAD && self.load.supports("reopen") && self.driver.canary.is_none() {
             // This saves the start of a process, which can cost more than all the rest.
             adapter.exchange(self.driver, &[StoreRequest::Reopen])??;
             self.verify(&mut adapter, true)?;
         } else {
             adapter.close(self.driver)?;
+            self.driver.strike_canary();
             node::evict(self.driver.directory);
             adapter = self.open(true)?;
         }

@@ -1,17 +1,16 @@
-//! What the driver of a store does to its node: mounts, its own disk, the page cache and reboots.
+//! What the driver of a store does to its node: mounts, the page cache and reboots.
 
-use std::ffi::CString;
 use std::fs::{self, File};
-use std::io::{self, Seek, SeekFrom};
+use std::io;
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::{FileExt, OpenOptionsExt, symlink};
+use std::os::unix::fs::{OpenOptionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use crate::sys;
 
 pub const IDLE_LINK: &str = "/tmp/chaosrun-idle";
-const PAGE: usize = 4096;
+
 const MAX_FILES: usize = 20_000;
 
 /// Creates the store's directory, and makes `root` the root of this process.
@@ -113,77 +112,5 @@ pub fn evict(directory: &Path) {
     for file in files(directory).iter().flat_map(File::open) {
         // SAFETY: posix_fadvise takes only integers.
         unsafe { libc::posix_fadvise(file.as_raw_fd(), 0, 0, libc::POSIX_FADV_DONTNEED) };
-    }
-}
-
-/// A disk without a write cache. Its first page says whether the workload has started, and the rest has what
-/// the command `run` has printed.
-pub struct DriverDisk(File);
-
-impl DriverDisk {
-    pub fn open(serial: &str) -> io::Result<Self> {
-        // A container has no links to disks, and the host traces no file of this name.
-        let path = format!("/dev/{serial}");
-        let has_serial = |disk: &fs::DirEntry| {
-            fs::read_to_string(disk.path().join("serial")).is_ok_and(|it| it == serial)
-        };
-        if !Path::new(&path).exists() {
-            let disk = fs::read_dir("/sys/block")?
-                .flatten()
-                .find(has_serial)
-                .ok_or(io::ErrorKind::NotFound)?;
-            let numbers = fs::read_to_string(disk.path().join("dev"))?;
-            let [major, minor] = Vec::from_iter(numbers.trim().split(':').flat_map(str::parse))[..]
-            else {
-                return Err(io::ErrorKind::InvalidData.into());
-            };
-            let name = CString::new(&*path)?;
-            // SAFETY: the path is NUL-terminated and outlives the call.
-            sys::check(unsafe {
-                libc::mknod(
-                    name.as_ptr(),
-                    libc::S_IFBLK | 0o600,
-                    libc::makedev(major, minor),
-                )
-            })?;
-        }
-        let file = File::options()
-            .read(true)
-            .write(true)
-            .custom_flags(libc::O_DSYNC)
-            .open(path)?;
-        // SAFETY: posix_fadvise takes only integers.
-        unsafe { libc::posix_fadvise(file.as_raw_fd(), 0, 0, libc::POSIX_FADV_RANDOM) };
-        Ok(Self(file))
-    }
-
-    pub fn has_started(&self) -> bool {
-        let mut first = [0];
-        self.0.read_exact_at(&mut first, 0).is_ok() && first != [0]
-    }
-
-    pub fn mark_started(&self) -> io::Result<()> {
-        self.0.write_all_at(&[1], 0)
-    }
-
-    /// A standard output whose every write is durable when it returns.
-    pub fn output(&self) -> io::Result<File> {
-        let mut file = self.0.try_clone()?;
-        file.seek(SeekFrom::Start(PAGE as u64))?;
-        Ok(file)
-    }
-
-    /// What has been written to [`Self::output`], up to the first page of zeros.
-    pub fn printed(&self) -> io::Result<Vec<u8>> {
-        let (mut text, mut page) = (Vec::new(), [0; PAGE]);
-        while self.0.read_at(&mut page, (PAGE + text.len()) as u64)? == PAGE && page != [0; PAGE] {
-            text.extend(page);
-        }
-        text.truncate(
-            text.iter()
-                .rposition(|byte| *byte != 0)
-                .map_or(0, |last| last + 1),
-        );
-        Ok(text)
     }
 }

@@ -174,9 +174,14 @@ impl ClientError {
         Self::Unknown(one_line(why))
     }
 
-    /// Whether the error came from the server, which shows that the workload has reached it.
+    /// Whether the error came from the server.
     pub fn is_answer(&self) -> bool {
-        matches!(self, Self::Rejected(_)) || self.message() == REPLICA
+        matches!(self, Self::Rejected(_)) || self.is_from_replica()
+    }
+
+    /// Whether the server has said that it is a replica, which takes no load.
+    pub fn is_from_replica(&self) -> bool {
+        self.message() == REPLICA
     }
 
     pub fn message(&self) -> &str {

@@ -236,8 +236,8 @@ impl DatabaseClient for RedisClient {
 
     async fn invoke(&mut self, op: &WorkloadOp) -> ClientResult<Value> {
         let result = self.command(op).await?;
-        // A demoted server refuses writes, but goes on answering reads.
-        if op.is_read_only() {
+        // A demoted server refuses writes, but goes on answering reads and scripts that write nothing.
+        if op.is_read_only() || matches!(op.call, Call::Cas { .. }) && result == false {
             let info: String = self.call(("INFO", "replication")).await?;
             self.target.confirm_role(!info.contains("role:slave"))?;
         }

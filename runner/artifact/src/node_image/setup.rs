@@ -129,6 +129,7 @@ pub(super) fn node_config(
         }
     }
     setup.awaits_start = plan.awaits_start(original);
+    setup.discovers_services = plan.discovers_services(original);
     setup.hostname.clone_from(&node.hostname);
     setup.tmpfs.clone_from(&node.tmpfs);
     let options = node.disks.iter().filter(|disk| !disk.options.is_empty());
