@@ -124,7 +124,7 @@ fn hosts_to_map(node: &mut Yaml) {
             .entry(name.to_owned())
             .or_insert_with(|| Yaml::new(item.span, list(item.span, &[])));
         if let YamlValue::List(addresses) = &mut addresses.value {
-            addresses.push(string(item.span, address));
+            addresses.extend(address.split(',').map(|one| string(item.span, one)));
         }
     }
     if matches!(node.value, YamlValue::List(_)) {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use chaosrun_model::ModelRule;
 
+use crate::yaml::Yaml;
 use crate::{ComposeHost, ComposeProblem, ComposeSpan, Declaration};
 
 const MAX_FILE_BYTES: usize = 1 << 20;
@@ -25,6 +26,8 @@ pub(crate) struct ComposeContext<'a> {
     model: u32,
     /// The files whose `include` is being read.
     pub including: Vec<PathBuf>,
+    /// The `x-chaosrun` of each included project.
+    pub included_settings: Vec<Yaml>,
     /// A set, so that a problem in an anchor is reported once.
     pub problems: BTreeSet<ComposeProblem>,
 }
@@ -34,6 +37,7 @@ impl<'a> ComposeContext<'a> {
         Self {
             model,
             including: Vec::new(),
+            included_settings: Vec::new(),
             host,
             directories: BTreeMap::new(),
             expanded_bytes: 0,

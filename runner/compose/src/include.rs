@@ -2,7 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::context::{ComposeContext, MAX_DEPTH, clean, clip, directory_of};
+use chaosrun_model::ModelRule;
+
+use crate::context::{ComposeContext, MAX_DEPTH, clean, directory_of};
+use crate::project::merge;
 use crate::project::{merge_documents, read_documents, read_variables};
 use crate::yaml::{Yaml, YamlValue};
 
@@ -17,40 +20,39 @@ pub(crate) fn load_all(cx: &mut ComposeContext, entries: &Yaml, directory: &Path
     }
     let mut all = Yaml::new(entries.span, YamlValue::Map(Default::default()));
     for entry in entries.items() {
-        let project = load(cx, entry, directory)?;
-        for (kind, resources) in project
-            .entries()
-            .filter(|(kind, _)| RESOURCES.contains(kind))
-        {
-            let known = all
-                .map_mut()?
-                .entry(kind.to_owned())
-                .or_insert_with(|| resources.clone());
-            for (name, resource) in resources.entries() {
-                // Two projects may include the same file, and may both declare a network or volume.
-                if kind == "services"
-                    && known
-                        .entry(name)
-                        .is_some_and(|it| it.key_span != resource.key_span)
-                {
-                    let message = format!("two included files define the service `{}`", clip(name));
-                    cx.error(
-                        resource.key_span,
-                        &message,
-                        "second definition",
-                        "rename one of them",
-                    );
-                }
-                match known.map_mut() {
-                    Some(known) => {
-                        _ = known
-                            .entry(name.to_owned())
-                            .or_insert_with(|| resource.clone())
-                    }
-                    None => known.clone_from(resources),
-                }
+        let mut project = load(cx, entry, directory)?;
+        if let Some(settings) = project.entry("x-chaosrun") {
+            if !cx.has(ModelRule::IncludedCommands) {
+                let message = "this machine model ignores the `x-chaosrun` of an included file";
+                cx.warn(
+                    settings.key_span,
+                    message,
+                    "ignored",
+                    "move it to the file that you run",
+                );
+            } else if cx
+                .included_settings
+                .iter()
+                .all(|known| known.key_span != settings.key_span)
+            {
+                cx.included_settings.push(settings.clone());
             }
         }
+        project
+            .map_mut()?
+            .retain(|kind, _| RESOURCES.contains(&kind.as_str()));
+        for (kind, resources) in project.map_mut()? {
+            // Two projects may include the same file, whose lists must not double.
+            let is_repeat = |name: &String, resource: &Yaml| {
+                all[kind.as_str()]
+                    .entry(name)
+                    .is_some_and(|it| it.key_span == resource.key_span)
+            };
+            if let Some(resources) = resources.map_mut() {
+                resources.retain(|name, resource| !is_repeat(name, resource));
+            }
+        }
+        merge(&mut all, project, &[]);
     }
     Some(all)
 }

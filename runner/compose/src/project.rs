@@ -73,7 +73,9 @@ pub(crate) fn read_variables(
 ) -> Option<BTreeMap<String, String>> {
     let default = Some(default).filter(|path| files.is_empty() && path.is_file());
     let mut values = BTreeMap::new();
-    for path in files.iter().map(PathBuf::as_path).chain(default) {
+    // Naming this device keeps Compose from reading `.env`.
+    let named = files.iter().filter(|path| *path != Path::new("/dev/null"));
+    for path in named.map(PathBuf::as_path).chain(default) {
         variables::read_env_file(cx, path, None, false, &mut values)?;
     }
     Some(values)
@@ -91,12 +93,15 @@ pub(crate) fn merge_documents(
     for mut document in documents {
         prepare(cx, &mut document, directory)?;
         let included = include::load_all(cx, &document["include"], directory)?;
-        merge(&mut project, included, &[]);
         let services = document["services"].clone();
+        // A service can also extend one that the document includes.
+        let mut siblings = included["services"].clone();
+        merge(&mut siblings, services.clone(), &["services"]);
         for (name, service) in services.entries() {
             *document.entry_mut("services")?.entry_mut(name)? =
-                extend(cx, service, &services, &mut extended_files, 0)?;
+                extend(cx, service, &siblings, &mut extended_files, 0)?;
         }
+        merge(&mut project, included, &[]);
         merge(&mut project, document, &[]);
         apply_tags(&mut project);
     }
@@ -235,7 +240,7 @@ fn extend(
 }
 
 /// Merges `over` into `base`. Tagged values replace the base and stay tagged until [`apply_tags`].
-fn merge(base: &mut Yaml, over: Yaml, path: &[&str]) {
+pub(crate) fn merge(base: &mut Yaml, over: Yaml, path: &[&str]) {
     let replaces = match path {
         ["services", _, rest @ ..] => matches!(
             rest,
@@ -330,7 +335,7 @@ fn select_services(
                 || needed.contains(name) && !is_scaled_down(service))
         })
         .collect();
-    suite.choose_unstarted(services, is_active);
+    suite.choose_unstarted(cx, services, is_active);
     for dependencies in services
         .values_mut()
         .filter_map(|service| service.entry_mut("depends_on")?.map_mut())

@@ -29,13 +29,13 @@ impl TestSuite {
             commands: outer.to_vec(),
             ..Self::default()
         };
-        let settings = project
-            .entry("x-chaosrun")
-            .filter(|it| cx.has(ModelRule::LoadsAndChecks) && !it.is_null());
-        if let Some(wrong) = settings.filter(|it| it.map().is_none()) {
+        let mut settings = std::mem::take(&mut cx.included_settings);
+        settings.extend(project.entry("x-chaosrun").cloned());
+        settings.retain(|it| cx.has(ModelRule::LoadsAndChecks) && !it.is_null());
+        for wrong in settings.iter().filter(|it| it.map().is_none()) {
             cx.invalid(wrong.span, "x-chaosrun", "a mapping with `load` or `check`");
         }
-        for (key, value) in settings.into_iter().flat_map(Yaml::entries) {
+        for (key, value) in settings.iter().flat_map(Yaml::entries) {
             if KEYS.contains(&key) {
                 suite.add(cx, &project["services"], key, value);
             } else {
@@ -120,6 +120,7 @@ impl TestSuite {
     /// Picks the services whose own command is a test, which must not run as if it were part of the stack.
     pub fn choose_unstarted(
         &mut self,
+        cx: &ComposeContext,
         services: &BTreeMap<String, Yaml>,
         is_active: impl Fn(&Yaml) -> bool,
     ) {
@@ -134,10 +135,15 @@ impl TestSuite {
                 .to_lowercase()
                 .split(['-', '_', '.'])
                 .any(|word| TEST_WORDS.contains(&word));
+            let is_server = cx.has(ModelRule::JobsOfAnyName)
+                && ["ports", "expose", "healthcheck"]
+                    .iter()
+                    .any(|key| service.entry(key).is_some());
             let is_same = self.commands_in(name).any(|command| command == own);
             self.runs_in(name)
                 && !is_awaited
-                && (!is_active(service) || services.len() > 1 && (is_named || is_same))
+                && (!is_active(service)
+                    || services.len() > 1 && (is_named && !is_server || is_same))
         };
         self.unstarted = services
             .iter()

@@ -65,10 +65,41 @@ pub struct FaultPlan {
     /// The actions that triggers and generators can start, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub actions: BTreeMap<String, ActionSpec>,
+    /// Makes the plan a regression test, whose seeds inject these faults in different ways.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub variations: Option<FaultVariations>,
     /// The canary of a run of `--canaries`. Such a run is never stored.
     #[doc(hidden)]
     #[serde(skip)]
     pub canary: Option<Canary>,
+}
+
+/// The variations of a failure's faults: on other replicas, and at nearby times and calls.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct FaultVariations {
+    /// The property that failed.
+    pub property: String,
+    /// The seed that injects the faults as they are. Each other seed is a variation.
+    pub seed: u64,
+    /// How many of the plan's variations failed before the fix.
+    pub failures: u64,
+}
+
+impl FaultVariations {
+    /// The failures that the old programs must show. If a change fixes nothing, the same variations then all
+    /// pass about once in a thousand times.
+    pub const NEEDED_FAILURES: u64 = 10;
+
+    /// Variations that have not been tried yet.
+    #[must_use]
+    pub fn new(property: &str, seed: u64) -> Self {
+        Self {
+            property: property.to_owned(),
+            seed,
+            failures: 0,
+        }
+    }
 }
 
 /// A trigger with the faults that it injects together.

@@ -19,6 +19,7 @@ mod network;
 mod package_name;
 pub mod placeholder;
 pub mod property;
+mod role;
 mod settings;
 pub mod suite;
 pub mod summary;
@@ -45,6 +46,8 @@ pub use lower::default_explore;
 pub use lower::{PatternDoubt, pattern_doubt};
 pub use model::Plan;
 pub use package_name::{entry_problem, name_problem};
+#[doc(hidden)]
+pub use role::NodeRole;
 
 #[doc(hidden)]
 pub use crate::compat::plan::*;

@@ -131,8 +131,8 @@ impl Plan {
     }
 
     /// The programs of a node that may be jobs although nothing marks them. Faults wait for them, because a
-    /// job often cannot run twice. Waiting for every program would hide the first work of services from the
-    /// faults that a scenario aims at it, so the name decides unless `wait-for-jobs` is set.
+    /// job often cannot run twice. Clients are meant to run during faults. Machine model 3 also goes by
+    /// names.
     #[doc(hidden)]
     pub fn possible_jobs<'a>(&'a self, node: &'a NodeSpec) -> impl Iterator<Item = &'a str> {
         const JOB_WORDS: [&str; 8] = [
@@ -145,8 +145,8 @@ impl Plan {
             "seed",
             "setup",
         ];
-        let has_grace =
-            self.ready.job_grace_ns.is_some() && !self.ready.first_setup && !node.runs_suite;
+        let is_exempt = node.runs_suite || self.has(ModelRule::JobsOfAnyName) && node.is_client();
+        let has_grace = self.ready.job_grace_ns.is_some() && !self.ready.first_setup && !is_exempt;
         let names = node.workloads.iter().map(|process| process.guest.as_str());
         names.filter(move |name| {
             let is_job_word = |word: &str| JOB_WORDS.iter().any(|start| word.starts_with(start));

@@ -5,7 +5,6 @@ use serde::{Deserialize, Serialize};
 
 use super::Plan;
 use super::model::InterleaveSpec;
-use super::workload::WORKLOAD_NODE;
 
 /// A point in time from which random choices come from other seeds. Absent fields keep their
 /// previous setting.
@@ -78,15 +77,6 @@ pub struct StartCrash {
 }
 
 impl Plan {
-    /// Whether the node with this index belongs to the system under test.
-    #[doc(hidden)]
-    pub fn is_server(&self, index: usize) -> bool {
-        let node = self.selectable_nodes().get(index);
-        node.is_some_and(|node| {
-            node.name != WORKLOAD_NODE && node.roles.iter().all(|role| role != "client")
-        })
-    }
-
     /// The indices of the servers whose vCPUs the scenario leaves at the default.
     #[doc(hidden)]
     pub fn single_vcpu_servers(&self) -> Vec<usize> {

@@ -8,6 +8,7 @@ use super::enums::variant;
 use super::property::wants_service_checks;
 use super::{Lowerer, clip};
 use crate::plan::ModelRule;
+use crate::plan::fault::FaultVariations;
 use crate::plan::fault::{
     FaultEffect, FaultPlan, FaultSpec, FaultTrigger, ScheduledFaults, TriggerSignal,
 };
@@ -84,7 +85,7 @@ impl Lowerer<'_> {
                 continue;
             };
             // These are lowered separately.
-            if matches!(field.key.name, "budget" | "random") {
+            if matches!(field.key.name, "budget" | "random" | "variations") {
                 continue;
             }
             let Some((trigger, label)) = self.trigger(field.key.name, trigger_block, &window)
@@ -144,6 +145,7 @@ impl Lowerer<'_> {
             overtime_ns: self.overtime(body, block, duration_ns - window.quiet_from_ns),
             exhaustive: self.exhaustive_kinds(block),
             actions: self.action_specs(),
+            variations: block.block("variations").map(|it| variations(it)),
             canary: None,
         }
     }
@@ -542,5 +544,13 @@ fn earliest_time(trigger: &FaultTrigger) -> u64 {
         FaultTrigger::Every { start_ns, .. } | FaultTrigger::Between { start_ns, .. } => *start_ns,
         FaultTrigger::After { delay, .. } => delay.min_ns,
         FaultTrigger::Call(call) => call.start_ns,
+    }
+}
+
+fn variations(block: &ScenarioBlock) -> FaultVariations {
+    FaultVariations {
+        property: block.text("property").unwrap_or_default().to_owned(),
+        seed: block.unsigned("seed").unwrap_or(0),
+        failures: block.unsigned("failures").unwrap_or(0),
     }
 }

@@ -273,6 +273,9 @@ impl Lowerer<'_> {
                     after,
                 }
             }
+            PropertyKey::Reachable if block.has("console") => PropertyCheck::Sometimes {
+                subject: self.subject(kind, block)?,
+            },
             PropertyKey::Reachable => PropertyCheck::Reachable {
                 message: self.assertion(kind, block)?,
             },

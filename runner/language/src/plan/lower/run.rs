@@ -94,11 +94,12 @@ impl Lowerer<'_> {
                 .all(|facts| facts.has_only_added_tests);
         self.require_for_keys(ModelRule::AwaitedJobs, block, &["wait-for-jobs"]);
         let wait_for_jobs = block.amount("wait-for-jobs");
-        let waits_by_name = self.has(ModelRule::AwaitedJobs) && block.text("on") == Some("auto");
+        let waits_by_default = self.has(ModelRule::AwaitedJobs) && block.text("on") == Some("auto");
         ReadySpec {
             setup_grace_ns: may_go_on.then_some(SETUP_GRACE_NS),
-            job_grace_ns: wait_for_jobs.or(waits_by_name.then_some(JOB_GRACE_NS)),
-            jobs_have_any_name: wait_for_jobs.is_some(),
+            job_grace_ns: wait_for_jobs.or(waits_by_default.then_some(JOB_GRACE_NS)),
+            jobs_have_any_name: wait_for_jobs.is_some()
+                || waits_by_default && self.has(ModelRule::JobsOfAnyName),
             first_setup,
             within_ns,
             signal,

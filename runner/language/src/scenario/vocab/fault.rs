@@ -348,6 +348,35 @@ pub static BUDGET: SectionDef = SectionDef {
     ]],
 };
 
+/// The `variations` block.
+static VARIATIONS: SectionDef = SectionDef {
+    name: "variations",
+    doc: "Makes the scenario a [regression test](DEBUGGING.md#checking-a-fix), as `minimize --keep` does. \
+     Each seed injects the faults on other replicas, and at nearby times and calls.",
+    args: &["property"],
+    variadic: false,
+    groups: &[&[
+        key(
+            "property",
+            ValueType::Text,
+            "The property that failed. The test is inconclusive without it.",
+        )
+        .required(),
+        key(
+            "seed",
+            ValueType::Int(0, i64::MAX),
+            "The seed that injects the faults as they are written.",
+        )
+        .required(),
+        key(
+            "failures",
+            ValueType::Int(0, i64::MAX),
+            "How many of the other seeds failed before the fix. With fewer than 10, a pass is inconclusive.",
+        )
+        .required(),
+    ]],
+};
+
 /// The `faults` block.
 pub static FAULTS: SectionDef = SectionDef {
     name: "faults",
@@ -399,6 +428,11 @@ pub static FAULTS: SectionDef = SectionDef {
             ValueType::Choices(&["process-kill", "power-loss", "call-error"]),
             "Makes a search try these faults at every call on a mounted disk, and then stop. Plain runs get \
              none of them. See [crash tests](CRASH-TEST.md#faults).",
+        ),
+        key(
+            "variations",
+            ValueType::Block(&VARIATIONS),
+            "Variations of the faults, one for each seed.",
         ),
         key(
             "budget",

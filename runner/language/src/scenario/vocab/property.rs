@@ -164,8 +164,9 @@ section!(
     "reachable",
     &["name"],
     false,
-    "The named SDK reachability assertion must be reached at least once across all runs.",
-    [NAMED]
+    "The named SDK reachability assertion must be reached at least once across all runs. With \
+     `console`, this is the same as `sometimes`.",
+    [NAMED, WHERE]
 );
 section!(
     EXIT,

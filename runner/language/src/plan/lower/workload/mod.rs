@@ -85,7 +85,7 @@ impl Lowerer<'_> {
             .filter(|one| one.spec.client == WorkloadClient::Adapter);
         for (number, workload) in (0..).zip(adapters) {
             workload.port = workload.port.saturating_add(number);
-            let name = format!("adapter-{}", workload.spec.name);
+            let name = workload.spec.adapter_guest();
             if self
                 .add_adapter_guest(workload.block, &name, workload.port)
                 .is_none()
