@@ -3,6 +3,8 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use chaosrun_protocol::setup::WORKLOAD_EVENT;
+
 use super::event::{FaultStage, InjectedFault, NodeLifecycle, RunEvent, RunEventKind};
 
 /// The number of events shown directly before a failure.
@@ -25,7 +27,7 @@ pub fn may_explain_failure(event: &RunEvent) -> bool {
         RunEventKind::Console { line } => !is_boot_noise(line),
         RunEventKind::Fault(record) => record.fault.details.stage != Some(FaultStage::LeftOut),
         // The properties say in words what this status means.
-        RunEventKind::Guest { name, .. } => name != "chaosrun.workload",
+        RunEventKind::Guest { name, .. } => name != WORKLOAD_EVENT,
         _ => event.is_notable(),
     }
 }

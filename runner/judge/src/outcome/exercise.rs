@@ -26,8 +26,11 @@ pub struct ExerciseAccount {
     pub faults: BTreeMap<String, BTreeMap<String, FaultCounts>>,
     /// The operations, by history and then by name.
     pub operations: BTreeMap<String, BTreeMap<String, OperationCounts>>,
-    /// Whether each server ever answered, by workload and then by node.
+    /// Whether anything ever succeeded at each server, by workload and then by node.
     pub servers: BTreeMap<String, BTreeMap<String, bool>>,
+    /// The histories that were checked although the scenario has no property for them.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub checked_histories: BTreeSet<String>,
     /// The nodes that recorded operations.
     pub clients: BTreeSet<String>,
     /// The complete timelines that had checks of recovery.
@@ -40,6 +43,9 @@ pub struct ExerciseAccount {
     pub untraced_io: BTreeSet<String>,
     /// The properties that caught each canary.
     pub canaries: BTreeMap<String, Vec<String>>,
+    /// What the canaries have shown, in words, such as `would notice damage, but not lost data`.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub notices: String,
 }
 
 /// The occurrences of one kind of fault.
@@ -53,6 +59,9 @@ pub struct FaultCounts {
     pub effective: u64,
     /// Those that had no eligible target, or that the budget or a guest forbade.
     pub skipped: u64,
+    /// The actions that failed while another fault was in effect.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub interrupted: u64,
     /// The size of the effects, by unit, such as `frames dropped`.
     pub effects: BTreeMap<String, u64>,
 }
@@ -68,6 +77,10 @@ pub struct OperationCounts {
     pub ok: u64,
     /// The operations that had no effect.
     pub failed: u64,
+}
+
+const fn is_zero(count: &u64) -> bool {
+    *count == 0
 }
 
 /// Counts that add up.
@@ -100,6 +113,7 @@ impl Additive for FaultCounts {
         self.injected.add(&other.injected);
         self.effective.add(&other.effective);
         self.skipped.add(&other.skipped);
+        self.interrupted.add(&other.interrupted);
         self.effects.add(&other.effects);
     }
 }
@@ -150,8 +164,14 @@ impl ExerciseAccount {
             }
         }
         self.servers.add(&other.servers);
+        self.checked_histories
+            .extend(other.checked_histories.iter().cloned());
         self.clients.extend(other.clients.iter().cloned());
         self.canaries.extend(other.canaries.clone());
+        if !other.notices.is_empty() && !self.notices.contains(&other.notices) {
+            let joint = if self.notices.is_empty() { "" } else { "; " };
+            self.notices = format!("{}{joint}{}", self.notices, other.notices);
+        }
         self.recovery_due.add(&other.recovery_due);
         self.recovery_checked.add(&other.recovery_checked);
         self.excuses.add(&other.excuses);

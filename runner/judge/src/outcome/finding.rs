@@ -4,6 +4,7 @@ use chaosrun_language::scenario::vocab::FaultKind;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::cause::FailureCause;
 use super::event::RunEvent;
 use super::model::{Evidence, TimelinePoint};
 use super::signature::{ALSO, FailureSignature, other_symptoms};
@@ -45,7 +46,14 @@ pub struct Finding {
     #[serde(skip)]
     #[doc(hidden)]
     pub later_faults: Vec<FaultStep>,
+    /// The cause of the first failure, unless the finding was read from a file.
+    #[serde(skip)]
+    #[doc(hidden)]
+    pub cause: Option<FailureCause>,
 }
+
+/// The label of the evidence that names the kind of wrong data.
+pub(crate) const ANOMALY: &str = "anomaly";
 
 /// The label of the evidence with a failed test's own message.
 pub(crate) const TEST_MESSAGE: &str = "the test's message";
@@ -57,12 +65,9 @@ impl Finding {
     /// The signature with all faults that preceded the failure, whether or not it needs them.
     #[doc(hidden)]
     pub fn observed(&self) -> FailureSignature {
-        // A trigger can precede the kind.
-        let is_kind = |word: &&str| FaultKind::from_name(word).is_some();
-        let steps = self.faults.steps.iter();
-        let kinds = steps.filter_map(|step| step.fault.split([' ', ';']).find(is_kind));
+        let kinds = self.faults.steps.iter().filter_map(FaultStep::fault_kind);
         FailureSignature {
-            faults: kinds.map(str::to_owned).collect(),
+            faults: kinds.map(|kind| kind.name().to_owned()).collect(),
             ..self.signature.clone()
         }
     }
@@ -156,6 +161,37 @@ pub struct FaultStep {
     /// The first errors of a kind that the run had not printed before, up to the next fault.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub first_errors: Vec<ConsoleError>,
+    /// The kind of fault.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<String>")]
+    pub kind: Option<FaultKind>,
+    /// The system call that triggered it, if no time did.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub call: Option<TriggeringCall>,
+}
+
+impl FaultStep {
+    /// The kind of fault, which the reports of releases up to eecdd3a2 have only in the text.
+    fn fault_kind(&self) -> Option<FaultKind> {
+        self.kind
+            .or_else(|| self.fault.split([' ', ';']).find_map(FaultKind::from_name))
+    }
+}
+
+/// The system call at which a fault was injected.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct TriggeringCall {
+    /// The kind of call.
+    pub syscall: String,
+    /// Whether the call had succeeded already.
+    pub after: bool,
+    /// The program that made it.
+    pub program: String,
+    /// Its file.
+    pub file: Option<String>,
+    /// Its port.
+    pub port: Option<u16>,
 }
 
 /// An error that a program printed.

@@ -4,12 +4,16 @@
 //! This is all that the two halves of the crate share. Checkers produce these types, and report
 //! writers render them.
 
+#[doc(hidden)]
+pub mod cause;
 pub mod event;
 pub mod excerpt;
 pub mod exercise;
 pub mod finding;
 pub mod heap_size;
 pub mod history;
+#[doc(hidden)]
+pub mod init_event;
 pub mod model;
 pub mod signature;
 pub(crate) mod store;
@@ -24,7 +28,7 @@ pub(crate) mod sample;
 mod tests;
 
 pub use event::{RunEvent, RunEventKind};
-pub use finding::{ConsoleError, FaultSchedule, FaultStep, Finding, FindingKind};
+pub use finding::{ConsoleError, FaultSchedule, FaultStep, Finding, FindingKind, TriggeringCall};
 pub use history::{CycleStep, HistoryExcerpt, HistoryOperation};
 pub use model::{
     EvaluationCounts, Evidence, ExplorationSummary, FileLocation, HostTiming, NetworkSummary,

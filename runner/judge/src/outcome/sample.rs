@@ -230,6 +230,7 @@ fn split_brain() -> Finding {
         seen_in_timelines: 3,
         signature: Default::default(),
         later_faults: Vec::new(),
+        cause: None,
     }
 }
 

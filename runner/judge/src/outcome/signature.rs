@@ -7,6 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::Evidence;
+use super::cause::is_sole;
 use super::text::cut;
 
 /// Starts the label of evidence for a further failure of the property. The symptom follows.
@@ -24,8 +25,8 @@ const CRASHES: [&str; 4] = ["kill", "power-loss", "process-kill", "restart"];
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "Signature")]
 pub struct FailureSignature {
-    /// The kind of anomaly, the location of a panic, or an error line without its variable parts. Empty if
-    /// the property can fail in only one way.
+    /// The kind of anomaly, the location of a panic, or an error line without its variable parts. It is
+    /// empty only in files of eecdd3a2.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub symptom: String,
     /// The kinds of faults that the failure is known to need.
@@ -56,7 +57,7 @@ impl FailureSignature {
         let sites = self.site.as_ref().zip(failure.site.as_ref());
         let is_crash = |kind: &String| CRASHES.contains(&kind.as_str());
         let any_crash_counts = sites.is_some() && failure.faults.iter().any(is_crash);
-        self.symptom == failure.symptom
+        (self.symptom == failure.symptom || self.symptom.is_empty() && is_sole(&failure.symptom))
             && sites.is_none_or(|(own, other)| own == other)
             && self
                 .faults

@@ -36,6 +36,10 @@ pub(crate) enum StoreStep {
     },
     /// All data has been read, or the check has passed.
     Verified,
+    /// The driver cannot go on, through no fault of the store.
+    GaveUp {
+        reason: String,
+    },
     /// A finite workload has ended.
     Done,
 }
@@ -64,7 +68,7 @@ impl fmt::Display for StoreStep {
             } => write!(out, "request {id} is acknowledged"),
             Self::Acknowledged { id, .. } => write!(out, "request {id} is refused"),
             Self::Read { values } => write!(out, "read {}", list(values)),
-            Self::Failed { error, .. } => out.write_str(error),
+            Self::Failed { error, .. } | Self::GaveUp { reason: error } => out.write_str(error),
             Self::Verified => out.write_str("the store has been checked"),
             Self::Done => out.write_str("the workload has ended"),
         }

@@ -166,7 +166,7 @@ impl Checker for AlwaysChecker {
                     ),
                 };
                 let failed = CheckResult::fail(&self.name, KIND, FindingKind::Invariant, reason);
-                sample.attach_to(failed)
+                sample.attach_to(failed).because_of_line()
             }
             None if self.held == 0 => self.result_without_evaluations(end),
             None => CheckResult::pass(&self.name, KIND, "every evaluation was true"),

@@ -135,7 +135,7 @@ impl<A: HistoryAnalysis> HistoryChecker<A> {
             });
         }
         failed = failed
-            .evidence("anomaly", first.name)
+            .anomaly(first.name)
             .evidence(&format!("{}s", A::NOUN), self.lines(first).join("\n"))
             .evidence("cycle", first.proof.join("\n"));
         self.attach_cycle(&mut failed, first);

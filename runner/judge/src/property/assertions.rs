@@ -44,6 +44,8 @@ pub struct AssertionsChecker {
     failed: bool,
     /// Report only violated assertions.
     violations_only: bool,
+    /// An assertion that is reported even then, because a regression test needs to see it pass.
+    regression: Option<String>,
 }
 
 #[derive(Debug, Clone)]
@@ -74,6 +76,7 @@ impl AssertionsChecker {
             too_many: false,
             failed: false,
             violations_only: false,
+            regression: None,
         }
     }
 
@@ -86,6 +89,10 @@ impl AssertionsChecker {
             violations_only: true,
             ..Self::new("assertions", &[], decided, reserved_names)
         }
+    }
+
+    pub(super) fn reporting(self, regression: Option<String>) -> Self {
+        Self { regression, ..self }
     }
 
     /// The state of a selected assertion. The first `violated` one is admitted even beyond the limit, so
@@ -220,7 +227,11 @@ impl Checker for AssertionsChecker {
             out.push(result);
         }
         match self.violations_only {
-            true => out.retain(|result| result.verdict == Verdict::Fail && !result.unreached),
+            true => out.retain(|result| {
+                result.is_violated()
+                    || result.verdict == Verdict::Pass
+                        && self.regression.as_ref() == Some(&result.name)
+            }),
             false => self.report_missing(end, &mut out),
         }
         out

@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::outcome::cause::FailureCause;
+use crate::outcome::finding::ANOMALY;
 use crate::outcome::signature::FailureSignature;
 use crate::outcome::text::cut;
 use crate::outcome::{
@@ -56,6 +58,10 @@ pub struct CheckResult {
     /// The history that was checked, unless it was empty or incomplete.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub history: Option<RecordedHistory>,
+    /// Why the property failed. The results that releases up to eecdd3a2 have stored lack it.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cause: Option<FailureCause>,
 }
 
 impl CheckResult {
@@ -114,6 +120,7 @@ impl CheckResult {
             failure: None,
             unreached: false,
             history: None,
+            cause: None,
         }
     }
 
@@ -133,7 +140,21 @@ impl CheckResult {
     ) -> Self {
         let mut result = Self::new(name, kind, Verdict::Fail, reason);
         result.failure = Some(failure);
-        result
+        result.because(FailureCause::Sole(failure))
+    }
+
+    /// Sets the cause of a failure whose property can fail in several ways.
+    #[must_use]
+    pub(super) fn because(mut self, cause: FailureCause) -> Self {
+        self.cause = Some(cause).filter(|_| self.verdict == Verdict::Fail);
+        self
+    }
+
+    /// Makes wrong data the cause of a failure.
+    #[must_use]
+    pub(super) fn anomaly(self, name: &str) -> Self {
+        self.evidence(ANOMALY, name)
+            .because(FailureCause::Anomaly(name.to_owned()))
     }
 
     /// Creates an inconclusive result.
@@ -248,6 +269,7 @@ impl CheckResult {
             state_hash: None,
             seen_in_timelines: 1,
             later_faults: Vec::new(),
+            cause: self.cause.clone(),
             signature: FailureSignature {
                 symptom: self.symptom(),
                 ..FailureSignature::default()

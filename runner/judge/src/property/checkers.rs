@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::always::AlwaysChecker;
+use super::announced::AnnouncedHistory;
 use super::assertions::AssertionsChecker;
 use super::check_result::CheckResult;
 use super::checker::{Checker, ConsoleLine, RunEnd};
@@ -85,6 +86,8 @@ const fn fails_repeatedly(check: &PropertyCheck) -> bool {
         check,
         PropertyCheck::Never {
             subject: PropertySubject::Console { .. }
+        } | PropertyCheck::Always {
+            subject: PropertySubject::Console { .. }
         } | PropertyCheck::Exit { .. }
             | PropertyCheck::NoPanic { .. }
             | PropertyCheck::NoCrash
@@ -101,6 +104,7 @@ impl Checkers {
         if !is_excepted(plan, replication::NAME) {
             checkers.push(Box::new(ReplicationChecker::default()));
         }
+        checkers.push(Box::new(AnnouncedHistory::new(plan)));
         if !plan.suite.is_empty() {
             checkers.push(Box::new(SuiteChecker::new(plan)));
         }
@@ -348,7 +352,12 @@ fn implicit_assertions(plan: &Plan) -> Option<Box<dyn Checker>> {
     };
     let decided: Vec<String> = checks().filter_map(message).collect();
     let names = plan.properties.iter().map(|property| property.name.clone());
-    let checker = AssertionsChecker::for_violations_only(&decided, names.collect());
+    let checker = AssertionsChecker::for_violations_only(&decided, names.collect()).reporting(
+        plan.faults
+            .variations
+            .as_ref()
+            .map(|it| it.property.clone()),
+    );
     Some(match plan.ends_with_workload() {
         true => Box::new(StoreAssertions::new(checker)),
         false => Box::new(checker),

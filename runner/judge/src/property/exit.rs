@@ -10,6 +10,7 @@ use super::checker::{Checker, RunEnd};
 use super::observation::{
     InitObservation, NodeChange, Observation, ObservationKind, ProcessExitStatus,
 };
+use crate::outcome::cause::{FailureCause, ProgramFate};
 use crate::outcome::time::counted;
 use crate::outcome::{FindingKind, PropertyKind};
 
@@ -191,12 +192,11 @@ impl Checker for ExitChecker {
     fn finish(&mut self, end: &RunEnd) -> Vec<CheckResult> {
         let result = match &self.first_bad_exit {
             Some((observation, process, status)) => {
-                let reason = format!(
-                    "{process} on {} ended with {status}",
-                    observation.node_name()
-                );
+                let cause = FailureCause::program(process, ProgramFate::Ended((*status).into()));
+                let reason = cause.reason(observation.node_name());
                 let codes: Vec<String> = self.codes.iter().map(u32::to_string).collect();
                 CheckResult::fail(&self.name, KIND, FindingKind::Invariant, reason)
+                    .because(cause)
                     .observed_at(observation)
                     .evidence("expected", format!("exit code {}", codes.join(" or ")))
                     .evidence("found", status.to_string())

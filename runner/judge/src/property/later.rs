@@ -7,18 +7,25 @@ use std::sync::Arc;
 use super::check_result::CheckResult;
 use super::checker::{Checker, RunEnd};
 use super::symptom::{BURST_NS, LastWords};
-use crate::outcome::PropertyKind;
+use crate::outcome::cause::FailureCause;
 use crate::outcome::signature::{ALSO, OTHERS};
 
 /// Guests choose their lines. Further symptoms share the name [`OTHERS`].
 const MAX_SYMPTOMS: usize = 16;
 
+#[derive(Clone)]
+struct LatestFailure {
+    time_ns: u64,
+    node: Option<String>,
+    cause: Option<FailureCause>,
+}
+
 /// Follows a checker that has failed with a new one, and so on.
 #[derive(Clone)]
 pub(super) struct LaterFailures {
     unused: Arc<dyn Checker>,
-    /// The follower, with the time and node of the failure before it.
-    current: Option<(Box<dyn Checker>, u64, Option<String>)>,
+    /// The follower, with the failure before it.
+    current: Option<(Box<dyn Checker>, LatestFailure)>,
     /// The reason of the first failure with each symptom.
     reasons: BTreeMap<String, String>,
 }
@@ -41,30 +48,50 @@ impl LaterFailures {
         words: &LastWords,
         handle: impl FnOnce(&mut dyn Checker),
     ) {
-        match &mut self.current {
+        let finish = |checker: &mut dyn Checker| {
+            checker
+                .finish(&RunEnd::completed(time_ns))
+                .into_iter()
+                .find(CheckResult::is_violated)
+        };
+        let cause = match &mut self.current {
             None if !first.has_failed() => return,
-            None => {}
-            Some((checker, last_ns, last_node)) => {
+            None => finish(&mut *first.boxed_clone()).and_then(|result| result.cause),
+            Some((checker, latest)) => {
                 handle(&mut **checker);
-                if !checker.has_failed() {
+                let Some(result) = checker
+                    .has_failed()
+                    .then(|| finish(&mut **checker))
+                    .flatten()
+                else {
                     return;
-                }
+                };
                 // A crash often shows several times, for example as a panic and then as an abort.
-                let is_echo =
-                    last_node.as_deref() == node && time_ns.saturating_sub(*last_ns) <= BURST_NS;
-                for result in checker.finish(&RunEnd::completed(time_ns)) {
-                    if result.is_violated() && (result.kind == PropertyKind::Never || !is_echo) {
-                        let result = words.attach_to(result);
-                        let symptom = Some(result.symptom()).filter(|it| {
-                            self.reasons.len() < MAX_SYMPTOMS || self.reasons.contains_key(it)
-                        });
-                        let symptom = symptom.unwrap_or_else(|| OTHERS.to_owned());
-                        self.reasons.entry(symptom).or_insert(result.reason);
-                    }
+                let is_echo = latest.node.as_deref() == node
+                    && time_ns.saturating_sub(latest.time_ns) <= BURST_NS
+                    && result
+                        .cause
+                        .as_ref()
+                        .zip(latest.cause.as_ref())
+                        .is_some_and(|(now, then)| now.echoes(then));
+                let result = words.attach_to(result);
+                if !is_echo {
+                    let symptom = Some(result.symptom()).filter(|it| {
+                        self.reasons.len() < MAX_SYMPTOMS || self.reasons.contains_key(it)
+                    });
+                    self.reasons
+                        .entry(symptom.unwrap_or_else(|| OTHERS.to_owned()))
+                        .or_insert(result.reason);
                 }
+                result.cause
             }
-        }
-        self.current = Some((self.unused.boxed_clone(), time_ns, node.map(str::to_owned)));
+        };
+        let latest = LatestFailure {
+            time_ns,
+            node: node.map(str::to_owned),
+            cause,
+        };
+        self.current = Some((self.unused.boxed_clone(), latest));
     }
 
     /// Adds the other symptoms to the evidence of the first checker's result.

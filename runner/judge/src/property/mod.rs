@@ -11,6 +11,7 @@
 
 pub mod always;
 pub mod analysis;
+mod announced;
 pub mod assertions;
 pub mod check_result;
 pub mod checker;
@@ -63,7 +64,11 @@ pub use observation::{Observation, ObservationKind};
 #[doc(hidden)]
 pub use services::ServicesChecker;
 #[doc(hidden)]
-pub use suite::cases::{CaseOutcome, ReportedCase, cases_in_junit, cases_in_output};
+pub use suite::{
+    cases::{CaseOutcome, ReportedCase},
+    junit::cases_in_junit,
+    printed::cases_in_output,
+};
 #[doc(hidden)]
 pub use symptom::is_error_line;
 pub use tally::ReachabilityTally;

@@ -51,7 +51,7 @@ impl NeverChecker {
             }
         };
         let failed = CheckResult::fail(&self.name, KIND, FindingKind::Invariant, reason);
-        sample.attach_to(failed)
+        sample.attach_to(failed).because_of_line()
     }
 }
 

@@ -11,6 +11,7 @@ use super::check_result::{CheckResult, ObservationRef};
 use super::checker::{Checker, ConsoleLine, RunEnd};
 use super::observation::{Observation, ObservationKind};
 use super::pattern::without_colors;
+use crate::outcome::cause::{CrashKind, FailureCause, ProgramFate};
 use crate::outcome::time::counted;
 use crate::outcome::{FindingKind, PropertyKind};
 
@@ -41,7 +42,7 @@ pub(super) struct NoCrashChecker {
     disk_faults: BTreeSet<String>,
     lines: u64,
     has_activity: bool,
-    first: Option<(ObservationRef, String)>,
+    first: Option<(ObservationRef, FailureCause)>,
 }
 
 impl NoCrashChecker {
@@ -71,9 +72,9 @@ impl Checker for NoCrashChecker {
                     && signal != SIGQUIT
                     && !(had_fault && matches!(signal, SIGABRT | SIGBUS))
                 {
-                    let reason = format!("{program} on {node} dumped core with signal {signal}");
+                    let cause = FailureCause::program(&program, ProgramFate::DumpedCore(signal));
                     self.first
-                        .get_or_insert((ObservationRef::of(observation), reason));
+                        .get_or_insert((ObservationRef::of(observation), cause));
                 }
             }
             _ => {}
@@ -87,12 +88,12 @@ impl Checker for NoCrashChecker {
         self.lines += 1;
         let text = &*without_colors(line.text);
         let line = &ConsoleLine { text, ..*line };
-        let what = if SANITIZER.is_match(line.text) {
-            "a sanitizer reported an error"
+        let kind = if SANITIZER.is_match(line.text) {
+            CrashKind::Sanitizer
         } else if line.text.contains(" of memory: Killed process ")
             && !self.memory_faults.contains(line.node)
         {
-            "the kernel killed a process for lack of memory"
+            CrashKind::OutOfMemory
         } else {
             return;
         };
@@ -102,7 +103,7 @@ impl Checker for NoCrashChecker {
             node: Some(line.node.to_owned()),
         };
         self.first
-            .get_or_insert((at, format!("{what} on {}: {}", line.node, line.text.trim())));
+            .get_or_insert((at, FailureCause::Crash(kind, line.text.trim().to_owned())));
     }
 
     fn has_failed(&self) -> bool {
@@ -111,9 +112,14 @@ impl Checker for NoCrashChecker {
 
     fn finish(&mut self, _end: &RunEnd) -> Vec<CheckResult> {
         let result = match &self.first {
-            Some((at, reason)) => {
-                CheckResult::fail(&self.name, KIND, FindingKind::Panic, reason).observed_at(at)
-            }
+            Some((at, cause)) => CheckResult::fail(
+                &self.name,
+                KIND,
+                FindingKind::Panic,
+                cause.reason(at.node_name()),
+            )
+            .because(cause.clone())
+            .observed_at(at),
             None if !self.has_activity => {
                 CheckResult::inconclusive(&self.name, KIND, "no activity was observed")
             }

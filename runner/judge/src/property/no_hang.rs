@@ -11,6 +11,7 @@ use super::check_result::{CheckResult, ObservationRef};
 use super::checker::{Checker, RunEnd, RunEndKind, StartupFailure};
 use super::exit::loses_memory;
 use super::observation::{NodeChange, Observation, ObservationKind, StuckKind};
+use crate::outcome::cause::FailureCause;
 use crate::outcome::time::{counted, human_duration};
 use crate::outcome::{FindingKind, PropertyKind, TimelinePoint};
 
@@ -214,7 +215,13 @@ impl Checker for NoHangChecker {
                     observation.node_name()
                 ),
             };
-            fail(reason).observed_at(observation)
+            let stall = match how {
+                StuckKind::HaltedForEver => "halted",
+                StuckKind::InterruptsOff { .. } => "spins with interrupts disabled",
+            };
+            fail(reason)
+                .because(FailureCause::Stall(stall.to_owned()))
+                .observed_at(observation)
         } else if let Some((observation, what)) = &self.unimplemented {
             let node = observation.node_name();
             inconclusive(format!(
@@ -222,7 +229,7 @@ impl Checker for NoHangChecker {
             ))
             .observed_at(observation)
         } else if let Some((moment, reason)) = self.not_ready(end) {
-            let mut result = fail(reason);
+            let mut result = fail(reason).because(FailureCause::Stall("never ready".to_owned()));
             result.moment = Some(moment);
             result
         } else if let Some((observation, _)) = self.stuck.values().next() {

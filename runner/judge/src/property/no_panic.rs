@@ -25,6 +25,7 @@ use super::observation::{
 };
 use super::pattern::without_colors;
 use super::subject::console_lines;
+use crate::outcome::cause::{CrashKind, FailureCause, ProgramFate};
 use crate::outcome::excerpt::is_boot_noise;
 use crate::outcome::{FindingKind, PropertyKind};
 
@@ -62,19 +63,31 @@ static RUST_HOOK: LazyLock<Regex> =
 /// Describes the panic or crash that a console line reports, if any.
 #[must_use]
 pub fn panic_in(line: &str) -> Option<&'static str> {
+    cause_in(line, false).map(|cause| match cause {
+        FailureCause::Panic(_) => "a program panicked",
+        FailureCause::Crash(CrashKind::ProgramTrap, _) => "a program crashed",
+        _ => "the kernel crashed",
+    })
+}
+
+fn cause_in(line: &str, knows_hooks: bool) -> Option<FailureCause> {
     let shows = |regex: &LazyLock<Option<Regex>>| regex.as_ref().is_some_and(|r| r.is_match(line));
     // A substring test is much cheaper than the regex, and rejects almost every line.
-    if line.contains("panicked at") && shows(&RUST) {
-        return Some("a program panicked");
+    if let Some((_, location)) = line.split_once("panicked at ")
+        && (shows(&RUST) || knows_hooks && RUST_HOOK.is_match(line))
+    {
+        return Some(FailureCause::Panic(
+            location.trim_end().trim_end_matches(':').to_owned(),
+        ));
     }
-    if !shows(&KERNEL) {
-        return None;
-    }
-    let of_program = line.contains("segfault at") || line.contains("traps: ");
-    Some(if of_program {
-        "a program crashed"
-    } else {
-        "the kernel crashed"
+    shows(&KERNEL).then(|| {
+        let of_program = line.contains("segfault at") || line.contains("traps: ");
+        let kind = if of_program {
+            CrashKind::ProgramTrap
+        } else {
+            CrashKind::KernelBug
+        };
+        FailureCause::Crash(kind, line.trim().to_owned())
     })
 }
 
@@ -86,7 +99,8 @@ pub struct NoPanicChecker {
     checked_lines: u64,
     observed_nodes: BTreeSet<String>,
     panics: u64,
-    first: Option<(ObservationRef, String, Vec<String>)>,
+    /// The first failure, with the console lines from there on.
+    first: Option<(ObservationRef, FailureCause, Vec<String>)>,
     /// The nodes affected by each active memory fault, by fault id.
     memory_faults: BTreeMap<u64, Vec<String>>,
     unimplemented: Option<(ObservationRef, String)>,
@@ -116,21 +130,9 @@ impl NoPanicChecker {
         self
     }
 
-    fn panic_in(&self, line: &str) -> Option<&'static str> {
-        let is_from_hook =
-            || self.knows_hooks && line.contains("panicked at") && RUST_HOOK.is_match(line);
-        panic_in(line).or_else(|| is_from_hook().then_some("a program panicked"))
-    }
-
-    fn panic(
-        &mut self,
-        observation: impl FnOnce() -> ObservationRef,
-        reason: impl FnOnce() -> String,
-    ) {
+    fn panic(&mut self, observation: ObservationRef, cause: FailureCause) {
         self.panics += 1;
-        if self.first.is_none() {
-            self.first = Some((observation(), reason(), Vec::new()));
-        }
+        self.first.get_or_insert((observation, cause, Vec::new()));
     }
 
     fn on_signal(&mut self, observation: &Observation<'_>, node: &str, process: &str, signal: i32) {
@@ -141,19 +143,21 @@ impl NoPanicChecker {
         if signal == SIGKILL && starved {
             return;
         }
-        let reason = || format!("{process} on {node} was killed by signal {signal}");
-        self.panic(|| ObservationRef::of(observation), reason);
+        self.panic(
+            ObservationRef::of(observation),
+            FailureCause::program(process, ProgramFate::Killed(signal)),
+        );
     }
 
     fn node_changed(&mut self, observation: &Observation<'_>, node: &str, change: &NodeChange) {
         match change {
             NodeChange::Panicked { detail } => self.panic(
-                || ObservationRef::of(observation),
-                || format!("the kernel of {node} panicked: {detail}"),
+                ObservationRef::of(observation),
+                FailureCause::Crash(CrashKind::KernelPanic, detail.clone()),
             ),
             NodeChange::TripleFault => self.panic(
-                || ObservationRef::of(observation),
-                || format!("{node} stopped with a triple fault"),
+                ObservationRef::of(observation),
+                FailureCause::TripleFault(node.to_owned()),
             ),
             NodeChange::Unimplemented { what } if self.unimplemented.is_none() => {
                 self.unimplemented = Some((ObservationRef::of(observation), what.clone()));
@@ -206,16 +210,14 @@ impl Checker for NoPanicChecker {
         {
             context.push(line.text.to_owned());
         }
-        if let Some(what) = self.panic_in(line.text) {
-            let observation = || ObservationRef {
+        if let Some(cause) = cause_in(line.text, self.knows_hooks) {
+            let observation = ObservationRef {
                 seq: line.seq,
                 time_ns: line.time_ns,
                 node: Some(line.node.to_owned()),
             };
             let is_first = self.first.is_none();
-            self.panic(observation, || {
-                format!("{what} on {}: {}", line.node, line.text.trim())
-            });
+            self.panic(observation, cause);
             if is_first && let Some((_, _, context)) = &mut self.first {
                 context.push(line.text.to_owned());
             }
@@ -232,8 +234,17 @@ impl Checker for NoPanicChecker {
             .difference(&self.observed_nodes)
             .map(String::as_str)
             .collect();
-        let result = if let Some((observation, reason, context)) = &self.first {
+        let result = if let Some((observation, cause, context)) = &self.first {
+            let reason = match (cause, context.first()) {
+                (FailureCause::Panic(_), Some(line)) => format!(
+                    "a program panicked on {}: {}",
+                    observation.node_name(),
+                    line.trim()
+                ),
+                _ => cause.reason(observation.node_name()),
+            };
             CheckResult::fail(&self.name, KIND, FindingKind::Panic, reason)
+                .because(cause.clone())
                 .observed_at(observation)
                 .evidence("console", context.join("\n"))
         } else if let Some((observation, what)) = &self.unimplemented {
@@ -261,10 +272,13 @@ mod tests {
     #[test]
     fn the_message_of_a_panic_hook_counts_from_model_3() {
         let finds = |model, line| {
-            NoPanicChecker::new("", [].into())
-                .for_model(model)
-                .panic_in(line)
-                .is_some()
+            super::cause_in(
+                line,
+                NoPanicChecker::new("", [].into())
+                    .for_model(model)
+                    .knows_hooks,
+            )
+            .is_some()
         };
         let hook = "ERROR db: panicked at src/rpc/system.rs:253:48:";
         assert!(finds(3, hook) && !finds(2, hook));

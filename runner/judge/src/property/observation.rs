@@ -7,6 +7,7 @@
 use serde_json::Value;
 
 use super::json::ExactJson;
+use crate::outcome::cause::ProgramEnd;
 
 #[doc(hidden)]
 pub use crate::compat::property_observation::*;
@@ -341,4 +342,13 @@ pub enum RunPhase {
     Quiet,
     /// The run is over.
     End,
+}
+
+impl From<ProcessExitStatus> for ProgramEnd {
+    fn from(status: ProcessExitStatus) -> Self {
+        match status {
+            ProcessExitStatus::Code(code) => Self::Code(code),
+            ProcessExitStatus::Signal(signal) => Self::Signal(signal),
+        }
+    }
 }

@@ -3,11 +3,13 @@
 //! The workload retries until the run ends, and reports each change with the event `chaosrun.workload`.
 
 use chaosrun_language::plan::workload::{RECOVERY_NS, RecoveryGoal, WORKLOAD_NODE};
+use chaosrun_protocol::setup::WORKLOAD_EVENT;
 use serde::Deserialize;
 
 use super::check_result::{CheckResult, ObservationRef};
 use super::checker::{Checker, RunEnd};
 use super::observation::{Observation, ObservationKind, RunPhase};
+use crate::outcome::cause::FailureCause;
 use crate::outcome::time::{counted, human_duration};
 use crate::outcome::{FindingKind, PropertyKind};
 
@@ -115,7 +117,7 @@ impl RecoveryChecker {
             }
             Some(ServerCheck::Damaged(what)) => {
                 CheckResult::fail(&self.name, kind, FindingKind::Invariant, what)
-                    .evidence("anomaly", "damaged data")
+                    .anomaly("damaged data")
             }
             _ => CheckResult::inconclusive(
                 &self.name,
@@ -159,7 +161,17 @@ impl RecoveryChecker {
             }
             (_, Some(problem)) => problem.clone(),
         };
-        unrecovered(&self.name, kind(self.goal), &problem, healed_ns).at(end.time_ns)
+        let cause = match self.goal {
+            RecoveryGoal::WritesResume => FailureCause::Sole(FindingKind::Liveness),
+            RecoveryGoal::ServersConsistent => FailureCause::Anomaly("hashes differ".to_owned()),
+            _ if self.status.disagreements > 0 => {
+                FailureCause::Anomaly("servers disagree".to_owned())
+            }
+            _ => FailureCause::Stall("reads fail".to_owned()),
+        };
+        unrecovered(&self.name, kind(self.goal), &problem, healed_ns)
+            .because(cause)
+            .at(end.time_ns)
     }
 }
 
@@ -167,7 +179,7 @@ impl Checker for RecoveryChecker {
     fn observe(&mut self, observation: &Observation<'_>) {
         match &observation.kind {
             ObservationKind::Phase(RunPhase::Quiet) => self.quiet_ns = Some(observation.time_ns),
-            ObservationKind::Event { name, details } if name == "chaosrun.workload" => {
+            ObservationKind::Event { name, details } if name == WORKLOAD_EVENT => {
                 if let Ok(status) = WorkloadStatus::deserialize(details)
                     && status.workload == self.status.workload
                     && observation.node == Some(WORKLOAD_NODE)
@@ -220,7 +232,7 @@ mod tests {
         let details =
             json!({"workload": "set", "writes_resumed": true, "keys_read": 1, "check": check});
         let event = ObservationKind::Event {
-            name: "chaosrun.workload".to_owned(),
+            name: WORKLOAD_EVENT.to_owned(),
             details,
         };
         for kind in [ObservationKind::Phase(RunPhase::Quiet), event] {

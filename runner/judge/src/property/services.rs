@@ -12,8 +12,9 @@ use super::observation::{
     InitObservation, NodeChange, Observation, ObservationKind, ProcessExitStatus, RunPhase,
 };
 use super::recovery::unrecovered;
+use crate::outcome::cause::{FailureCause, ProgramFate};
 use crate::outcome::text::clip;
-use crate::outcome::time::{counted, human_duration};
+use crate::outcome::time::counted;
 use crate::outcome::{PropertyKind, PropertyOrigin, TimelinePoint};
 
 const KIND: PropertyKind = PropertyKind::Liveness;
@@ -123,20 +124,25 @@ impl ServicesChecker {
         let mut problems = self
             .crash_loops(now_ns)
             .chain(self.unready_services(now_ns));
-        problems.next().map(|(_, problem)| problem).or(stopped)
+        problems
+            .next()
+            .map(|(node, cause)| cause.reason(node))
+            .or(stopped)
     }
 
-    fn crash_loops(&self, now_ns: u64) -> impl Iterator<Item = (&String, String)> {
+    fn crash_loops(&self, now_ns: u64) -> impl Iterator<Item = (&String, FailureCause)> {
         let looping = self
             .uptimes
             .iter()
             .filter(move |(_, record)| record.is_looping(now_ns));
         looping.map(|((node, service), record)| {
-            let (exits, longest) = (record.exits, human_duration(record.longest_ns));
-            let problem = format!(
-                "{service} on {node} keeps exiting: it failed {exits} times, each after at most {longest}"
-            );
-            (node, problem)
+            let UptimeRecord {
+                exits, longest_ns, ..
+            } = *record;
+            (
+                node,
+                FailureCause::program(service, ProgramFate::Looping { exits, longest_ns }),
+            )
         })
     }
 
@@ -149,11 +155,11 @@ impl ServicesChecker {
         let problems = self
             .crash_loops(now_ns)
             .chain(self.unready_services(now_ns));
-        problems.map(move |(node, problem)| {
+        problems.map(move |(node, cause)| {
             let result = CheckResult {
                 moment: Some(TimelinePoint::on(node, now_ns)),
                 origin: PropertyOrigin::BuiltIn,
-                ..unrecovered(&self.name, KIND, &problem, healed_ns)
+                ..unrecovered(&self.name, KIND, &cause.reason(node), healed_ns).because(cause)
             };
             match self.probe_failures.get(node) {
                 Some(failure) => result.evidence("its health check", failure),
@@ -172,38 +178,28 @@ impl ServicesChecker {
         }
     }
 
-    /// The node and a description of each service that is not ready, and not in a crash loop.
-    fn unready_services(&self, now_ns: u64) -> impl Iterator<Item = (&String, String)> {
+    /// The node and the fate of each service that is not ready, and not in a crash loop.
+    fn unready_services(&self, now_ns: u64) -> impl Iterator<Item = (&String, FailureCause)> {
         self.services.iter().flat_map(move |(node, services)| {
             let is_looping = move |service: &String| {
                 let record = self.uptimes.get(&(node.clone(), service.clone()));
                 record.is_some_and(|record| record.is_looping(now_ns))
             };
-            let problems = services
-                .iter()
-                .filter_map(move |(service, health)| match health {
-                    _ if is_looping(service) => None,
+            services.iter().filter_map(move |(service, health)| {
+                let fate = match health {
+                    _ if is_looping(service) => return None,
                     ServiceHealth::Ready
                     | ServiceHealth::Completed
-                    | ServiceHealth::StoppedByFault => None,
+                    | ServiceHealth::StoppedByFault => return None,
                     ServiceHealth::NotStarted => {
-                        let cause = self
-                            .init_errors
-                            .get(node)
-                            .map_or(String::new(), |error| format!(": {error}"));
-                        Some(format!("{service} on {node} has not started again{cause}"))
+                        ProgramFate::NotStarted(self.init_errors.get(node).cloned())
                     }
-                    ServiceHealth::Starting { .. } => {
-                        Some(format!("{service} on {node} is running but not ready"))
-                    }
-                    ServiceHealth::Unhealthy => Some(format!(
-                        "{service} on {node} was ready, but now fails its health check"
-                    )),
-                    ServiceHealth::Exited(status) => {
-                        Some(format!("{service} on {node} is down with {status}"))
-                    }
-                });
-            problems.map(move |problem| (node, problem))
+                    ServiceHealth::Starting { .. } => ProgramFate::NotReady,
+                    ServiceHealth::Unhealthy => ProgramFate::Unhealthy,
+                    ServiceHealth::Exited(status) => ProgramFate::Down((*status).into()),
+                };
+                Some((node, FailureCause::program(service, fate)))
+            })
         })
     }
 }

@@ -17,9 +17,10 @@ use super::check_result::{CheckResult, ObservationRef};
 use super::checker::{Checker, RunEnd};
 use super::observation::{Observation, ObservationKind, RunPhase};
 use super::recovery::unrecovered;
-use super::symptom::is_error;
+use super::symptom::command_failure;
+use crate::outcome::cause::FailureCause;
+use crate::outcome::finding::ANOMALY;
 use crate::outcome::finding::PROGRAM_OUTPUT;
-use crate::outcome::signature::short_template;
 use crate::outcome::store::StoreStep;
 use crate::outcome::time::counted;
 use crate::outcome::{FindingKind, PropertyKind};
@@ -49,7 +50,7 @@ pub(super) struct StoreChecker {
     is_done: bool,
     quiet_ns: Option<u64>,
     /// The last failure that a fault has excused, until the next verification.
-    problem: Option<String>,
+    problem: Option<(String, FailureCause)>,
     /// A failure, or why the steps cannot be judged.
     result: Option<CheckResult>,
 }
@@ -66,9 +67,8 @@ impl StoreChecker {
         }
     }
 
-    fn failure(&self, reason: String, symptom: &str) -> CheckResult {
+    fn failure(&self, reason: String) -> CheckResult {
         CheckResult::fail(&self.name, KIND, FindingKind::Invariant, reason)
-            .evidence("anomaly", symptom)
     }
 
     /// Returns a result if the step decides the property.
@@ -87,7 +87,7 @@ impl StoreChecker {
             StoreStep::Acknowledged { id, is_applied } => self.contents.end_write(id, is_applied),
             StoreStep::Read { values } => {
                 let (symptom, reason) = self.contents.check_read(&values).err()?;
-                return Some(self.failure(reason, symptom));
+                return Some(self.failure(reason).anomaly(symptom));
             }
             // The driver reboots a node whose file system has failed.
             StoreStep::Failed {
@@ -95,19 +95,23 @@ impl StoreChecker {
                 output,
                 is_unwritable,
             } if is_unwritable || self.is_disturbed => {
-                (self.problem, self.is_verified) =
-                    (Some(reason_and_symptom(error, &output).0), false);
+                (self.problem, self.is_verified) = (Some(command_failure(error, &output)), false);
             }
             StoreStep::Failed { error, output, .. } => {
-                let (reason, symptom) = reason_and_symptom(error, &output);
+                let (reason, cause) = command_failure(error, &output);
                 return Some(
-                    self.failure(reason, &symptom)
+                    self.failure(reason)
+                        .evidence(ANOMALY, cause.symptom())
+                        .because(cause)
                         .evidence(PROGRAM_OUTPUT, output),
                 );
             }
             StoreStep::Verified => {
                 (self.is_verified, self.problem) = (self.lasting_faults.is_empty(), None);
                 self.verifications += 1;
+            }
+            StoreStep::GaveUp { reason } => {
+                return Some(CheckResult::inconclusive(&self.name, KIND, reason));
             }
             StoreStep::Done => self.is_done = true,
         }
@@ -118,54 +122,18 @@ impl StoreChecker {
         let inconclusive = |why: &str| CheckResult::inconclusive(&self.name, KIND, why);
         match (end.cut_short(), &self.problem) {
             (Some(why), _) => inconclusive(&why),
-            (None, Some(problem)) if !self.is_finite => {
+            (None, Some((problem, cause))) if !self.is_finite => {
                 let healed_ns = self
                     .quiet_ns
                     .map_or(0, |from| end.time_ns.saturating_sub(from));
-                unrecovered(&self.name, KIND, problem, healed_ns).at(end.time_ns)
+                unrecovered(&self.name, KIND, problem, healed_ns)
+                    .because(cause.clone())
+                    .at(end.time_ns)
             }
             (None, _) => {
                 inconclusive("the run ended before the store was verified; lengthen its `duration`")
             }
         }
-    }
-}
-
-/// Adds the first error that a program printed, and its last line. The error alone may be one that every
-/// recovery logs, and the last line alone one that ends every failure.
-fn reason_and_symptom(error: String, output: &str) -> (String, String) {
-    let lines = output
-        .lines()
-        .map(str::trim)
-        .filter(|line| !line.is_empty());
-    let (mut from_panic, last) = (
-        lines
-            .clone()
-            .skip_while(|line| !line.contains(" panicked at ")),
-        lines.clone().next_back(),
-    );
-    // A traceback ends with its error, and a panic's message follows its location.
-    let (cause, ending) = match from_panic.nth(1) {
-        Some(message) => (Some(message), None),
-        None if output.contains("Traceback (most recent call last)") => (last, None),
-        None => (lines.clone().find(|line| is_error(line)).or(last), last),
-    };
-    let reason = cause.map_or(error.clone(), |line| format!("{error}: {line}"));
-    let symptom = short_template(&reason);
-    // An indented line belongs to a stack trace or a listing, which vary for one cause.
-    let is_indented = output
-        .trim_end()
-        .lines()
-        .next_back()
-        .is_some_and(|line| line.starts_with([' ', '\t']));
-    match ending
-        .filter(|line| !is_indented && Some(short_template(line)) != cause.map(short_template))
-    {
-        Some(line) => (
-            format!("{reason} … {line}"),
-            format!("{symptom} … {}", short_template(line)),
-        ),
-        None => (reason, symptom),
     }
 }
 

@@ -1,26 +1,35 @@
 //! The checker of `load` and `check` commands.
 //!
-//! Each test case that a check reports is a property. The check itself fails if it ends with an error that no
-//! case accounts for, and is inconclusive if it did not finish or skipped every case. A load never fails, but
-//! is inconclusive if it never succeeded although there was no fault.
+//! Each test case that a check reports is a property. The check itself passes only if its exit code, its
+//! reports and its output all agree, and a test ran. A load never fails, but is inconclusive unless it
+//! succeeds after the faults.
 
 pub(super) mod cases;
+pub(super) mod junit;
+pub(super) mod printed;
+mod summaries;
+mod tap;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use chaosrun_language::plan::ModelRule;
 use chaosrun_language::plan::Plan;
 use chaosrun_language::plan::suite::{SuiteCommand, SuiteRole};
 use chaosrun_protocol::setup::SUITE_EVENT;
 use serde_json::Value;
 
-use self::cases::{CaseOutcome, ReportedCase, cases_in_junit, cases_in_output};
+use self::cases::{CaseOutcome, ReportedCase};
+use self::printed::PrintedResults;
+use super::always::mark_unreached;
 use super::check_result::{CheckResult, ObservationRef};
 use super::checker::{Checker, RunEnd};
 use super::observation::{Observation, ObservationKind, RunPhase};
 use super::pattern::without_colors;
+use super::symptom::command_failure;
+use crate::outcome::cause::FailureCause;
 use crate::outcome::finding::{PROGRAM_OUTPUT, TEST_MESSAGE};
 use crate::outcome::text::clip;
 use crate::outcome::time::{counted, human_duration};
@@ -40,6 +49,8 @@ pub(super) struct SuiteChecker {
     names: Arc<BTreeSet<String>>,
     has_begun: bool,
     had_fault: bool,
+    expects_faults: bool,
+    knows_all_results: bool,
     has_failed: bool,
 }
 
@@ -51,24 +62,25 @@ struct CommandRecord {
     report_bytes: usize,
     runs: u64,
     successes: u64,
+    /// Whether a fault has begun during a load's current run.
+    is_disturbed: bool,
+    /// Whether a run that began after the latest fault has succeeded.
+    has_recovered: bool,
     /// The results of a check that has ended, or that of a load's latest failure.
     results: Arc<[CheckResult]>,
 }
 
-/// What tells one cause of a test's failure from another: the class of its exception, unless it is an
-/// assertion. The rest of a message has data that varies between runs.
-pub(super) fn symptom(message: &str) -> String {
-    let word = message
-        .split([':', ' ', '\n', '('])
-        .next()
-        .unwrap_or_default();
-    let is_exception = ["Error", "Exception", "Timeout"]
-        .iter()
-        .any(|end| word.ends_with(end));
-    match is_exception && !word.contains("Assertion") {
-        true => clip(word, MAX_NAME_BYTES),
-        false => String::new(),
-    }
+/// What a check has reported in any form.
+struct CheckEvidence {
+    cases: BTreeMap<String, ReportedCase>,
+    /// The number of passed tests, if it has run a test runner.
+    passed: Option<u64>,
+    /// A failure in a runner's totals, unless failed cases explain it.
+    failure: Option<String>,
+    /// Why there may be more results.
+    doubt: Option<String>,
+    /// Whether machine model 3 sees a failed case.
+    fails_in_model_3: bool,
 }
 
 /// The last lines of a text that fit into a report.
@@ -92,6 +104,8 @@ impl SuiteChecker {
             report_bytes: 0,
             runs: 0,
             successes: 0,
+            is_disturbed: false,
+            has_recovered: false,
             results: Arc::default(),
         };
         let names = plan
@@ -104,6 +118,8 @@ impl SuiteChecker {
             names: Arc::new(names.cloned().collect()),
             has_begun: false,
             had_fault: false,
+            expects_faults: !plan.faults.schedule.is_empty() || !plan.faults.random.is_empty(),
+            knows_all_results: plan.has(ModelRule::AllCheckResults),
             has_failed: false,
         }
     }
@@ -155,100 +171,189 @@ impl CommandRecord {
     fn end_load(&mut self, end: &Value) {
         self.runs += 1;
         let output = std::mem::take(&mut self.output);
+        let is_disturbed = std::mem::take(&mut self.is_disturbed);
         let Some(problem) = self.problem(end) else {
             self.successes += 1;
+            self.has_recovered |= !is_disturbed;
             return;
         };
-        let reason = format!("it never succeeded; the last time, {problem}");
+        let reason = format!("the last time, {problem}");
         let result = CheckResult::inconclusive(&self.command.name, KIND, reason);
         self.results = [result.evidence(PROGRAM_OUTPUT, tail(&without_colors(&output)))].into();
     }
 
-    /// The reported cases by name, and why there may be more.
-    fn cases(
-        &mut self,
-        output: &str,
-        end: &Value,
-    ) -> (BTreeMap<String, ReportedCase>, Option<String>) {
-        let (mut all, mut doubt) = (Vec::new(), None);
-        for report in std::mem::take(&mut self.reports) {
-            let error = cases_in_junit(&report, &mut all).err();
-            doubt = doubt.or(error.map(|error| format!("its JUnit report is malformed: {error}")));
-        }
-        if self.report_bytes > MAX_TEXT_BYTES {
-            doubt = Some(format!(
-                "its JUnit reports are larger than {} MiB",
-                MAX_TEXT_BYTES >> 20
-            ));
-        } else if self.report_bytes == 0 {
-            doubt = cases_in_output(output, &mut all).err();
-            if end["is_cut"] == true && !all.is_empty() {
-                doubt = Some(format!(
-                    "its results are longer than {} MiB",
-                    MAX_TEXT_BYTES >> 20
-                ));
+    /// The result of a load that has started.
+    fn load_result(&self, had_fault: bool, awaits_faults: bool, is_complete: bool) -> CheckResult {
+        let name = &self.command.name;
+        let runs = counted(self.runs, "finished run", "finished runs");
+        let checked = format!("{runs}, {} without an error", self.successes);
+        let when = if had_fault {
+            " after the last fault"
+        } else {
+            ""
+        };
+        let inconclusive = |reason: String| CheckResult::inconclusive(name, KIND, reason);
+        let result = match self.results.first() {
+            _ if self.has_recovered && !awaits_faults => {
+                return CheckResult::pass(name, KIND, format!("it succeeded{when}"))
+                    .checked(checked);
             }
-        } else if all.is_empty() {
-            doubt = doubt.or(Some("its JUnit report has no test case".to_owned()));
+            _ if self.has_recovered => {
+                inconclusive("the run ended before the first fault".to_owned())
+            }
+            Some(failure) => CheckResult {
+                evidence: failure.evidence.clone(),
+                ..inconclusive(format!("it never succeeded{when}; {}", failure.reason))
+            },
+            None => inconclusive(format!(
+                "it never finished{when}; a load must end, and is then repeated"
+            )),
+        };
+        match had_fault && is_complete {
+            // The faults may have broken the system for good, whatever other timelines show.
+            true => result.checked(checked),
+            false => mark_unreached(result.checked(checked)),
         }
+    }
+
+    /// Reads the reports and the output.
+    fn evidence(&mut self, output: &str, end: &Value) -> CheckEvidence {
+        let (mut all, mut doubt, mut has_reported_failure) = (Vec::new(), None, false);
+        for report in std::mem::take(&mut self.reports) {
+            match junit::read(&report, &mut all) {
+                Ok(has_failure) => has_reported_failure |= has_failure,
+                Err(error) => {
+                    _ = doubt.get_or_insert(format!("its JUnit report is malformed: {error}"))
+                }
+            }
+        }
+        let (mut printed, has_report, limit) = (
+            PrintedResults::read(output),
+            self.report_bytes > 0,
+            MAX_TEXT_BYTES >> 20,
+        );
+        let has_failed = |case: &ReportedCase| case.outcome == CaseOutcome::Failed;
+        let fails_in_model_3 = has_reported_failure
+            || all.iter().any(has_failed)
+            || !has_report && printed.fails_in_model_3;
+        let reported = all
+            .iter()
+            .filter(|case| case.outcome == CaseOutcome::Passed)
+            .count() as u64;
+        if self.report_bytes > MAX_TEXT_BYTES {
+            doubt = Some(format!("its JUnit reports are larger than {limit} MiB"));
+        } else if has_report && all.is_empty() {
+            doubt.get_or_insert("its JUnit report has no test case".to_owned());
+        } else if !has_report && end["is_cut"] == true {
+            doubt = Some(format!(
+                "its output is longer than {limit} MiB, so results may be lost"
+            ));
+        } else if !has_report && printed.passed.is_none() && end["may_lack_reports"] == true {
+            doubt = Some(
+                "its working directory has too many files to find a report; write one to /tmp"
+                    .to_owned(),
+            );
+        }
+        // A report has the printed cases too, under other names.
+        let failures =
+            |cases: &[ReportedCase]| cases.iter().filter(|case| has_failed(case)).count();
+        let (in_reports, in_output) = (failures(&all), failures(&printed.cases));
+        printed
+            .cases
+            .retain(|case| !has_report || in_output > in_reports && has_failed(case));
+        all.append(&mut printed.cases);
         // Of cases with one name, and of too many, the failures count.
         all.sort_by_key(|case| std::cmp::Reverse(case.outcome));
         let mut cases = BTreeMap::new();
         for case in all {
             if cases.len() == MAX_CASES {
-                return (
-                    cases,
-                    Some(format!("it has more than {MAX_CASES} test cases")),
-                );
+                doubt = Some(format!("it has more than {MAX_CASES} test cases"));
+                break;
             }
             cases
                 .entry(clip(&case.name, MAX_NAME_BYTES))
                 .or_insert(case);
         }
-        (cases, doubt)
+        CheckEvidence {
+            cases,
+            passed: if has_report {
+                Some(reported)
+            } else {
+                printed.passed
+            },
+            failure: match (in_reports, in_output) {
+                (0, 0) => printed.failure,
+                (0, _) => printed.unlisted_failure,
+                _ => None,
+            },
+            doubt: doubt.or(printed.doubt.filter(|_| end["is_cut"] != true)),
+            fails_in_model_3,
+        }
     }
 
-    fn end_check(&mut self, end: &Value, at: &ObservationRef, names: &mut BTreeSet<String>) {
-        let output = without_colors(&std::mem::take(&mut self.output)).into_owned();
-        let (cases, doubt) = self.cases(&output, end);
+    /// The result of the command itself, unless its failed cases explain all that went wrong.
+    fn own_result(
+        &self,
+        evidence: &CheckEvidence,
+        end: &Value,
+        output: &str,
+    ) -> Option<CheckResult> {
+        let name = &self.command.name;
         let count = |outcome| {
-            cases
+            evidence
+                .cases
                 .values()
                 .filter(|case| case.outcome == outcome)
                 .count() as u64
         };
-        let (passed, skipped, failed) = (
-            count(CaseOutcome::Passed),
-            count(CaseOutcome::Skipped),
-            count(CaseOutcome::Failed),
-        );
+        let (skipped, is_explained) = (count(CaseOutcome::Skipped), count(CaseOutcome::Failed) > 0);
+        let problem = self
+            .problem(end)
+            .filter(|_| !is_explained || end["code"].is_null());
+        let inconclusive = |why: &str| CheckResult::inconclusive(name, KIND, why);
+        Some(
+            match (
+                problem.or(evidence.failure.clone()),
+                &evidence.doubt,
+                evidence.passed,
+            ) {
+                (Some(failure), ..) => {
+                    let (_, cause) = command_failure(failure.clone(), output);
+                    CheckResult::fail(name, KIND, FindingKind::Invariant, failure).because(cause)
+                }
+                (_, Some(doubt), _) => inconclusive(doubt),
+                _ if is_explained => return None,
+                (.., Some(0)) if skipped > 0 => inconclusive("it skipped all of its tests"),
+                (.., Some(0)) => inconclusive("it ran no test, or its runner listed none"),
+                (.., passed) => CheckResult::pass(name, KIND, "it ended with exit code 0")
+                    .checked(passed.map_or("1 command".to_owned(), |passed| {
+                        counted(passed, "test", "tests")
+                    }))
+                    .excusing("skipped tests", skipped),
+            },
+        )
+    }
+
+    /// Returns whether the result ends a run of machine model 3.
+    fn end_check(
+        &mut self,
+        end: &Value,
+        at: &ObservationRef,
+        names: &mut BTreeSet<String>,
+    ) -> bool {
+        let output = without_colors(&std::mem::take(&mut self.output)).into_owned();
+        let evidence = self.evidence(&output, end);
+        let own = self
+            .own_result(&evidence, end, &output)
+            .map(|result| match result.verdict {
+                Verdict::Pass => result,
+                _ => result
+                    .observed_at(at)
+                    .evidence(PROGRAM_OUTPUT, tail(&output)),
+            });
         let name = &self.command.name;
-        let own = match (self.problem(end), doubt) {
-            _ if failed > 0 => None,
-            (Some(problem), _) => Some(CheckResult::fail(
-                name,
-                KIND,
-                FindingKind::Invariant,
-                problem,
-            )),
-            (None, Some(doubt)) => Some(CheckResult::inconclusive(name, KIND, doubt)),
-            _ if passed == 0 && skipped > 0 => Some(CheckResult::inconclusive(
-                name,
-                KIND,
-                "it skipped all of its tests",
-            )),
-            _ => Some(CheckResult::pass(name, KIND, "it ended with exit code 0")),
-        };
-        let own = own.map(|result| match result.verdict {
-            Verdict::Pass if passed == 0 => result.checked("1 command"),
-            Verdict::Pass => result
-                .checked(counted(passed, "test", "tests"))
-                .excusing("skipped tests", skipped),
-            _ => result
-                .observed_at(at)
-                .evidence(PROGRAM_OUTPUT, tail(&output)),
-        });
-        let run = cases
+        let run = evidence
+            .cases
             .into_iter()
             .filter(|(_, case)| case.outcome != CaseOutcome::Skipped);
         let results = run.map(|(mut unique, case)| {
@@ -259,6 +364,7 @@ impl CommandRecord {
         });
         self.results = own.into_iter().chain(results).collect();
         self.runs = 1;
+        evidence.fails_in_model_3 || self.problem(end).is_some()
     }
 }
 
@@ -267,7 +373,12 @@ fn case_result(name: &str, case: ReportedCase, at: &ObservationRef) -> CheckResu
         CaseOutcome::Failed => {
             let message = without_colors(case.message.trim());
             let reason = message.lines().next().unwrap_or("the test failed");
+            let cause = FailureCause::Test {
+                message: reason.to_owned(),
+                location: case.location.clone(),
+            };
             CheckResult::fail(name, KIND, FindingKind::Invariant, reason)
+                .because(cause)
                 .observed_at(at)
                 .evidence(TEST_MESSAGE, &*message)
                 .evidence("details", tail(&without_colors(&case.details)))
@@ -282,7 +393,12 @@ fn case_result(name: &str, case: ReportedCase, at: &ObservationRef) -> CheckResu
 impl Checker for SuiteChecker {
     fn observe(&mut self, observation: &Observation<'_>) {
         self.has_begun |= matches!(observation.kind, ObservationKind::Phase(RunPhase::Ready));
-        self.had_fault |= matches!(observation.kind, ObservationKind::FaultBegan { .. });
+        if let ObservationKind::FaultBegan { .. } = observation.kind {
+            self.had_fault = true;
+            for record in &mut self.commands {
+                (record.is_disturbed, record.has_recovered) = (true, false);
+            }
+        }
         let ObservationKind::Event { name, details } = &observation.kind else {
             return;
         };
@@ -296,12 +412,16 @@ impl Checker for SuiteChecker {
             _ if details.get("is_first").is_some() => record.add_text(details),
             SuiteRole::Load => record.end_load(details),
             SuiteRole::Check { .. } => {
-                record.end_check(
+                let fails_in_model_3 = record.end_check(
                     details,
                     &ObservationRef::of(observation),
                     Arc::make_mut(&mut self.names),
                 );
-                self.has_failed |= record.results.iter().any(CheckResult::is_violated);
+                // A failure ends a run, so the recordings of machine model 3 need its rules.
+                self.has_failed |= match self.knows_all_results {
+                    true => record.results.iter().any(CheckResult::is_violated),
+                    false => fails_in_model_3,
+                };
             }
         }
     }
@@ -317,13 +437,14 @@ impl Checker for SuiteChecker {
                 SuiteRole::Load if !self.has_begun && record.runs == 0 => {
                     vec![CheckResult::inconclusive(name, KIND, "it never started")]
                 }
-                SuiteRole::Load if self.had_fault || record.successes > 0 || record.runs == 0 => {
-                    let runs = counted(record.runs, "finished run", "finished runs");
-                    let checked = format!("{runs}, {} without an error", record.successes);
-                    vec![
-                        CheckResult::pass(name, KIND, "a load may fail during faults")
-                            .checked(checked),
-                    ]
+                SuiteRole::Load => {
+                    let awaits_faults =
+                        self.expects_faults && !self.had_fault && end.cut_short().is_some();
+                    vec![record.load_result(
+                        self.had_fault,
+                        awaits_faults,
+                        end.cut_short().is_none(),
+                    )]
                 }
                 SuiteRole::Check { .. } if record.runs == 0 => {
                     let why = end

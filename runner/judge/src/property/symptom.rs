@@ -1,5 +1,7 @@
 //! Symptoms: the part of a failure's signature that does not depend on its faults.
 
+mod released;
+
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
@@ -9,10 +11,11 @@ use super::check_result::CheckResult;
 use super::checker::ConsoleLine;
 use super::observation::{InitObservation, NodeChange, Observation, ObservationKind, RunPhase};
 use super::pattern::without_colors;
+use crate::outcome::cause::{FailureCause, ProgramEnd, ProgramFate};
 use crate::outcome::excerpt::is_boot_noise;
+use crate::outcome::finding::ANOMALY;
 use crate::outcome::signature::{other_symptoms, short_template};
 use crate::outcome::text::clip;
-use crate::outcome::{FindingKind, PropertyKind, PropertyOrigin};
 
 const LAST_WORDS: &str = "last words";
 /// The lines of one error, such as a message and its stack trace, are at most this far apart.
@@ -89,28 +92,30 @@ impl LastWords {
     }
 
     /// Adds the last words of the result's node to a failure that is about a program's end.
-    pub fn attach_to(&self, result: CheckResult) -> CheckResult {
+    pub fn attach_to(&self, mut result: CheckResult) -> CheckResult {
         let node = result
             .moment
             .as_ref()
             .and_then(|moment| moment.node.as_ref());
-        let end = node.and_then(|node| self.0.get(node));
-        let Some(end) = end.filter(|_| result.is_violated() && result.is_about_a_program()) else {
+        let (
+            Some(end),
+            Some(FailureCause::Program {
+                fate, last_words, ..
+            }),
+        ) = (node.and_then(|node| self.0.get(node)), &mut result.cause)
+        else {
             return result;
         };
-        match &end.error {
-            Some((_, error)) => end
-                .next_error
-                .iter()
-                .fold(result.evidence(LAST_WORDS, error), |result, next| {
-                    result.evidence("next error", next)
-                }),
+        let (words, next) = match &end.error {
+            Some((_, error)) => (error, end.next_error.as_deref()),
             // A program that is killed or stuck did not choose its last line.
-            None if result.reason.contains(" ended with exit code") => {
-                result.evidence(LAST_WORDS, &end.last)
-            }
-            None => result,
-        }
+            None if matches!(fate, ProgramFate::Ended(ProgramEnd::Code(_))) => (&end.last, None),
+            None => return result,
+        };
+        *last_words = Some(words.clone());
+        result
+            .evidence(LAST_WORDS, words)
+            .evidence("next error", next.unwrap_or_default())
     }
 }
 
@@ -125,32 +130,14 @@ impl CheckResult {
         )
     }
 
-    /// Whether it reports that a program ended or did not come back, without quoting a cause.
-    fn is_about_a_program(&self) -> bool {
-        match self.kind {
-            PropertyKind::ExitCode => true,
-            PropertyKind::NoPanic => self.reason.contains(" signal "),
-            PropertyKind::Liveness => self.origin == PropertyOrigin::BuiltIn,
-            _ => false,
-        }
-    }
-
-    /// The reason without the node's name, and without what `services-recover` says about time.
-    fn general_reason(&self) -> String {
-        let reason = self
-            .reason
-            .split_once(" without faults, ")
-            .map_or(&*self.reason, |(_, rest)| rest);
-        let reason = reason
-            .split_once(": it failed ")
-            .map_or(reason, |(start, _)| start);
-        match self.moment.as_ref().and_then(|moment| moment.node.as_ref()) {
-            Some(node) => reason.replacen(&format!(" on {node}"), "", 1).replacen(
-                &format!(" of {node}"),
-                "",
-                1,
-            ),
-            None => reason.to_owned(),
+    /// Makes the console line in the evidence, if there is one, the cause of a failure.
+    pub(super) fn because_of_line(self) -> Self {
+        match self
+            .evidence_text("console")
+            .map(|line| without_colors(line).into_owned())
+        {
+            Some(line) => self.because(FailureCause::ConsoleLine(line)),
+            None => self,
         }
     }
 
@@ -163,38 +150,51 @@ impl CheckResult {
     /// How the property failed, in words that are equal whenever the same bug shows in the same way.
     #[doc(hidden)]
     pub fn symptom(&self) -> String {
-        if let Some(anomaly) = self.evidence_text("anomaly") {
-            return anomaly.to_owned();
+        match (&self.cause, self.evidence_text(ANOMALY)) {
+            // A user's own checker names its anomalies in the evidence.
+            (Some(FailureCause::Sole(_)) | None, Some(anomaly)) => anomaly.to_owned(),
+            (Some(cause), _) => cause.symptom(),
+            (None, None) => released::symptom(self),
         }
-        if let Some(message) = self.evidence_text(crate::outcome::finding::TEST_MESSAGE) {
-            return super::suite::symptom(message);
-        }
-        if self.failure == Some(FindingKind::Panic)
-            && let Some((_, location)) = self.reason.split_once(" panicked at ")
-        {
-            return format!(
-                "panic at {}",
-                clip(location.trim_end_matches(':'), MAX_LINE_BYTES)
-            );
-        }
-        if self.is_about_a_program()
-            && self
-                .moment
-                .as_ref()
-                .is_some_and(|moment| moment.node.is_some())
-        {
-            // Exit codes and signals are kept, although they are numbers.
-            let reason = clip(&self.general_reason(), MAX_LINE_BYTES);
-            return match self.evidence_text(LAST_WORDS) {
-                Some(words) => format!("{reason}: {}", short_template(words)),
-                None => reason,
-            };
-        }
-        match (self.kind, self.evidence_text("console")) {
-            (PropertyKind::NoPanic, _) => short_template(&self.general_reason()),
-            (PropertyKind::Never, Some(line)) => short_template(&without_colors(line)),
-            _ => String::new(),
-        }
+    }
+}
+
+/// The cause of a command's failure: its `error`, the first error that it printed, and its last line. The
+/// first error alone may be one that every recovery logs, and the last line alone one that ends every
+/// failure. Also returns the reason.
+pub(super) fn command_failure(error: String, output: &str) -> (String, FailureCause) {
+    let lines = output
+        .lines()
+        .map(str::trim)
+        .filter(|line| !line.is_empty());
+    let (mut from_panic, last) = (
+        lines
+            .clone()
+            .skip_while(|line| !line.contains(" panicked at ")),
+        lines.clone().next_back(),
+    );
+    // A traceback ends with its error, and a panic's message follows its location.
+    let (cause, ending) = match from_panic.nth(1) {
+        Some(message) => (Some(message), None),
+        None if output.contains("Traceback (most recent call last)") => (last, None),
+        None => (lines.clone().find(|line| is_error(line)).or(last), last),
+    };
+    let reason = cause.map_or(error.clone(), |line| format!("{error}: {line}"));
+    let symptom = short_template(&reason);
+    // An indented line belongs to a stack trace or a listing, which vary for one cause.
+    let is_indented = output
+        .trim_end()
+        .lines()
+        .next_back()
+        .is_some_and(|line| line.starts_with([' ', '\t']));
+    match ending
+        .filter(|line| !is_indented && Some(short_template(line)) != cause.map(short_template))
+    {
+        Some(line) => (
+            format!("{reason} … {line}"),
+            FailureCause::Command(format!("{symptom} … {}", short_template(line))),
+        ),
+        None => (reason, FailureCause::Command(symptom)),
     }
 }
 
@@ -211,7 +211,10 @@ mod tests {
 
     /// The symptom of `property` after `node` prints `before`, exits, and prints something else.
     fn symptom(property: &str, node: &str, before: &[(u64, &str)]) -> String {
-        violation(property, node, before).symptom()
+        let result = violation(property, node, before);
+        // Stored suppressions have the symptoms that eecdd3a2 took from the reason.
+        assert_eq!(result.symptom(), released::symptom(&result));
+        result.symptom()
     }
 
     fn violation(property: &str, node: &str, before: &[(u64, &str)]) -> CheckResult {
@@ -257,7 +260,10 @@ mod tests {
             (2, "thread 'b' panicked at poisoned.rs:2:5:"),
             (900, "thread 'a' panicked at index.rs:3:5:"),
         ];
-        assert_eq!(others("no-panic", &panics), ["panic at index.rs:3:5"]);
+        assert_eq!(
+            others("no-panic", &panics),
+            ["panic at index.rs:3:5", "panic at poisoned.rs:2:5"]
+        );
         let flood = Vec::from_iter(('a'..='z').map(|letter| format!("BUG {letter}"))).join("\n");
         assert_eq!(others("never bug console=BUG", &[(1, &flood)]).len(), 17);
     }
@@ -309,6 +315,23 @@ mod tests {
         assert_eq!(
             symptom("exit", "n1", &lines),
             "db ended with exit code 3: short manifest"
+        );
+    }
+
+    #[test]
+    fn a_panic_hides_no_other_that_follows_at_once() {
+        let lines = [
+            (1, "thread 'a' panicked at src/metrics.rs:10:5:"),
+            (
+                2,
+                "thread 'a' panicked at library/core/src/panicking.rs:221:5:",
+            ),
+            (50, "thread 'b' panicked at src/ledger.rs:77:9:"),
+        ];
+        let result = violation("no-panic", "n1", &lines);
+        assert_eq!(
+            Vec::from_iter(result.other_symptoms()),
+            ["panic at src/ledger.rs:77:9"]
         );
     }
 

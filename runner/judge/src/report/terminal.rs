@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::outcome::event::RunEvent;
 use crate::outcome::exercise::ExerciseAccount;
+use crate::outcome::finding::PROGRAM_OUTPUT;
 use crate::outcome::model::{PropertyResult, ReportDocument, RunReport, Verdict};
 use crate::outcome::{text, time};
 
@@ -217,6 +218,7 @@ fn exercised(
             lines.push(line);
         }
     }
+    lines.extend((!account.notices.is_empty()).then(|| format!("this test {}", account.notices)));
     for (canary, catchers) in &account.canaries {
         lines.push(match catchers.is_empty() {
             true => format!("canary \"{canary}\": missed"),
@@ -269,6 +271,22 @@ fn listed(
             let checked = format!("checked {}", text::short_line(&property.checked));
             let checked = style.dim(&style.fit(&checked, used));
             out.push_str(&format!("{:used$}{checked}\n", ""));
+        }
+        // The output of a failed property is shown with its finding.
+        let output = property
+            .evidence
+            .iter()
+            .find(|it| it.label == PROGRAM_OUTPUT && verdict != Verdict::Fail);
+        let output = output.map(|it| text::block(&it.text)).unwrap_or_default();
+        for line in output
+            .lines()
+            .skip(output.lines().count().saturating_sub(MAX_LISTED))
+        {
+            out.push_str(&format!(
+                "{INDENT}  {} {}\n",
+                style.dim("│"),
+                style.fit(line, INDENT.len() + 4)
+            ));
         }
     }
     let more = of_verdict().count().saturating_sub(MAX_LISTED);

@@ -7,6 +7,7 @@ use serde::Serialize;
 
 use super::github::{code, escape, fenced, paragraph};
 use super::terminal::{self, TerminalStyle};
+use crate::outcome::finding::ANOMALY;
 use crate::outcome::finding::{Finding, PROGRAM_OUTPUT};
 use crate::outcome::model::{Evidence, PropertyResult, RunInfo, RunReport};
 use crate::outcome::{text, time};
@@ -207,8 +208,7 @@ impl<'a> TriageReport<'a> {
             );
         }
         // An anomaly only classifies the summary.
-        let is_shown =
-            |it: &&Evidence| it.label != "anomaly" && !CAUSE_LABELS.contains(&&*it.label);
+        let is_shown = |it: &&Evidence| it.label != ANOMALY && !CAUSE_LABELS.contains(&&*it.label);
         let evidence = self.finding.evidence.iter().filter(is_shown);
         let blocks = evidence.map(|it| (&*it.label, &*it.text));
         for (label, block) in blocks.chain(self.stack.map(|stack| ("stack trace", stack))) {

@@ -59,7 +59,8 @@ fn copy_string<'a>(mut text: &'a str, out: &mut String) -> &'a str {
     ""
 }
 
-/// Resolves `\uXXXX`, `\b` and `\f` in strings, and turns `##Inf`, `##-Inf` and `##NaN` into strings.
+/// Resolves `\uXXXX`, `\b` and `\f` in strings, and turns `##Inf`, `##-Inf`, `##NaN`, vars and regular
+/// expressions into strings.
 ///
 /// # Errors
 /// Returns the offset of a number that is too long.
@@ -67,6 +68,13 @@ pub(super) fn simplify(text: &str) -> Result<String, (usize, String)> {
     let (mut out, mut rest) = (String::with_capacity(text.len()), text);
     let ends_token = |c: char| c.is_whitespace() || "()[]{},;\"".contains(c);
     while let Some(first) = rest.chars().next() {
+        // A regular expression has escapes of its own, and no checker reads it.
+        if let Some(pattern) = rest.strip_prefix("#\"") {
+            let mut copy = String::new();
+            rest = copy_string(pattern, &mut copy);
+            out.extend(["\"", &"\n".repeat(copy.matches('\n').count()), "\""]);
+            continue;
+        }
         let length = match first {
             '"' => {
                 rest = copy_string(&rest[1..], &mut out);
@@ -88,6 +96,7 @@ pub(super) fn simplify(text: &str) -> Result<String, (usize, String)> {
                 return Err((text.len() - rest.len(), why));
             }
             "##Inf" | "##-Inf" | "##NaN" => out.extend(["\"", token, "\""]),
+            _ if token.starts_with("#'") => out.extend(["\"", &token.replace('\\', ""), "\""]),
             _ => out.push_str(token),
         }
         rest = after;

@@ -29,6 +29,7 @@
 //! never a pass. So is a history in which no completed operation observed the object, since any
 //! order explains it. A violation is reported with a minimized counterexample.
 
+mod anomaly;
 pub mod counterexample;
 mod explain;
 pub mod queue;
@@ -43,9 +44,11 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use self::anomaly::{BrokenObject, OrderAnomaly};
 use super::check_result::{CheckResult, ObservationRef};
 use super::checker::{Checker, RunEnd};
 use super::history::{ClientOperation, HistoryRecorder};
+use super::later::with_symptoms;
 use super::observation::Observation;
 use crate::outcome::{FindingKind, HistoryExcerpt, PropertyKind};
 use chaosrun_language::plan::property::HistoryModel;
@@ -223,6 +226,49 @@ impl LinearizableChecker {
         failed
     }
 
+    /// The kind of the first violation, and the kinds in all objects, each with an operation that shows it.
+    fn anomalies(
+        &self,
+        first: &LinearizabilityViolation,
+        end: &RunEnd,
+    ) -> (OrderAnomaly, BTreeMap<OrderAnomaly, usize>) {
+        let (model, operations, is_complete) = (
+            self.model,
+            self.recorder.operations(),
+            end.cut_short().is_none(),
+        );
+        // A read of a whole set belongs to no object.
+        let (mut first_kind, mut kinds) = (OrderAnomaly::StaleRead, BTreeMap::new());
+        for (
+            key,
+            ObjectHistory {
+                operations: indices,
+                ..
+            },
+        ) in &self.objects
+        {
+            let is_first = indices.binary_search(&first.operation).is_ok();
+            let operation = match is_first.then_some(first.operation) {
+                Some(operation) => operation,
+                None => match check_object(model, key, operations, indices) {
+                    ObjectVerdict::Broken(violation) => violation.operation,
+                    _ => continue,
+                },
+            };
+            let (kind, own) = BrokenObject {
+                model,
+                operations,
+                indices,
+                is_complete,
+            }
+            .anomalies(operation);
+            first_kind = if is_first { kind } else { first_kind };
+            own.into_iter()
+                .for_each(|(kind, index)| _ = kinds.entry(kind).or_insert(index));
+        }
+        (first_kind, kinds)
+    }
+
     fn decide(&mut self, end: &RunEnd) -> CheckResult {
         let operations = self.recorder.operations();
         let mut undecided = self.recorder.inconclusive_reason();
@@ -254,7 +300,12 @@ impl LinearizableChecker {
             }
         }
         if let Some(violation) = &self.violation {
-            return self.failed(violation);
+            let (first, others) = self.anomalies(violation, end);
+            let describe = |(kind, index): (&OrderAnomaly, &usize)| {
+                (kind.name().to_owned(), operations[*index].line())
+            };
+            let failed = self.failed(violation).anomaly(first.name());
+            return with_symptoms(failed, &others.iter().map(describe).collect());
         }
         if !self
             .recorder

@@ -201,7 +201,7 @@ fn the_cause_is_the_line_with_the_error() {
         ("one\ntwo\n", "two"),
     ] {
         assert_eq!(
-            reason_and_symptom("it exited".to_owned(), output).0,
+            command_failure("it exited".to_owned(), output).0,
             format!("it exited: {cause}")
         );
     }
@@ -210,7 +210,7 @@ fn the_cause_is_the_line_with_the_error() {
 #[test]
 fn a_routine_error_does_not_merge_different_failures() {
     let noise = "error: unclean shutdown ".repeat(20);
-    let symptom = |last| reason_and_symptom(String::new(), &format!("{noise}\n{last}")).1;
+    let symptom = |last| command_failure(String::new(), &format!("{noise}\n{last}")).1;
     assert_ne!(symptom("lost mail 1"), symptom("no queue"));
     assert_eq!(symptom("lost mail 1"), symptom("lost mail 2"));
 }

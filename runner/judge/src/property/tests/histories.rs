@@ -19,7 +19,7 @@ fn linearizable_histories() {
     let failed = run.one(name, &RunEnd::completed(END));
     assert_eq!(failed.verdict, Fail);
     let labels: Vec<&str> = failed.evidence.iter().map(|e| e.label.as_str()).collect();
-    assert_eq!(labels, ["operation", "counterexample"]);
+    assert_eq!(labels, ["operation", "counterexample", "anomaly"]);
     let part = &failed.evidence[1].text;
     assert!(
         part.contains("write 1") && part.lines().count() == 2,

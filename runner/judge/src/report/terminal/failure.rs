@@ -3,6 +3,7 @@
 
 use super::style::{TerminalStyle, TextRole};
 use crate::outcome::event::{RunEvent, RunEventKind};
+use crate::outcome::finding::ANOMALY;
 use crate::outcome::finding::{FaultSchedule, Finding, PROGRAM_OUTPUT};
 use crate::outcome::model::{Evidence, FileLocation, RunReport};
 use crate::outcome::{text, time};
@@ -58,7 +59,7 @@ pub(super) fn finding(
     for one in finding
         .evidence
         .iter()
-        .filter(|one| one.label != "anomaly" || one.text != finding.signature.symptom)
+        .filter(|one| one.label != ANOMALY || one.text != finding.signature.symptom)
     {
         evidence(out, one, MAX_EVIDENCE_LINES, style);
     }

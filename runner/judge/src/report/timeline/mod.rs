@@ -15,6 +15,7 @@ pub use self::messages::{TrafficError, describe_frame};
 use super::faults::FaultSpans;
 use super::requests::RequestLog;
 use crate::outcome::event::{AssertType, AssertionRecord, NodeLifecycle, RunEvent, RunEventKind};
+use crate::outcome::init_event::InitEvent;
 use crate::outcome::model::{RunReport, Verdict};
 use crate::outcome::text;
 
@@ -325,7 +326,9 @@ fn starts_suite_node(event: &RunEvent) -> bool {
     let (RunEventKind::Guest { name, details }, Some(node)) = (&event.kind, &event.node) else {
         return false;
     };
-    name == "process started" && node.ends_with("-run") && details["process"] == **node
+    name == InitEvent::ProcessStarted.name()
+        && node.ends_with("-run")
+        && details["process"] == **node
 }
 
 fn with_details(name: &str, details: &Value) -> String {
