@@ -13,6 +13,7 @@ use chaosrun_vmm::world::{World, WorldCommand, WorldError, WorldEventKind};
 use serde::Deserialize;
 
 use crate::property::decode::decode;
+use crate::property::observation::ProcessExitStatus;
 use crate::property::observation::{InitObservation, ObservationKind};
 
 /// How long to wait for remaining output after a program has ended, in virtual time.
@@ -67,27 +68,31 @@ pub struct CommandOutput {
     console: Vec<u8>,
     /// A description of how the program ended, if it did.
     pub end: Option<String>,
+    status: Option<ProcessExitStatus>,
+    failed_to_start: bool,
 }
 
 impl CommandOutput {
     #[doc(hidden)]
     pub fn not_started(reason: &str) -> Self {
         Self {
-            console: Vec::new(),
             end: Some(format!("{NOT_STARTED}: {reason}")),
+            failed_to_start: true,
+            ..Self::default()
         }
     }
 
     #[doc(hidden)]
     pub fn failed_to_start(&self) -> bool {
-        self.end
-            .as_ref()
-            .is_some_and(|end| end.starts_with(NOT_STARTED))
+        self.failed_to_start
     }
 
     #[doc(hidden)]
     pub fn exit_code(&self) -> Option<u8> {
-        self.end.as_ref()?.rsplit_once("exit code ")?.1.parse().ok()
+        match self.status? {
+            ProcessExitStatus::Code(code) => code.try_into().ok(),
+            ProcessExitStatus::Signal(_) => None,
+        }
     }
 
     /// The lines that the program printed.
@@ -121,8 +126,8 @@ pub fn run(
                 WorldEventKind::Machine(MachineEvent::Console(bytes)) => {
                     output.console.extend(bytes)
                 }
-                WorldEventKind::Machine(MachineEvent::Sdk(bytes)) => {
-                    output.end = output.end.or_else(|| exit_description(&bytes));
+                WorldEventKind::Machine(MachineEvent::Sdk(bytes)) if output.end.is_none() => {
+                    note_end(&bytes, &mut output)
                 }
                 WorldEventKind::Stopped(stop) => output.end = Some(stop.to_string()),
                 _ => {}
@@ -139,20 +144,27 @@ pub fn run(
     Ok(output)
 }
 
-/// Describes how the program ended, if this SDK message reports that.
-fn exit_description(message: &[u8]) -> Option<String> {
-    let (_, kinds) = decode(message);
-    kinds.iter().find_map(|kind| match kind {
-        ObservationKind::Init(InitObservation::Ended {
-            process, status, ..
-        }) if process == PROCESS => Some(format!("the program ended with {status}")),
-        ObservationKind::Init(InitObservation::NotStarted { process, reason })
-            if process == PROCESS =>
-        {
-            Some(format!("{NOT_STARTED}: {reason}"))
+/// Notes how the program ended, if this SDK message reports that.
+fn note_end(message: &[u8], output: &mut CommandOutput) {
+    for kind in decode(message).1 {
+        match kind {
+            ObservationKind::Init(InitObservation::Ended {
+                process, status, ..
+            }) if process == PROCESS => {
+                (output.end, output.status) = (
+                    Some(format!("the program ended with {status}")),
+                    Some(status),
+                );
+            }
+            ObservationKind::Init(InitObservation::NotStarted { process, reason })
+                if process == PROCESS =>
+            {
+                (output.end, output.failed_to_start) =
+                    (CommandOutput::not_started(&reason).end, true);
+            }
+            _ => {}
         }
-        _ => None,
-    })
+    }
 }
 
 /// Runs one of init's helper programs, which leaves its result in guest memory, and reads the

@@ -7,8 +7,10 @@ use chaosrun_vmm::trace::TRAP_STOP_NS;
 use kdl::KdlEntry;
 
 use crate::kdl_writer::{self, NodeBuilder};
+use crate::outcome::RunEvent;
 use crate::outcome::event::{InjectedFault, RunEventKind};
 use crate::plan::Plan;
+use crate::plan::fault::FaultVariations;
 use crate::plan::model::{DecisionSpec, ForkSpec, RedrawSpec, RunSpec, StartSpec};
 use crate::run::RunOutcome;
 use crate::run::injector::{ARM_AHEAD_NS, ENVIRONMENT, FaultCall, SEQUENCE};
@@ -74,9 +76,14 @@ impl ScheduledFault {
     /// The faults that a run injected, in order.
     #[must_use]
     pub fn from_outcome(outcome: &RunOutcome) -> Vec<Self> {
-        let ready_ns = outcome.ready_ns.unwrap_or(0);
+        Self::from_events(&outcome.events, outcome.ready_ns.unwrap_or(0))
+    }
+
+    /// Like [`Self::from_outcome`], for a run that was ready at `ready_ns`.
+    #[doc(hidden)]
+    pub fn from_events(events: &[RunEvent], ready_ns: u64) -> Vec<Self> {
         let mut faults: Vec<Self> = Vec::new();
-        for event in &outcome.events {
+        for event in events {
             let RunEventKind::Fault(record) = &event.kind else {
                 continue;
             };
@@ -185,6 +192,19 @@ impl Reproducer {
             duration_ns: plan.run.duration_ns,
         }
     }
+
+    /// Replaces the settings of a search with the faults that they produced, and a quiet period that began
+    /// `early_ns` early with a shorter run.
+    #[doc(hidden)]
+    pub fn with_explicit_faults(mut self, faults: Vec<ScheduledFault>, early_ns: u64) -> Self {
+        self.faults = Some(faults);
+        self.duration_ns -= early_ns;
+        for fork in &mut self.forks {
+            (fork.storms, fork.ambushes, fork.vary, fork.sequences) = Default::default();
+            (fork.calm, fork.probe, fork.quiet_after_ns) = Default::default();
+        }
+        self
+    }
 }
 
 /// Renders a scenario called `name` that includes the file `original`, whose plan is `plan`, and
@@ -198,6 +218,19 @@ pub fn scenario_text(
     original: &Path,
     dir: &Path,
     reproducer: &Reproducer,
+) -> String {
+    regression_text(name, comment, plan, (original, dir), reproducer, None)
+}
+
+/// Like [`scenario_text`], with further seeds for the given number of `variations`.
+#[doc(hidden)]
+pub fn regression_text(
+    name: &str,
+    comment: &str,
+    plan: &Plan,
+    (original, dir): (&Path, &Path),
+    reproducer: &Reproducer,
+    variations: Option<(&FaultVariations, u64)>,
 ) -> String {
     let without = match reproducer.faults {
         Some(_) => "explore,faults,run",
@@ -225,6 +258,18 @@ pub fn scenario_text(
             .child(NodeBuilder::new("quiet").arg(duration(quiet_ns)))
             .after_blank_line()
     });
+    let faults = match variations {
+        Some((it, _)) => Some(
+            faults.unwrap_or_else(|| NodeBuilder::new("faults")).child(
+                NodeBuilder::new("variations")
+                    .arg(&*it.property)
+                    .prop("seed", it.seed)
+                    .prop("failures", it.failures),
+            ),
+        ),
+        None => faults,
+    };
+    let further_seeds = variations.map_or(0, |(_, count)| count);
     NodeBuilder::new("scenario")
         .arg(name)
         .prop("schema", 1)
@@ -234,7 +279,15 @@ pub fn scenario_text(
         .children(left_out)
         .children(start_node(plan, reproducer))
         .children(faults)
-        .child(run_node(&plan.run, plan.faults.overtime_ns, reproducer).after_blank_line())
+        .child(
+            run_node(
+                &plan.run,
+                plan.faults.overtime_ns,
+                reproducer,
+                further_seeds,
+            )
+            .after_blank_line(),
+        )
         .into_file(comment)
 }
 
@@ -286,7 +339,12 @@ fn start_node(plan: &Plan, reproducer: &Reproducer) -> Option<NodeBuilder> {
     )
 }
 
-fn run_node(run: &RunSpec, overtime_ns: u64, reproducer: &Reproducer) -> NodeBuilder {
+fn run_node(
+    run: &RunSpec,
+    overtime_ns: u64,
+    reproducer: &Reproducer,
+    further_seeds: u64,
+) -> NodeBuilder {
     let Reproducer {
         faults,
         left_out: _,
@@ -336,7 +394,11 @@ fn run_node(run: &RunSpec, overtime_ns: u64, reproducer: &Reproducer) -> NodeBui
             "duration",
             duration(duration_ns.saturating_sub(overtime_ns)),
         )
-        .prop("seed", *seed)
+        .prop("seed", (further_seeds == 0).then_some(*seed))
+        .prop(
+            "seeds",
+            (further_seeds > 0).then(|| format!("{seed}..{}", seed.saturating_add(further_seeds))),
+        )
         .prop("hash-every", duration(run.hash_every_ns))
         .prop("stop-on-failure", (!run.stop_on_failure).then_some(false))
         .prop("wall-limit", wall_limit)
@@ -383,7 +445,7 @@ mod tests {
             }],
             ..Reproducer::default()
         };
-        let text = super::run_node(&run, 0, &reproducer).to_string();
+        let text = super::run_node(&run, 0, &reproducer, 0).to_string();
         assert!(
             text.contains(r#"decide "n1/sdk/" number=3 value=7"#),
             "{text}"

@@ -86,7 +86,9 @@ pub fn tape(plan: &Plan, seed: u64) -> Tape {
         });
     }
     if let Some(first) = plan.ready.seed {
-        tape.set_boot_seed(first);
+        // A rebuild changes the start too. Three variations share each, because starts can be slow.
+        let start = injector::variation_number(plan, seed).map_or(0, |number| number.div_ceil(3));
+        tape.set_boot_seed(first.wrapping_add(start));
     }
     tape
 }

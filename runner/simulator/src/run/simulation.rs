@@ -10,6 +10,7 @@ use super::canary::CanaryStage;
 use super::collect::collect;
 use super::controller::{RunController, WorldSummary};
 use super::hash_chain::push_link;
+use super::injector::variation_number;
 use super::logs::captures::is_cut;
 use super::outcome::{RunEndReason, RunOutcome};
 use super::snapshot::EventBatch;
@@ -169,6 +170,7 @@ pub(crate) struct Simulation<'a> {
     pub(super) tape: Tape,
     /// The plan's forks that have not been applied yet.
     pub(super) forks: &'a [ForkSpec],
+
     /// An additional time at which a window must end, so that the caller can act there.
     pub(super) pause_ns: u64,
     /// The events delivered to the controller, if the run may be stored.
@@ -189,6 +191,7 @@ impl<'a> Simulation<'a> {
             takes_hashes: true,
             tape: tape.clone(),
             forks: &plan.run.forks,
+
             pause_ns: 0,
             event_batches: None,
             canary: CanaryStage::default(),
@@ -304,7 +307,20 @@ impl<'a> Simulation<'a> {
         while let Some((fork, rest)) = self.forks.split_first()
             && self.next_fork().is_some_and(|time| time <= now)
         {
-            apply_fork(&mut self.tape, fork);
+            // Each variation of a regression test has other seeds after a fork too.
+            let offset = variation_number(self.controller.plan, self.tape.seed()).unwrap_or(0);
+            let vary = |seed: Option<u64>| seed.map(|seed| seed.wrapping_add(offset));
+            let (faults, inputs, schedule) =
+                (vary(fork.faults), vary(fork.inputs), vary(fork.schedule));
+            apply_fork(
+                &mut self.tape,
+                &ForkSpec {
+                    faults,
+                    inputs,
+                    schedule,
+                    ..*fork
+                },
+            );
             self.forks = rest;
             reseeded = true;
         }

@@ -3,6 +3,7 @@
 
 use chaosrun_protocol::control::{TestCommands, TestListing};
 use chaosrun_protocol::input::InputStatus;
+use chaosrun_protocol::setup::WORKLOAD_EVENT;
 use chaosrun_protocol::setup::{BY_PROBE, CHOOSING_STAGE, OUTPUT_EVENT, PORTS_EVENT, SUITE_EVENT};
 use chaosrun_vmm::machine::{MachineEvent, MachineStop};
 use chaosrun_vmm::world::{WorldEvent, WorldEventKind};
@@ -231,7 +232,7 @@ impl RunController<'_> {
             self.injector
                 .observe(since, node, GuestActivity::Event(name));
         }
-        if name == "chaosrun.workload" {
+        if name == WORKLOAD_EVENT {
             self.operations.on_workload_status(self.plan, details);
             self.await_early_end(time, details);
         }
@@ -371,6 +372,11 @@ impl RunController<'_> {
         }
         if let Some(health) = &mut self.health {
             health.observe(&observation);
+        }
+        if let ObservationKind::Event { name, details } = &observation.kind
+            && name == SUITE_EVENT
+        {
+            self.injector.on_suite_event(details);
         }
         // The console has that output, and the properties have the results.
         let is_relayed = matches!(

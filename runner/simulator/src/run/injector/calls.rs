@@ -211,17 +211,27 @@ impl FaultInjector<'_> {
     }
 
     pub(super) fn schedule_call_trigger(&mut self, index: usize, call: &CallTrigger) {
-        self.queue
-            .add(call.start_ns, ScheduledEvent::ArmTrigger(index));
+        self.queue.add(
+            self.index.time(call.start_ns),
+            ScheduledEvent::ArmTrigger(index),
+        );
     }
 
     pub(super) fn arm_call_trigger(&mut self, index: usize) {
         let FaultTrigger::Call(call) = &self.plan.faults.schedule[index].trigger else {
             return;
         };
+        let mut trap = trap_for(call);
+        if let Some(nearby) = &self.index.nearby {
+            // A rebuild changes the IDs of sites. An edge has nothing else.
+            trap.site = trap
+                .site
+                .filter(|_| call.syscalls == [CallKind::Edge.name()]);
+            trap.skip = trap.skip.saturating_add(nearby.extra_calls);
+        }
         self.arm_trap(
             &self.index.node_set(&call.on),
-            trap_for(call),
+            trap,
             TrapPurpose::Trigger { index, fired: 0 },
         );
     }

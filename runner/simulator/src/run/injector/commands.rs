@@ -117,6 +117,7 @@ impl FaultInjector<'_> {
 
     /// Handles init's report that a process started, ended or could not start.
     pub fn on_process_report(&mut self, now: u64, node: usize, report: &InitObservation) {
+        self.track_service(node, report);
         // Commands with the same name start in the order in which they were requested.
         let (process, pid) = match report {
             InitObservation::Started { process, pid } => {
@@ -141,10 +142,18 @@ impl FaultInjector<'_> {
         let ended = command_result(report).filter(|_| !self.is_killed_for_memory(node, report));
         self.composer.count_end(&command, ended.is_some());
         if let Some(action) = &command.action {
-            self.control.end_action(action, ended.as_ref());
+            let is_disturbed = command.started_ns.is_some_and(|started_ns| {
+                self.has_active_faults() || self.last_disturbance.is_some_and(|ns| ns >= started_ns)
+            });
+            self.control
+                .end_action(action, ended.as_ref(), is_disturbed);
         }
         if let Some(index) = command.suite {
-            self.on_suite_command_end(now, index, ended.is_some());
+            self.on_suite_command_end(
+                now,
+                index,
+                ended.as_ref().map(|_| command.started_ns.unwrap_or(now)),
+            );
         }
         if let (Some(message), Some(mut ended)) = (command.message, ended) {
             if let Some(output) = command.output {
@@ -175,7 +184,7 @@ impl FaultInjector<'_> {
         let lost = self.commands.extract_if(.., |command| command.node == node);
         let mut lost: Vec<OneShotCommand> = lost.collect();
         for action in lost.iter().flat_map(|command| &command.action) {
-            self.control.end_action(action, None);
+            self.control.end_action(action, None, true);
         }
         if lost.iter().any(|command| command.suite.is_some()) {
             self.give_up_checks(

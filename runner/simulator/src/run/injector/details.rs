@@ -1,8 +1,10 @@
 //! Formatting of a fault's resolved parameters in the syntax of the scenario language.
 
 use chaosrun_chance::Chance;
+use chaosrun_vmm::trace::CallPhase;
 
 use super::FaultCall;
+use crate::outcome::TriggeringCall;
 use crate::outcome::event::InjectedFault;
 use crate::plan::model::DurationRange;
 use crate::scenario::units::duration;
@@ -27,6 +29,19 @@ pub(super) fn ratio(chance: Chance) -> String {
     let scaled = u128::from(chance.num()) * 100_000_000 / u128::from(chance.den());
     let text = format!("{}.{:06}", scaled / 1_000_000, scaled % 1_000_000);
     format!("{}%", text.trim_end_matches('0').trim_end_matches('.'))
+}
+
+/// The system call at which a logged fault was injected, if any.
+#[doc(hidden)]
+pub fn triggering_call(fault: &InjectedFault) -> Option<TriggeringCall> {
+    let (own, mut call) = (
+        FaultCall::of(fault).filter(|call| !call.is_edge())?,
+        TriggeringCall::default(),
+    );
+    (call.syscall, call.after, call.program) =
+        (own.syscall, own.phase == CallPhase::After, own.program);
+    (call.file, call.port) = (own.file, own.port);
+    Some(call)
 }
 
 /// Renders a logged fault as one line of a KDL scenario, inside its trigger if that was a system call.

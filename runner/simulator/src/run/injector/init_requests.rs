@@ -136,6 +136,9 @@ impl FaultInjector<'_> {
             self.control.reseed_kernel(node);
         }
         self.inspect_healed_node(now, node);
+        if !self.stopped_services.is_empty() {
+            self.announce_stopped_services(node);
+        }
         self.on_listening_for_suite(now, node);
         self.retry_test(now);
         self.try_last_step();
@@ -184,6 +187,7 @@ impl FaultInjector<'_> {
     pub(super) fn on_node_down(&mut self, node: usize) {
         self.control.nodes.get_mut(node).end_incarnation();
         self.drop_node_commands(node);
+        self.set_service_running(node, false);
         self.cancel_trap(node);
         let dead = |_: &u64, request: &mut PendingRequest| request.node == node;
         let dead: Vec<PendingRequest> = self

@@ -45,10 +45,31 @@ struct MeasuredFault {
 /// The triggers and faults of a run, or of its current branch.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct FaultLedger {
+    #[serde(with = "json_text")]
     account: ExerciseAccount,
     measured: BTreeMap<u64, MeasuredFault>,
     /// The IDs of the faults that have begun or ended since the last measurement.
     changed: Vec<u64>,
+}
+
+/// An account omits empty fields, which the binary format of a snapshot does not allow.
+mod json_text {
+    use serde::{Deserialize, Deserializer, Serializer, de, ser};
+
+    use super::ExerciseAccount;
+
+    pub fn serialize<S: Serializer>(
+        account: &ExerciseAccount,
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(&serde_json::to_string(account).map_err(ser::Error::custom)?)
+    }
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<ExerciseAccount, D::Error> {
+        serde_json::from_str(&String::deserialize(deserializer)?).map_err(de::Error::custom)
+    }
 }
 
 fn link_effect(kind: LinkFaultKind, link: &LinkCounters) -> (&'static str, u64) {
@@ -180,6 +201,12 @@ impl FaultLedger {
             &mut counts.injected
         };
         *count = count.saturating_add(1);
+    }
+
+    /// Counts an action that may have failed because of another fault.
+    pub(super) fn count_interruption(&mut self, source: &str, id: &str) {
+        let counts = counts(&mut self.account, source, &format!("action {id}"));
+        counts.interrupted = counts.interrupted.saturating_add(1);
     }
 
     pub(super) fn count_excuse(&mut self, property: &str, what: &str) {

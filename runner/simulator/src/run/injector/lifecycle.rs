@@ -34,6 +34,7 @@ impl FaultInjector<'_> {
             calls: &self.calls,
             ambush: &self.ambush,
             storm: self.storm,
+            now: self.control.now,
             victim: self.victim,
             random: &mut self.random,
         }

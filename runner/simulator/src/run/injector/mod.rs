@@ -27,6 +27,7 @@ mod control;
 mod crash_states;
 mod date;
 mod details;
+mod discovery;
 mod disk_full;
 mod effect;
 mod environment;
@@ -36,6 +37,7 @@ mod init_requests;
 mod kinds;
 mod ledger;
 mod lifecycle;
+mod nearby;
 mod nodes;
 pub(crate) mod permits;
 mod plan_index;
@@ -57,6 +59,7 @@ mod wrecks;
 mod write_back;
 
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use chaosrun_vmm::tape::{StreamState, Tape};
 use chaosrun_vmm::world::WorldCommand;
@@ -82,10 +85,11 @@ pub use ambush::is_crash;
 pub(crate) use calls::{ARM_AHEAD_NS, FaultCall, mounted_disk};
 pub use commands::CommandResult;
 pub(crate) use crash_states::crashes_of_attempt;
-pub use details::fault_to_kdl;
+pub use details::{fault_to_kdl, triggering_call};
 pub(crate) use environment::ENVIRONMENT;
 pub(crate) use exhaustive::TimelineStage;
 pub(crate) use ledger::FaultLedger;
+pub(crate) use nearby::variation_number;
 pub(crate) use permits::restarts_at_once;
 pub(crate) use permits::{allows_early_crash, least_downtime_ns};
 pub(crate) use probe::PROBE;
@@ -167,6 +171,8 @@ pub struct FaultInjector<'p> {
     /// Why the services are not healthy. It is known only in the quiet period.
     pub(crate) health_problem: Option<String>,
     commands: Vec<OneShotCommand>,
+    /// The nodes whose Compose services are not running.
+    stopped_services: BTreeSet<usize>,
     budget: BudgetUsage,
     storm: Option<StormState>,
     ambush: AmbushState,
@@ -181,6 +187,8 @@ pub struct FaultInjector<'p> {
     victim: Option<usize>,
     /// When the last fault ended, or happened if it was instantaneous.
     last_fault: Option<u64>,
+    /// The same, without actions.
+    last_disturbance: Option<u64>,
     /// The end of the time without faults that a guest has asked for.
     stopped_until: u64,
     /// The start of the quiet period, which a fork can bring forward.
@@ -191,7 +199,7 @@ impl<'p> FaultInjector<'p> {
     /// Creates the injector for `plan`, which draws its random decisions from `tape`.
     #[must_use]
     pub fn new(plan: &'p Plan, tape: &Tape) -> Self {
-        let index = PlanIndex::new(plan);
+        let index = PlanIndex::new(plan, tape.seed());
         let mut injector = Self {
             plan,
             control: NodeControl::new(plan, index.clone()),
@@ -204,6 +212,7 @@ impl<'p> FaultInjector<'p> {
             suite: SuiteState::default(),
             health_problem: None,
             commands: Vec::new(),
+            stopped_services: BTreeSet::new(),
             budget: BudgetUsage::new(plan.faults.budget.clone()),
             storm: None,
             ambush: AmbushState::default(),
@@ -214,6 +223,7 @@ impl<'p> FaultInjector<'p> {
             stage: TimelineStage::default(),
             victim: None,
             last_fault: None,
+            last_disturbance: None,
             stopped_until: 0,
             quiet_from_ns: plan.faults.quiet_from_ns,
         };

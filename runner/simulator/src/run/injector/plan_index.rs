@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::nearby::NearbyFaults;
 use crate::plan::Plan;
 use crate::plan::fault::FaultSpec;
 use crate::plan::model::{NodeSpec, ReadinessProbe};
@@ -15,18 +16,36 @@ use crate::plan::workload::SYSTEM_NODES;
 pub(crate) struct PlanIndex<'p> {
     pub(super) plan: &'p Plan,
     pub(super) sets: Arc<BTreeMap<&'p str, Vec<usize>>>,
+    /// How this run varies the plan's faults. `sets` already have the nodes that it chose.
+    pub(super) nearby: Option<Arc<NearbyFaults>>,
 }
 
 impl<'p> PlanIndex<'p> {
-    pub(super) fn new(plan: &'p Plan) -> Self {
+    pub(super) fn new(plan: &'p Plan, seed: u64) -> Self {
+        let nearby = NearbyFaults::draw(plan, seed).map(Arc::new);
         let names = plan.nodes.iter().map(|node| node.name.as_str());
         let index: BTreeMap<&str, usize> = names.zip(0..).collect();
         let sets = plan.node_sets.iter().map(|(name, members)| {
             let known = members.iter().filter_map(|name| index.get(name.as_str()));
-            (name.as_str(), known.copied().collect())
+            let varied = known.map(|node| nearby.as_ref().map_or(*node, |it| it.nodes[*node]));
+            (name.as_str(), varied.collect())
         });
         let sets = Arc::new(sets.collect());
-        Self { plan, sets }
+        Self { plan, sets, nearby }
+    }
+
+    /// When a trigger is due that the plan has at `at_ns`.
+    pub(super) fn time(&self, at_ns: u64) -> u64 {
+        self.nearby
+            .as_ref()
+            .map_or(at_ns, |nearby| nearby.time(at_ns))
+    }
+
+    /// The length of a fault or a delay that starts at `now`, and has `ns` in the plan.
+    pub(super) fn duration(&self, now: u64, ns: u64) -> u64 {
+        self.nearby
+            .as_ref()
+            .map_or(ns, |nearby| nearby.duration(now, ns))
     }
 
     /// The guests that have test commands, with their nodes.

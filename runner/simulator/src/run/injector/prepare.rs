@@ -57,6 +57,7 @@ pub(super) struct FaultResolver<'a> {
     pub calls: &'a CallTraps,
     pub ambush: &'a AmbushState,
     pub storm: Option<StormState>,
+    pub now: u64,
     /// The node that a fault with one random target must hit.
     pub victim: Option<usize>,
     pub random: &'a mut FaultStreams,
@@ -102,6 +103,7 @@ impl FaultResolver<'_> {
 
     pub(super) fn draw_duration(&mut self, name: &str, range: &DurationRange) -> u64 {
         let drawn = self.random.stream(name).range(range.min_ns, range.max_ns);
-        self.shorten_duration(drawn, range)
+        self.index
+            .duration(self.now, self.shorten_duration(drawn, range))
     }
 }

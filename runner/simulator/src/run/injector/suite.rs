@@ -1,7 +1,7 @@
 //! The scheduler of `load` and `check` commands, and the wait for healthy services that precedes final
 //! checks.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use chaosrun_protocol::control::Action as GuestAction;
 use chaosrun_protocol::setup::WATCH_PORTS;
@@ -11,6 +11,7 @@ use super::queue::ScheduledEvent;
 use crate::outcome::Verdict;
 use crate::outcome::time::human_duration;
 use crate::plan::ModelRule;
+use crate::plan::fault::CanaryHarm;
 use crate::plan::model::ReadinessProbe;
 use crate::plan::suite::{HEALTH_LIMIT_NS, SuiteRole};
 use crate::property::CheckResult;
@@ -20,7 +21,7 @@ const LOAD_PAUSE_NS: u64 = 50 * MS;
 const POLL_NS: u64 = 100 * MS;
 /// Loads go on for this long once all is healthy, so that connection pools drop their dead connections.
 const HEALTHY_LOAD_NS: u64 = 2_000 * MS;
-/// Without faults, they get up to this long to finish once, which shows whether they work.
+/// They get up to this long for a whole run without faults, which shows whether they work.
 const FIRST_LOAD_NS: u64 = 20_000 * MS;
 /// The time from the end of the loads to the first check, in which queues drain.
 const SETTLE_NS: u64 = 3_000 * MS;
@@ -34,8 +35,11 @@ pub(super) struct SuiteState {
     is_booting: bool,
     /// Whether `eventually_` and `finally_` commands wait for healthy services.
     pub holds_last_step: bool,
-    /// The loads that have ended by themselves at least once.
-    finished_loads: BTreeSet<usize>,
+    /// The loads that have ended by themselves, each with the time at which its last such run began. After a
+    /// fault, only successes count.
+    finished_loads: BTreeMap<usize, u64>,
+    /// The loads whose current run has reported success.
+    succeeded_loads: BTreeSet<usize>,
     healthy_ns: Option<u64>,
     loads_stopped_ns: Option<u64>,
     is_checking: bool,
@@ -140,11 +144,30 @@ impl FaultInjector<'_> {
         self.assign_request_id(node, &process, request);
     }
 
-    pub(super) fn on_suite_command_end(&mut self, now: u64, index: usize, has_finished: bool) {
-        if self.plan.suite[index].role == SuiteRole::Load {
+    pub(in crate::run) fn on_suite_event(&mut self, details: &serde_json::Value) {
+        let index = details["command"]
+            .as_u64()
+            .and_then(|index| usize::try_from(index).ok());
+        if details["code"] == 0 {
             self.suite
-                .finished_loads
-                .extend(has_finished.then_some(index));
+                .succeeded_loads
+                .extend(index.filter(|index| *index < self.plan.suite.len()));
+        }
+    }
+
+    /// `finished_since` is when the command began, unless it was killed.
+    pub(super) fn on_suite_command_end(
+        &mut self,
+        now: u64,
+        index: usize,
+        finished_since: Option<u64>,
+    ) {
+        if self.plan.suite[index].role == SuiteRole::Load {
+            // The first runs after a fault may fail on connections that it broke.
+            let counts = self.suite.succeeded_loads.remove(&index) || self.last_fault.is_none();
+            if let Some(started_ns) = finished_since.filter(|_| counts) {
+                self.suite.finished_loads.insert(index, started_ns);
+            }
             self.queue.add(
                 now.saturating_add(LOAD_PAUSE_NS),
                 ScheduledEvent::RunLoad(index),
@@ -215,7 +238,11 @@ impl FaultInjector<'_> {
                 .is_booting
                 .then(|| "the node of a command has not booted".to_owned())
         };
-        if let Some(problem) = self.health_problem.clone().or_else(booting) {
+        // This canary is to show whether the checks notice that the services are gone.
+        let is_outage =
+            matches!(&self.plan.faults.canary, Some(canary) if canary.harm == CanaryHarm::Outage);
+        let problem = self.health_problem.clone().filter(|_| !is_outage);
+        if let Some(problem) = problem.or_else(booting) {
             self.suite.healthy_ns = None;
             if waited_ns >= HEALTH_LIMIT_NS {
                 self.give_up_checks(
@@ -226,8 +253,12 @@ impl FaultInjector<'_> {
             return;
         }
         let healthy_ns = *self.suite.healthy_ns.get_or_insert(at);
-        let is_untried =
-            self.last_fault.is_none() && self.suite.finished_loads.len() < self.index.loads().len();
+        let starts = self.suite.finished_loads.values();
+        let tried = starts
+            .filter(|started_ns| self.last_fault.is_none() || **started_ns >= healthy_ns)
+            .count();
+        let is_untried = tried < self.index.loads().len()
+            && (self.last_fault.is_none() || self.plan.has(ModelRule::LoadsAfterRecovery));
         if at - healthy_ns
             < if is_untried {
                 FIRST_LOAD_NS

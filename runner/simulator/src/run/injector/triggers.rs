@@ -8,6 +8,7 @@ use crate::outcome::event::InjectedFault as FaultEvent;
 use crate::plan::fault::{FaultTrigger, TriggerSignal};
 use crate::property::checker::ConsoleLine;
 use crate::property::pattern::ConsoleMatcher;
+use crate::scenario::vocab::Family;
 use crate::scenario::vocab::FaultKind;
 
 /// Guest activity that can fire an `after` trigger.
@@ -51,9 +52,9 @@ impl FaultInjector<'_> {
         for (index, scheduled) in self.plan.faults.schedule.iter().enumerate() {
             match &scheduled.trigger {
                 FaultTrigger::Call(call) => self.schedule_call_trigger(index, call),
-                FaultTrigger::At { at_ns } => {
-                    self.queue.add(*at_ns, ScheduledEvent::Trigger(index))
-                }
+                FaultTrigger::At { at_ns } => self
+                    .queue
+                    .add(self.index.time(*at_ns), ScheduledEvent::Trigger(index)),
                 FaultTrigger::Every {
                     start_ns,
                     jitter_ns,
@@ -118,6 +119,9 @@ impl FaultInjector<'_> {
     /// Schedules the triggers that wait for the end of this fault.
     pub(super) fn fault_ended(&mut self, fault: &FaultEvent) {
         self.control.note_end_of_starvation(fault);
+        if fault.class != Family::Action.name() {
+            self.last_disturbance = Some(self.control.now);
+        }
         let kind = FaultKind::from_name(&fault.name);
         let plan = self.plan;
         let hit = |node: &usize| fault.affected_nodes.contains(&plan.nodes[*node].name);
@@ -146,8 +150,10 @@ impl FaultInjector<'_> {
                 .random
                 .stream(&scheduled.name)
                 .range(delay.min_ns, delay.max_ns);
-            self.queue
-                .add(now.saturating_add(wait), ScheduledEvent::Trigger(trigger));
+            self.queue.add(
+                now.saturating_add(self.index.duration(now, wait)),
+                ScheduledEvent::Trigger(trigger),
+            );
         }
     }
 

@@ -8,7 +8,7 @@ use regex::Regex;
 use super::control::NodeControl;
 use crate::outcome::{PropertyKind, Verdict};
 use crate::plan::ModelRule;
-use crate::plan::model::GuestSource;
+
 use crate::plan::property::PropertyCheck;
 use crate::plan::workload::RecoveryGoal;
 use crate::property::CheckResult;
@@ -29,8 +29,7 @@ impl NodeControl<'_> {
 
     /// Whether the `wrecked` nodes are a minority of a workload's servers, which the others must outlast.
     fn is_minority(&self, wrecked: &[&str], workload: &str) -> bool {
-        let guest = self.plan.guests.get(&format!("workload-{workload}"));
-        let Some(GuestSource::Workload { spec }) = guest.map(|guest| &guest.program) else {
+        let Some(spec) = self.plan.workload(workload) else {
             return false;
         };
         let is_server = |node: &&str| spec.servers.iter().any(|server| server.node == *node);

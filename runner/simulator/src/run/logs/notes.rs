@@ -6,6 +6,7 @@ use chaosrun_protocol::setup::PROBE_EVENT;
 use super::captures::MAX_CAPTURE_BYTES;
 use crate::outcome::event::{FaultStage, NodeLifecycle, RunEvent, RunEventKind};
 use crate::outcome::excerpt::is_boot_noise;
+use crate::outcome::init_event::InitEvent;
 use crate::outcome::model::{Evidence, PropertyKind, PropertyOrigin, Verdict};
 use crate::outcome::time::{counted, human_duration, thousands};
 use crate::plan::Plan;
@@ -27,7 +28,7 @@ const MIN_BUSY_RUN_NS: u64 = 5_000_000_000;
 /// The factor by which the note suggests lowering a busy node's speed.
 const SLOWDOWN_FACTOR: u64 = 5;
 /// The name of the event that reports the end of a process.
-const PROCESS_ENDED: &str = "process ended";
+const PROCESS_ENDED: &str = InitEvent::ProcessEnded.name();
 
 /// The notes for a run's report.
 pub fn notes(plan: &Plan, outcome: &RunOutcome) -> Vec<String> {

@@ -9,6 +9,7 @@ use crate::outcome::event::{
     RunEventKind, SetupRecord,
 };
 use crate::outcome::heap_size::of_json;
+use crate::outcome::init_event::InitEvent;
 use crate::property::observation::{
     AssertionHit, AssertionKind, AssertionSite, InitObservation, NodeChange, Observation,
     ObservationKind, PublishedValue, RunPhase, StuckKind,
@@ -169,7 +170,7 @@ fn to_event(kind: &ObservationKind) -> Option<RunEventKind> {
             phase: phase_name(*phase).to_owned(),
         },
         ObservationKind::BadMessage { why } => RunEventKind::Guest {
-            name: "bad SDK message".to_owned(),
+            name: InitEvent::BadMessage.name().to_owned(),
             details: why.clone().into(),
         },
         ObservationKind::Console(_)
@@ -196,21 +197,21 @@ fn published(value: &PublishedValue) -> serde_json::Value {
 /// The names of the guest events that chaosrun generates itself. No program sends them, so triggers
 /// cannot wait for them.
 pub const BUILT_IN_EVENTS: [&str; 8] = [
-    "all processes ended",
-    "bad SDK message",
-    "command failed",
-    "no process is left",
-    "process ended",
-    "process not started",
-    "process started",
-    "trouble",
+    InitEvent::AllEnded.name(),
+    InitEvent::BadMessage.name(),
+    InitEvent::CommandFailed.name(),
+    InitEvent::NothingLeft.name(),
+    InitEvent::ProcessEnded.name(),
+    InitEvent::ProcessNotStarted.name(),
+    InitEvent::ProcessStarted.name(),
+    InitEvent::Trouble.name(),
 ];
 
 fn init_event(report: &InitObservation) -> Option<RunEventKind> {
-    let (name, details) = match report {
+    let (event, details) = match report {
         InitObservation::Stage(_) => return None,
         InitObservation::Started { process, pid } => (
-            "process started",
+            InitEvent::ProcessStarted,
             serde_json::json!({ "process": process, "pid": pid }),
         ),
         InitObservation::Ended {
@@ -219,33 +220,29 @@ fn init_event(report: &InitObservation) -> Option<RunEventKind> {
             status,
             by_fault,
         } => (
-            "process ended",
+            InitEvent::ProcessEnded,
             serde_json::json!({
                 "process": process, "pid": pid, "status": status.to_string(), "by_fault": by_fault,
             }),
         ),
         InitObservation::NotStarted { process, reason } => (
-            "process not started",
+            InitEvent::ProcessNotStarted,
             serde_json::json!({ "process": process, "reason": reason }),
         ),
-        InitObservation::Trouble(text) => ("trouble", serde_json::json!({ "text": text })),
-        InitObservation::NothingLeft => ("no process is left", serde_json::Value::Null),
-        InitObservation::AllEnded => ("all processes ended", serde_json::Value::Null),
+        InitObservation::Trouble(text) => (InitEvent::Trouble, serde_json::json!({ "text": text })),
+        InitObservation::NothingLeft => (InitEvent::NothingLeft, serde_json::Value::Null),
+        InitObservation::AllEnded => (InitEvent::AllEnded, serde_json::Value::Null),
         InitObservation::Command { failure: None, .. } => return None,
         InitObservation::Command {
             id,
             failure: Some(why),
         } => (
-            "command failed",
+            InitEvent::CommandFailed,
             serde_json::json!({ "id": id, "why": why }),
         ),
     };
-    assert!(
-        BUILT_IN_EVENTS.contains(&name),
-        "`{name}` is missing from BUILT_IN_EVENTS"
-    );
     Some(RunEventKind::Guest {
-        name: name.to_owned(),
+        name: event.name().to_owned(),
         details,
     })
 }

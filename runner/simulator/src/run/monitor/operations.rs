@@ -2,31 +2,50 @@
 //! and the checks of recovery.
 
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use serde_json::Value;
 
 use crate::outcome::Verdict;
 use crate::outcome::exercise::ExerciseAccount;
 use crate::plan::Plan;
-use crate::plan::model::GuestSource;
+
 use crate::plan::property::{PropertyCheck, PropertySpec};
 use crate::property::CheckResult;
 use crate::property::observation::{HistoryStep, HistoryStepKind};
 
 /// Longer names of histories and operations are not counted.
 const MAX_NAME_BYTES: usize = 128;
+const MAX_READERS: usize = 4096;
 
 /// The operations of a run, or of its current branch.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct OperationMonitor(ExerciseAccount);
+pub(crate) struct OperationMonitor {
+    account: ExerciseAccount,
+    /// For each workload whose load has ended, the processes that have since begun their final reads.
+    final_readers: BTreeMap<String, BTreeSet<u64>>,
+}
 
 impl OperationMonitor {
     pub fn on_history_step(&mut self, node: &str, step: &HistoryStep) {
-        if !self.0.clients.contains(node) {
-            self.0.clients.insert(node.to_owned());
+        if !self.account.clients.contains(node) {
+            self.account.clients.insert(node.to_owned());
         }
-        if step.history.len().max(step.f.len()) <= MAX_NAME_BYTES
-            && let Some(counts) = self.0.operation(&step.history, &step.f)
+        let mut name = step.f.as_str();
+        if let Some(readers) = self
+            .final_readers
+            .get_mut(&step.history)
+            .filter(|_| name == "read")
+        {
+            if step.step == HistoryStepKind::Invoke && readers.len() < MAX_READERS {
+                readers.insert(step.process);
+            }
+            if readers.contains(&step.process) {
+                name = "final-read";
+            }
+        }
+        if step.history.len().max(name.len()) <= MAX_NAME_BYTES
+            && let Some(counts) = self.account.operation(&step.history, name)
         {
             match step.step {
                 HistoryStepKind::Invoke => counts.invoked += 1,
@@ -37,24 +56,28 @@ impl OperationMonitor {
         }
     }
 
-    /// Handles the details of the event `chaosrun.workload`, which list the servers that never answered.
+    /// Handles a workload's report of its progress, which lists the servers at which nothing has succeeded.
     pub fn on_workload_status(&mut self, plan: &Plan, details: &Value) {
-        let guest = details["workload"]
+        if let Some(spec) = details["workload"]
             .as_str()
-            .and_then(|name| plan.guests.get(&format!("workload-{name}")));
-        if let Some(GuestSource::Workload { spec }) = guest.map(|guest| &guest.program)
+            .and_then(|name| plan.workload(name))
             && let Some(silent) = details["unreached"].as_array()
         {
+            if details["writes_resumed"] == true {
+                self.final_readers.entry(spec.name.clone()).or_default();
+            }
             let servers = spec.servers.iter().map(|server| &server.node);
             let reached =
                 servers.map(|node| (node.clone(), silent.iter().all(|name| name != node)));
-            self.0.servers.insert(spec.name.clone(), reached.collect());
+            self.account
+                .servers
+                .insert(spec.name.clone(), reached.collect());
         }
     }
 
     /// Starts the count of a branch.
     pub fn restart(&mut self) {
-        self.0.operations.clear();
+        self.account.operations.clear();
     }
 
     /// Completes the account of one timeline. `results` are those of a run that reached its end.
@@ -64,12 +87,24 @@ impl OperationMonitor {
         account: &mut ExerciseAccount,
         results: Option<&[CheckResult]>,
     ) {
-        account.merge(&self.0);
+        account.merge(&self.account);
         account.timelines = 1;
         let Some(results) = results else {
             return;
         };
         account.complete = 1;
+
+        let is_declared = |name: &String| {
+            plan.properties
+                .iter()
+                .any(|it| it.check.history() == Some(name))
+        };
+        let checked = results
+            .iter()
+            .filter_map(|result| Some(result.history.as_ref()?.name.clone()));
+        account
+            .checked_histories
+            .extend(checked.filter(|name| !is_declared(name)));
         if plan
             .properties
             .iter()

@@ -27,8 +27,7 @@ pub(in crate::explore::search) enum StartStage {
 
 /// Whether a guest is the user's own program or embedded adapter, rather than a packaged server.
 fn is_own_build(plan: &Plan, guest: &str) -> bool {
-    let is_workload = |name| plan.guests.contains_key(&format!("workload-{name}"));
-    guest.strip_prefix("adapter-").is_some_and(is_workload)
+    plan.is_adapter(guest)
         || plan
             .guests
             .get(guest)

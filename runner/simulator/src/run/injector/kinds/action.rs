@@ -158,11 +158,13 @@ impl FaultResolver<'_> {
 }
 
 impl NodeControl<'_> {
-    /// Handles the end of an action's command, which has no result if a fault ended it.
+    /// Handles the end of an action's command, which has no result if a fault ended it. If it `is_disturbed`,
+    /// another fault was in effect while it ran.
     pub(in crate::run::injector) fn end_action(
         &mut self,
         action: &RunningAction,
         result: Option<&CommandResult>,
+        is_disturbed: bool,
     ) {
         let why = match result {
             Some(result) if result.well => {
@@ -173,6 +175,9 @@ impl NodeControl<'_> {
                 .unwrap_or("see the console"),
             None => "a fault interrupted it",
         };
+        if result.is_none() || is_disturbed {
+            self.ledger.count_interruption(&action.source, &action.id);
+        }
         self.record_ineffective(action.fault, action.target, why, false);
     }
 }
