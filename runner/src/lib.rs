@@ -61,6 +61,7 @@ pub mod debug;
 pub mod doctor;
 mod export;
 pub mod filter;
+mod input_dir;
 pub mod recording;
 pub mod starter;
 

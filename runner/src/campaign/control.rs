@@ -7,6 +7,7 @@ use super::recompile::{compile_derived, is_copy};
 use super::sweep::Sweep;
 use crate::explore::reproducer::{Reproducer, scenario_text};
 use crate::outcome::model::{ErrorCause, RunReport, ToolError, Verdict};
+use crate::plan::suite::SuiteRole;
 
 const DIRECTORY: &str = "without-faults";
 /// The time for which the loads run before the quiet period.
@@ -50,17 +51,24 @@ impl Sweep<'_> {
         let short = text(plan.run.duration_ns - plan.faults.quiet_from_ns.saturating_sub(LOAD_NS));
         let fits =
             plan.has_checks() && compile_derived(self.selected, out_dir.path(), &short).is_some();
-        let text = if fits {
-            short
-        } else {
-            text(plan.run.duration_ns)
+        let run = |text: &str| {
+            self.run_derived_with(
+                &out_dir,
+                (text, self.seeds[0]),
+                DerivedRun::Control,
+                |_, _| {},
+            )
         };
-        let mut report = self.run_derived_with(
-            &out_dir,
-            (&text, self.seeds[0]),
-            DerivedRun::Control,
-            |_, _| {},
-        )?;
+        let full = text(plan.run.duration_ns);
+        let mut report = run(if fits { &short } else { &full })?;
+        // A check may demand more load than the short run has.
+        let has_loads = plan
+            .suite
+            .iter()
+            .any(|command| command.role == SuiteRole::Load);
+        if fits && has_loads && short != full && report.totals.failed > 0 {
+            report = run(&full)?;
+        }
         let mut is_broken = false;
         for property in report
             .properties

@@ -8,12 +8,17 @@ use thiserror::Error;
 use super::check::{CheckOptions, check_files};
 use super::context::Campaign;
 use super::error::{CampaignError, Classify, ErrorClass};
+use super::fix_check::FixCheck;
 use super::load::SeedChoice;
 use super::run_options::{ReplayMode, RunOptions, RunResults};
+use super::scenario::SelectedScenario;
+use super::search::SearchOptions;
+use super::start_point::StartPoint;
 use super::{files, recording, snapshot};
 use crate::crash_test::{self, CrashTest, CrashTestError};
 use crate::outcome::text::short_line;
 use crate::plan::Plan;
+use crate::plan::PlanOrigins;
 use crate::plan::model::{DecisionSpec, StartCrash, StartSpec};
 use crate::recording::{Recording, SnapshotFile, resolve_path};
 use crate::scenario::vocab::NEWEST_MODEL;
@@ -39,7 +44,8 @@ enum CurrentError {
 }
 
 impl Campaign {
-    /// Runs the current version of a recorded scenario with the recorded faults, seed and decisions.
+    /// Runs the current version of a recorded scenario with the recorded faults, seed and decisions. If that
+    /// passes, it tries variations of those faults on the recorded and the current programs.
     ///
     /// `path` is a recording or a snapshot. `file` is the scenario; by default it is looked for where it was
     /// recorded. The reports go to the directory `current` next to the recording.
@@ -59,16 +65,18 @@ impl Campaign {
             let (name, file) = (recording.plan.name.clone(), file.display().to_string());
             CampaignError::new(ErrorClass::Host, CurrentError::NoScenario { name, file })
         };
-        self.refresh_crash_test(&recording, file)?;
+        let out = recording::beside(path, "current");
+        if let Some(results) = self.repeat_crash_test((path, &recording), file, &out)? {
+            return Ok(results);
+        }
         let file = file
             .map(Path::to_owned)
             .or_else(|| locate(&recording, self.options().no_build));
         let file = file.ok_or_else(|| missing(Path::new(&recording.file)))?;
         let options = RunOptions {
             seeds: SeedChoice::One(recording.tape.seed()),
-            out: Some(recording::beside(path, "current")),
+            out: Some(out),
             replay: ReplayMode::None,
-            recorded: Some(recording.exercised()),
             ..RunOptions::default()
         };
         let files = std::slice::from_ref(&file);
@@ -87,16 +95,47 @@ impl Campaign {
             short_line(&recording::run_label(&recording)),
             short_line(&file.display().to_string()),
         ));
+        let check = self.fix_check(
+            path,
+            &recording,
+            scenario.plan().faults == recording.plan.faults,
+        );
         copy_faults(&mut scenario.compiled.plan, &recording);
-        self.run(&[scenario], &options)
+        self.run_from(&[scenario], &options, StartPoint::Fix(&check))
     }
 
-    /// A crash test's scenario has copies of the programs, which lack the fix.
-    fn refresh_crash_test(
+    fn fix_check<'a>(
         &self,
-        recording: &Recording,
+        path: &Path,
+        recording: &'a Recording,
+        has_own_faults: bool,
+    ) -> FixCheck<'a> {
+        let recorded = SelectedScenario::from_recording(
+            self,
+            path,
+            recording,
+            PlanOrigins::default(),
+            String::new(),
+        );
+        let images = recorded.and_then(|recorded| self.images(&recorded));
+        FixCheck {
+            recording,
+            images: images.map_err(|error| error.to_string()),
+            has_own_faults,
+        }
+    }
+
+    /// If the recording is of a crash test, tries all faults again on its file system. Their neighbors are
+    /// the variations of a fault at one call.
+    fn repeat_crash_test(
+        &self,
+        (path, recording): (&Path, &Recording),
         moved: Option<&Path>,
-    ) -> Result<(), CampaignError> {
+        out: &Path,
+    ) -> Result<Option<RunResults>, CampaignError> {
+        if !recording.plan.ends_with_workload() {
+            return Ok(None);
+        }
         // An included file's name starts with the directory of the recorded scenario.
         let recorded_dir = Path::new(&recording.file).parent().unwrap_or(Path::new(""));
         let included = recording.texts.keys().filter_map(|name| match moved {
@@ -105,17 +144,75 @@ impl Campaign {
             }
             None => Some(recorded_file(recording, name)),
         });
-        let mut files = moved.map(Path::to_owned).into_iter().chain(included);
-        match files.find(|file| crash_test::is_generated(file)) {
-            None => Ok(()),
-            Some(_) if self.options().no_build => Err(CrashTestError::Usage {
-                problem: "`--no-build` forbids copying a crash test's programs from this host"
-                    .to_owned(),
-                help: "omit it if you trust the output directory",
-            }),
-            Some(file) => CrashTest::refresh(&file),
+        let mut files = Vec::from_iter(moved.map(Path::to_owned).into_iter().chain(included));
+        if let Some(file) = files.iter().find(|file| crash_test::is_generated(file)) {
+            // Its scenario has copies of the programs, which lack the fix.
+            files = vec![
+                self.copy_programs_again(recording, file, out)
+                    .classify(ErrorClass::Usage)?,
+            ];
         }
-        .classify(ErrorClass::Usage)
+        files.retain(|file| {
+            has_version_of(file, recording, self.options().no_build, |plan| {
+                !plan.faults.exhaustive.is_empty()
+            })
+        });
+        let Some(file) = files.first() else {
+            return Ok(None);
+        };
+        let mut all = self.load_with(
+            std::slice::from_ref(file),
+            NEWEST_MODEL,
+            None,
+            &SeedChoice::Scenario,
+        )?;
+        all.retain(|scenario| is_version_of(scenario.plan(), &recording.plan));
+        self.note("trying all faults of the crash test again, on the recorded file system");
+        let search = SearchOptions {
+            stop_after: Some(1),
+            ..SearchOptions::default()
+        };
+        let options = RunOptions {
+            out: Some(out.to_owned()),
+            replay: ReplayMode::None,
+            discard_findings: true,
+            ..RunOptions::default()
+        };
+        let check = self.fix_check(path, recording, false);
+        self.search_from(all, &search, &options, StartPoint::Fix(&check))
+            .map(Some)
+    }
+
+    /// Writes the scenario of the crash test in `file` below `out`, and returns its path.
+    fn copy_programs_again(
+        &self,
+        recording: &Recording,
+        file: &Path,
+        out: &Path,
+    ) -> Result<PathBuf, CrashTestError> {
+        let usage = |problem: &str, help| CrashTestError::Usage {
+            problem: problem.to_owned(),
+            help,
+        };
+        if self.options().no_build {
+            let help = "omit it if you trust the output directory";
+            return Err(usage(
+                "`--no-build` forbids copying a crash test's programs from this host",
+                help,
+            ));
+        }
+        let (test, text) = (
+            CrashTest::read(file)?,
+            std::fs::read_to_string(file).unwrap_or_default(),
+        );
+        if !CrashTest::owns(file) && recording.texts.values().all(|recorded| *recorded != text) {
+            let help = "repeat the `chaosrun crash-test` command instead";
+            return Err(usage(
+                "another crash test has replaced the input of this one",
+                help,
+            ));
+        }
+        Ok(test.write(&out.join("input"))?.0)
     }
 }
 
@@ -143,23 +240,31 @@ fn locate(recording: &Recording, no_build: bool) -> Option<PathBuf> {
     let names = std::iter::once(&recording.file).chain(recording.texts.keys());
     let paths = names.map(|name| recorded_file(recording, name));
     let existing: Vec<PathBuf> = paths.filter(|path| path.is_file()).collect();
-    let has_scenario = |path: &&PathBuf| {
-        let found = files::find(std::slice::from_ref(path), no_build).unwrap_or_default();
-        let options = CheckOptions {
-            presence_only: true,
-            model: NEWEST_MODEL,
-            no_build,
-            ignores_lock: true,
-        };
-        let mut plans = check_files(&found, options)
-            .into_iter()
-            .flat_map(|file| file.plans);
-        plans.any(|one| is_version_of(&one.plan, &recording.plan))
-    };
+    let has_scenario = |path: &&PathBuf| has_version_of(path, recording, no_build, |_| true);
     let own = resolve_path(&recording.folder, &recording.file);
     // If no candidate is valid, compiling the recorded file reports why.
     let best = existing.iter().find(has_scenario).cloned();
     best.or(own.is_file().then_some(own))
+}
+
+/// Whether a file has a version of the recorded scenario that `is_wanted`.
+fn has_version_of(
+    file: &PathBuf,
+    recording: &Recording,
+    no_build: bool,
+    is_wanted: fn(&Plan) -> bool,
+) -> bool {
+    let found = files::find(std::slice::from_ref(file), no_build).unwrap_or_default();
+    let options = CheckOptions {
+        presence_only: true,
+        model: NEWEST_MODEL,
+        no_build,
+        ignores_lock: true,
+    };
+    let mut plans = check_files(&found, options)
+        .into_iter()
+        .flat_map(|file| file.plans);
+    plans.any(|one| is_version_of(&one.plan, &recording.plan) && is_wanted(&one.plan))
 }
 
 /// Whether `plan` is the recorded scenario, or the scenario whose search produced the recorded

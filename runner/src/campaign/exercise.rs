@@ -9,9 +9,10 @@ use super::scenario::{SelectedScenario, location};
 use crate::explore::search::Search;
 use crate::outcome::exercise::{ExerciseAccount, FaultCounts, OperationCounts};
 use crate::outcome::model::{PropertyKind, PropertyOrigin, PropertyResult, RunReport, Verdict};
+use crate::outcome::text::short_line;
 use crate::outcome::time::{counted, thousands};
+use crate::plan::fault::FaultVariations;
 use crate::plan::fault::{FaultGenerator, FaultTrigger, ScheduledFaults};
-use crate::plan::model::GuestSource;
 use crate::plan::property::{ConsistencyLevel, PropertyCheck};
 use crate::plan::workload::{WORKLOAD_NODE, WorkloadClient, WorkloadSpec};
 use crate::plan::{Plan, PlanOrigins, ScenarioLocation};
@@ -27,15 +28,25 @@ const FEW_OPERATIONS: u64 = 10;
 const INVOCATIONS_PER_SUCCESS: u64 = 20;
 /// The most shortfalls that a report lists.
 const MAX_LISTED: usize = 20;
+const NO_FAULTS: &str = "this scenario injects no faults; the standard ones are \
+                         `faults { random rate=\"1/s\"; quiet \"10s\" }`";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ShortfallWeight {
     /// It makes the result inconclusive.
     Gap,
+    /// The same, and no `optional` excuses it.
+    Omission,
     /// It is noted once for all runs.
     Remark,
     /// It is noted for the seed, even if others make up for it.
     SeedRemark,
+}
+
+impl ShortfallWeight {
+    const fn is_decisive(self) -> bool {
+        matches!(self, Self::Gap | Self::Omission)
+    }
 }
 
 /// Something that the scenario asked for and its runs did not exercise.
@@ -57,12 +68,25 @@ impl Shortfall<'_> {
 
     fn property(&self) -> PropertyResult {
         let name = format!("exercised: {}", self.block.trim_start_matches("trigger "));
+        let reason = match self.weight {
+            ShortfallWeight::Gap => {
+                format!("{}; add `optional=#true` if that is intended", self.note())
+            }
+            _ => self.note(),
+        };
         PropertyResult {
-            origin: PropertyOrigin::BuiltIn,
-            reason: format!("{}; add `optional=#true` if that is intended", self.note()),
             declared_at: self.location.map(location),
-            ..PropertyResult::new(name, PropertyKind::Reachable, Verdict::Inconclusive)
+            ..undecided(&name, reason)
         }
+    }
+}
+
+/// A property that keeps a result from passing, because evidence is missing.
+pub(super) fn undecided(name: &str, reason: String) -> PropertyResult {
+    PropertyResult {
+        origin: PropertyOrigin::BuiltIn,
+        reason,
+        ..PropertyResult::new(name, PropertyKind::Reachable, Verdict::Inconclusive)
     }
 }
 
@@ -107,11 +131,13 @@ impl<'a> ExerciseAudit<'a> {
                 .random
                 .iter()
                 .for_each(|generator| audit.generator(generator));
-            workloads(plan).for_each(|workload| audit.workload(workload));
+            plan.workloads()
+                .for_each(|workload| audit.workload(workload));
             plan.faults
                 .actions
                 .keys()
                 .for_each(|name| audit.action(name));
+            audit.histories();
             audit.remarks();
         }
         audit
@@ -119,7 +145,7 @@ impl<'a> ExerciseAudit<'a> {
             .retain(|shortfall| !plan.optional.contains(&shortfall.block));
         audit
             .found
-            .sort_by_key(|shortfall| shortfall.weight != ShortfallWeight::Gap);
+            .sort_by_key(|shortfall| !shortfall.weight.is_decisive());
         audit.found.truncate(MAX_LISTED);
         audit.found
     }
@@ -168,17 +194,7 @@ impl<'a> ExerciseAudit<'a> {
             return;
         };
         // A finding often needs an action that another fault interrupts.
-        let is_interrupted = trigger
-            .faults
-            .iter()
-            .all(|fault| fault.action.kind().family() == Family::Action)
-            && counts.injected > 0
-            && self
-                .account
-                .faults_by_kind()
-                .keys()
-                .any(|kind| !kind.starts_with("action"));
-        if is_interrupted {
+        if idle.iter().all(|(_, counts)| counts.interrupted > 0) {
             return;
         }
         let weight = match idle.len() == trigger.faults.len() {
@@ -186,6 +202,14 @@ impl<'a> ExerciseAudit<'a> {
             false => ShortfallWeight::Remark,
         };
         let text = match self.account.fired.contains_key(&trigger.name) {
+            true if counts.injected > 0
+                && trigger
+                    .faults
+                    .iter()
+                    .any(|it| it.name == **name && it.action.kind().family() == Family::Action) =>
+            {
+                format!("`{name}` could not start, or failed by itself; see the consoles")
+            }
             true => format!("`{name}` {}", failure_to_act(counts)),
             false if matches!(&trigger.trigger, FaultTrigger::Call(call) if call.file.is_some()) => {
                 format!(
@@ -289,7 +313,9 @@ impl<'a> ExerciseAudit<'a> {
         }
         let servers = account.servers.get(&workload.name).into_iter().flatten();
         let silent = servers.filter(|(_, has_answered)| !**has_answered);
-        problems.extend(silent.map(|(node, _)| format!("the workload never reached {node}")));
+        problems.extend(
+            silent.map(|(node, _)| format!("the workload never reached {node} with any success")),
+        );
         if !problems.is_empty() {
             let text = format!(
                 "{} (the console of `{WORKLOAD_NODE}` has the errors)",
@@ -317,6 +343,31 @@ impl<'a> ExerciseAudit<'a> {
                 "without any fault, {unknown} of {invoked} operations timed out or had an error"
             );
             self.add(ShortfallWeight::Remark, &block, text);
+        }
+    }
+
+    /// The histories that clients recorded, and that nothing checks.
+    fn histories(&mut self) {
+        let (checks, account) = (
+            self.plan.properties.iter().map(|it| &it.check),
+            self.account,
+        );
+        for name in account
+            .operations
+            .keys()
+            .filter(|name| !account.checked_histories.contains(*name))
+        {
+            let may_check = |check: &PropertyCheck| {
+                check.history() == Some(name) || matches!(check, PropertyCheck::Custom { .. })
+            };
+            if !checks.clone().any(may_check) {
+                let name = short_line(name);
+                let text = format!(
+                    "nothing checks the history `{name}`; add `history \"{name}\"` with its `model` \
+                     to `properties`"
+                );
+                self.add(ShortfallWeight::Omission, &format!("history {name}"), text);
+            }
         }
     }
 
@@ -352,15 +403,6 @@ impl<'a> ExerciseAudit<'a> {
             self.add(ShortfallWeight::Remark, "", text);
         }
     }
-}
-
-pub(super) fn workloads(plan: &Plan) -> impl Iterator<Item = &WorkloadSpec> {
-    plan.guests
-        .values()
-        .filter_map(|guest| match &guest.program {
-            GuestSource::Workload { spec } => Some(&**spec),
-            _ => None,
-        })
 }
 
 /// Says which level stands for `repeatable-read`, where that may not be the one that the server promises.
@@ -401,45 +443,54 @@ fn isolation_note(plan: &Plan, workload: &WorkloadSpec, report: &RunReport) -> O
 pub(super) fn add_run_notes(plan: &Plan, origins: &PlanOrigins, report: &mut RunReport) {
     let shortfalls = ExerciseAudit::shortfalls(plan, origins, &report.exercised);
     let mut notes: Vec<String> = shortfalls.iter().map(Shortfall::note).collect();
-    notes.extend(workloads(plan).filter_map(|workload| isolation_note(plan, workload, report)));
+    notes.extend(
+        plan.workloads()
+            .filter_map(|workload| isolation_note(plan, workload, report)),
+    );
     report.notes.extend(notes);
 }
 
-/// Whether `current` lacks a trigger of the recorded run, or a kind of fault that had an effect in it.
-fn lacks_recorded_fault(
-    plan: &Plan,
-    recorded: &ExerciseAccount,
-    current: &ExerciseAccount,
-) -> bool {
-    let is_due = |name: &String| !plan.optional.contains(name) || recorded.fired.contains_key(name);
-    let mut triggers = plan.faults.schedule.iter().map(|trigger| &trigger.name);
-    triggers.any(|name| is_due(name) && !current.fired.contains_key(name))
-        || recorded.faults.iter().any(|(source, kinds)| {
-            kinds.iter().any(|(kind, counts)| {
-                let now = current.faults.get(source).and_then(|kinds| kinds.get(kind));
-                counts.effective > 0 && now.is_none_or(|now| now.effective == 0)
-            })
-        })
+/// Whether a trigger has injected a fault with an effect.
+pub(super) fn has_struck(trigger: &ScheduledFaults, account: &ExerciseAccount) -> bool {
+    let counts = account.faults_of(trigger.faults.iter().map(|fault| &*fault.name));
+    counts.effective > 0 || counts.interrupted > 0
 }
 
-/// Keeps a fix from passing just because the call or event at which a fault was recorded is gone.
-pub(super) fn require_recorded_faults(
-    plan: &Plan,
-    recorded: &ExerciseAccount,
-    reports: &mut [RunReport],
-) {
-    for report in reports.iter_mut().filter(|it| it.verdict == Verdict::Pass) {
-        if lacks_recorded_fault(plan, recorded, &report.exercised) {
-            let name = "exercised: the recorded faults";
-            report.properties.push(PropertyResult {
-                origin: PropertyOrigin::BuiltIn,
-                reason: "a recorded fault did not strike the changed program, so this run cannot confirm \
-                         the fix; repeat the command that found the failure".to_owned(),
-                ..PropertyResult::new(name, PropertyKind::Reachable, Verdict::Inconclusive)
-            });
-            *report = report.clone().finish();
-        }
-    }
+/// Whether a run of a regression test could have shown the bug: it has checked the property, and its triggers
+/// have struck.
+fn has_tested(plan: &Plan, account: &ExerciseAccount, verdict: Option<Verdict>) -> bool {
+    // Of many faults that were never minimized, some have no effect in any run.
+    let due = plan
+        .faults
+        .schedule
+        .iter()
+        .filter(|trigger| !plan.optional.contains(&trigger.name));
+    verdict == Some(Verdict::Pass)
+        && 4 * due.clone().filter(|it| has_struck(it, account)).count() >= 3 * due.count()
+}
+
+/// Why the passing runs of a regression test do not show that its bug is gone.
+fn unproven_regression(plan: &Plan, reports: &[RunReport]) -> Option<PropertyResult> {
+    let FaultVariations {
+        property, failures, ..
+    } = plan.faults.variations.as_ref()?;
+    let tested = reports.iter().filter(|report| {
+        let own = report.properties.iter().find(|it| it.name == *property);
+        has_tested(plan, &report.exercised, own.map(|it| it.verdict))
+    });
+    let (tested, all) = (tested.count(), reports.len());
+    let reason = if *failures < FaultVariations::NEEDED_FAILURES {
+        "its variations rarely showed the bug, so a change that fixes nothing could pass too; remove \
+         `variations` to accept that".to_owned()
+    } else if 2 * tested < all {
+        format!(
+            "only {tested} of {all} runs injected the faults and checked `{}`",
+            short_line(property)
+        )
+    } else {
+        return None;
+    };
+    Some(undecided("exercised: variations", reason))
 }
 
 /// The runs that are judged together.
@@ -472,11 +523,11 @@ pub(super) fn judge(scope: &ExerciseScope<'_>, reports: &mut [RunReport], search
             .all(|report| report.totals.failed == 0 && report.errors.is_empty());
     let shortfalls = ExerciseAudit::shortfalls(plan, origins, &total).into_iter();
     let (gaps, remarks): (Vec<_>, Vec<_>) =
-        shortfalls.partition(|it| is_decisive && it.weight == ShortfallWeight::Gap);
+        shortfalls.partition(|it| is_decisive && it.weight.is_decisive());
+    let mut gaps = Vec::from_iter(gaps.iter().map(Shortfall::property));
+    gaps.extend(unproven_regression(plan, reports).filter(|_| is_decisive));
     for report in reports.iter_mut().filter(|_| !gaps.is_empty()) {
-        report
-            .properties
-            .extend(gaps.iter().map(Shortfall::property));
+        report.properties.extend(gaps.iter().cloned());
         *report = report.clone().finish();
     }
     let Some(first) = reports.first_mut() else {
@@ -486,6 +537,12 @@ pub(super) fn judge(scope: &ExerciseScope<'_>, reports: &mut [RunReport], search
         if !first.notes.contains(&note) {
             first.notes.push(note);
         }
+    }
+    let faults = &plan.faults;
+    let has_faults =
+        !(faults.schedule.is_empty() && faults.random.is_empty() && total.faults.is_empty());
+    if is_decisive && !has_faults && faults.variations.is_none() && faults.exhaustive.is_empty() {
+        first.notes.push(NO_FAULTS.to_owned());
     }
     first.exercised.merge(&search.cloned().unwrap_or_default());
     if let Some(seed) = scope

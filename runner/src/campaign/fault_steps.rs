@@ -7,7 +7,8 @@ use chaosrun_simulator::internal::new_errors;
 use crate::outcome::event::{FaultStage, RunEvent, RunEventKind};
 use crate::outcome::{ConsoleError, FaultSchedule, FaultStep, text};
 use crate::property::is_error_line;
-use crate::run::injector::fault_to_kdl;
+use crate::run::injector::{fault_to_kdl, triggering_call};
+use crate::scenario::vocab::FaultKind;
 
 /// The number of different errors that are remembered of a run.
 const MAX_ERRORS: usize = 1_000;
@@ -90,6 +91,8 @@ pub(super) fn fault_schedule(
                     .copied(),
             ),
             first_errors: Vec::new(),
+            kind: FaultKind::from_name(&fault.name),
+            call: triggering_call(fault),
         });
     let (mut steps, later): (Vec<_>, _) = injected.partition(|step| step.at_ns <= failed_ns);
     for (_, error) in first_errors(events).take_while(|(_, error)| error.at_ns <= failed_ns) {

@@ -16,6 +16,7 @@ use super::run_options::ReplayMode;
 use super::scenario::SelectedScenario;
 use super::site::JobSite;
 use super::sweep::{Sweep, mark_interrupted};
+use super::variations::{RegressionTest, TestedBuild, with_faults_of};
 use crate::explore::minimize::{Minimized, claims_minimality};
 use crate::explore::reproducer::{Reproducer, scenario_text};
 use crate::export::ExportKind;
@@ -123,7 +124,7 @@ impl FindingCandidate<'_> {
         if let Some(keep @ KeptScenario { file, original, .. }) = self.keep {
             let dir = file.parent().filter(|dir| *dir != Path::new(""));
             let dir = dir.unwrap_or(Path::new("."));
-            let text = self.text_including(original, dir, reproducer, minimized);
+            let text = self.regression_text(dirs, (original, dir), minimized)?;
             let text = keep.detach(text, dir);
             writing(file, || ExportKind::Scenario.write(file, text.as_bytes()))
                 .classify(ErrorClass::Host)?;
@@ -231,18 +232,77 @@ impl FindingCandidate<'_> {
         reproducer: &Reproducer,
         minimized: Option<&Minimized>,
     ) -> String {
-        self.text_including(&self.sweep.selected.file, dir, reproducer, minimized)
+        let (plan, name, header) = self.heading(minimized);
+        scenario_text(
+            &name,
+            &header,
+            &plan,
+            &self.sweep.selected.file,
+            dir,
+            reproducer,
+        )
     }
 
-    /// The header is part of a finding's identity: if it changes, `resume` moves the earlier finding aside.
-    fn text_including(
+    /// The scenario of `--keep`, with as many variations as it takes to see the bug often enough.
+    fn regression_text(
         &self,
-        original: &Path,
-        dir: &Path,
-        reproducer: &Reproducer,
+        dirs: &FindingDirs<'_>,
+        paths: (&Path, &Path),
         minimized: Option<&Minimized>,
-    ) -> String {
-        let plan = &mut self.plan();
+    ) -> Result<String, CampaignError> {
+        let (sweep, (plan, name, header)) = (self.sweep, self.heading(minimized));
+        let dir = dirs.create(self.number).classify(ErrorClass::Host)?;
+        let mut reproducer =
+            minimized.map_or_else(|| self.unminimized(), |it| it.difference.clone());
+        if reproducer.faults.is_none() {
+            let events = sweep.run_aside(sweep.images, &[(&plan, reproducer.seed)], |outcome| {
+                outcome.events
+            });
+            reproducer = with_faults_of(
+                reproducer,
+                &plan,
+                &events.into_iter().flatten().next().unwrap_or_default(),
+            );
+        }
+        let mut test = RegressionTest::new(&plan, &self.property, reproducer.clone());
+        let compiled = compile_derived(
+            sweep.selected,
+            &dir,
+            &test.text(&name, "", (&sweep.selected.file, &dir), 0),
+        )
+        .ok_or_else(|| ScenarioEdited(sweep.selected.file.clone()))
+        .classify(ErrorClass::InvalidScenario)?;
+        let build = TestedBuild {
+            plan: &compiled.plan,
+            images: &sweep.bundler.images.derive(sweep.campaign, &compiled)?,
+        };
+        let calibrate = || sweep.calibrate(&test.variations, build, None);
+        let rates = sweep
+            .campaign
+            .waiting_for("trying variations of the faults", calibrate);
+        test.variations.failures = rates.failed_before;
+        let mut note = format!("`{}` {}", short_line(&self.property), rates.before());
+        if !rates.is_calibrated() {
+            note += ", too few to outlast a rebuild; the test cannot pass until you remove its `variations`";
+            test.reproducer = reproducer;
+        }
+        sweep.campaign.note(&note);
+        Ok(test.text(
+            &name,
+            &header,
+            paths,
+            if rates.is_calibrated() {
+                rates.tried
+            } else {
+                0
+            },
+        ))
+    }
+
+    /// The plan, name and header of the finding's scenario. The header is part of a finding's identity: if it
+    /// changes, `resume` moves the earlier finding aside.
+    fn heading(&self, minimized: Option<&Minimized>) -> (Plan, String, String) {
+        let mut plan = self.plan();
         plan.run.stop_on_failure &= !self.continued;
         let variant = match plan.matrix_variant() {
             "" => String::new(),
@@ -261,7 +321,7 @@ impl FindingCandidate<'_> {
             header.push_str(&format!("It {}.\n", minimized.claim()));
         }
         header.push_str(FINDING_HINT);
-        scenario_text(&name, &header, plan, original, dir, reproducer)
+        (plan, name, header)
     }
 
     /// Adds what the search and the minimizer know to the report. If the run did not reproduce the failure,
@@ -389,6 +449,7 @@ impl Sweep<'_> {
             site: JobSite::Local,
             from: None,
             known: None,
+            settings: None,
             ..*self
         };
         let mut report = sweep.reports()?.pop().unwrap_or_else(|| {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use super::findings_store::{FindingStatus, FindingsStore, StoredFinding};
+use crate::outcome::Verdict;
 use crate::outcome::finding::{Finding, FindingKind};
 use crate::outcome::model::{ErrorCause, RunReport, SkippedProperty, ToolError};
 use crate::outcome::signature::FailureSignature;
@@ -136,6 +137,7 @@ impl KnownFindings<'_> {
                 .filter(|it| it.property == property.name);
             let reason = match report.finding_of(&property) {
                 Some(failure) => self.suppression(failure),
+                None if property.verdict == Verdict::Inconclusive => None,
                 None => stored.find_map(|it| it.suppressed.as_deref()),
             };
             match reason {

@@ -12,14 +12,24 @@ use super::recompile::compile_derived;
 use super::sweep::Sweep;
 use crate::explore::reproducer::{Reproducer, relocate, scenario_text};
 use crate::filter::FilterSubject;
+
 use crate::outcome::Verdict;
+use crate::outcome::cause::FailureCause;
 use crate::outcome::model::{ErrorCause, RunReport, ToolError};
 use crate::outcome::signature::template;
 use crate::outcome::text::short_line;
 
-/// Whether two symptoms are panics in the same file. Other numbers, such as exit codes, identify a cause.
-fn is_moved_panic(stored: &str, now: &str) -> bool {
-    stored.starts_with("panic at ") && template(stored) == template(now)
+/// Whether the failure of a finding's reproducer is that finding, although it has another `stored` symptom.
+fn has_new_symptom(stored: &str, has_same_summary: bool, cause: &FailureCause) -> bool {
+    // Other numbers than those of lines, such as exit codes, identify a cause.
+    let has_moved = template(stored) == template(&cause.symptom());
+    match cause {
+        // eecdd3a2 had no symptom for some failures.
+        _ if stored.is_empty() => true,
+        FailureCause::Panic(_) => has_moved,
+        FailureCause::Test { .. } => has_moved && has_same_summary,
+        _ => false,
+    }
 }
 
 impl<'a> KnownFindings<'a> {
@@ -105,12 +115,13 @@ impl<'a> KnownFindings<'a> {
         Ok(is_unclear.then_some("its reproducer's run was inconclusive"))
     }
 
-    /// Gives the failures in the report of a finding's reproducer its faults and site. If its panic has moved
-    /// to another line, the finding follows.
+    /// Gives the failures in the report of a finding's reproducer its faults and site. If its panic or
+    /// assertion has moved to another line, the finding follows.
     fn recognize(&mut self, id: &str, report: &mut RunReport) {
         let Some(StoredFinding {
             property,
             signature: Some(signature),
+            summary,
             ..
         }) = self.earlier.get_mut(id)
         else {
@@ -120,9 +131,10 @@ impl<'a> KnownFindings<'a> {
             if failure.property == *property {
                 failure.refocus(|symptom| symptom == signature.symptom);
             }
-            let symptom = &failure.signature.symptom;
-            if failure.property == *property && is_moved_panic(&signature.symptom, symptom) {
-                signature.symptom.clone_from(symptom);
+            let is_same =
+                |cause| has_new_symptom(&signature.symptom, *summary == failure.summary, cause);
+            if failure.property == *property && failure.cause.as_ref().is_some_and(is_same) {
+                signature.symptom.clone_from(&failure.signature.symptom);
             }
             if signature.faults.is_subset(&failure.observed().faults) {
                 failure.signature.faults.clone_from(&signature.faults);
@@ -322,18 +334,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_finding_follows_a_panic_but_not_another_signal() {
-        assert!(is_moved_panic(
+    fn a_finding_follows_a_panic_or_an_assertion_but_not_another_signal() {
+        let panic = |place: &str| FailureCause::Panic(place.to_owned());
+        assert!(has_new_symptom(
             "panic at wal.rs:12:5",
-            "panic at wal.rs:19:5"
+            false,
+            &panic("wal.rs:19:5")
         ));
-        assert!(!is_moved_panic(
+        assert!(!has_new_symptom(
             "panic at wal.rs:12:5",
-            "panic at index.rs:12:5"
+            false,
+            &panic("index.rs:12:5")
         ));
-        assert!(!is_moved_panic(
-            "db was killed by signal 6",
-            "db was killed by signal 11"
-        ));
+        let killed = FailureCause::program("db", crate::outcome::cause::ProgramFate::Killed(11));
+        assert!(!has_new_symptom("db was killed by signal 6", true, &killed));
+        assert!(has_new_symptom("", false, &killed));
+        let location = Some(crate::outcome::FileLocation::new("t.py", 9));
+        let test = FailureCause::Test {
+            message: "assert 1 == 2".to_owned(),
+            location,
+        };
+        assert_eq!(
+            [true, false].map(|same| has_new_symptom("assert at t.py:7", same, &test)),
+            [true, false]
+        );
     }
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use super::error::CampaignError;
 use super::output::OutputDir;
-use super::run::StartPoint;
+use super::start_point::StartPoint;
 use super::{Campaign, RunOptions, RunResults, SelectedScenario, recompile, snapshot};
 use crate::plan::Plan;
 
@@ -26,7 +26,10 @@ impl Campaign {
         for set in &sets {
             let path = set.start_file();
             let start = snapshot::read(&path)?;
-            scenarios.push(SelectedScenario::from_snapshot(self, &path, &start)?);
+            scenarios.push(SelectedScenario {
+                combination: set.combination(),
+                ..SelectedScenario::from_snapshot(self, &path, &start)?
+            });
             folders.push(start.recording.folder);
         }
         let plans: Vec<&Plan> = scenarios.iter().map(SelectedScenario::plan).collect();

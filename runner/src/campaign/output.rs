@@ -121,6 +121,16 @@ impl OutputDir {
     /// Fails if the directory is not writable, is locked by another process, or has user files with
     /// the names of reports.
     pub fn create(dir: &Path) -> Result<Self, OutputError> {
+        let out_dir = Self::open(dir)?;
+        out_dir.ensure_free(DOCUMENTS.iter().chain(RUN_FILES))?;
+        // If this run is killed, an old report must not be mistaken for its result.
+        out_dir.remove(DOCUMENTS)?;
+        out_dir.remove(&[crate::dashboard::WORKERS_FILE])?;
+        Ok(out_dir)
+    }
+
+    /// Like [`Self::create`], but keeps the reports.
+    pub fn open(dir: &Path) -> Result<Self, OutputError> {
         let is_new = !dir.exists();
         let busy = || {
             io::Error::new(
@@ -141,10 +151,6 @@ impl OutputDir {
             let path = dir.join(".gitignore");
             writing(&path, || fs::write(&path, GITIGNORE_ALL))?;
         }
-        out_dir.ensure_free(DOCUMENTS.iter().chain(RUN_FILES))?;
-        // If this run is killed, an old report must not be mistaken for its result.
-        out_dir.remove(DOCUMENTS)?;
-        out_dir.remove(&[crate::dashboard::WORKERS_FILE])?;
         Ok(out_dir)
     }
 

@@ -1,21 +1,23 @@
-//! Resuming a search from its output directory.
+//! Resuming a command from the output directory of any of its searches.
 //!
 //! The directory has the search's state in `checkpoint.json`, and its plan and images in `start.snap`, so the
 //! project is not needed. Directories of release 678e370 lack `start.snap`; their scenario is compiled again
 //! and must produce the same plan.
 
 use std::fs;
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
 use miette::Diagnostic;
 use thiserror::Error;
 
+use super::command::{CommandPart, PENDING_FILE};
 use super::earlier_kernel::with_earlier_kernels;
 use super::error::Classify;
 use super::inputs::check_recorded_images;
 use super::output::{RECORDING_FILE, START_FILE};
-use super::run::StartPoint;
 use super::search::check_single_seed;
+use super::start_point::{ResumedPart, StartPoint};
 use super::{
     Campaign, CampaignError, ErrorClass, RunOptions, RunResults, SeedChoice, SelectedScenario,
     recompile, snapshot,
@@ -23,6 +25,7 @@ use super::{
 use crate::artifact::ArtifactError;
 use crate::explore::checkpoint::{CheckpointError, FILE_NAME, SearchCheckpoint, plan_hash};
 use crate::filter::FilterSubject;
+use crate::outcome::model::{ErrorCause, ToolError};
 use crate::recording::{self, Recording, resolve_path};
 use crate::scenario::vocab::NEWEST_MODEL;
 
@@ -86,9 +89,9 @@ enum ResumeError {
 }
 
 impl Campaign {
-    /// Continues the search whose output directory is `dir`, like `chaosrun resume`. The results
-    /// are those of a search that was never interrupted. `options` must not set a seed or an output
-    /// directory.
+    /// Continues the command whose output directory is `dir`, with all its scenarios, like `chaosrun resume`.
+    /// The results are those of a command that was never interrupted. `options` must not set a seed or an
+    /// output directory.
     ///
     /// # Errors
     /// `dir` has no usable checkpoint, the scenario is no longer available, or as [`Campaign::search`].
@@ -98,47 +101,111 @@ impl Campaign {
         limits: &ResumeOptions,
         options: &RunOptions,
     ) -> Result<RunResults, CampaignError> {
-        let unusable = |source| ResumeError::Unusable {
-            dir: dir.to_owned(),
-            source,
-        };
-        let mut checkpoint = SearchCheckpoint::read(dir)
-            .map_err(unusable)
-            .classify(ErrorClass::Usage)?;
-        let explore = &mut checkpoint.explore;
-        explore.rounds = limits.rounds.unwrap_or(explore.rounds);
-        explore.stop_after = limits.stop_after.unwrap_or(explore.stop_after);
-        explore.wall_limit_ns = limits.wall_limit_ns.unwrap_or(explore.wall_limit_ns);
-        self.note_edits(&checkpoint.folder, &checkpoint.texts);
-        let mut scenario = match dir.join(START_FILE).exists() {
-            true => self.load_start_snapshot(dir, &checkpoint)?,
-            false => {
-                // The images are rebuilt, and need not be the same in every byte.
-                checkpoint.forget_state_hashes();
-                self.load_from_project(dir, &checkpoint, &options.seeds)?
-            }
-        };
-        scenario.compiled.plan.explore = Some(checkpoint.explore.clone());
         if matches!(options.seeds, SeedChoice::One(_)) || options.out.is_some() {
             return Err(ResumeError::SeedOrDirectory).classify(ErrorClass::Usage);
         }
         check_single_seed(options)?;
-        let options = RunOptions {
-            seeds: SeedChoice::One(checkpoint.seed),
-            out: Some(dir.to_owned()),
-            ..options.clone()
+        let latest = CommandPart::latest_in(dir).map_err(|error| unusable(dir, error.into()))?;
+        let Some((first_dir, first)) = latest else {
+            let (scenario, part) = self.load_part(dir, None, limits)?;
+            let seeds = part
+                .checkpoint
+                .as_ref()
+                .map_or(options.seeds, |it| SeedChoice::One(it.seed));
+            let options = RunOptions {
+                seeds,
+                ..options.clone()
+            };
+            return self.run_from(&[scenario], &options, StartPoint::Resume(&[part]));
         };
-        self.run_from(&[scenario], &options, StartPoint::Search(&checkpoint))
+        let command = first.command.clone();
+        let (mut scenarios, mut parts, mut gaps) = (Vec::new(), Vec::new(), Vec::new());
+        for (dir, saved) in first.with_siblings(&first_dir) {
+            match saved.map(|saved| self.load_part(&dir, Some(saved), limits)) {
+                None => gaps.push(format!(
+                    "`{}` is missing, or another command has used it",
+                    dir.display()
+                )),
+                Some(Err(error)) if error.class() == ErrorClass::NothingSelected => {}
+                Some(loaded) => {
+                    let (scenario, part) = loaded?;
+                    scenarios.push(scenario);
+                    parts.push(part);
+                }
+            }
+        }
+        if scenarios.is_empty() {
+            return Err(CampaignError::nothing_selected());
+        }
+        if command.has_findings_store && options.findings.is_none() {
+            gaps.push("it had a findings store; give the same `--findings`".to_owned());
+        }
+        let options = command.options(options);
+        let results = self.run_from(&scenarios, &options, StartPoint::Resume(&parts))?;
+        Ok(with_gaps(results, &gaps))
+    }
+
+    /// Loads the scenario in one output directory, with the new limits.
+    fn load_part(
+        &self,
+        dir: &Path,
+        saved: Option<CommandPart>,
+        limits: &ResumeOptions,
+    ) -> Result<(SelectedScenario, ResumedPart), CampaignError> {
+        let has_search = saved
+            .as_ref()
+            .is_none_or(|saved| saved.is_search && saved.has_begun);
+        let mut checkpoint = match &saved {
+            Some(saved) if !has_search || !dir.join(FILE_NAME).exists() => saved.start.clone(),
+            _ => SearchCheckpoint::read(dir).map_err(|source| unusable(dir, source))?,
+        };
+        let explore = &mut checkpoint.explore;
+        explore
+            .validate()
+            .map_err(|error| unusable(dir, error.into()))?;
+        explore.rounds = limits.rounds.unwrap_or(explore.rounds);
+        explore.stop_after = limits.stop_after.unwrap_or(explore.stop_after);
+        explore.wall_limit_ns = limits.wall_limit_ns.unwrap_or(explore.wall_limit_ns);
+        self.note_edits(&checkpoint.folder, &checkpoint.texts);
+        let start = dir.join(if has_search { START_FILE } else { PENDING_FILE });
+        let mut scenario = match start.exists() {
+            true => self.load_start_snapshot(&start, dir, &checkpoint)?,
+            false => {
+                // The images are rebuilt, and need not be the same in every byte.
+                checkpoint.forget_state_hashes();
+                // Without a command, there is only the plan's hash, which covers the machine model.
+                let models = saved
+                    .as_ref()
+                    .map_or(1..=NEWEST_MODEL, |saved| saved.model..=saved.model);
+                self.load_from_project(dir, &checkpoint, models)?
+            }
+        };
+        scenario.compiled.plan.explore = saved
+            .as_ref()
+            .is_none_or(|saved| saved.is_search)
+            .then(|| checkpoint.explore.clone());
+        scenario.combination = saved
+            .as_ref()
+            .map_or(scenario.combination, |saved| saved.combination);
+        let checkpoint = has_search.then_some(checkpoint);
+        Ok((
+            scenario,
+            ResumedPart {
+                dir: dir.to_owned(),
+                checkpoint,
+                saved,
+            },
+        ))
     }
 
     /// Loads the plan and images of a search from its `start.snap`.
     fn load_start_snapshot(
         &self,
+        path: &Path,
         dir: &Path,
         checkpoint: &SearchCheckpoint,
     ) -> Result<SelectedScenario, CampaignError> {
-        let path = dir.join(START_FILE);
-        let start = snapshot::read(&path)?;
+        let start = snapshot::read(path)?;
         let recording = &start.recording;
         if plan_hash(&recording.plan) != checkpoint.plan {
             return Err(scenario_changed(checkpoint));
@@ -161,7 +228,7 @@ impl Campaign {
                 recording.plan.model
             ));
         }
-        let mut scenario = SelectedScenario::from_snapshot(self, &path, &start)?;
+        let mut scenario = SelectedScenario::from_snapshot(self, path, &start)?;
         recompile::locate(self, &mut scenario, &recording.folder, dir)?;
         self.note("continuing with the programs that the search began with");
         Ok(scenario)
@@ -172,7 +239,7 @@ impl Campaign {
         &self,
         dir: &Path,
         checkpoint: &SearchCheckpoint,
-        seeds: &SeedChoice,
+        models: RangeInclusive<u32>,
     ) -> Result<SelectedScenario, CampaignError> {
         // The checkpoint names the scenario, and neither is trusted.
         let store = self.store_for_stored_plans()?;
@@ -191,9 +258,21 @@ impl Campaign {
             .collect();
         let is_same = |one: &&SelectedScenario| plan_hash(one.plan()) == checkpoint.plan;
         let mut all = Vec::new();
-        // The checkpoint has only the plan's hash, which covers the machine model.
-        for model in 1..=NEWEST_MODEL {
-            all.extend(self.load_with(std::slice::from_ref(&file), model, Some(&store), seeds)?);
+        for model in models.clone() {
+            match self.load_with(
+                std::slice::from_ref(&file),
+                model,
+                Some(&store),
+                &SeedChoice::Scenario,
+            ) {
+                // The scenario may have keys that this model lacks.
+                Err(error)
+                    if error.class() == ErrorClass::InvalidScenario && model != *models.end() =>
+                {
+                    continue;
+                }
+                loaded => all.extend(loaded?),
+            }
             if all.is_empty() {
                 return Err(self.filtered_out());
             }
@@ -227,6 +306,34 @@ impl Campaign {
         );
         CampaignError::nothing_selected()
     }
+}
+
+fn unusable(dir: &Path, source: CheckpointError) -> CampaignError {
+    CampaignError::new(
+        ErrorClass::Usage,
+        ResumeError::Unusable {
+            dir: dir.to_owned(),
+            source,
+        },
+    )
+}
+
+/// Keeps the results from passing if a part of the command could not be done.
+fn with_gaps(results: RunResults, gaps: &[String]) -> RunResults {
+    let mut reports = results.document.reports;
+    if let Some(last) = reports.last_mut().filter(|_| !gaps.is_empty()) {
+        last.errors.push(ToolError {
+            cause: ErrorCause::Interrupted,
+            code: "chaosrun::run::interrupted".to_owned(),
+            message: format!(
+                "only a part of the command was resumed: {}",
+                gaps.join("; ")
+            ),
+            help: None,
+        });
+        *last = last.clone().finish();
+    }
+    RunResults::new(reports, results.dirs, results.unwritten)
 }
 
 fn scenario_changed(checkpoint: &SearchCheckpoint) -> CampaignError {

@@ -7,9 +7,13 @@ use chaosrun_sandbox::SandboxPolicy;
 use chaosrun_vmm::world::BootCache;
 
 use super::bundler::ImageBundler;
+use super::canaries::CanaryScope;
+use super::command::{CommandPart, PENDING_FILE};
 use super::context::Campaign;
 use super::error::{CampaignError, Classify, ErrorClass};
 use super::event::CampaignEvent;
+use super::start_point::{PartPlace, StartPoint};
+
 use super::images::ScenarioImages;
 use super::known::KnownFindings;
 use super::load::SeedChoice;
@@ -18,26 +22,13 @@ use super::output::{OutputDir, RECORDING_FILE};
 use super::remote::{WorkerFleet, mark_suspects};
 use super::run_options::{ReplayMode, RunOptions, RunResults};
 use super::scenario::SelectedScenario;
+use super::settings_reach::{SettingsReach, SettingsShare};
 use super::shard_set::ShardSet;
 use super::site::JobSite;
 use super::sweep::{Sweep, SweepResult, mark_interrupted};
-use crate::explore::checkpoint::SearchCheckpoint;
 use crate::outcome::model::RunReport;
 use crate::plan::Plan;
 use crate::property::ReachabilityTally;
-use crate::recording::SnapshotFile;
-
-/// The state from which a scenario starts.
-#[derive(Clone, Copy)]
-pub(super) enum StartPoint<'a> {
-    PowerOn,
-    /// One run resumes from a snapshot file.
-    Snapshot(&'a SnapshotFile),
-    /// A search resumes from its checkpoint.
-    Search(&'a SearchCheckpoint),
-    /// Each scenario has already run, as these shards.
-    Merge(&'a [ShardSet]),
-}
 
 /// Scenarios that can run without further access to the project.
 pub(super) struct PreparedScenarios<'a> {
@@ -85,7 +76,10 @@ impl Campaign {
         scenarios
             .iter()
             .try_for_each(|scenario| self.seeds(scenario, &options.seeds).map(drop))?;
-        let dirs = OutputDir::paths_for(options.out.as_deref(), &plans);
+        let dirs = match start {
+            StartPoint::Resume(parts) => parts.iter().map(|part| part.dir.clone()).collect(),
+            _ => OutputDir::paths_for(options.out.as_deref(), &plans),
+        };
         // Open every directory now, to fail before anything is built or run. Each lock holds a file
         // descriptor, so only the directory of the next scenario stays locked.
         let mut next = None;
@@ -135,7 +129,21 @@ impl Campaign {
         } = prepared;
         let (boots, ready) = (self.boot_cache()?, self.ready_cache()?);
         let (mut reports, mut unwritten) = (Vec::<RunReport>::new(), None);
+        let parts = match start {
+            StartPoint::PowerOn => self.command_parts(scenarios, &dirs, options),
+            _ => Vec::new(),
+        };
+        let (mut reach, mut begun) = (SettingsReach::default(), 0);
         for (index, (scenario, images)) in scenarios.iter().zip(&images).enumerate() {
+            let place = PartPlace {
+                index,
+                scenarios,
+                dirs: &dirs,
+                parts: &parts,
+            };
+            if !place.shares_seeds_with(index.checked_sub(1)) {
+                reach = SettingsReach::default();
+            }
             let out_dir = next
                 .take()
                 .map_or_else(|| OutputDir::create(&dirs[index]), Ok);
@@ -147,42 +155,85 @@ impl Campaign {
             };
             let sweep = Sweep {
                 ready: ready.as_ref().map(|ready| ready as _),
+                settings: Some(SettingsShare {
+                    reach: &reach,
+                    is_last: !place.shares_seeds_with(Some(index + 1)),
+                }),
                 ..self.sweep(options, &bundler, &out_dir, &boots)?
             };
             if sweep.seeds.is_empty() {
                 // All of its seeds belong to other CI partitions.
                 continue;
             }
-            let result = self.run_scenario(sweep, options, start, (index, scenarios.len()))?;
+            let result = self.run_scenario(sweep, options, start, place)?;
+            begun = index + 1;
             let failed = result.reports.iter().any(|report| report.totals.failed > 0);
             reports.extend(result.reports);
             unwritten = unwritten.or(result.unwritten);
-            let left = scenarios.len() - index - 1;
-            let skipped = format!("{left} of {} scenarios", scenarios.len());
-            match reports.last_mut().filter(|_| left > 0) {
-                Some(last) if self.is_cancelled() => mark_interrupted(last, &skipped),
-                Some(last) if options.fail_fast && failed => {
-                    let is_crash_test = !scenario.plan().faults.exhaustive.is_empty();
-                    let why = if is_crash_test {
-                        "this failure"
-                    } else {
-                        "--fail-fast"
-                    };
-                    last.notes
-                        .push(format!("{skipped} were not run because of {why}"));
-                }
-                _ => continue,
+            let progress = (begun, scenarios.len());
+            let fails_fast = options.fail_fast && failed;
+            if self.ends_early(scenario, progress, fails_fast, &mut reports) {
+                break;
             }
-            break;
         }
-        if reports.is_empty()
-            && unwritten.is_none()
-            && self.options().selection.shard(0, 1).is_some()
-        {
+        // An interrupted command may be resumed after its project has changed.
+        for (index, part) in parts.iter().enumerate().filter(|_| self.is_cancelled()) {
+            if let Some(Ok(dir)) =
+                (index >= begun || !part.is_search).then(|| OutputDir::open(&dirs[index]))
+            {
+                let bundler = ImageBundler::new(self, &scenarios[index], &images[index]);
+                self.sweep(options, &bundler, &dir, &boots)?
+                    .write_start_snapshot(PENDING_FILE);
+            }
+        }
+        let is_shard = self.options().selection.shard(0, 1).is_some();
+        if is_shard && reports.is_empty() && unwritten.is_none() {
             self.note("this shard has no seed to run; `merge` still needs its directory");
             return Err(CampaignError::nothing_selected());
         }
         Ok(RunResults::new(reports, dirs, unwritten))
+    }
+
+    /// What a new command has to do for each scenario.
+    fn command_parts(
+        &self,
+        scenarios: &[SelectedScenario],
+        dirs: &[PathBuf],
+        options: &RunOptions,
+    ) -> Vec<CommandPart> {
+        CommandPart::all(scenarios, dirs, options, |index| {
+            let seeds = self
+                .seeds(&scenarios[index], &options.seeds)
+                .unwrap_or_default();
+            let shard = self.options().selection.shard(index, scenarios.len());
+            (seeds.first().copied().unwrap_or(0), shard)
+        })
+    }
+
+    /// Whether the scenarios after the first `done` of `count` are left out. If so, the last report says why.
+    fn ends_early(
+        &self,
+        scenario: &SelectedScenario,
+        (done, count): (usize, usize),
+        fails_fast: bool,
+        reports: &mut [RunReport],
+    ) -> bool {
+        let skipped = format!("{} of {count} scenarios", count - done);
+        match reports.last_mut().filter(|_| done < count) {
+            Some(last) if self.is_cancelled() => mark_interrupted(last, &skipped),
+            Some(last) if fails_fast => {
+                let is_crash_test = !scenario.plan().faults.exhaustive.is_empty();
+                let why = if is_crash_test {
+                    "this failure"
+                } else {
+                    "--fail-fast"
+                };
+                last.notes
+                    .push(format!("{skipped} were not run because of {why}"));
+            }
+            _ => return false,
+        }
+        true
     }
 
     /// Runs one scenario, as a search if it asks for one and as a sweep otherwise.
@@ -191,18 +242,21 @@ impl Campaign {
         sweep: Sweep<'a>,
         options: &RunOptions,
         start: StartPoint<'a>,
-        (index, count): (usize, usize),
+        place: PartPlace<'_>,
     ) -> Result<SweepResult, CampaignError> {
-        let (mut sweep, mut resumed) = (sweep, None);
-        let mut shard = self.options().selection.shard(index, count);
+        let (mut sweep, mut resumed, index) = (sweep, None, place.index);
+        let mut shard = self.options().selection.shard(index, place.scenarios.len());
         match start {
-            StartPoint::PowerOn => {}
+            StartPoint::PowerOn | StartPoint::Fix(_) => {}
             StartPoint::Snapshot(snapshot) => sweep.from = Some(snapshot),
-            StartPoint::Search(checkpoint) => {
-                resumed = Some(checkpoint);
-                shard = checkpoint
-                    .search
+            StartPoint::Resume(parts) => {
+                resumed = parts[index].checkpoint.as_ref();
+                shard = parts[index]
+                    .saved
                     .as_ref()
+                    .map_or(shard, |saved| saved.shard);
+                shard = resumed
+                    .and_then(|it| it.search.as_ref())
                     .map_or(shard, |search| search.islands?.shard);
             }
             StartPoint::Merge(sets) => {
@@ -212,11 +266,12 @@ impl Campaign {
             }
         }
         let plan = sweep.selected.plan();
-        // A seed range or a snapshot asks for exactly those runs.
-        let may_search = !matches!(options.seeds, SeedChoice::Many(_)) && sweep.from.is_none();
-        let explore = plan.explore.as_ref().filter(|_| may_search);
+        let explore = plan
+            .explore
+            .as_ref()
+            .filter(|_| options.searches(plan) && sweep.from.is_none());
         let shard = shard
-            .map(|id| sweep.become_shard(id, explore, resumed.is_some()))
+            .map(|id| sweep.become_shard(id, explore, resumed.is_some(), options.canaries))
             .transpose()?;
         let fleet = WorkerFleet::connect(self, plan, sweep.images, Some(sweep.out_dir))?;
         if let JobSite::Local = sweep.site {
@@ -226,21 +281,12 @@ impl Campaign {
                 .or(fleet.as_ref().map(JobSite::Workers));
             sweep.site = site.unwrap_or(JobSite::Local);
         }
-        let (dir, seeds, is_search) = (sweep.out_dir.path(), &sweep.seeds[..], explore.is_some());
-        tracing::info!(
-            scenario = plan.name,
-            seeds = seeds.len(),
-            is_search,
-            ?dir,
-            "starting scenario"
-        );
-        self.emit(CampaignEvent::ScenarioStarted {
-            plan,
-            dir,
-            seeds,
-            is_search,
-        });
-        if let StartPoint::PowerOn = start
+        let is_search = explore.is_some();
+        self.announce(&sweep, is_search);
+        let out_dir = sweep.out_dir;
+        let begin = || place.begin(out_dir, start).classify(ErrorClass::Host);
+        if !matches!(start, StartPoint::Snapshot(_) | StartPoint::Merge(_))
+            && resumed.is_none()
             && let Some(report) = sweep.failed_control()?
         {
             let mut result = SweepResult::default();
@@ -255,27 +301,55 @@ impl Campaign {
         sweep.known = known.as_ref();
         let mut result = match explore {
             Some(explore) => {
-                super::search::run(&sweep, explore, resumed, options.discard_findings)?
+                super::search::run(&sweep, explore, resumed, options.discard_findings, begin)?
             }
-            None => self.run_sweep(&sweep, options)?,
+            None => begin().and_then(|()| self.run_sweep(&sweep, options, start))?,
         };
-        if options.canaries {
-            super::canaries::run(&sweep, &mut result.reports);
+        let scope = match start {
+            _ if options.canaries => Some(CanaryScope::All),
+            StartPoint::Snapshot(_) => None,
+            _ => CanaryScope::default_for(plan, is_search).filter(|_| !place.repeats_crash_test()),
+        };
+        // Those of shards are run by `merge`.
+        if let Some(scope) = scope.filter(|_| !sweep.is_partial) {
+            super::canaries::run(&sweep, scope, start.recorded_build(), &mut result.reports);
         }
         Ok(conclude(&sweep, result))
+    }
+
+    fn announce(&self, sweep: &Sweep<'_>, is_search: bool) {
+        let (plan, dir, seeds) = (
+            sweep.selected.plan(),
+            sweep.out_dir.path(),
+            &sweep.seeds[..],
+        );
+        tracing::info!(
+            scenario = plan.name,
+            seeds = seeds.len(),
+            is_search,
+            ?dir,
+            "starting scenario"
+        );
+        self.emit(CampaignEvent::ScenarioStarted {
+            plan,
+            dir,
+            seeds,
+            is_search,
+        });
     }
 
     fn run_sweep(
         &self,
         sweep: &Sweep<'_>,
         options: &RunOptions,
+        start: StartPoint<'_>,
     ) -> Result<SweepResult, CampaignError> {
         if options.discard_findings {
             FindingDirs::for_new_search(self, sweep.out_dir, true).classify(ErrorClass::Host)?;
         }
         let mut reports = sweep.reports_past_suppressed()?;
-        if let Some(recorded) = &options.recorded {
-            super::exercise::require_recorded_faults(sweep.selected.plan(), recorded, &mut reports);
+        if let StartPoint::Fix(check) = start {
+            check.judge(sweep, &mut reports)?;
         } else {
             super::exercise::judge(&sweep.exercise_scope(), &mut reports, None);
         }
@@ -314,6 +388,7 @@ impl Campaign {
             site: JobSite::Local,
             is_partial: false,
             known: None,
+            settings: None,
             deadline: super::clock::Deadline::after(options.time_budget, options.cpu_budget),
         })
     }

@@ -7,6 +7,7 @@ use super::load::SeedChoice;
 use super::output::OutputError;
 use super::scenario::SelectedScenario;
 use crate::outcome::model::{ReportDocument, ReportExitStatus, RunReport};
+use crate::plan::Plan;
 
 /// The options of [`Campaign::run`](super::Campaign::run). Start from the default and assign fields.
 #[derive(Debug, Clone, Default)]
@@ -31,17 +32,20 @@ pub struct RunOptions {
     pub cpu_budget: Option<std::time::Duration>,
     /// A store whose reproducers run first, whose suppressions apply, and which receives new findings.
     pub findings: Option<FindingsStore>,
-    /// After a pass, run the canaries: faults that no system can survive. A missed one is inconclusive.
+    /// After a pass, run all canaries, and not only the cheapest. A missed one is then inconclusive.
     pub canaries: bool,
-    /// What a recording exercised, if its faults are repeated. The run is judged against that.
-    pub(crate) recorded: Option<crate::outcome::exercise::ExerciseAccount>,
 }
 
 impl RunOptions {
+    /// Whether a plan is searched. A range of seeds asks for exactly those runs.
+    pub(super) const fn searches(&self, plan: &Plan) -> bool {
+        plan.explore.is_some() && !matches!(self.seeds, SeedChoice::Many(_))
+    }
+
     /// Divides the budgets among the combinations of a scenario's drawn settings.
     pub(super) fn share_of(&self, scenario: &SelectedScenario, all: &[SelectedScenario]) -> Self {
         let sharing = all.iter().filter(|other| {
-            other.file == scenario.file && scenario.plan().shares_seeds_with(other.plan())
+            other.hash == scenario.hash && scenario.plan().shares_seeds_with(other.plan())
         });
         let count = sharing.count().max(1) as u32;
         let [time_budget, cpu_budget] =

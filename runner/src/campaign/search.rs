@@ -20,11 +20,13 @@ use self::session::SearchSession;
 use super::context::Campaign;
 use super::error::{CampaignError, Classify, ErrorClass};
 use super::load::SeedChoice;
+use super::output::START_FILE;
 use super::output::finding_dirs::FindingDirs;
 use super::run_options::{RunOptions, RunResults};
 use super::scenario::SelectedScenario;
 use super::shard::STOP_AFTER_REACHED;
 use super::site::JobSite;
+use super::start_point::StartPoint;
 use super::sweep::{Sweep, SweepResult, mark_interrupted};
 use crate::executor::TaskError;
 use crate::explore::UNLIMITED_ROUNDS;
@@ -171,9 +173,19 @@ impl Campaign {
     /// directory cannot be written, or a world failed. A failed property is a result, not an error.
     pub fn search(
         &self,
+        scenarios: Vec<SelectedScenario>,
+        search: &SearchOptions,
+        options: &RunOptions,
+    ) -> Result<RunResults, CampaignError> {
+        self.search_from(scenarios, search, options, StartPoint::PowerOn)
+    }
+
+    pub(super) fn search_from(
+        &self,
         mut scenarios: Vec<SelectedScenario>,
         search: &SearchOptions,
         options: &RunOptions,
+        start: StartPoint<'_>,
     ) -> Result<RunResults, CampaignError> {
         self.require_any(&scenarios)?;
         check_single_seed(options)?;
@@ -192,7 +204,7 @@ impl Campaign {
                     .get_or_insert_with(default_explore),
             );
         }
-        self.run(&scenarios, options)
+        self.run_from(&scenarios, options, start)
     }
 }
 
@@ -204,12 +216,13 @@ pub(super) fn check_single_seed(options: &RunOptions) -> Result<(), CampaignErro
 }
 
 /// Runs or resumes the search of one scenario, and reports its findings. Without findings, it reports the
-/// scenario's own run.
+/// scenario's own run. It calls `begin` once the directory has no other search.
 pub(super) fn run(
     sweep: &Sweep<'_>,
     explore: &ExploreSpec,
     resumed: Option<&SearchCheckpoint>,
     discard_findings: bool,
+    begin: impl FnOnce() -> Result<(), CampaignError>,
 ) -> Result<SweepResult, CampaignError> {
     let (campaign, out_dir) = (sweep.campaign, sweep.out_dir);
     let strategies = strategies(sweep, explore)?;
@@ -219,9 +232,11 @@ pub(super) fn run(
         None => FindingDirs::for_new_search(campaign, out_dir, discard_findings),
     };
     let dirs = dirs.classify(ErrorClass::Host)?;
-    if sweep.selected.recorded.is_none() {
-        sweep.write_start_snapshot();
+    let is_new = resumed.is_none() && !matches!(sweep.site, JobSite::Merge(_));
+    if is_new || sweep.selected.recorded.is_none() {
+        sweep.write_start_snapshot(START_FILE);
     }
+    begin()?;
     out_dir
         .claim(checkpoint::FILE_NAME)
         .classify(ErrorClass::Host)?;
@@ -256,12 +271,7 @@ pub(super) fn run(
         inconclusive::add_untried_faults(search, sweep, &reason, report);
         sweep.warn_of_unsynced_names(report);
         if was_cancelled {
-            let left = explore.rounds.saturating_sub(search.rounds.len() as u64);
-            let rounds = match explore.rounds {
-                UNLIMITED_ROUNDS => "further rounds".to_owned(),
-                all => format!("{left} of {all} rounds"),
-            };
-            mark_interrupted(report, &rounds);
+            mark_interrupted(report, &rounds_left(search, explore));
         }
         if is_shortage(&reason) {
             mark_out_of_memory(report, &reason);
@@ -284,6 +294,14 @@ pub(super) fn run(
         unwritten,
         suspects,
     })
+}
+
+fn rounds_left(search: &Search, explore: &ExploreSpec) -> String {
+    let left = explore.rounds.saturating_sub(search.rounds.len() as u64);
+    match explore.rounds {
+        UNLIMITED_ROUNDS => "further rounds".to_owned(),
+        all => format!("{left} of {all} rounds"),
+    }
 }
 
 /// The reports of a search without findings, which are those of the scenario's own run.

@@ -38,7 +38,12 @@ pub(super) struct ShardManifest {
 
 impl ShardManifest {
     pub fn validate(self) -> io::Result<Self> {
-        match self.id.is_valid() {
+        match self.id.is_valid()
+            && self
+                .settings
+                .combination
+                .is_none_or(|(index, count)| index < count)
+        {
             true => Ok(self),
             false => Err(io::Error::other(
                 "its shard or scenario number is out of range",
@@ -55,6 +60,11 @@ pub(super) struct ShardSettings {
     pub seeds: (u64, u64),
     pub replay: ReplayMode,
     pub record: bool,
+    /// Whether `merge` runs all canaries.
+    #[serde(default)]
+    pub canaries: bool,
+    /// The index of the combination of settings and their number, which select among the seeds.
+    pub combination: Option<(u32, u32)>,
 }
 
 #[derive(Clone, Serialize, Deserialize)]

@@ -174,8 +174,17 @@ impl ShardSet {
             },
             replay: settings.replay,
             record: settings.record,
+            canaries: settings.canaries || own.canaries,
             ..own.clone()
         }
+    }
+
+    pub fn combination(&self) -> (u32, u32) {
+        self.shards[0]
+            .manifest
+            .settings
+            .combination
+            .unwrap_or((0, 1))
     }
 
     /// The snapshot with the shards' plan and images.

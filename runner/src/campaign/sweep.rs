@@ -23,6 +23,7 @@ use super::remote::Dispatcher;
 use super::report::{ReportContext, build_report, empty_report, error_report, trim_outcome};
 use super::run_options::ReplayMode;
 use super::scenario::SelectedScenario;
+use super::settings_reach::SettingsShare;
 use super::shard_set::SavedRuns;
 use super::site::JobSite;
 use super::{recompile, repeats};
@@ -76,6 +77,8 @@ pub(super) struct Sweep<'a> {
     pub is_partial: bool,
     /// The findings of earlier campaigns, if there is a store.
     pub known: Option<&'a KnownFindings<'a>>,
+    /// Set if other combinations of the scenario's settings run too.
+    pub settings: Option<SettingsShare<'a>>,
 }
 
 /// The result of running one scenario.
@@ -163,7 +166,7 @@ impl Sweep<'_> {
         let mut finished = self.execute(&requests, &monitor, &reduce);
         let wall_times = monitor.finish();
         self.site.check()?;
-        merge_verdicts(&runs, &mut finished, self.other_runs.clone());
+        self.merge_verdicts(&runs, &mut finished);
         let (mut reports, mut digests) = (Vec::new(), Vec::new());
         for run in &runs {
             if let Some(first) = finished[run.task].take() {
@@ -181,6 +184,26 @@ impl Sweep<'_> {
         let was_interrupted = self.campaign.is_cancelled() || !self.fail_fast;
         note_skipped_seeds(&mut reports, runs.len(), was_interrupted);
         Ok(reports)
+    }
+
+    /// Merges the verdicts of `sometimes` properties across all runs, and writes the merged verdict back to
+    /// each.
+    fn merge_verdicts(&self, runs: &[SeedRun], finished: &mut [Option<FinishedRun>]) {
+        let tasks = BTreeSet::from_iter(runs.iter().map(|run| run.task));
+        let firsts = finished
+            .iter_mut()
+            .enumerate()
+            .filter(|(task, _)| tasks.contains(task));
+        let outcomes = firsts.filter_map(|(_, run)| run.as_mut()?.outcome.as_mut().ok());
+        let mut results = Vec::from_iter(outcomes.map(|outcome| &mut outcome.judgements));
+        let mut tally = self.other_runs.clone();
+        results.iter().for_each(|results| tally.add(results));
+        match self.settings {
+            Some(share) => share.resolve(&tally, &mut results),
+            None => results
+                .into_iter()
+                .for_each(|results| tally.resolve(results)),
+        }
     }
 
     /// This sweep's cluster, with the given tape.
@@ -469,11 +492,16 @@ impl Sweep<'_> {
             mut written,
             ..
         } = first;
+        let decider = match self.settings {
+            _ if self.is_partial => Some("merging all shards"),
+            Some(share) if !share.is_last => Some("the last combination of settings"),
+            _ => None,
+        };
         let deferred = outcome
             .as_mut()
             .ok()
-            .filter(|_| self.is_partial)
-            .map(take_unreached);
+            .zip(decider)
+            .map(|(outcome, it)| take_unreached(outcome, it));
         let mut report = self.build_report(run, &outcome, wall, replay);
         report.skipped.extend(deferred.into_iter().flatten());
         if let (Some(known), Ok(outcome)) = (self.known, &outcome) {
@@ -503,14 +531,14 @@ impl Sweep<'_> {
 }
 
 /// Takes out the properties that no run has reached so far.
-fn take_unreached(outcome: &mut RunOutcome) -> Vec<SkippedProperty> {
+fn take_unreached(outcome: &mut RunOutcome, decider: &str) -> Vec<SkippedProperty> {
     let unreached = outcome.judgements.extract_if(.., |result| {
         result.unreached && result.verdict != Verdict::Pass
     });
     let skipped = unreached.map(|result| SkippedProperty {
         name: result.name,
         kind: result.kind,
-        reason: "not reached here; merging all shards decides it".to_owned(),
+        reason: format!("not reached here; {decider} decides it"),
     });
     skipped.collect()
 }
@@ -565,30 +593,5 @@ fn replay_result(
         }
         (_, Some(Err(error))) => Err(format!("the second run failed: {error}")),
         _ => compared.ok_or_else(|| "the second run did not start".to_owned()),
-    }
-}
-
-/// Merges the verdicts of `sometimes` properties across all runs, and writes the merged verdict
-/// back to each.
-fn merge_verdicts(
-    runs: &[SeedRun],
-    finished: &mut [Option<FinishedRun>],
-    mut tally: ReachabilityTally,
-) {
-    for run in runs {
-        if let Some(Ok(outcome)) = finished[run.task]
-            .as_ref()
-            .map(|finished| &finished.outcome)
-        {
-            tally.add(&outcome.judgements);
-        }
-    }
-    for run in runs {
-        if let Some(Ok(outcome)) = finished[run.task]
-            .as_mut()
-            .map(|finished| &mut finished.outcome)
-        {
-            tally.resolve(&mut outcome.judgements);
-        }
     }
 }

@@ -40,6 +40,7 @@ impl Sweep<'_> {
         id: ShardId,
         explore: Option<&ExploreSpec>,
         is_resumed: bool,
+        canaries: bool,
     ) -> Result<ShardWriter, CampaignError> {
         let (plan, needed) = (self.selected.plan(), id.shards.max(2));
         if self.campaign.options().remote.is_some() {
@@ -62,6 +63,8 @@ impl Sweep<'_> {
                 seeds: (self.seeds[0], self.seeds[last]),
                 replay: self.replays,
                 record: self.record,
+                canaries,
+                combination: Some(self.selected.combination),
             },
             completion: None,
         };
@@ -78,8 +81,11 @@ impl Sweep<'_> {
         let writer = prepare().classify(ErrorClass::Host)?;
         self.is_partial = true;
         if explore.is_none() {
-            let first = self.seeds[0];
-            self.seeds.retain(|seed| id.owns(seed - first));
+            let all = std::mem::take(&mut self.seeds).into_iter().zip(0..);
+            self.seeds.extend(
+                all.filter(|(_, index)| id.owns(*index))
+                    .map(|(seed, _)| seed),
+            );
             if self.replays == ReplayMode::First && !id.owns(0) {
                 self.replays = ReplayMode::None;
             }
@@ -102,16 +108,13 @@ impl Sweep<'_> {
         start
     }
 
-    pub fn write_start_snapshot(&self) {
+    pub fn write_start_snapshot(&self, name: &str) {
         let start = self.start_snapshot();
-        let path = self
-            .out_dir
-            .claim(START_FILE)
-            .map_err(|error| error.to_string());
+        let path = self.out_dir.claim(name).map_err(|error| error.to_string());
         let written = path.and_then(|path| start.write(&path).map_err(|error| error.to_string()));
         if let Err(error) = written {
             self.campaign.note(&format!(
-                "cannot write {START_FILE}, so `resume` will need the project unchanged: {error}"
+                "cannot write {name}, so `resume` will need the project unchanged: {error}"
             ));
         }
     }

@@ -4,12 +4,12 @@ use std::path::PathBuf;
 
 use super::diagnostics::MessageArgs;
 use super::outputs::ReportArgs;
-use super::progress::say;
 use super::recorded::RecordingArgs;
 use super::{Exit, Failure};
 
-/// Run a failure's faults against your changed programs.
+/// Check that your changed programs no longer have a recorded failure.
 ///
+/// It runs the recorded faults, and then variations of them on both the recorded and the current programs.
 /// The reports go to the directory `current` next to the recording. The exit code is that of
 /// `chaosrun run`.
 #[derive(Debug, clap::Args)]
@@ -29,13 +29,6 @@ impl CheckFixArgs {
     pub(super) fn run(self) -> Result<Exit, Failure> {
         let campaign = self.recorded.campaign(self.outputs.exports());
         let results = campaign.run_current(&self.recorded.recording, self.scenario.as_deref())?;
-        let exit = super::run::publish(results, &self.outputs, &self.messages)?;
-        if exit == Exit::Passed {
-            say(
-                "chaosrun: these faults no longer cause a failure. A change also shifts timing, so repeat \
-                 the command that found it.",
-            );
-        }
-        Ok(exit)
+        super::run::publish(results, &self.outputs, &self.messages)
     }
 }

@@ -13,6 +13,9 @@ use crate::campaign::{RunResults, SeedChoice};
 use crate::crash_test::{
     CrashTest, CrashTestError, ProgramSource, TestedFilesystem, TestedProgram,
 };
+use crate::input_dir::InputDir;
+use crate::outcome::Finding;
+use crate::outcome::cause::FailureCause;
 use crate::outcome::finding::PROGRAM_OUTPUT;
 use crate::outcome::summary::ExhaustiveSummary;
 use crate::outcome::time::counted;
@@ -191,7 +194,9 @@ impl CrashTestArgs {
             .clone();
         let test = self.test(&std::mem::take(&mut options.seeds))?;
         let source = test.source.clone();
-        let (file, text) = test.write(&out.join("input"))?;
+        let input = InputDir::claim(&out, &test.input_name()).map_err(CrashTestError::at(&out))?;
+        let (file, text) = test.write(&input.path)?;
+        input.make_latest();
         if self.print {
             print(&text);
             return Ok(Exit::Passed);
@@ -231,11 +236,8 @@ fn require_success_without_faults(
         .reports
         .iter()
         .flat_map(|report| &report.findings);
-    let is_data =
-        |symptom: &str| ["lost write", "wrong value", "partial transaction"].contains(&symptom);
-    let Some(finding) =
-        findings.find(|it| it.faults.steps.is_empty() && !is_data(&it.signature.symptom))
-    else {
+    let is_data = |finding: &Finding| matches!(finding.cause, Some(FailureCause::Anomaly(_)));
+    let Some(finding) = findings.find(|it| it.faults.steps.is_empty() && !is_data(it)) else {
         return Ok(());
     };
     let output = finding

@@ -52,8 +52,8 @@ pub(super) struct ExploreArgs {
     /// Scenario files in KDL or TOML, Compose files, or directories to search for them.
     #[arg(required = true)]
     files: Vec<PathBuf>,
-    /// After a pass, show that the scenario can fail: inject faults that no system survives.
-    #[arg(long, conflicts_with = "partition")]
+    /// After a pass, require that the scenario catches every canary: faults that no system survives.
+    #[arg(long)]
     canaries: bool,
     #[command(flatten)]
     suite: SuiteArgs,

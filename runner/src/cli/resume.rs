@@ -11,7 +11,7 @@ use crate::campaign::ResumeOptions;
 /// Continue a search that was interrupted or reached a limit.
 ///
 /// The search continues with the scenario and programs that it began with, and finds what it would have
-/// found without the interruption.
+/// found without the interruption. The command's other variants, settings and canaries follow.
 #[derive(Debug, clap::Args)]
 pub(super) struct ResumeArgs {
     /// The search's output directory.

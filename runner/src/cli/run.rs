@@ -36,8 +36,8 @@ pub(super) struct RunArgs {
           conflicts_with_all = ["files", "seed", "seeds", "filtersets", "partition", "on", "findings",
                                 "load", "check", "default_engine"])]
     from: Option<PathBuf>,
-    /// After a pass, show that the scenario can fail: inject faults that no system survives.
-    #[arg(long, conflicts_with = "partition")]
+    /// After a pass, require that the scenario catches every canary: faults that no system survives.
+    #[arg(long)]
     canaries: bool,
     /// The execution engine of the nodes that do not name their own.
     #[arg(long = "engine", value_enum, value_name = "ENGINE")]

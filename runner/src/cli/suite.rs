@@ -13,6 +13,7 @@ use super::{Exit, Failure, OrExit, files};
 use crate::artifact::DEFAULT_OUTPUT_DIR;
 use crate::boot::MachineEngine;
 use crate::campaign::kept_scenario::OPTIONS_HEADER;
+use crate::input_dir::{InputDir, input_name};
 use crate::scenario::load_found;
 
 #[derive(Debug, clap::Args)]
@@ -78,11 +79,13 @@ impl SuiteArgs {
             .as_ref()
             .and_then(|root| root.text("name"))
             .unwrap_or("stack");
-        let dir = out
-            .map_or_else(|| Path::new(DEFAULT_OUTPUT_DIR).join(name), Path::to_owned)
-            .join("input");
-        let path = dir.join("scenario.kdl");
-        let written = fs::create_dir_all(&dir).and_then(|()| {
+        let out = out.map_or_else(|| Path::new(DEFAULT_OUTPUT_DIR).join(name), Path::to_owned);
+        let options = format!("{:?}", (file, self, engine));
+        let input = InputDir::claim(&out, &input_name(&options))
+            .map_err(|source| SuiteError::File { path: out, source })
+            .or_exit(Exit::HostCannot)?;
+        let (dir, path) = (&input.path, input.path.join("scenario.kdl"));
+        let written = fs::create_dir_all(dir).and_then(|()| {
             if fs::read_to_string(&path).is_ok_and(|text| !text.contains(OPTIONS_HEADER)) {
                 return Err(io::Error::other(
                     "it exists, and chaosrun has not written it",
@@ -90,7 +93,7 @@ impl SuiteArgs {
             }
             fs::write(
                 &path,
-                self.scenario(name, &relative_path(file, &dir), engine),
+                self.scenario(name, &relative_path(file, dir), engine),
             )
         });
         written
@@ -99,6 +102,7 @@ impl SuiteArgs {
                 source,
             })
             .or_exit(Exit::HostCannot)?;
+        input.make_latest();
         Ok(vec![path])
     }
 

@@ -8,6 +8,8 @@ mod root;
 mod scenario;
 mod versions;
 
+use crate::input_dir::{INPUT_PREFIX, PROGRAMS, input_name};
+
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
@@ -75,7 +77,7 @@ pub(crate) enum CrashTestError {
 }
 
 impl CrashTestError {
-    fn at(path: &Path) -> impl FnOnce(io::Error) -> Self {
+    pub fn at(path: &Path) -> impl FnOnce(io::Error) -> Self {
         move |source| Self::File {
             path: path.to_owned(),
             source,
@@ -92,8 +94,19 @@ pub(crate) fn is_generated(file: &Path) -> bool {
 }
 
 impl CrashTest {
-    /// Writes a generated scenario again, with new copies of the host's programs.
-    pub fn refresh(file: &Path) -> Result<(), CrashTestError> {
+    /// The name of the directory that holds this test's scenario, and no other's.
+    pub fn input_name(&self) -> String {
+        input_name(&format!("{self:?}"))
+    }
+
+    /// Whether a generated scenario is in a directory of its own, unlike those of eecdd3a2.
+    pub fn owns(file: &Path) -> bool {
+        let name = file.parent().and_then(Path::file_name).unwrap_or_default();
+        name.to_string_lossy().starts_with(INPUT_PREFIX)
+    }
+
+    /// The test from which a generated scenario was written, if it can be written again here.
+    pub fn read(file: &Path) -> Result<Self, CrashTestError> {
         let refuse = |problem| CrashTestError::Usage {
             problem,
             help: "repeat the `chaosrun crash-test` command instead",
@@ -107,13 +120,13 @@ impl CrashTest {
                 test.directory.display()
             )));
         }
-        test.write(file.parent().unwrap_or(file)).map(drop)
+        Ok(test)
     }
 
     /// Replaces `input` with the scenario and its files, and returns the scenario's path. Also returns its
     /// text for a file in the working directory.
     pub fn write(mut self, input: &Path) -> Result<(PathBuf, String), CrashTestError> {
-        let (file, root) = (input.join(SCENARIO), input.join("root"));
+        let (file, root) = (input.join(SCENARIO), input.join(PROGRAMS));
         if input.exists() {
             if !fs::read_to_string(&file).is_ok_and(|text| text.contains(HEADER)) {
                 let problem = format!(
@@ -129,7 +142,7 @@ impl CrashTest {
         }
         fs::create_dir_all(&root).map_err(CrashTestError::at(&root))?;
         fs::write(&file, format!("// {HEADER}\n")).map_err(CrashTestError::at(&file))?;
-        // Without it, as for a path that is not UTF-8, `refresh` refuses.
+        // Without it, as for a path that is not UTF-8, `read` refuses.
         if let Ok(json) = serde_json::to_vec(&self) {
             fs::write(input.join(OPTIONS), json).map_err(CrashTestError::at(input))?;
         }
@@ -153,7 +166,7 @@ impl CrashTest {
         }
         let staged = programs.finish()?;
         let text = |root: &Path, header| self.scenario(&staged, &adapter, root).into_file(header);
-        fs::write(&file, text(Path::new("root"), HEADER)).map_err(CrashTestError::at(&file))?;
+        fs::write(&file, text(Path::new(PROGRAMS), HEADER)).map_err(CrashTestError::at(&file))?;
         Ok((file, text(&root, "The scenario of a crash test.")))
     }
 }

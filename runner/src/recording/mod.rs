@@ -33,7 +33,6 @@ pub(crate) use objects::share;
 
 use crate::artifact::node_image::NodeImage;
 use crate::artifact::provenance::{PinnedPackages, Provenance};
-use crate::outcome::exercise::ExerciseAccount;
 use crate::outcome::model::Verdict;
 use crate::plan::lock::LockSubject;
 use crate::plan::model::Artifact;
@@ -292,14 +291,6 @@ impl Recording {
             .as_ref()?
             .pinned_packages(subject, artifact)
             .cloned()
-    }
-
-    /// What the run exercised. Empty for the recordings of releases that did not count it.
-    pub(crate) fn exercised(&self) -> ExerciseAccount {
-        let last = self.events.last();
-        let last = last.and_then(|line| serde_json::from_str::<serde_json::Value>(line).ok());
-        last.and_then(|event| ExerciseAccount::deserialize(&event["account"]).ok())
-            .unwrap_or_default()
     }
 
     /// Whether the recording refers to a payload that was not found in an object store.

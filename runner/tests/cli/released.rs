@@ -250,14 +250,24 @@ fn a_plain_recording_names_the_file_that_changed_and_offers_current() {
         "nothing has changed yet"
     );
     dir.fix_the_guest();
-    for args in [
-        &["reproduce", "plain.crr"][..],
-        &["run", "--from", "run.snap"],
+    // Without the recorded programs, nothing shows that variations would find the bug.
+    for (args, code, why) in [
+        (
+            &["reproduce", "plain.crr"][..],
+            5,
+            "the recorded programs cannot be run",
+        ),
+        (
+            &["run", "--from", "run.snap"],
+            0,
+            "no variations were tried",
+        ),
     ] {
         let expected = ["`guest.elf` has changed", "check-fix"];
         assert_exit(&dir.run(args), 69, &expected);
         let output = dir.run(&["reproduce", "--current", args[args.len() - 1]]);
-        assert_exit(&output, 0, &["against the current scenario.kdl"]);
+        assert_exit(&output, code, &["against the current scenario.kdl"]);
+        assert!(stdout(&output).contains(why));
     }
 }
 
@@ -395,7 +405,9 @@ fn new_files_outlive_their_project() {
     assert_exit(&dir.run(&take), 0, &[]);
     dir.fix_the_guest();
     assert_replayed(&dir.run(&["reproduce", "out"]));
-    assert_exit(&dir.run(&["check-fix", "out"]), 0, &["no longer cause"]);
+    let checked = dir.run(&["check-fix", "out"]);
+    assert_exit(&checked, 0, &[]);
+    assert!(stdout(&checked).contains("failed in 10 of 10 variations before, and in 0 of 10 now"));
 
     dir.remove_the_project();
     assert_replayed(&dir.run(&["reproduce", "out"]));

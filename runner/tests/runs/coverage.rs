@@ -135,6 +135,7 @@ fn only_the_coverage_of_chosen_programs_counts_however_they_are_executed() {
     guest "safe" crate="{puzzle}" covered=#{first} {{ args "safe"; }}
     guest "climb" crate="{puzzle}" covered=#{second} {{ args "climb"; }}
     node "n1" {{ guest "safe"; guest "climb"; memory "64MiB"; }}
+    ready after="40ms" // Otherwise the second program may start inside the branches, or before them.
     run duration="200ms"
     explore rounds=1
 }}"#

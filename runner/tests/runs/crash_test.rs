@@ -1,6 +1,7 @@
 //! `chaosrun crash-test` on classic mistakes, on their corrections, and on real stores.
 
 mod programs;
+mod promises;
 mod untraced;
 
 use std::fs;
@@ -281,7 +282,7 @@ fn output_that_goes_down_a_pipeline_promises_nothing() {
 fn unusable_options_are_refused_before_anything_runs() {
     let project = Project::new("");
     let commands = ["--run", "true", "--check", "true"];
-    fs::create_dir_all(project.path("mine/input")).unwrap();
+
     for (options, message) in [
         (&["--run", "true"][..], "--check <COMMAND>"),
         (
@@ -297,10 +298,6 @@ fn unusable_options_are_refused_before_anything_runs() {
         (
             &[&commands[..], &["--seeds", "1..2"]].concat(),
             "no range of seeds",
-        ),
-        (
-            &[&commands[..], &["--out", "mine"]].concat(),
-            "`mine/input` was not written by",
         ),
         (
             &[&commands[..], &["--image", "app:1", "--filesystem", "xfs"]].concat(),

@@ -235,7 +235,7 @@ fn a_search_whose_guest_is_never_ready_says_so() {
 fn a_search_on_a_full_disk_does_not_pass() {
     let project = maze(r#"mode="inputs" rounds=2"#);
     project.run(&[]).exits(PASSED);
-    let result = project.execute(&mut project.limited("ulimit -f 1", &[]));
+    let result = project.execute(&mut project.limited("ulimit -f 4", &[]));
     result
         .exits(HOST_ERROR)
         .prints("cannot save the search's progress");

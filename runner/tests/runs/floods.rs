@@ -211,5 +211,5 @@ fn a_quiet_node_is_not_rate_limited() {
     let (_project, result) = run(&cluster("calm", "", r#"run duration="400ms""#), &[]);
     result.exits(PASSED);
     assert!(result.errors().is_empty());
-    assert_eq!(result.report()["notes"], serde_json::json!([]));
+    result.has_only_note("injects no faults");
 }

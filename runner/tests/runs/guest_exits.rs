@@ -121,7 +121,7 @@ fn output_just_before_an_exit_makes_the_node_ready() {
 fn exit_code_zero_is_not_a_failure() {
     let (_project, result) = run(&cluster("exit 0", "", r#"run duration="500ms""#), &[]);
     result.exits(PASSED).others_unaffected();
-    assert_eq!(result.report()["notes"], serde_json::json!([]));
+    result.has_only_note("injects no faults");
 }
 
 #[test]

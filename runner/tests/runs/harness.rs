@@ -273,6 +273,18 @@ impl RunResult {
         self
     }
 
+    /// Asserts that the report has one note, which contains `text`.
+    #[track_caller]
+    pub fn has_only_note(&self, text: &str) -> &Self {
+        assert_eq!(
+            self.report()["notes"].as_array().map(Vec::len),
+            Some(1),
+            "{}",
+            self.report()["notes"]
+        );
+        self.has_note(text)
+    }
+
     /// Reads a file in the output directory.
     #[track_caller]
     pub fn file(&self, name: &str) -> Vec<u8> {

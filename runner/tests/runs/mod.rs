@@ -18,6 +18,7 @@ mod exercise;
 mod exploring;
 mod findings;
 mod findings_store;
+mod fixes;
 mod floods;
 mod guest_exits;
 mod harness;
@@ -51,6 +52,8 @@ mod test_commands;
 mod test_composer;
 mod text;
 mod trust;
+mod unproven;
+mod whole_command;
 mod workers;
 mod workloads;
 

@@ -30,7 +30,7 @@ pub fn wait_for(child: &mut Child, text: &str) -> String {
     panic!("no `{text}` in:\n{output_so_far}");
 }
 
-fn signal(child: &Child, name: &str) {
+pub fn signal(child: &Child, name: &str) {
     let mut kill = Command::new("sh");
     kill.args(["-c", "kill -s \"$0\" \"$1\"", name, &child.id().to_string()]);
     assert!(kill.status().expect("run `kill`").success());
@@ -295,7 +295,7 @@ fn ctrl_c_during_a_guest_build_exits_immediately_and_kills_the_build() {
 const TIMEOUT_SECS: u64 = 900;
 
 /// Polls a condition. Returns false if it does not hold within `seconds`.
-fn within(seconds: u64, is_so: impl Fn() -> bool) -> bool {
+pub fn within(seconds: u64, is_so: impl Fn() -> bool) -> bool {
     (0..seconds * 50).any(|_| {
         sleep(Duration::from_millis(20));
         is_so()

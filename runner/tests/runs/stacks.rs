@@ -80,7 +80,7 @@ pub fn busybox_image() -> Vec<u8> {
     image.into_inner().unwrap()
 }
 
-fn write(project: &Project, name: &str, mode: u32, content: impl AsRef<[u8]>) {
+pub fn write(project: &Project, name: &str, mode: u32, content: impl AsRef<[u8]>) {
     let path = project.path(name);
     fs::create_dir_all(path.parent().unwrap()).unwrap();
     fs::write(&path, content).unwrap();
@@ -88,7 +88,7 @@ fn write(project: &Project, name: &str, mode: u32, content: impl AsRef<[u8]>) {
 }
 
 /// A project whose scenario has `compose.yaml` and `more`.
-fn stack(more: &str) -> Project {
+pub fn stack(more: &str) -> Project {
     let project = Project::new(&format!(
         "scenario \"test\" schema=1 {{\n compose \"compose.yaml\"\n {more}\n}}"
     ));
@@ -97,7 +97,7 @@ fn stack(more: &str) -> Project {
     project
 }
 
-fn run(project: &Project, options: &[&str]) -> RunResult {
+pub fn run(project: &Project, options: &[&str]) -> RunResult {
     let path = format!(
         "{}:{}",
         project.path("bin").display(),
@@ -352,14 +352,39 @@ fn wait_for(name: &str, command: &str, ready: &str) -> u64 {
 fn readiness_waits_for_possible_jobs() {
     let any = r#"wait-for-jobs="20s""#;
     for (name, command, ready, seconds) in [
-        ("worker", "sleep 600", "seed=1", 0..8),
-        ("db-migrate", "sleep 10", "seed=1", 10..18),
+        ("fixtures", "sleep 10", "seed=1", 10..18),
         ("worker", "sleep 600", any, 20..28),
         ("web", "httpd -f", any, 0..8),
     ] {
         let waited = wait_for(name, command, ready);
         assert!(seconds.contains(&waited), "{name} with {ready}: {waited} s");
     }
+}
+
+#[test]
+#[ignore = "merge: boots four containers"]
+fn dns_shuffles_replicas_and_forgets_a_stopped_service() {
+    let project =
+        stack(r#"faults { at "2s" { kill "db" restart-after="2s" } }; run duration="9s""#);
+    let ask = "while sleep 0.2; do nslookup -type=a api | grep -A 1 ^Name | grep -m 1 ^Address; \
+               if nslookup -type=a db >/dev/null; then echo known; else echo unknown; fi; done";
+    let image = "image: localhost/chaosrun-probe:1, mem_limit: 256m, restart: always";
+    let services = format!(
+        "services:\n  api: {{ {image}, command: sleep 99, scale: 2 }}\n  \
+         db: {{ {image}, command: sleep 99 }}\n  \
+         user: {{ {image}, command: [sh, -c, 'grep -c api /etc/hosts; {ask}'] }}"
+    );
+    write(&project, "compose.yaml", 0o644, services);
+    let console = run(&project, &[]).exits(PASSED).file("consoles/user.log");
+    let console = String::from_utf8_lossy(&console);
+    let lines = Vec::from_iter(console.lines().map(str::trim));
+    let firsts = std::collections::BTreeSet::from_iter(
+        lines.iter().filter(|line| line.starts_with("Address")),
+    );
+    let mut states = Vec::from_iter(lines.iter().copied().filter(|line| line.ends_with("known")));
+    states.dedup();
+    assert!(lines.contains(&"0") && firsts.len() == 2, "{console}");
+    assert_eq!(states, ["known", "unknown", "known"], "{console}");
 }
 
 #[test]

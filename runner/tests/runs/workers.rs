@@ -21,7 +21,7 @@ use crate::runs::shards::coin;
 use crate::runs::techniques::store;
 
 /// A process in a directory of its own. Dropping it is `kill -9`.
-struct Daemon(Child, ScratchDir);
+pub struct Daemon(Child, ScratchDir);
 
 impl Daemon {
     fn start(command: impl FnOnce(&ScratchDir) -> Command) -> Self {
@@ -58,14 +58,14 @@ impl Drop for Daemon {
 }
 
 /// A server with an empty store.
-struct LoopbackNats {
+pub struct LoopbackNats {
     _process: Daemon,
     port: u16,
-    url: String,
+    pub url: String,
 }
 
 impl LoopbackNats {
-    fn new(config: &str) -> Self {
+    pub fn new(config: &str) -> Self {
         let port = TcpListener::bind("127.0.0.1:0")
             .unwrap()
             .local_addr()
@@ -96,7 +96,7 @@ impl LoopbackNats {
     }
 
     /// Starts a worker with an empty cache, no project and no programs on its `PATH`.
-    fn worker(&self, jobs: &str) -> Daemon {
+    pub fn worker(&self, jobs: &str) -> Daemon {
         let worker = Daemon::start(|dir| {
             let mut command = Command::new(env!("CARGO_BIN_EXE_chaosrun"));
             command

@@ -15,6 +15,7 @@ use crate::campaign::finding::FindingCandidate;
 use crate::campaign::output::finding_dirs::FindingDirs;
 use crate::campaign::recompile::compile_derived;
 use crate::campaign::remote::Dispatcher;
+use crate::campaign::variations::phase_start;
 use crate::campaign::{Campaign, CampaignError, CampaignEvent, ErrorClass, SearchEvent};
 use crate::executor::{
     ClusterSpec, ExecutorError, RunExecutor, RunRequest, TrialBatchResult, TrialExecutor,
@@ -23,9 +24,9 @@ use crate::executor::{
 use crate::explore::burst::CrashBurst;
 use crate::explore::minimize::{BatchOutcome, Minimized, minimize, minimize_frugally};
 use crate::explore::reproducer::{Reproducer, ScheduledFault};
+use crate::outcome::Verdict;
 use crate::outcome::text::short_line;
 use crate::outcome::time::counted;
-use crate::outcome::{RunEventKind, Verdict};
 use crate::plan::Plan;
 use crate::plan::model::EngineSetting;
 use crate::property::CheckResult;
@@ -65,30 +66,6 @@ pub(in crate::campaign) fn minimize_finding(
         });
     }
     Ok(minimized)
-}
-
-/// When the quiet period began, in nanoseconds since power-on.
-fn quiet_start(outcome: &RunOutcome) -> Option<u64> {
-    outcome.events.iter().find_map(|event| match &event.kind {
-        RunEventKind::Phase { phase } if phase == "quiet" => Some(event.vtime_ns),
-        _ => None,
-    })
-}
-
-/// Replaces the settings of a search with the faults that they produced, and a quiet period that began
-/// `early_ns` early with a shorter run.
-fn with_explicit_faults(
-    mut from: Reproducer,
-    faults: Vec<ScheduledFault>,
-    early_ns: u64,
-) -> Reproducer {
-    from.faults = Some(faults);
-    from.duration_ns -= early_ns;
-    for fork in &mut from.forks {
-        (fork.storms, fork.ambushes, fork.vary, fork.sequences) = Default::default();
-        (fork.calm, fork.probe, fork.quiet_after_ns) = Default::default();
-    }
-    from
 }
 
 struct FindingMinimizer<'a> {
@@ -149,18 +126,16 @@ impl FindingMinimizer<'_> {
         let at_ns = at_ns.checked_sub(ready_ns)?;
         let mut faults = ScheduledFault::from_outcome(&outcome);
         faults.retain(|fault| fault.at_ns <= at_ns);
-        let quiet_ns = quiet_start(&outcome).map_or(plan.faults.quiet_from_ns, |ns| ns - ready_ns);
+        let quiet_ns = phase_start(&outcome.events, "quiet")
+            .map_or(plan.faults.quiet_from_ns, |ns| ns - ready_ns);
         // A failure in the quiet period may need the whole run, so its trials are not shortened.
         let tail_ns = (faults.last().map(|fault| at_ns - fault.at_ns))
             .filter(|_| at_ns < quiet_ns)
             .map(|delay_ns| delay_ns + delay_ns / 4 + EXTRA_TIME_NS);
         let mut from = original.clone();
         if !faults.is_empty() {
-            from = with_explicit_faults(
-                from,
-                faults,
-                plan.faults.quiet_from_ns.saturating_sub(quiet_ns),
-            );
+            from = from
+                .with_explicit_faults(faults, plan.faults.quiet_from_ns.saturating_sub(quiet_ns));
         } else if from.decisions.is_empty() && from.redraws.is_empty() {
             return None;
         }

@@ -12,10 +12,12 @@ use crate::campaign::output::finding_dirs::FindingDirs;
 use crate::campaign::sweep::Sweep;
 use crate::campaign::{CampaignError, CampaignEvent, ErrorClass, SearchEvent};
 use crate::explore::search::{Search, Witness};
+use crate::outcome::TriggeringCall;
 use crate::outcome::model::RunReport;
 use crate::outcome::signature::FailureSignature;
 use crate::outcome::text::short_line;
 use crate::plan::model::ExploreSpec;
+use crate::scenario::vocab::FaultKind;
 
 /// A property and a signature that appear in a finding.
 struct ReportedCause {
@@ -52,21 +54,11 @@ pub(super) fn is_exposed(sweep: &Sweep<'_>, failure: &FailureCandidate<'_>) -> b
 }
 
 /// The call and the kind of a report's only fault, if that was aimed at a call.
-fn aim_of(report: &RunReport) -> Option<Vec<&str>> {
+fn aim_of(report: &RunReport) -> Option<(&TriggeringCall, FaultKind)> {
     let [step] = &report.findings.first()?.faults.steps[..] else {
         return None;
     };
-    let (trigger, fault) = step.fault.split_once(" { ")?;
-    let names_call = |word: &&str| {
-        !["nth=", "start=", "on=", "flush="]
-            .iter()
-            .any(|key| word.starts_with(key))
-    };
-    let words = trigger
-        .split(' ')
-        .filter(names_call)
-        .chain(fault.split(' ').next());
-    trigger.contains(" syscall=").then(|| words.collect())
+    step.call.as_ref().zip(step.kind)
 }
 
 /// Links findings that may be symptoms of one mistake.

@@ -13,13 +13,14 @@ use super::budget::SearchBudget;
 use super::failed;
 use super::islands::IslandCoordinator;
 use super::reporter::{FindingReporter, is_exposed};
+use crate::campaign::command::first_checkpoint;
 use crate::campaign::known::KnownFindings;
 use crate::campaign::output::finding_dirs::FindingDirs;
 use crate::campaign::remote::{Dispatcher, WorkerFleet};
 use crate::campaign::sweep::Sweep;
 use crate::campaign::{CampaignError, CampaignEvent, SearchEvent, clock};
 use crate::executor::{BranchExecutor, ClusterSpec, ExecutorError, RootState, StopCheck};
-use crate::explore::checkpoint::{self, SearchCheckpoint, plan_hash};
+use crate::explore::checkpoint::{self, SearchCheckpoint};
 use crate::explore::driver::RoundCallback;
 use crate::explore::search::{Search, SearchSettings};
 use crate::explore::strategy::Strategy;
@@ -49,17 +50,9 @@ impl<'a> SearchSession<'a> {
         dirs: &'a FindingDirs<'a>,
         budget: &'a SearchBudget,
     ) -> Self {
-        let compiled = &sweep.selected.compiled;
         let checkpoint = SearchCheckpoint {
-            file: sweep.selected.file.display().to_string(),
-            folder: std::env::current_dir().unwrap_or_default(),
-            texts: compiled.origins.texts.clone(),
-            scenario: compiled.plan.name.clone(),
-            variant: compiled.plan.variant.clone(),
-            plan: plan_hash(&compiled.plan),
-            seed: sweep.seeds[0],
-            explore: explore.clone(),
             search: resumed.and_then(|checkpoint| checkpoint.search.clone()),
+            ..first_checkpoint(sweep.selected, sweep.seeds[0])
         };
         Self {
             sweep,

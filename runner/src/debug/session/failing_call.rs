@@ -14,6 +14,7 @@ use super::guest_calls::call_number;
 use super::strace::written_data;
 use super::{DebugError, DebugSession};
 use crate::outcome::event::RunEventKind;
+use crate::outcome::init_event::InitEvent;
 
 /// How long before a failure its cause is sought.
 const LOOK_BACK_NS: u64 = 500_000_000;
@@ -115,7 +116,9 @@ impl DebugSession<'_> {
                     data(thread).is_some_and(|data| prints(&data, &line))
                 })?
             }
-            Some(RunEventKind::Guest { name, details }) if name == "process ended" => {
+            Some(RunEventKind::Guest { name, details })
+                if name == InitEvent::ProcessEnded.name() =>
+            {
                 self.last_transition_of(index, details["pid"].as_u64(), since)?
             }
             _ => None,

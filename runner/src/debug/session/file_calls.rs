@@ -5,6 +5,7 @@ use std::io;
 use std::ops::Range;
 use std::path::Path;
 
+use chaosrun_protocol::store::OUTPUT_PIPE_MODE;
 use chaosrun_simulator::internal::ThreadTransition;
 use chaosrun_vmm::machine::{MachineProbe, ProbedThread};
 use chaosrun_vmm::trace::{CallKind, TracedCall};
@@ -114,6 +115,15 @@ fn action_of(
     })
 }
 
+/// The position in a command's output, if that is kept for its check. In the driver's pipe, it is 0.
+fn kept_output_position(caller: &mut GuestCaller<'_>, file: u64) -> Option<u64> {
+    let status = caller.status(Path::new("/proc/self/fd/1"), true);
+    let is_kept = status.is_ok_and(|(mode, _)| mode == libc::S_IFIFO | OUTPUT_PIPE_MODE);
+    // Machine model 3 has a disk in place of the pipe.
+    let position = caller.call(Sysno::lseek, &[file, 0, libc::SEEK_CUR as u64]);
+    position.ok().or(is_kept.then_some(0))
+}
+
 impl FileCall {
     fn data_bytes(&self) -> usize {
         match &self.operation.action {
@@ -185,11 +195,7 @@ impl FileCall {
                 (operation.handle, operation.old_size) =
                     (Some(caller.file_handle(file, None)?), Some(size));
             }
-            FileAction::Tell(Some(_)) => {
-                operation.old_size = caller
-                    .call(Sysno::lseek, &[file, 0, libc::SEEK_CUR as u64])
-                    .ok()
-            }
+            FileAction::Tell(Some(_)) => operation.old_size = kept_output_position(caller, file),
             FileAction::Sync("fsync" | "fdatasync") => {
                 operation.handle = Some(caller.file_handle(file, None)?)
             }
@@ -229,7 +235,7 @@ impl FileCall {
 }
 
 /// Removes the output that promises nothing, because it only goes down a pipeline or repeats a promise. That
-/// of a crash test's command goes to a disk, and that of an adapter comes from a process that uses files.
+/// of a crash test's command is kept, and that of an adapter comes from a process that uses files.
 pub(super) fn remove_chatter(calls: &mut Vec<FileCall>, hit_ns: Option<u64>, plan: &Plan) {
     let is_told = |call: &FileCall| matches!(call.operation.action, FileAction::Tell(_));
     let is_printed = |call: &FileCall| is_told(call) && call.call.is_none();

@@ -16,6 +16,7 @@ use super::guest_calls::GuestCaller;
 use super::threads::QUERY_TIMEOUT_NS;
 use super::{DebugError, DebugOutput, DebugSession};
 use crate::outcome::event::{NodeLifecycle, RunEventKind};
+use crate::outcome::init_event::InitEvent;
 use crate::outcome::text;
 use crate::plan::model::DiskSpec;
 
@@ -329,11 +330,12 @@ impl DebugSession<'_> {
             now_ns.saturating_sub(QUERY_TIMEOUT_NS),
             NodeLifecycle::Restarted,
         );
+        let started = InitEvent::ProcessStarted.name();
         let has_started = |restart_ns: u64| {
             self.outcome.events.iter().any(|event| {
                 (restart_ns..=now_ns).contains(&event.vtime_ns)
                     && event.node.as_deref() == Some(node)
-                    && matches!(&event.kind, RunEventKind::Guest { name, .. } if name == "process started")
+                    && matches!(&event.kind, RunEventKind::Guest { name, .. } if name == started)
             })
         };
         let may_be_booting =

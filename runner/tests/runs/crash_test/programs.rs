@@ -199,8 +199,7 @@ fn check_fix_uses_the_changed_program() {
         "#!/bin/sh\necho 1 > new && mv new counter\n",
     );
     chaosrun(&project, &[check[0], check[1], "--no-build"]).expect(USAGE, &["forbids copying"]);
-    // The kill was at a write to `counter`, which no longer happens.
-    chaosrun(&project, &check).expect(INCONCLUSIVE, &["repeat the command that found"]);
+    chaosrun(&project, &check).expect(PASSED, &["5 of 5 sites"]);
 
     fs::rename(project.path("out/findings"), project.path("out/earlier-1")).unwrap();
     add_script(&project, "save", "#!/bin/sh\necho 1 > counter\n");
@@ -264,8 +263,9 @@ fn the_interpreter_of_a_virtual_environment_may_be_named_by_its_path() {
 #[ignore = "merge: boots an image of the host's programs"]
 fn a_daemon_does_not_outlive_its_command() {
     let options = [
+        "--setup=echo 0 > b",
         "--run=touch a; setsid -f flock /tmp/lock sleep 99; sleep 1; ! flock -n /tmp/lock true",
-        "--check=flock -n /tmp/lock true",
+        "--check=flock -n /tmp/lock true && grep 0 b",
         "--faults=process-kill",
     ];
     crash_test(&Project::new(""), &options).expect(PASSED, &[]);

@@ -2,6 +2,10 @@
 
 use super::*;
 
+/// A test that passes must be able to fail.
+const SETUP: &str = "--setup=echo 0 > kept";
+const CHECK: &str = "grep 0 kept";
+
 #[test]
 #[ignore = "merge: boots an image of the host's programs"]
 fn io_uring_is_inconclusive_only_if_it_may_be_used_for_files() {
@@ -11,10 +15,17 @@ fn io_uring_is_inconclusive_only_if_it_may_be_used_for_files() {
     let test = |run, check| {
         crash_test(
             &project,
-            &["--faults", "process-kill", "--run", run, "--check", check],
+            &[
+                "--faults=process-kill",
+                SETUP,
+                "--run",
+                run,
+                "--check",
+                check,
+            ],
         )
     };
-    test("./ring poll", "true").expect(PASSED, &["cannot reach the I/O of ring (io_uring)"]);
+    test("./ring poll", CHECK).expect(PASSED, &["cannot reach the I/O of ring (io_uring)"]);
     for (run, check) in [
         ("./ring write", "true"),
         ("./ring poll; echo > a", "test -s a || ./ring write"),
@@ -87,7 +98,7 @@ fn a_change_that_is_not_traced_to_the_disk_is_inconclusive() {
         let run = format!("--run=ln -s /data /tmp/link; echo > a; {run}");
         crash_test(
             &Project::new(""),
-            &[&run, "--check=true", "--faults=process-kill"],
+            &[SETUP, &run, "--check", CHECK, "--faults=process-kill"],
         )
         .expect(code, &[text]);
     }
@@ -109,10 +120,10 @@ fn an_untraced_change_that_only_recovery_makes_is_inconclusive() {
         ),
         ("mv a /tmp/a; echo > a", PASSED, "0 findings"),
     ] {
-        let check = format!("--check=echo; test -s a || {{ {repair}; }}");
+        let check = format!("--check={CHECK} || exit; test -s a || {{ {repair}; }}");
         crash_test(
             &Project::new(""),
-            &["--run=echo > a", &check, "--faults=process-kill"],
+            &[SETUP, "--run=echo > a", &check, "--faults=process-kill"],
         )
         .expect(code, &[text]);
     }
@@ -152,7 +163,8 @@ fn data_that_is_named_like_a_script_of_the_host_is_inconclusive() {
         let options = [
             "--run",
             run,
-            "--check=grep . dump.sql",
+            SETUP,
+            "--check=grep . dump.sql && grep 0 kept",
             "--faults=process-kill",
         ];
         crash_test(&project, &options).expect(code, &[text]);
@@ -176,9 +188,16 @@ fn a_short_lived_file_that_is_named_like_a_program_of_the_host_is_inconclusive()
             taken,
         ),
         ("./stage st age 755", "true", INCONCLUSIVE, taken),
-        ("./stage st age 644", "true", PASSED, "0 findings"),
+        ("./stage st age 644", CHECK, PASSED, "0 findings"),
     ] {
-        let options = ["--run", run, "--check", check, "--faults=process-kill"];
+        let options = [
+            SETUP,
+            "--run",
+            run,
+            "--check",
+            check,
+            "--faults=process-kill",
+        ];
         crash_test(&project, &options).expect(code, &[text]);
     }
 }

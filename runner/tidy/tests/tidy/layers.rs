@@ -149,13 +149,14 @@ pub const MODULES: &[(&str, &str)] = &[
     ),
     (
         "runner/src",
-        "starter crash_test filter recording export debug dashboard doctor campaign boot cli",
+        "starter input_dir crash_test filter recording export debug dashboard doctor campaign boot cli",
     ),
     (
         "runner/src/campaign",
         "error search_event files check event context host inputs output sandbox monitor scenario exercise \
          findings_store load known remote recompile report images run_options bundler edited_scenario verify \
-         shard shard_set recording site whatif sweep canaries crash_evidence sweep_start finding known_retry \
+         shard shard_set recording site whatif settings_reach sweep side_runs variations canaries \
+         crash_evidence sweep_start command finding fix_check start_point known_retry \
          control debugger coverage minimize search run snapshot current merge earlier_kernel resume",
     ),
 ];

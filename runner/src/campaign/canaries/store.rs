@@ -1,0 +1,56 @@
+//! The canaries of a crash test, whose driver harms the store's files between the load and the check.
+
+use chaosrun_protocol::store::StoreCanary;
+
+use super::{CanaryResult, SideRunner};
+use crate::plan::model::DecisionSpec;
+use crate::plan::property::PropertyCheck;
+
+const COMPARE: &str = "have the check compare the files with what the program has printed";
+const READ_FILES: &str = "have the check read the files, and fail if they are wrong";
+
+fn try_one(runner: &SideRunner<'_>, canary: StoreCanary) -> CanaryResult {
+    let (name, harm, advice) = match canary {
+        StoreCanary::Rollback => ("the files lose all changes", "lost data", COMPARE),
+        StoreCanary::Damage => ("the files are overwritten", "damage", READ_FILES),
+        StoreCanary::Removal => ("the files are removed", "missing files", READ_FILES),
+        StoreCanary::Truncation => ("the files are emptied", "empty files", READ_FILES),
+    };
+    let mut plan = runner.base.clone();
+    for property in &plan.properties {
+        if let PropertyCheck::Store { node, .. } = &property.check {
+            let stream = format!("{node}/sdk/{}", StoreCanary::STREAM);
+            plan.run.decisions.push(DecisionSpec {
+                stream,
+                number: 0,
+                value: canary.number(),
+            });
+        }
+    }
+    plan.run.stop_on_failure = true;
+    // The same run has passed without the canary, so any failure is due to it.
+    let catchers = runner.verdicts(&plan).map(|results| {
+        results
+            .into_iter()
+            .filter(|result| result.is_violated())
+            .map(|result| result.name)
+            .collect()
+    });
+    CanaryResult {
+        name: name.to_owned(),
+        harm: harm.to_owned(),
+        advice,
+        catchers,
+    }
+}
+
+/// Runs the canaries. Unless it `wants_all`, it stops at the first that is caught.
+pub(super) fn try_in_turn(runner: &SideRunner<'_>, wants_all: bool) -> Vec<CanaryResult> {
+    let mut results = Vec::<CanaryResult>::new();
+    for canary in StoreCanary::ALL {
+        if wants_all || !results.iter().any(CanaryResult::is_caught) {
+            results.push(try_one(runner, canary));
+        }
+    }
+    results
+}

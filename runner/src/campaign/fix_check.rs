@@ -1,0 +1,200 @@
+//! The part of `check-fix` that follows a passing run of the recorded faults: it tries their variations on
+//! the recorded and the current programs.
+
+use super::error::{CampaignError, Classify, ErrorClass};
+use super::exercise::undecided;
+use super::images::ScenarioImages;
+use super::recompile::compile_derived;
+use super::sweep::{Sweep, mark_interrupted};
+use super::variations::{RegressionTest, TestedBuild, VariationRates, with_faults_of};
+use crate::explore::reproducer::Reproducer;
+use crate::outcome::RunEvent;
+use crate::outcome::model::{PropertyKind, PropertyResult, RunReport, Verdict};
+use crate::outcome::text::short_line;
+use crate::plan::Plan;
+use crate::recording::Recording;
+
+const DIRECTORY: &str = "variations";
+const PROPERTY: &str = "the fix holds in variations";
+const SEARCH_AGAIN: &str = "repeat the command that found the failure";
+
+/// A recorded failure, whose fix is to be checked.
+pub(super) struct FixCheck<'a> {
+    pub recording: &'a Recording,
+    /// The recorded programs, or why they are lost.
+    pub images: Result<ScenarioImages, String>,
+    /// Whether the current scenario has the recorded faults itself, with the triggers that they were written
+    /// with.
+    pub has_own_faults: bool,
+}
+
+impl FixCheck<'_> {
+    /// Adds the verdict on the fix to the report of the recorded faults, or the report of a variation that
+    /// fails.
+    pub fn judge(
+        &self,
+        sweep: &Sweep<'_>,
+        reports: &mut Vec<RunReport>,
+    ) -> Result<(), CampaignError> {
+        let Some(report) = reports
+            .first_mut()
+            .filter(|report| report.verdict == Verdict::Pass)
+        else {
+            return Ok(());
+        };
+        let now = |name: &str| report.properties.iter().find(|it| it.name == name);
+        // A single run proves that these are satisfied.
+        let is_proven = |name: &str| {
+            now(name).is_some_and(|it| {
+                matches!(it.kind, PropertyKind::Sometimes | PropertyKind::Reachable)
+            })
+        };
+        let failed = Vec::from_iter(self.recording.failed().filter(|name| !is_proven(name)));
+        let plan = &self.recording.plan;
+        // Without `assertions`, those of the SDK are listed only if they fail.
+        let is_listed =
+            |name: &str| plan.has_checks() || plan.properties.iter().any(|it| it.name == name);
+        let result = match (
+            failed
+                .iter()
+                .find(|name| is_listed(name) && now(name).is_none()),
+            failed.first(),
+        ) {
+            (Some(name), _) => undecided(
+                PROPERTY,
+                format!(
+                    "`{}` failed before, and is not checked now",
+                    short_line(name)
+                ),
+            ),
+            (None, None) => {
+                let note = "no variations were tried, because the recording has no failure to vary";
+                report.notes.push(note.to_owned());
+                return Ok(());
+            }
+            (None, Some(property)) => match self.try_variations(sweep, property)? {
+                (result, None) => result,
+                (result, Some(mut failing)) => {
+                    failing.notes.push(result.reason);
+                    reports.push(failing);
+                    return Ok(());
+                }
+            },
+        };
+        report
+            .notes
+            .extend((result.verdict == Verdict::Pass).then(|| result.reason.clone()));
+        report.properties.push(result);
+        *report = report.clone().finish();
+        if sweep.campaign.is_cancelled() {
+            mark_interrupted(report, "some variations");
+        }
+        Ok(())
+    }
+
+    fn regression_test<'p>(&self, plan: &'p Plan, property: &str) -> RegressionTest<'p> {
+        let run = &plan.run;
+        let mut reproducer =
+            Reproducer::drawn(plan, self.recording.tape.seed(), &run.forks, &run.redraws);
+        let is_aimed = run
+            .forks
+            .iter()
+            .all(|fork| fork.probe.is_none() && fork.sequences != Some(true));
+        if !(self.has_own_faults
+            && is_aimed
+            && plan.faults.random.is_empty()
+            && plan.faults.variations.is_none())
+        {
+            let lines = self.recording.events.iter();
+            let events: Vec<RunEvent> = lines
+                .filter_map(|line| serde_json::from_str(line).ok())
+                .collect();
+            reproducer = with_faults_of(reproducer, plan, &events);
+        }
+        RegressionTest::new(plan, property, reproducer)
+    }
+
+    /// Returns the verdict, and the report of the variation that fails, if one does.
+    fn try_variations(
+        &self,
+        sweep: &Sweep<'_>,
+        property: &str,
+    ) -> Result<(PropertyResult, Option<RunReport>), CampaignError> {
+        let unproven =
+            |why: &str| Ok((undecided(PROPERTY, format!("{why}; {SEARCH_AGAIN}")), None));
+        let old_images = match &self.images {
+            Ok(images) => images,
+            Err(why) => return unproven(&format!("the recorded programs cannot be run: {why}")),
+        };
+        let dir = sweep
+            .out_dir
+            .subdirectory(DIRECTORY)
+            .classify(ErrorClass::Host)?;
+        let test = self.regression_test(sweep.selected.plan(), property);
+        let (name, header) = (
+            format!("{}-variations", test.plan.name),
+            "Each seed varies the recorded faults.",
+        );
+        let text = |count| test.text(&name, header, (&sweep.selected.file, dir.path()), count);
+        let Some(new) = compile_derived(sweep.selected, dir.path(), &text(0)) else {
+            return unproven("the recorded faults do not fit the current scenario");
+        };
+        let mut old = self.recording.plan.clone();
+        (old.faults, old.run) = (new.plan.faults.clone(), new.plan.run.clone());
+        old.node_sets.extend(new.plan.node_sets.clone());
+        let old = TestedBuild {
+            plan: &old,
+            images: old_images,
+        };
+        let new = TestedBuild {
+            plan: &new.plan,
+            images: sweep.images,
+        };
+        let calibrate = || sweep.calibrate(&test.variations, old, Some(new));
+        let rates = sweep.campaign.waiting_for(
+            "trying variations on the recorded and the current programs",
+            calibrate,
+        );
+        let failing = rates
+            .failing_seed
+            .map(|seed| sweep.run_derived(&dir, (&text(rates.tried), seed), false));
+        Ok((verdict(property, &rates), failing.transpose()?))
+    }
+}
+
+fn verdict(property: &str, rates: &VariationRates) -> PropertyResult {
+    let VariationRates {
+        tried, passed_now, ..
+    } = *rates;
+    let property = short_line(property);
+    let both = format!(
+        "`{property}` {} before, and in 0 of {tried} now",
+        rates.before()
+    );
+    if rates.failing_seed.is_some() {
+        undecided(
+            PROPERTY,
+            format!(
+                "the recorded faults no longer cause a failure, but variation {tried} of them does"
+            ),
+        )
+    } else if !rates.is_calibrated() {
+        undecided(
+            PROPERTY,
+            format!("{both}, which is too rare to show a fix; {SEARCH_AGAIN}"),
+        )
+    } else if 2 * passed_now < rates.failed_before {
+        undecided(
+            PROPERTY,
+            format!(
+                "{both}, but only {passed_now} of those that failed still inject their faults; \
+                 {SEARCH_AGAIN}"
+            ),
+        )
+    } else {
+        PropertyResult {
+            verdict: Verdict::Pass,
+            ..undecided(PROPERTY, both)
+        }
+    }
+}

@@ -1,0 +1,213 @@
+//! Tests a fix with variations of a failure's faults. The same variations run on the programs that failed,
+//! which shows whether they can find the bug at all.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use super::exercise::has_struck;
+use super::sweep::Sweep;
+use crate::artifact::node_image::NodeImage;
+use crate::explore::reproducer::{Reproducer, ScheduledFault, regression_text};
+use crate::outcome::model::Verdict;
+use crate::outcome::time::counted;
+use crate::outcome::{RunEvent, RunEventKind};
+use crate::plan::Plan;
+use crate::plan::fault::FaultVariations;
+use crate::run::RunOutcome;
+
+/// Calibration gives up once fewer than one in this many variations have shown the bug.
+const RAREST_ODDS: u64 = 60;
+/// The most time that a test gains before its quiet period, so that its faults can move and last longer.
+const ROOM_NS: u64 = 3_000_000_000;
+
+/// The scenario of a regression test, apart from its names and paths.
+pub(super) struct RegressionTest<'a> {
+    pub plan: &'a Plan,
+    pub reproducer: Reproducer,
+    pub variations: FaultVariations,
+}
+
+impl<'a> RegressionTest<'a> {
+    pub fn new(plan: &'a Plan, property: &str, mut reproducer: Reproducer) -> Self {
+        if reproducer
+            .faults
+            .as_ref()
+            .map_or(!plan.faults.schedule.is_empty(), |faults| {
+                !faults.is_empty()
+            })
+        {
+            reproducer.duration_ns += reproducer.duration_ns.min(ROOM_NS);
+        }
+        Self {
+            plan,
+            variations: FaultVariations::new(property, reproducer.seed),
+            reproducer,
+        }
+    }
+
+    /// The scenario with `count` variations, as a file in `dir` that includes `original`.
+    pub fn text(&self, name: &str, header: &str, paths: (&Path, &Path), count: u64) -> String {
+        regression_text(
+            name,
+            header,
+            self.plan,
+            paths,
+            &self.reproducer,
+            Some((&self.variations, count)),
+        )
+    }
+}
+
+/// When a phase of a run began, in nanoseconds since power-on.
+pub(super) fn phase_start(events: &[RunEvent], name: &str) -> Option<u64> {
+    events.iter().find_map(|event| match &event.kind {
+        RunEventKind::Phase { phase } if phase == name => Some(event.vtime_ns),
+        _ => None,
+    })
+}
+
+/// Replaces the random faults of a reproducer of `plan` with those that the `events` of its run show.
+pub(super) fn with_faults_of(
+    reproducer: Reproducer,
+    plan: &Plan,
+    events: &[RunEvent],
+) -> Reproducer {
+    let ready_ns = phase_start(events, "ready").unwrap_or(0);
+    let quiet_ns = phase_start(events, "quiet").map_or(u64::MAX, |ns| ns.saturating_sub(ready_ns));
+    let early_ns = plan.faults.quiet_from_ns.saturating_sub(quiet_ns);
+    reproducer.with_explicit_faults(ScheduledFault::from_events(events, ready_ns), early_ns)
+}
+
+/// A regression test's plan with one build of the programs.
+#[derive(Clone, Copy)]
+pub(super) struct TestedBuild<'a> {
+    pub plan: &'a Plan,
+    pub images: &'a [NodeImage],
+}
+
+#[derive(Default)]
+struct VariationResult {
+    /// Whether the property of the regression test has failed.
+    shows_bug: bool,
+    /// Whether that property has passed.
+    has_passed: bool,
+    /// Whether any property has failed.
+    has_failed: bool,
+    /// The names of the triggers that have fired.
+    fired: BTreeSet<String>,
+    /// How many triggers have injected a fault with an effect.
+    struck: usize,
+}
+
+impl VariationResult {
+    /// Whether this run has passed, under faults that are as severe as those of the run `before` the fix.
+    fn repeats(&self, before: &Self) -> bool {
+        self.has_passed
+            && self.fired.is_superset(&before.fired)
+            && 4 * self.struck >= 3 * before.struck
+    }
+}
+
+/// How the variations fared.
+#[derive(Debug, Default)]
+pub(super) struct VariationRates {
+    pub tried: u64,
+    /// Those that showed the bug in the old programs.
+    pub failed_before: u64,
+    /// Those of them that passed with the new programs, although their faults still struck.
+    pub passed_now: u64,
+    /// The seed of the one that fails with the new programs. None is tried after it.
+    pub failing_seed: Option<u64>,
+}
+
+impl VariationRates {
+    pub const fn is_calibrated(&self) -> bool {
+        self.failed_before >= FaultVariations::NEEDED_FAILURES
+    }
+
+    /// The fewest further variations after which calibration can end.
+    fn still_needed(&self) -> u64 {
+        let until_given_up = (RAREST_ODDS * (self.failed_before + 1)).saturating_sub(self.tried);
+        FaultVariations::NEEDED_FAILURES
+            .saturating_sub(self.failed_before)
+            .min(until_given_up)
+    }
+
+    /// The old programs' rate, as in `failed in 10 of 24 variations`.
+    pub fn before(&self) -> String {
+        format!(
+            "failed in {} of {}",
+            self.failed_before,
+            counted(self.tried, "variation", "variations")
+        )
+    }
+}
+
+impl Sweep<'_> {
+    fn run_variations(
+        &self,
+        build: TestedBuild<'_>,
+        property: &str,
+        seeds: &[u64],
+    ) -> Vec<VariationResult> {
+        let judge = |outcome: RunOutcome| {
+            let own = outcome
+                .judgements
+                .iter()
+                .find(|result| result.name == property);
+            let account = match outcome.events.last().map(|event| &event.kind) {
+                Some(RunEventKind::Exercised { account }) => account,
+                _ => &Default::default(),
+            };
+            VariationResult {
+                shows_bug: own.is_some_and(|result| result.is_violated()),
+                has_failed: outcome.judgements.iter().any(|result| result.is_violated()),
+                has_passed: own.is_some_and(|result| result.verdict == Verdict::Pass),
+                fired: account.fired.keys().cloned().collect(),
+                struck: build
+                    .plan
+                    .faults
+                    .schedule
+                    .iter()
+                    .filter(|trigger| has_struck(trigger, account))
+                    .count(),
+            }
+        };
+        let runs = Vec::from_iter(seeds.iter().map(|seed| (build.plan, *seed)));
+        self.run_aside(build.images, &runs, judge)
+            .into_iter()
+            .map(Result::unwrap_or_default)
+            .collect()
+    }
+
+    /// Tries variations until enough have failed with the `old` programs, or one fails with the `new` ones.
+    /// The result does not depend on the number of threads.
+    pub fn calibrate(
+        &self,
+        test: &FaultVariations,
+        old: TestedBuild<'_>,
+        new: Option<TestedBuild<'_>>,
+    ) -> VariationRates {
+        let mut rates = VariationRates::default();
+        while rates.still_needed() > 0 && !self.campaign.is_cancelled() {
+            // No more than are certain to be needed, because a further one could fail.
+            let numbers =
+                (1..=rates.still_needed().min(self.jobs as u64)).map(|number| rates.tried + number);
+            let seeds = Vec::from_iter(numbers.map(|number| test.seed.saturating_add(number)));
+            let now = new.map(|new| self.run_variations(new, &test.property, &seeds));
+            if let Some(index) = now.iter().flatten().position(|result| result.has_failed) {
+                (rates.tried, rates.failing_seed) =
+                    (rates.tried + index as u64 + 1, Some(seeds[index]));
+                break;
+            }
+            let before = self.run_variations(old, &test.property, &seeds);
+            for (index, before) in before.into_iter().enumerate() {
+                let is_repeated = now.as_ref().is_some_and(|all| all[index].repeats(&before));
+                rates.tried += 1;
+                rates.failed_before += u64::from(before.shows_bug);
+                rates.passed_now += u64::from(before.shows_bug && is_repeated);
+            }
+        }
+        rates
+    }
+}

@@ -1,0 +1,91 @@
+//! `check-fix` and the tests of `minimize --keep`: a change that only dodges the recorded faults is no fix.
+
+use std::fs;
+
+use super::comparing::invoke;
+use super::harness::{INCONCLUSIVE, PASSED, PROPERTY_FAILED, Project};
+use super::unproven::server;
+
+fn edit(project: &Project, from: &str, to: &str) {
+    let text = fs::read_to_string(project.path("test.kdl")).unwrap();
+    assert!(text.contains(from), "{text}");
+    fs::write(project.path("test.kdl"), text.replace(from, to)).unwrap();
+}
+
+/// Three replicas. The leader reports a lost write if it is paused.
+fn replicas() -> Project {
+    let script = "chaosrun-guest ready; while last=$(date +%s) && sleep 0.2; do \
+                  [ $(hostname) = n$LEADER ] && [ $(($(date +%s) - last)) -gt 1 ] && echo lost; :; done";
+    Project::new(&format!(
+        r#"scenario test schema=1 {{
+            kernel tiny
+            guest db {{ packages busybox; command sh "-c" "echo up; {script}"; env LEADER="2" }}
+            node n replicas=3 {{ guest db; memory "64MiB" }}
+            faults {{ at "500ms" {{ pause n2 for="3s" }} }}
+            properties {{ never console=lost name=writes on="n1,n2,n3" }}
+            run duration="4s"
+        }}"#
+    ))
+}
+
+#[test]
+#[ignore = "merge: needs the tiny kernel"]
+fn another_leader_is_no_fix() {
+    let project = replicas();
+    project.run(&[]).exits(PROPERTY_FAILED);
+    invoke(&project, "minimize out --keep kept.kdl")
+        .exits(PROPERTY_FAILED)
+        .prints("failed in 10 of");
+    let (check, kept) = ("check-fix out", "kept.kdl --fail-fast --out kept");
+
+    edit(&project, r#"LEADER="2""#, r#"LEADER="3""#);
+    invoke(&project, check)
+        .exits(PROPERTY_FAILED)
+        .prints("no longer cause a failure, but variation");
+    invoke(&project, kept).exits(PROPERTY_FAILED);
+
+    edit(&project, "echo lost", "echo kept");
+    invoke(&project, check)
+        .exits(PASSED)
+        .prints("variations before, and in 0 of");
+    invoke(&project, kept).exits(PASSED);
+
+    edit(
+        &project,
+        r#"never console=lost name=writes on="n1,n2,n3""#,
+        "",
+    );
+    invoke(&project, check)
+        .exits(INCONCLUSIVE)
+        .prints("is not checked now");
+    invoke(&project, kept)
+        .exits(INCONCLUSIVE)
+        .prints("exercised: variations");
+}
+
+#[test]
+#[ignore = "merge: needs the tiny kernel"]
+fn a_skipped_test_is_not_fixed() {
+    let project =
+        server(r#"check "echo 1..2; echo ok 1 a; echo 'not ok 2 b'" in=db; run duration="100ms""#);
+    project.run(&[]).exits(PROPERTY_FAILED);
+    edit(&project, "not ok 2 b", "ok 2 b # SKIP");
+    invoke(&project, "check-fix out")
+        .exits(INCONCLUSIVE)
+        .prints("`b` failed before");
+    edit(&project, " # SKIP", "");
+    invoke(&project, "check-fix out")
+        .exits(PASSED)
+        .prints("10 of 10 variations");
+}
+
+#[test]
+#[ignore = "merge: needs the tiny kernel"]
+fn variations_that_never_showed_the_bug_prove_nothing() {
+    let more = r#"faults { variations no-panic seed=1 failures=3 }; run duration="100ms""#;
+    server(more)
+        .run(&[])
+        .exits(INCONCLUSIVE)
+        .prints("rarely showed the bug");
+    server(&more.replace("=3", "=10")).run(&[]).exits(PASSED);
+}
