@@ -56,6 +56,15 @@ impl CanaryResult {
         self.catchers.as_ref().is_ok_and(Vec::is_empty)
     }
 
+    /// Whether only properties with a suppressed finding have caught it.
+    fn may_be_suppressed(&self, sweep: &Sweep<'_>) -> bool {
+        let has_suppression = |name: &String| {
+            let mut stored = sweep.known.iter().flat_map(|known| known.earlier.values());
+            stored.any(|finding| finding.property == *name && finding.suppressed.is_some())
+        };
+        self.is_caught() && self.catchers.iter().flatten().all(has_suppression)
+    }
+
     fn gap(&self) -> Option<PropertyResult> {
         let reason = match &self.catchers {
             Ok(names) if names.is_empty() => format!(
@@ -207,6 +216,10 @@ pub(super) fn run(
             .extend(results.iter().filter_map(CanaryResult::gap));
     }
     report.exercised.notices = coverage_in_words(&results);
+    if results.iter().any(|result| result.may_be_suppressed(sweep)) {
+        let note = "what the test would notice is hidden if it looks like a suppressed finding";
+        report.notes.push(note.to_owned());
+    }
     let decided = results
         .into_iter()
         .filter_map(|result| Some((result.name, result.catchers.ok()?)));

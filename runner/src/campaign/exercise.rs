@@ -278,11 +278,13 @@ impl<'a> ExerciseAudit<'a> {
             .iter()
             .flat_map(|generator| &generator.kinds);
         if counts.effective == 0 && kinds.any(|kind| kind.family() == Family::Action) {
-            let weight = if counts.injected < FEW_OPERATIONS {
-                ShortfallWeight::Remark
-            } else {
-                ShortfallWeight::Gap
-            };
+            // Only a fault during an action excuses its failure.
+            let weight =
+                if counts.injected < FEW_OPERATIONS && counts.injected <= counts.interrupted {
+                    ShortfallWeight::Remark
+                } else {
+                    ShortfallWeight::Gap
+                };
             let attempts = counted(counts.injected, "attempt", "attempts");
             let text = match counts.injected {
                 0 => format!("the action `{name}` was never started"),
@@ -448,6 +450,31 @@ pub(super) fn add_run_notes(plan: &Plan, origins: &PlanOrigins, report: &mut Run
             .filter_map(|workload| isolation_note(plan, workload, report)),
     );
     report.notes.extend(notes);
+}
+
+/// The gaps in what the clients of one run have done, whatever its faults were.
+pub(super) fn client_gaps(
+    scenario: &SelectedScenario,
+    account: &ExerciseAccount,
+) -> Vec<PropertyResult> {
+    let (plan, origins) = (scenario.plan(), &scenario.compiled.origins);
+    let mut audit = ExerciseAudit {
+        plan,
+        origins,
+        account,
+        found: Vec::new(),
+    };
+    plan.workloads()
+        .for_each(|workload| audit.workload(workload));
+    audit.histories();
+    let is_gap =
+        |it: &&Shortfall<'_>| it.weight.is_decisive() && !plan.optional.contains(&it.block);
+    audit
+        .found
+        .iter()
+        .filter(is_gap)
+        .map(Shortfall::property)
+        .collect()
 }
 
 /// Whether a trigger has injected a fault with an effect.

@@ -1,14 +1,17 @@
 //! The part of `check-fix` that follows a passing run of the recorded faults: it tries their variations on
 //! the recorded and the current programs.
 
+use std::collections::BTreeMap;
+
 use super::error::{CampaignError, Classify, ErrorClass};
-use super::exercise::undecided;
+use super::exercise::{client_gaps, undecided};
 use super::images::ScenarioImages;
 use super::recompile::compile_derived;
 use super::sweep::{Sweep, mark_interrupted};
 use super::variations::{RegressionTest, TestedBuild, VariationRates, with_faults_of};
 use crate::explore::reproducer::Reproducer;
 use crate::outcome::RunEvent;
+use crate::outcome::RunEventKind;
 use crate::outcome::model::{PropertyKind, PropertyResult, RunReport, Verdict};
 use crate::outcome::text::short_line;
 use crate::plan::Plan;
@@ -16,6 +19,8 @@ use crate::recording::Recording;
 
 const DIRECTORY: &str = "variations";
 const PROPERTY: &str = "the fix holds in variations";
+/// An operation that succeeded this often in the recorded run must still succeed.
+const USUAL_SUCCESSES: u64 = 10;
 const SEARCH_AGAIN: &str = "repeat the command that found the failure";
 
 /// A recorded failure, whose fix is to be checked.
@@ -36,12 +41,13 @@ impl FixCheck<'_> {
         sweep: &Sweep<'_>,
         reports: &mut Vec<RunReport>,
     ) -> Result<(), CampaignError> {
-        let Some(report) = reports
-            .first_mut()
-            .filter(|report| report.verdict == Verdict::Pass)
-        else {
+        let Some(report) = reports.first_mut() else {
             return Ok(());
         };
+        self.require_operations(sweep, report);
+        if report.verdict != Verdict::Pass {
+            return Ok(());
+        }
         let now = |name: &str| report.properties.iter().find(|it| it.name == name);
         // A single run proves that these are satisfied.
         let is_proven = |name: &str| {
@@ -90,6 +96,51 @@ impl FixCheck<'_> {
             mark_interrupted(report, "some variations");
         }
         Ok(())
+    }
+
+    /// Keeps a report from passing if the change has stopped the clients from doing what the failure may need.
+    pub fn require_operations(&self, sweep: &Sweep<'_>, report: &mut RunReport) {
+        if report.verdict != Verdict::Pass {
+            return;
+        }
+        let last = self
+            .recording
+            .events
+            .last()
+            .and_then(|line| serde_json::from_str::<RunEvent>(line).ok());
+        let before = match last.map(|event| event.kind) {
+            Some(RunEventKind::Exercised { account }) => account.operations,
+            _ => BTreeMap::new(),
+        };
+        // A crash test repeats all of its operations. In other runs, a rare one can be missing by chance.
+        let least = if self.recording.plan.ends_with_workload() {
+            1
+        } else {
+            USUAL_SUCCESSES
+        };
+        let mut gaps = client_gaps(sweep.selected, &report.exercised);
+        for (history, operations) in &before {
+            let now = report.exercised.operations.get(history);
+            let succeeds = |name: &String| {
+                now.and_then(|all| all.get(name))
+                    .is_some_and(|it| it.ok > 0)
+            };
+            let lost = operations
+                .iter()
+                .find(|(name, counts)| counts.ok >= least && !succeeds(name));
+            gaps.extend(lost.map(|(name, _)| {
+                let reason = format!(
+                    "`{}` succeeded before the change, and never does now",
+                    short_line(name)
+                );
+                undecided(
+                    &format!("exercised: history {}", short_line(history)),
+                    reason,
+                )
+            }));
+        }
+        report.properties.extend(gaps);
+        *report = report.clone().finish();
     }
 
     fn regression_test<'p>(&self, plan: &'p Plan, property: &str) -> RegressionTest<'p> {

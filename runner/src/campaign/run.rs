@@ -26,6 +26,8 @@ use super::settings_reach::{SettingsReach, SettingsShare};
 use super::shard_set::ShardSet;
 use super::site::JobSite;
 use super::sweep::{Sweep, SweepResult, mark_interrupted};
+use crate::explore::checkpoint::SearchCheckpoint;
+use crate::filter::ShardId;
 use crate::outcome::model::RunReport;
 use crate::plan::Plan;
 use crate::property::ReachabilityTally;
@@ -236,15 +238,14 @@ impl Campaign {
         true
     }
 
-    /// Runs one scenario, as a search if it asks for one and as a sweep otherwise.
-    fn run_scenario<'a>(
+    /// Adapts a sweep to its start. Also returns the checkpoint of a search that resumes, and the shard to run.
+    fn start_sweep<'a>(
         &self,
-        sweep: Sweep<'a>,
-        options: &RunOptions,
+        mut sweep: Sweep<'a>,
         start: StartPoint<'a>,
         place: PartPlace<'_>,
-    ) -> Result<SweepResult, CampaignError> {
-        let (mut sweep, mut resumed, index) = (sweep, None, place.index);
+    ) -> (Sweep<'a>, Option<&'a SearchCheckpoint>, Option<ShardId>) {
+        let (mut resumed, index) = (None, place.index);
         let mut shard = self.options().selection.shard(index, place.scenarios.len());
         match start {
             StartPoint::PowerOn | StartPoint::Fix(_) => {}
@@ -265,6 +266,18 @@ impl Campaign {
                 (sweep.site, shard) = (JobSite::Merge(&sets[index]), None);
             }
         }
+        (sweep, resumed, shard)
+    }
+
+    /// Runs one scenario, as a search if it asks for one and as a sweep otherwise.
+    fn run_scenario<'a>(
+        &self,
+        sweep: Sweep<'a>,
+        options: &RunOptions,
+        start: StartPoint<'a>,
+        place: PartPlace<'_>,
+    ) -> Result<SweepResult, CampaignError> {
+        let (mut sweep, resumed, shard) = self.start_sweep(sweep, start, place);
         let plan = sweep.selected.plan();
         let explore = plan
             .explore
@@ -301,17 +314,24 @@ impl Campaign {
         sweep.known = known.as_ref();
         let mut result = match explore {
             Some(explore) => {
-                super::search::run(&sweep, explore, resumed, options.discard_findings, begin)?
+                let mut result =
+                    super::search::run(&sweep, explore, resumed, options.discard_findings, begin)?;
+                if let (StartPoint::Fix(check), Some(report)) = (start, result.reports.first_mut())
+                {
+                    check.require_operations(&sweep, report);
+                }
+                result
             }
             None => begin().and_then(|()| self.run_sweep(&sweep, options, start))?,
         };
         let scope = match start {
+            // Those of shards are run by `merge`.
+            _ if sweep.is_partial => None,
             _ if options.canaries => Some(CanaryScope::All),
             StartPoint::Snapshot(_) => None,
             _ => CanaryScope::default_for(plan, is_search).filter(|_| !place.repeats_crash_test()),
         };
-        // Those of shards are run by `merge`.
-        if let Some(scope) = scope.filter(|_| !sweep.is_partial) {
+        if let Some(scope) = scope {
             super::canaries::run(&sweep, scope, start.recorded_build(), &mut result.reports);
         }
         Ok(conclude(&sweep, result))

@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use super::checkers::client;
 use super::comparing::invoke;
 use super::harness::{INCONCLUSIVE, PASSED, PROPERTY_FAILED, Project};
 use super::unproven::server;
@@ -88,4 +89,20 @@ fn variations_that_never_showed_the_bug_prove_nothing() {
         .exits(INCONCLUSIVE)
         .prints("rarely showed the bug");
     server(&more.replace("=3", "=10")).run(&[]).exits(PASSED);
+}
+
+#[test]
+#[ignore = "merge: needs the tiny kernel"]
+fn a_client_that_no_longer_writes_is_no_fix() {
+    let script = "\nchaosrun-guest ready\nfor n in $(seq 12); do for step in 'read y' 'write x 1'; do\n\
+                  chaosrun-guest history h 1 invoke $step; chaosrun-guest history h 1 ok $step\n\
+                  done; done\necho lost\nexec sleep 99\n";
+    let project = client(script, "history h model=register; never console=lost");
+    project.run(&[]).exits(PROPERTY_FAILED);
+    edit(&project, "echo lost", "echo kept");
+    invoke(&project, "check-fix out").exits(PASSED);
+    edit(&project, "write x 1", "read x");
+    invoke(&project, "check-fix out")
+        .exits(INCONCLUSIVE)
+        .prints("`write` succeeded before the change");
 }

@@ -117,3 +117,15 @@ fn suppressing_one_error_of_a_check_does_not_hide_another() {
     fails_with("error: the cache is stale").exits(PASSED);
     fails_with("error: an order is lost").exits(PROPERTY_FAILED);
 }
+
+#[test]
+#[ignore = "merge: needs the tiny kernel"]
+fn a_random_action_that_cannot_start_is_inconclusive_after_few_attempts() {
+    for (command, code) in [
+        (r#""/bin/missing""#, INCONCLUSIVE),
+        (r#"busybox "true""#, PASSED),
+    ] {
+        let more = format!(r#"action compact on=db {{ command {command} }}; run duration="6s""#);
+        server(&more).run(&[]).exits(code);
+    }
+}
