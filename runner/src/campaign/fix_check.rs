@@ -98,7 +98,8 @@ impl FixCheck<'_> {
         Ok(())
     }
 
-    /// Keeps a report from passing if the change has stopped the clients from doing what the failure may need.
+    /// Keeps a report from passing if the change has stopped the clients from doing what the failure may
+    /// need.
     pub fn require_operations(&self, sweep: &Sweep<'_>, report: &mut RunReport) {
         if report.verdict != Verdict::Pass {
             return;

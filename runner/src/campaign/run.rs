@@ -238,7 +238,8 @@ impl Campaign {
         true
     }
 
-    /// Adapts a sweep to its start. Also returns the checkpoint of a search that resumes, and the shard to run.
+    /// Adapts a sweep to its start. Also returns the checkpoint of a search that resumes, and the shard to
+    /// run.
     fn start_sweep<'a>(
         &self,
         mut sweep: Sweep<'a>,

@@ -84,8 +84,8 @@ fn services(plan: &Plan, servers: &[usize]) -> BTreeMap<String, Vec<usize>> {
     services
 }
 
-/// Whether a run had checks, but neither test cases nor a workload. Only a canary that such a check catches by
-/// itself shows that it does anything.
+/// Whether a run had checks, but neither test cases nor a workload. Only a canary that such a check catches
+/// by itself shows that it does anything.
 fn has_only_bare_checks(plan: &Plan, results: &[CheckResult]) -> bool {
     let declared = plan
         .properties
