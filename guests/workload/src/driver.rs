@@ -1,5 +1,5 @@
-//! The phases of a workload: set-up, load until writes have resumed in the quiet period, final reads
-//! and the servers' checks.
+//! The phases of a workload: set-up, load until writes have resumed in the quiet period, final reads, a
+//! write at each server that shared them, and the servers' checks.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,13 +13,15 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::actions::ActionRunner;
-use crate::client::{ClientError, ConnectPurpose, ConnectTarget, DatabaseClient};
+use crate::client::{ClientError, ClientResult, ConnectPurpose, ConnectTarget, DatabaseClient};
 use crate::config::{GeneratorKind, WorkloadConfig};
 use crate::final_reads;
 use crate::generator::{OpGenerator, WorkerMemory};
 use crate::mix::OperationMix;
+use crate::operation::Call;
 use crate::server_check::{self, ServerCheck};
 use crate::session::{ClientSession, STARTUP_ALLOWANCE};
+use crate::shared_writes::{self, SharedWrites};
 use crate::signals::{HostSignal, SignalSocket};
 
 pub const RETRY_DELAY: Duration = Duration::from_millis(200);
@@ -46,6 +48,9 @@ pub struct WorkloadProgress {
     disagreements: Cell<u64>,
     /// The servers at which nothing has succeeded.
     unreached: RefCell<BTreeSet<&'static str>>,
+    shared_writes: RefCell<SharedWrites>,
+    /// The servers that have yet to take their last write, each with its latest error.
+    awaited: RefCell<BTreeMap<usize, Option<String>>>,
     /// What currently blocks each worker.
     problems: RefCell<BTreeMap<usize, String>>,
     reported: RefCell<Value>,
@@ -62,6 +67,8 @@ impl WorkloadProgress {
             check: RefCell::default(),
             disagreements: Cell::new(0),
             unreached: RefCell::new(config.servers.iter().map(|server| &*server.node).collect()),
+            shared_writes: RefCell::default(),
+            awaited: RefCell::default(),
             problems: RefCell::default(),
             reported: RefCell::default(),
             logged: RefCell::default(),
@@ -97,6 +104,32 @@ impl WorkloadProgress {
         }
     }
 
+    /// Records the error with which a server has refused its last write, or that it has taken it.
+    pub fn set_refusal(&self, server: usize, error: Option<String>) {
+        match error {
+            Some(_) => self.awaited.borrow_mut().insert(server, error),
+            None => self.awaited.borrow_mut().remove(&server),
+        };
+        self.report();
+    }
+
+    /// Learns from an operation of the load. Its result says whether it was a write, or is `None` if it
+    /// shows nothing about the server.
+    fn observe(&self, target: &ConnectTarget, result: &ClientResult<Option<bool>>) {
+        let server = target.server_index % self.config.servers.len();
+        match result {
+            Ok(Some(true)) => self.shared_writes.borrow_mut().on_write(server),
+            Ok(_) => {}
+            Err(_) => self.shared_writes.borrow_mut().on_error(server),
+        }
+        if result
+            .as_ref()
+            .map_or_else(ClientError::is_from_replica, Option::is_some)
+        {
+            self.mark_reached(target);
+        }
+    }
+
     pub fn set_problem(&self, worker: usize, problem: Option<String>) {
         match problem {
             Some(problem) => self.problems.borrow_mut().insert(worker, problem),
@@ -113,6 +146,8 @@ impl WorkloadProgress {
             "check": *self.check.borrow(),
             "disagreements": self.disagreements.get(),
             "unreached": *self.unreached.borrow(),
+            "awaits_writes": !self.awaited.borrow().is_empty(),
+            "refusal": self.awaited.borrow().values().flatten().next(),
             "problem": self.problems.borrow().values().next(),
         });
         if self.reported.replace(status.clone()) != status {
@@ -159,8 +194,13 @@ pub async fn run<C: DatabaseClient>(
         sleep(SETTLE_TIME).await;
         let reads = generator.borrow_mut().final_reads();
         final_reads::run::<C>(config, &reads, &progress).await;
+        let sharing = progress.shared_writes.borrow().servers();
+        progress
+            .awaited
+            .replace(sharing.iter().map(|server| (*server, None)).collect());
         progress.keys_read.set(Some(generator.borrow().keys));
         progress.report();
+        shared_writes::require::<C>(config, &sharing, &generator, &progress).await;
         if config.checks_servers {
             server_check::run::<C>(config, &progress).await;
         }
@@ -258,17 +298,13 @@ async fn work<C: DatabaseClient>(
             let result = session.perform(&op).await?;
             memory.skips_read_back = false;
             memory.on_success(&op, &result);
-            Ok(op.proves_write(&result))
+            // A server that is no queue at all may also say that it has nothing.
+            let is_empty = matches!(op.call, Call::Dequeue) && result.is_null();
+            Ok((!is_empty).then(|| op.proves_write(&result)))
         };
         let result = attempt.await;
-        if result
-            .as_ref()
-            .err()
-            .is_none_or(ClientError::is_from_replica)
-        {
-            progress.mark_reached(&session.target);
-        }
-        match result {
+        progress.observe(&session.target, &result);
+        match result.map(|is_write| is_write == Some(true)) {
             Ok(true) if is_quiet => {
                 progress.writes_resumed.set(true);
                 progress.problems.take();

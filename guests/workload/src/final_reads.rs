@@ -192,7 +192,6 @@ async fn drain<C: DatabaseClient>(
         sessions.rotate_left(1);
         return Err(problem);
     }
-    progress.mark_reached(&session.target);
     // The last dequeue found the queue empty, and no enqueue has been acknowledged since.
     session.begin("drain", op).ok(&json!([]));
     Ok(())

@@ -16,6 +16,7 @@ mod mix;
 mod operation;
 mod server_check;
 mod session;
+mod shared_writes;
 mod signals;
 mod value;
 
