@@ -37,7 +37,7 @@ int main(void) {
     char *line = NULL;
     size_t capacity = 0;
     for (puts("supports put get"); !fflush(stdout) && getline(&line, &capacity, stdin) > 0; puts("")) {
-        char *id = strtok(line, " "), *operation = strtok(NULL, " "), *key = strtok(NULL, " \n");
+        char *id = strtok(line, " "), *operation = strtok(NULL, " \n"), *key = strtok(NULL, " \n");
         ssize_t length = 0;
         if (!strcmp(operation, "put")) {
             for (char *at = strtok(NULL, "\n") + 1; *at; at += 2) value[length++] = digit(at[0]) << 4 | digit(at[1]);

@@ -55,6 +55,8 @@ pub fn drive(driver: &mut StoreDriver<'_>, is_first: bool) {
 impl KeyValueDriver<'_, '_> {
     fn open(&mut self, scans: bool) -> Result<AdapterProcess, StoreProblem> {
         let (mut adapter, supported) = AdapterProcess::open(self.driver)?;
+        self.driver
+            .report("opened", json!({ "supports": supported }));
         self.load.supported = supported;
         self.verify(&mut adapter, scans)?;
         Ok(adapter)
@@ -86,7 +88,7 @@ impl KeyValueDriver<'_, '_> {
         steps: u64,
     ) -> Result<Option<AdapterProcess>, StoreProblem> {
         let mut adapter = adapter.map_or_else(|| self.open(false), Ok)?;
-        let (mut step, mut end, mut has_failed) = (0, steps, false);
+        let (mut step, mut end, mut has_failed) = (0, self.load.length(steps), false);
         while step < end {
             if !self.is_endless && !has_failed && LoadGenerator::rests_before(step, steps) {
                 std::thread::sleep(REST);

@@ -26,6 +26,15 @@ pub enum StoreRequest {
     Reopen,
 }
 
+#[derive(Clone, Copy)]
+enum ClosingStep {
+    Transaction,
+    /// Gives `Delete` a value to remove.
+    Put,
+    Maintain,
+    Delete,
+}
+
 /// The size in an adapter's declaration of its largest value.
 pub fn value_limit(word: &str) -> Option<u64> {
     word.strip_prefix("max-value=")?.parse().ok()
@@ -35,6 +44,8 @@ pub struct LoadGenerator<'a> {
     state: u64,
     directory: &'a Path,
     concurrency: u64,
+    /// The key that a short load has written first.
+    first_key: u64,
     /// The operations that the adapter has declared.
     pub supported: Vec<String>,
 }
@@ -45,6 +56,7 @@ impl<'a> LoadGenerator<'a> {
             state: seed,
             directory,
             concurrency,
+            first_key: 0,
             supported: Vec::new(),
         }
     }
@@ -125,9 +137,45 @@ impl<'a> LoadGenerator<'a> {
         steps >= LONG_LOAD && step + 10 == steps
     }
 
+    /// The steps that follow a short load of `steps`, so that chance leaves no operation untried.
+    fn closing_steps(&self, steps: u64) -> Vec<ClosingStep> {
+        use ClosingStep::{Delete, Maintain, Put, Transaction};
+        let all = [
+            ("transaction", Transaction),
+            ("delete", Put),
+            ("maintain", Maintain),
+            ("delete", Delete),
+        ];
+        let due = all
+            .into_iter()
+            .filter(|(name, _)| (1..LONG_LOAD).contains(&steps) && self.supports(name));
+        due.map(|(_, step)| step).collect()
+    }
+
+    /// The number of steps in a load of `steps`, with those that close it.
+    pub fn length(&self, steps: u64) -> u64 {
+        steps + self.closing_steps(steps).len() as u64
+    }
+
+    /// It leaves the first write in place, for the verification.
+    fn closing_request(&mut self, step: ClosingStep) -> StoreRequest {
+        let [single, pair @ ..] = [1, 2, 3].map(|distance| (self.first_key + distance) % KEYS);
+        StoreRequest::Write(match step {
+            ClosingStep::Transaction => pair.map(|key| (key, Some(self.value()))).into(),
+            ClosingStep::Put => vec![(single, Some(self.value()))],
+            ClosingStep::Maintain => return StoreRequest::Maintain,
+            ClosingStep::Delete => vec![(single, None)],
+        })
+    }
+
     /// The requests of step number `step` of `steps`. They have different keys, and are sent together.
     pub fn step(&mut self, step: u64, steps: u64) -> Vec<StoreRequest> {
         use StoreRequest::{Get, Maintain, Reopen, Scan, Write};
+        if let Some(index) = step.checked_sub(steps)
+            && let Some(&closing) = self.closing_steps(steps).get(index as usize)
+        {
+            return vec![self.closing_request(closing)];
+        }
         let (left, choice) = (
             if steps < LONG_LOAD { 0 } else { steps - step },
             self.below(100),
@@ -146,7 +194,10 @@ impl<'a> LoadGenerator<'a> {
             _ if self.supports("reopen") && [10, 5].contains(&left) => Reopen,
             _ if self.supports("maintain") && [20, 9, 6, 4, 2].contains(&left) => Maintain,
             // A short load must write.
-            _ if left == 0 && step == 0 => Write(vec![(key(self), Some(self.value()))]),
+            _ if left == 0 && step == 0 => {
+                self.first_key = key(self);
+                Write(vec![(self.first_key, Some(self.value()))])
+            }
             0..6 if self.supports("maintain") => Maintain,
             // A new store behaves differently until its first recovery.
             6..9 if self.supports("reopen") && step > steps / 2 => Reopen,
