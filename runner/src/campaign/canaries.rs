@@ -5,9 +5,12 @@
 mod cluster;
 mod store;
 
+use std::collections::BTreeSet;
+
 use super::exercise::undecided;
 use super::sweep::{Sweep, mark_interrupted};
 use super::variations::TestedBuild;
+use super::variations::account_in;
 use crate::artifact::node_image::NodeImage;
 use crate::outcome::model::{PropertyResult, RunReport, Verdict};
 use crate::plan::{ModelRule, Plan};
@@ -103,14 +106,20 @@ impl<'a> SideRunner<'a> {
         }
     }
 
-    fn try_canaries(&self, scope: CanaryScope, report: &mut RunReport) -> Vec<CanaryResult> {
+    /// Canaries spare the nodes that are known to be `clients`.
+    fn try_canaries(
+        &self,
+        scope: CanaryScope,
+        clients: &BTreeSet<String>,
+        notes: &mut Vec<String>,
+    ) -> Vec<CanaryResult> {
         let is_store = self.base.ends_with_workload() && self.base.has(ModelRule::StoreCanaries);
         self.sweep
             .campaign
             .waiting_for("running canaries", || match scope {
                 _ if is_store => store::try_in_turn(self, scope == CanaryScope::All),
-                CanaryScope::All => cluster::try_all(self, report),
-                CanaryScope::Cheapest => cluster::try_cheapest(self, report),
+                CanaryScope::All => cluster::try_all(self, clients, notes),
+                CanaryScope::Cheapest => cluster::try_cheapest(self, clients),
             })
     }
 
@@ -149,6 +158,21 @@ fn coverage_in_words(results: &[CanaryResult]) -> String {
     }
 }
 
+/// The default canary that a regression test catches, if it runs any.
+pub(super) fn first_caught(sweep: &Sweep<'_>, build: TestedBuild<'_>) -> Option<String> {
+    let scope = CanaryScope::default_for(build.plan, false)?;
+    let run = [(build.plan, build.plan.run.seed_first)];
+    let mut clients = sweep.run_aside(build.images, &run, |outcome| {
+        account_in(&outcome.events).clients
+    });
+    let results = SideRunner::new(sweep, build).try_canaries(
+        scope,
+        &clients.remove(0).ok()?,
+        &mut Vec::new(),
+    );
+    Some(results.into_iter().find(CanaryResult::is_caught)?.name)
+}
+
 /// Adds the results of the canaries to the first report, unless the scenario has already failed. After a fix,
 /// the test must still catch those that it caught with the `recorded` build.
 pub(super) fn run(
@@ -175,13 +199,23 @@ pub(super) fn run(
         plan: sweep.selected.plan(),
         images: sweep.images,
     };
-    let results = SideRunner::new(sweep, current).try_canaries(scope, report);
+    let results = SideRunner::new(sweep, current).try_canaries(
+        scope,
+        &report.exercised.clients,
+        &mut report.notes,
+    );
     let before = recorded
         .filter(|build| {
             !build.plan.ends_with_workload() || build.plan.has(ModelRule::StoreCanaries)
         })
         .filter(|_| !results.iter().all(CanaryResult::is_caught))
-        .map(|build| SideRunner::new(sweep, build).try_canaries(scope, report));
+        .map(|build| {
+            SideRunner::new(sweep, build).try_canaries(
+                scope,
+                &report.exercised.clients,
+                &mut report.notes,
+            )
+        });
     if sweep.campaign.is_cancelled() {
         return mark_interrupted(report, "some canaries");
     }
@@ -196,17 +230,27 @@ pub(super) fn run(
                 .push(format!("no canary shows that this test can fail: {why}")),
         }
     }
-    if let Some(before) = before {
-        let was_caught = |result: &&CanaryResult| {
-            before
-                .iter()
-                .any(|it| it.name == result.name && it.is_caught())
-        };
-        for mut gap in results
+    let kept = current
+        .plan
+        .faults
+        .variations
+        .as_ref()
+        .and_then(|it| it.canary.as_ref());
+    let caught = before
+        .iter()
+        .flatten()
+        .filter(|it| it.is_caught())
+        .map(|it| &it.name);
+    let caught = Vec::from_iter(caught.chain(kept));
+    let was_caught = |result: &&CanaryResult| caught.contains(&&result.name);
+    let lost = Vec::from_iter(
+        results
             .iter()
             .filter(was_caught)
-            .filter_map(CanaryResult::gap)
-        {
+            .filter_map(CanaryResult::gap),
+    );
+    if before.is_some() || !lost.is_empty() {
+        for mut gap in lost {
             gap.reason = format!("unlike before the change, {}", gap.reason);
             report.properties.push(gap);
         }

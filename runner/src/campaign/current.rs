@@ -57,10 +57,11 @@ impl Campaign {
         path: &Path,
         file: Option<&Path>,
     ) -> Result<RunResults, CampaignError> {
-        let recording = match SnapshotFile::has_magic(path) {
+        let mut recording = match SnapshotFile::has_magic(path) {
             true => snapshot::read(path)?.recording,
             false => recording::read(path)?,
         };
+        recording.folder = enclosing_project(path, &recording).unwrap_or(recording.folder);
         let missing = |file: &Path| {
             let (name, file) = (recording.plan.name.clone(), file.display().to_string());
             CampaignError::new(ErrorClass::Host, CurrentError::NoScenario { name, file })
@@ -214,6 +215,22 @@ impl Campaign {
         }
         Ok(test.write(&out.join("input"))?.0)
     }
+}
+
+/// The copy of the project that the recording at `path` is in, if it has left the recorded directory.
+fn enclosing_project(path: &Path, recording: &Recording) -> Option<PathBuf> {
+    let path = path.canonicalize().ok()?;
+    let has_files = |dir: &&Path| {
+        recording
+            .texts
+            .keys()
+            .chain([&recording.file])
+            .all(|name| dir.join(name).is_file())
+    };
+    let project = path.ancestors().find(has_files)?;
+    Path::new(&recording.file)
+        .is_relative()
+        .then(|| project.to_owned())
 }
 
 /// The path of one of a recording's scenario files. The name of an included file can lead through the

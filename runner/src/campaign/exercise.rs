@@ -7,7 +7,7 @@ use chaosrun_simulator::internal::is_search_source;
 
 use super::scenario::{SelectedScenario, location};
 use crate::explore::search::Search;
-use crate::outcome::exercise::{ExerciseAccount, FaultCounts, OperationCounts};
+use crate::outcome::exercise::{ExerciseAccount, FaultCounts};
 use crate::outcome::model::{PropertyKind, PropertyOrigin, PropertyResult, RunReport, Verdict};
 use crate::outcome::text::short_line;
 use crate::outcome::time::{counted, thousands};
@@ -278,13 +278,14 @@ impl<'a> ExerciseAudit<'a> {
             .iter()
             .flat_map(|generator| &generator.kinds);
         if counts.effective == 0 && kinds.any(|kind| kind.family() == Family::Action) {
-            // Only a fault during an action excuses its failure.
-            let weight =
-                if counts.injected < FEW_OPERATIONS && counts.injected <= counts.interrupted {
-                    ShortfallWeight::Remark
-                } else {
-                    ShortfallWeight::Gap
-                };
+            // A healthy server may refuse a few times, as while it recovers from a fault.
+            let mut kinds = self.account.faults.values().flat_map(|kinds| kinds.keys());
+            let had_faults = kinds.any(|kind| !kind.starts_with("action"));
+            let is_excused = counts.injected == 0 || had_faults && counts.unstarted == 0;
+            let weight = match counts.injected < FEW_OPERATIONS && is_excused {
+                true => ShortfallWeight::Remark,
+                false => ShortfallWeight::Gap,
+            };
             let attempts = counted(counts.injected, "attempt", "attempts");
             let text = match counts.injected {
                 0 => format!("the action `{name}` was never started"),
@@ -297,9 +298,9 @@ impl<'a> ExerciseAudit<'a> {
     fn workload(&mut self, workload: &WorkloadSpec) {
         let (account, block) = (self.account, format!("workload {}", workload.name));
         let mut problems = Vec::new();
-        for (name, &OperationCounts { invoked, ok, .. }) in
-            account.operations.get(&workload.name).into_iter().flatten()
-        {
+        for (name, counts) in account.operations.get(&workload.name).into_iter().flatten() {
+            let [invoked, ok] =
+                [counts.invoked, counts.ok].map(|count| count.saturating_sub(counts.before_writes));
             // Final reads are repeated until they succeed.
             if !["final-read", "drain"].contains(&name.as_str())
                 && invoked >= FEW_OPERATIONS
@@ -492,7 +493,13 @@ fn has_tested(plan: &Plan, account: &ExerciseAccount, verdict: Option<Verdict>) 
         .schedule
         .iter()
         .filter(|trigger| !plan.optional.contains(&trigger.name));
+    let needs_write = plan
+        .faults
+        .variations
+        .as_ref()
+        .is_some_and(|it| it.follows_writes);
     verdict == Some(Verdict::Pass)
+        && (account.faults_after_writes > 0 || !needs_write)
         && 4 * due.clone().filter(|it| has_struck(it, account)).count() >= 3 * due.count()
 }
 
@@ -511,7 +518,7 @@ fn unproven_regression(plan: &Plan, reports: &[RunReport]) -> Option<PropertyRes
          `variations` to accept that".to_owned()
     } else if 2 * tested < all {
         format!(
-            "only {tested} of {all} runs injected the faults and checked `{}`",
+            "only {tested} of {all} runs injected the faults as before, and checked `{}`",
             short_line(property)
         )
     } else {

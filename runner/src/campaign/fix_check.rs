@@ -1,17 +1,17 @@
 //! The part of `check-fix` that follows a passing run of the recorded faults: it tries their variations on
 //! the recorded and the current programs.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use super::error::{CampaignError, Classify, ErrorClass};
 use super::exercise::{client_gaps, undecided};
 use super::images::ScenarioImages;
 use super::recompile::compile_derived;
 use super::sweep::{Sweep, mark_interrupted};
-use super::variations::{RegressionTest, TestedBuild, VariationRates, with_faults_of};
+use super::variations::{RegressionTest, TestedBuild, VariationRates, account_in, with_faults_of};
 use crate::explore::reproducer::Reproducer;
 use crate::outcome::RunEvent;
-use crate::outcome::RunEventKind;
+
 use crate::outcome::model::{PropertyKind, PropertyResult, RunReport, Verdict};
 use crate::outcome::text::short_line;
 use crate::plan::Plan;
@@ -109,10 +109,7 @@ impl FixCheck<'_> {
             .events
             .last()
             .and_then(|line| serde_json::from_str::<RunEvent>(line).ok());
-        let before = match last.map(|event| event.kind) {
-            Some(RunEventKind::Exercised { account }) => account.operations,
-            _ => BTreeMap::new(),
-        };
+        let before = account_in(last.as_slice());
         // A crash test repeats all of its operations. In other runs, a rare one can be missing by chance.
         let least = if self.recording.plan.ends_with_workload() {
             1
@@ -120,7 +117,11 @@ impl FixCheck<'_> {
             USUAL_SUCCESSES
         };
         let mut gaps = client_gaps(sweep.selected, &report.exercised);
-        for (history, operations) in &before {
+        gaps.extend(dropped_support(
+            &before.adapter_supports,
+            &report.exercised.adapter_supports,
+        ));
+        for (history, operations) in &before.operations {
             let now = report.exercised.operations.get(history);
             let succeeds = |name: &String| {
                 now.and_then(|all| all.get(name))
@@ -214,6 +215,20 @@ impl FixCheck<'_> {
     }
 }
 
+/// A gap if an adapter declares less than before, so that the load leaves something out.
+fn dropped_support(before: &BTreeSet<String>, now: &BTreeSet<String>) -> Option<PropertyResult> {
+    let limit_in = |word: &String| word.strip_prefix("max-value=")?.parse::<u64>().ok();
+    let limit =
+        |words: &BTreeSet<String>| words.iter().filter_map(limit_in).min().unwrap_or(u64::MAX);
+    let dropped = match before.difference(now).find(|word| limit_in(word).is_none()) {
+        Some(word) => format!("`{}`", short_line(word)),
+        None if !before.is_empty() && limit(now) < limit(before) => "larger values".to_owned(),
+        None => return None,
+    };
+    let reason = format!("the adapter supported {dropped} before the change, and does not now");
+    Some(undecided("exercised: adapter", reason))
+}
+
 fn verdict(property: &str, rates: &VariationRates) -> PropertyResult {
     let VariationRates {
         tried, passed_now, ..
@@ -239,8 +254,8 @@ fn verdict(property: &str, rates: &VariationRates) -> PropertyResult {
         undecided(
             PROPERTY,
             format!(
-                "{both}, but only {passed_now} of those that failed still inject their faults; \
-                 {SEARCH_AGAIN}"
+                "{both}, but only {passed_now} of those that failed still inject their faults, and after a \
+                 write if they did; {SEARCH_AGAIN}"
             ),
         )
     } else {

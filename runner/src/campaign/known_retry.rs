@@ -16,7 +16,7 @@ use crate::filter::FilterSubject;
 use crate::outcome::Verdict;
 use crate::outcome::cause::FailureCause;
 use crate::outcome::model::{ErrorCause, RunReport, ToolError};
-use crate::outcome::signature::template;
+use crate::outcome::signature::{DAMAGED_DATA, template};
 use crate::outcome::text::short_line;
 
 /// Whether the failure of a finding's reproducer is that finding, although it has another `stored` symptom.
@@ -26,6 +26,8 @@ fn has_new_symptom(stored: &str, has_same_summary: bool, cause: &FailureCause) -
     match cause {
         // eecdd3a2 had no symptom for some failures.
         _ if stored.is_empty() => true,
+        // Nor did it quote the server's check.
+        FailureCause::Anomaly(name) => stored == DAMAGED_DATA && name.starts_with(stored),
         FailureCause::Panic(_) => has_moved,
         FailureCause::Test { .. } => has_moved && has_same_summary,
         _ => false,
@@ -349,6 +351,9 @@ mod tests {
         let killed = FailureCause::program("db", crate::outcome::cause::ProgramFate::Killed(11));
         assert!(!has_new_symptom("db was killed by signal 6", true, &killed));
         assert!(has_new_symptom("", false, &killed));
+        let damage = FailureCause::Anomaly("damaged data: rows are lost".to_owned());
+        assert!(has_new_symptom("damaged data", false, &damage));
+        assert!(!has_new_symptom("damaged data: rows", false, &damage));
         let location = Some(crate::outcome::FileLocation::new("t.py", 9));
         let test = FailureCause::Test {
             message: "assert 1 == 2".to_owned(),

@@ -25,6 +25,7 @@ use super::site::JobSite;
 use super::sweep::Sweep;
 use crate::outcome::model::RunReport;
 use crate::outcome::signature::FailureSignature;
+use crate::outcome::text::short_line;
 use crate::plan::PlanOrigins;
 use crate::plan::lock::{LockSubject, ScenarioLock};
 use crate::recording::{Recording, resolve_path};
@@ -267,6 +268,11 @@ fn minimize_all(
             .any(|name| name == *property)
         {
             continue;
+        }
+        if let Some(keep) = keep.filter(|_| !reports.is_empty()) {
+            sweep.campaign.note(&format!(
+                "{} does not test `{}`, which fails for another reason; keep that from its own finding",
+                keep.file.display(), short_line(property)));
         }
         let finding = FindingCandidate {
             sweep,

@@ -8,6 +8,7 @@ use super::exercise::has_struck;
 use super::sweep::Sweep;
 use crate::artifact::node_image::NodeImage;
 use crate::explore::reproducer::{Reproducer, ScheduledFault, regression_text};
+use crate::outcome::exercise::ExerciseAccount;
 use crate::outcome::model::Verdict;
 use crate::outcome::time::counted;
 use crate::outcome::{RunEvent, RunEventKind};
@@ -66,6 +67,14 @@ pub(super) fn phase_start(events: &[RunEvent], name: &str) -> Option<u64> {
     })
 }
 
+/// What a run has exercised, which the last of its events says.
+pub(super) fn account_in(events: &[RunEvent]) -> ExerciseAccount {
+    match events.last().map(|event| &event.kind) {
+        Some(RunEventKind::Exercised { account }) => ExerciseAccount::clone(account),
+        _ => ExerciseAccount::default(),
+    }
+}
+
 /// Replaces the random faults of a reproducer of `plan` with those that the `events` of its run show.
 pub(super) fn with_faults_of(
     reproducer: Reproducer,
@@ -97,12 +106,15 @@ struct VariationResult {
     fired: BTreeSet<String>,
     /// How many triggers have injected a fault with an effect.
     struck: usize,
+    /// Whether a fault began after a write or a load had succeeded.
+    follows_write: bool,
 }
 
 impl VariationResult {
     /// Whether this run has passed, under faults that are as severe as those of the run `before` the fix.
     fn repeats(&self, before: &Self) -> bool {
         self.has_passed
+            && (self.follows_write || !before.follows_write)
             && self.fired.is_superset(&before.fired)
             && 4 * self.struck >= 3 * before.struck
     }
@@ -114,6 +126,8 @@ pub(super) struct VariationRates {
     pub tried: u64,
     /// Those that showed the bug in the old programs.
     pub failed_before: u64,
+    /// Those in which, with the old programs, a fault followed a write.
+    pub after_writes: u64,
     /// Those of them that passed with the new programs, although their faults still struck.
     pub passed_now: u64,
     /// The seed of the one that fails with the new programs. None is tried after it.
@@ -155,14 +169,12 @@ impl Sweep<'_> {
                 .judgements
                 .iter()
                 .find(|result| result.name == property);
-            let account = match outcome.events.last().map(|event| &event.kind) {
-                Some(RunEventKind::Exercised { account }) => account,
-                _ => &Default::default(),
-            };
+            let account = &account_in(&outcome.events);
             VariationResult {
                 shows_bug: own.is_some_and(|result| result.is_violated()),
                 has_failed: outcome.judgements.iter().any(|result| result.is_violated()),
                 has_passed: own.is_some_and(|result| result.verdict == Verdict::Pass),
+                follows_write: account.faults_after_writes > 0,
                 fired: account.fired.keys().cloned().collect(),
                 struck: build
                     .plan
@@ -204,6 +216,7 @@ impl Sweep<'_> {
             for (index, before) in before.into_iter().enumerate() {
                 let is_repeated = now.as_ref().is_some_and(|all| all[index].repeats(&before));
                 rates.tried += 1;
+                rates.after_writes += u64::from(before.follows_write);
                 rates.failed_before += u64::from(before.shows_bug);
                 rates.passed_now += u64::from(before.shows_bug && is_repeated);
             }

@@ -23,7 +23,7 @@ fn replicas() -> Project {
             guest db {{ packages busybox; command sh "-c" "echo up; {script}"; env LEADER="2" }}
             node n replicas=3 {{ guest db; memory "64MiB" }}
             faults {{ at "500ms" {{ pause n2 for="3s" }} }}
-            properties {{ never console=lost name=writes on="n1,n2,n3" }}
+            properties {{ never console=lost name=writes }}
             run duration="4s"
         }}"#
     ))
@@ -39,6 +39,8 @@ fn another_leader_is_no_fix() {
         .prints("failed in 10 of");
     let (check, kept) = ("check-fix out", "kept.kdl --fail-fast --out kept");
 
+    let text = fs::read_to_string(project.path("kept.kdl")).unwrap();
+    assert!(!text.contains("leave-out"), "{text}");
     edit(&project, r#"LEADER="2""#, r#"LEADER="3""#);
     invoke(&project, check)
         .exits(PROPERTY_FAILED)
@@ -51,11 +53,7 @@ fn another_leader_is_no_fix() {
         .prints("variations before, and in 0 of");
     invoke(&project, kept).exits(PASSED);
 
-    edit(
-        &project,
-        r#"never console=lost name=writes on="n1,n2,n3""#,
-        "",
-    );
+    edit(&project, "never console=lost name=writes", "");
     invoke(&project, check)
         .exits(INCONCLUSIVE)
         .prints("is not checked now");
@@ -105,4 +103,87 @@ fn a_client_that_no_longer_writes_is_no_fix() {
     invoke(&project, "check-fix out")
         .exits(INCONCLUSIVE)
         .prints("`write` succeeded before the change");
+}
+
+#[test]
+#[ignore = "merge: needs the tiny kernel"]
+fn a_kept_test_must_still_catch_its_canary() {
+    let project = server(
+        r#"guest tests { packages busybox; command busybox sleep "99"; ready state=started }
+        node tests { guest tests; memory "64MiB"; network lan; role client }
+        load "busybox sleep 0.3; busybox nc -w 1 db 80 </dev/null || echo >>/tmp/errors" in=tests
+        check "busybox nc -w 1 db 80 </dev/null && test ! -e /tmp/errors" in=tests
+        properties { service-checks }; run duration="14s"
+        faults { at "1s" { kill db restart-after="2s" }; quiet "10s" }"#,
+    );
+    project.run(&[]).exits(PROPERTY_FAILED);
+    invoke(&project, "minimize out --for 1s --keep kept.kdl").exits(PROPERTY_FAILED);
+    let kept = fs::read_to_string(project.path("kept.kdl")).unwrap();
+    assert!(
+        kept.contains(r#"canary="all services stay down""#),
+        "{kept}"
+    );
+    edit(&project, "echo >>/tmp/errors", "true");
+    invoke(&project, "kept.kdl --out kept").exits(PASSED);
+    fs::write(
+        project.path("kept.kdl"),
+        kept.replace("all services stay down", "all servers lose data"),
+    )
+    .unwrap();
+    invoke(&project, "kept.kdl --out kept")
+        .exits(INCONCLUSIVE)
+        .prints("unlike before the change");
+}
+
+#[test]
+#[ignore = "merge: needs the tiny kernel"]
+fn a_client_that_starts_after_the_faults_is_no_fix() {
+    let script = "\nchaosrun-guest ready\nsleep 0.1\nfor step in 'write x 1' 'read y'; do\n\
+                  chaosrun-guest history h 1 invoke $step; chaosrun-guest history h 1 ok $step\n\
+                  done\nsleep 1; echo lost\nexec sleep 99\n";
+    let project = Project::new(&format!(
+        r##"scenario test schema=1 {{
+            kernel tiny; guest app {{ packages busybox; command sh "-c" #"{}"# }}
+            node n {{ guest app; memory "64MiB" }}; faults {{ at "500ms" {{ pause n for="10ms" }} }}
+            properties {{ history h model=register; never console=lost }}; run duration="4s"
+        }}"##,
+        script.trim().replace("do\n", "do ").replace('\n', "; ")
+    ));
+    project.run(&[]).exits(PROPERTY_FAILED);
+    edit(&project, "echo lost", "echo kept");
+    invoke(&project, "check-fix out").exits(PASSED);
+    edit(&project, "sleep 0.1", "sleep 2");
+    invoke(&project, "check-fix out")
+        .exits(INCONCLUSIVE)
+        .prints("after a write");
+
+    edit(
+        &project,
+        "faults {",
+        r#"faults { variations no-panic seed=1 failures=10 after-writes=#true;"#,
+    );
+    project
+        .run(&[])
+        .exits(INCONCLUSIVE)
+        .prints("exercised: variations");
+    edit(&project, "sleep 2", "sleep 0.1");
+    project.run(&[]).exits(PASSED);
+}
+
+#[test]
+#[ignore = "merge: needs the tiny kernel"]
+fn a_copy_of_a_project_is_checked_with_its_own_programs() {
+    let project = server(r#"check "echo 1..1; echo 'not ok 1 a'" in=db; run duration="100ms""#);
+    invoke(&project, "test.kdl --out out").exits(PROPERTY_FAILED);
+    let copy = "mkdir -p copies/a && cp -r test.kdl out copies/a";
+    let copied = std::process::Command::new("sh")
+        .args(["-c", copy])
+        .current_dir(project.path(""))
+        .status();
+    assert!(copied.unwrap().success());
+    edit(&project, "not ok", "ok");
+    let mut command = super::exploring::chaosrun(&project, &["check-fix", "a/out"]);
+    project
+        .execute(command.current_dir(project.path("copies")))
+        .exits(PROPERTY_FAILED);
 }

@@ -212,3 +212,56 @@ fn a_search_does_not_pass_if_a_service_stays_down_in_some_timeline() {
         .exits(INCONCLUSIVE)
         .prints("could not be decided");
 }
+
+/// Runs a program that has no probe for 13 s after a `fault`.
+fn without_probe(script: &str, restart: &str, fault: &str) -> RunResult {
+    let scenario = format!(
+        r##"scenario test schema=1 {{
+    kernel tiny
+    guest app restart={restart} {{ packages busybox; command sh -c #"{script}"#; ready state=started }}
+    node n1 {{ guest app; memory "64MiB"; disk data size="16MiB" filesystem=ext4 mount="/data" }}
+    ready wait-for-jobs="20s"
+    faults {{ at "1s" optional=#true {{ {fault} n1 restart-after="10ms" }}; quiet "12s" }}
+    properties {{ service-checks }}
+    run duration="14s"
+}}"##
+    );
+    run(&scenario, &[]).1
+}
+
+#[test]
+#[ignore = "merge: needs the tiny kernel"]
+fn a_server_without_a_probe_must_listen_again() {
+    for (restarted, fault, code) in [
+        ("sleep 99", "kill", PROPERTY_FAILED),
+        ("exit 0", "process-kill", PROPERTY_FAILED),
+        ("true", "kill", PASSED),
+        (
+            "{ busybox httpd -f & sleep 3; kill $!; exit 0; }",
+            "process-kill",
+            PASSED,
+        ),
+    ] {
+        let script = format!("mkdir /data/once && sync || {restarted}; exec busybox httpd -f");
+        let result = without_probe(&script, "never", fault);
+        let reason = result.exits(code).has_verdict(
+            "services-recover",
+            if code == PASSED { "pass" } else { "fail" },
+        );
+        assert_eq!(
+            reason.ends_with("does not listen again"),
+            code != PASSED,
+            "{reason}"
+        );
+    }
+}
+
+#[test]
+#[ignore = "merge: needs the tiny kernel"]
+fn faults_wait_until_a_retried_job_has_succeeded() {
+    let retried = "mkdir /data/tried && exit 1; mkdir /data/table || exit 1; sleep 5";
+    without_probe(retried, "on-failure", "process-kill").exits(PASSED);
+    without_probe("sleep 5; exit 1", "on-failure", "process-kill")
+        .exits(PROPERTY_FAILED)
+        .prints("keeps exiting");
+}

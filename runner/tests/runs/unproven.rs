@@ -121,11 +121,16 @@ fn suppressing_one_error_of_a_check_does_not_hide_another() {
 #[test]
 #[ignore = "merge: needs the tiny kernel"]
 fn a_random_action_that_cannot_start_is_inconclusive_after_few_attempts() {
-    for (command, code) in [
-        (r#""/bin/missing""#, INCONCLUSIVE),
-        (r#"busybox "true""#, PASSED),
+    let fault = r#"faults { at "100ms" { pause db for="10ms" } }"#;
+    for (command, faults, code) in [
+        (r#""/bin/missing""#, fault, INCONCLUSIVE),
+        (r#"busybox "false""#, "", INCONCLUSIVE),
+        (r#"busybox "false""#, fault, PASSED),
+        (r#"busybox "true""#, "", PASSED),
     ] {
-        let more = format!(r#"action compact on=db {{ command {command} }}; run duration="6s""#);
+        let more = format!(
+            r#"action compact on=db {{ command {command} }}; run duration="1500ms"; {faults}"#
+        );
         server(&more).run(&[]).exits(code);
     }
 }

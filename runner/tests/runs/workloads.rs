@@ -70,11 +70,13 @@ fn maintenance_passes_only_if_the_actions_and_the_servers_check_succeed() {
     run("none")
         .exits(PASSED)
         .has_verdict("consistent: log", "pass");
+    let damaged = run("damages");
     assert!(
-        run("damages")
+        damaged
             .has_verdict("consistent", "fail")
             .ends_with("reports: page 7 is bad")
     );
+    damaged.prints("`damaged data: reports page is bad`");
     run("cannot-check")
         .exits(INCONCLUSIVE)
         .has_verdict("consistent", "inconclusive");
@@ -88,6 +90,36 @@ fn a_store_that_refuses_writes_fails_with_its_error() {
     let result = project("set", "read-only", "rate=\"20/s\"", [1, 10]).run(&[]);
     let reason = result.has_verdict("writes-resume", "fail");
     assert!(reason.ends_with("the disk is read-only"), "{reason}");
+}
+
+#[test]
+fn a_server_that_shared_the_writes_must_take_them_again() {
+    let generators = "set queue unique-ids lock";
+    let result = project(
+        generators,
+        "gives-up",
+        "rate=\"60/s\" timeout=\"10s\"",
+        [6, 12],
+    )
+    .run(&[]);
+    for generator in generators.split(' ') {
+        let reason = result.has_verdict(&format!("writes-resume: {generator}"), "fail");
+        assert!(reason.ends_with("takes none: n2: gave up"), "{reason}");
+    }
+}
+
+#[test]
+fn answers_that_need_no_data_are_no_evidence() {
+    for (generator, bug, words) in [
+        ("queue", "absent", "never reached n2"),
+        ("register", "busy", "`read` succeeded in 0 of"),
+    ] {
+        let keys = "rate=\"30/s\" reads=\"70%\" timeout=\"10s\"";
+        project(generator, bug, keys, [5, 10])
+            .run(&[])
+            .exits(INCONCLUSIVE)
+            .prints(words);
+    }
 }
 
 #[test]

@@ -165,6 +165,9 @@ rules! {
         LoadsAfterRecovery,
         /// Every failed result of a check ends the run. In model 3, some are only reported.
         AllCheckResults,
+        /// With service checks, a server without a health check must listen again after a fault. Faults wait
+        /// until a job that is restarted on failure has succeeded.
+        ServicesWithoutProbes,
     }
 }
 
@@ -203,5 +206,14 @@ pub const GUEST_PROGRAM_CHANGES: &[(u32, &str)] = &[
         4,
         "A server counts as reached only if something succeeds there. The `redis` client doubts a failed \
          compare-and-set of a demoted server, and Maelstrom's client announces its history.",
+    ),
+    (
+        4,
+        "Checks get `HARNESS_VERBOSE`, and their reports may be UTF-16 or end in `.XML` or `.junit`.",
+    ),
+    (
+        4,
+        "A workload ends with a write at each server that shared them. A short load of `key-value` ends \
+         with each kind of write that its adapter supports.",
     ),
 ];

@@ -94,6 +94,8 @@ pub enum ProgramFate {
     Unhealthy,
     /// It has ended, and stayed down.
     Down(ProgramEnd),
+    /// It listened until a fault stopped it, and has not since.
+    NotListening,
 }
 
 /// How a program has ended.
@@ -125,6 +127,7 @@ impl ProgramFate {
             Self::NotStarted(None) => "has not started again".to_owned(),
             Self::NotStarted(Some(error)) => format!("has not started again: {error}"),
             Self::NotReady => "is running but not ready".to_owned(),
+            Self::NotListening => "does not listen again".to_owned(),
             Self::Unhealthy => "was ready, but now fails its health check".to_owned(),
             Self::Down(end) => format!("is down with {}", end.symptom()),
         }

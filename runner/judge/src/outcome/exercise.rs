@@ -24,6 +24,9 @@ pub struct ExerciseAccount {
     pub fired: BTreeMap<String, u64>,
     /// The faults, by their name in the plan and then by kind.
     pub faults: BTreeMap<String, BTreeMap<String, FaultCounts>>,
+    /// The faults that began after a write or a load had succeeded.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub faults_after_writes: u64,
     /// The operations, by history and then by name.
     pub operations: BTreeMap<String, BTreeMap<String, OperationCounts>>,
     /// Whether anything ever succeeded at each server, by workload and then by node.
@@ -31,6 +34,9 @@ pub struct ExerciseAccount {
     /// The histories that were checked although the scenario has no property for them.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub checked_histories: BTreeSet<String>,
+    /// What the adapter of a store has declared that it supports.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub adapter_supports: BTreeSet<String>,
     /// The nodes that recorded operations.
     pub clients: BTreeSet<String>,
     /// The complete timelines that had checks of recovery.
@@ -62,6 +68,9 @@ pub struct FaultCounts {
     /// The actions that failed while another fault was in effect.
     #[serde(skip_serializing_if = "is_zero")]
     pub interrupted: u64,
+    /// The actions whose command could not start.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub unstarted: u64,
     /// The size of the effects, by unit, such as `frames dropped`.
     pub effects: BTreeMap<String, u64>,
 }
@@ -77,6 +86,9 @@ pub struct OperationCounts {
     pub ok: u64,
     /// The operations that had no effect.
     pub failed: u64,
+    /// The reads that succeeded before any other operation had, and so could show no lost write.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub before_writes: u64,
 }
 
 const fn is_zero(count: &u64) -> bool {
@@ -114,6 +126,7 @@ impl Additive for FaultCounts {
         self.effective.add(&other.effective);
         self.skipped.add(&other.skipped);
         self.interrupted.add(&other.interrupted);
+        self.unstarted.add(&other.unstarted);
         self.effects.add(&other.effects);
     }
 }
@@ -123,6 +136,7 @@ impl Additive for OperationCounts {
         self.invoked.add(&other.invoked);
         self.ok.add(&other.ok);
         self.failed.add(&other.failed);
+        self.before_writes.add(&other.before_writes);
     }
 }
 
@@ -156,6 +170,7 @@ impl ExerciseAccount {
         self.complete.add(&other.complete);
         self.fired.add(&other.fired);
         self.faults.add(&other.faults);
+        self.faults_after_writes.add(&other.faults_after_writes);
         for (history, operations) in &other.operations {
             for (name, theirs) in operations {
                 if let Some(counts) = self.operation(history, name) {
@@ -167,6 +182,13 @@ impl ExerciseAccount {
         self.checked_histories
             .extend(other.checked_histories.iter().cloned());
         self.clients.extend(other.clients.iter().cloned());
+        self.adapter_supports.extend(
+            other
+                .adapter_supports
+                .iter()
+                .take(MAX_NAMES.saturating_sub(self.adapter_supports.len()))
+                .cloned(),
+        );
         self.canaries.extend(other.canaries.clone());
         if !other.notices.is_empty() && !self.notices.contains(&other.notices) {
             let joint = if self.notices.is_empty() { "" } else { "; " };
@@ -209,6 +231,7 @@ impl ExerciseAccount {
             invoked,
             ok,
             failed,
+            ..
         } = sum(self.operations.values().flat_map(BTreeMap::values));
         let mut parts = Vec::new();
         if faults.injected > 0 || faults.skipped > 0 {

@@ -14,6 +14,9 @@ use super::text::cut;
 pub(crate) const ALSO: &str = "also ";
 /// The symptom of all failures of a property in one run beyond those that are told apart.
 pub(crate) const OTHERS: &str = "further failures";
+/// Starts the symptom of a server's failed check of its data. In files of eecdd3a2, it is the whole symptom.
+#[doc(hidden)]
+pub const DAMAGED_DATA: &str = "damaged data";
 const MAX_TEMPLATE_BYTES: usize = 160;
 /// At one site, these faults all interrupt the same step of a program.
 const CRASHES: [&str; 4] = ["kill", "power-loss", "process-kill", "restart"];

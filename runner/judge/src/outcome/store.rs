@@ -15,6 +15,8 @@ pub(crate) enum StoreStep {
     Start {
         what: String,
     },
+    /// The adapter has opened the store. The account reads what it `supports`.
+    Opened,
     /// A write of one or more keys is about to be sent.
     Write {
         id: u64,
@@ -69,6 +71,7 @@ impl fmt::Display for StoreStep {
             Self::Acknowledged { id, .. } => write!(out, "request {id} is refused"),
             Self::Read { values } => write!(out, "read {}", list(values)),
             Self::Failed { error, .. } | Self::GaveUp { reason: error } => out.write_str(error),
+            Self::Opened => out.write_str("the store is open"),
             Self::Verified => out.write_str("the store has been checked"),
             Self::Done => out.write_str("the workload has ended"),
         }

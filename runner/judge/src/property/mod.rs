@@ -29,6 +29,7 @@ pub mod json;
 mod later;
 pub mod linearizable;
 pub mod lines;
+mod listeners;
 mod models;
 pub mod monotonic;
 pub mod never;

@@ -10,6 +10,7 @@ use super::check_result::{CheckResult, ObservationRef};
 use super::checker::{Checker, RunEnd};
 use super::observation::{Observation, ObservationKind, RunPhase};
 use crate::outcome::cause::FailureCause;
+use crate::outcome::signature::{DAMAGED_DATA, short_template};
 use crate::outcome::time::{counted, human_duration};
 use crate::outcome::{FindingKind, PropertyKind};
 
@@ -21,6 +22,11 @@ struct WorkloadStatus {
     keys_read: Option<u64>,
     /// What prevents the next step.
     problem: Option<String>,
+    /// Whether a server that shared the writes has yet to take its last one.
+    #[serde(default)]
+    awaits_writes: bool,
+    /// The error with which such a server has refused it.
+    refusal: Option<String>,
     /// How often a final read was repeated because the servers disagreed.
     #[serde(default)]
     disagreements: u64,
@@ -116,8 +122,10 @@ impl RecoveryChecker {
                 CheckResult::pass(&self.name, kind, format!("passed {checks}")).with_counts(1, 0)
             }
             Some(ServerCheck::Damaged(what)) => {
+                let symptom = format!("{DAMAGED_DATA}: {}", short_template(what));
                 CheckResult::fail(&self.name, kind, FindingKind::Invariant, what)
-                    .anomaly("damaged data")
+                    .anomaly(DAMAGED_DATA)
+                    .because(FailureCause::Anomaly(symptom))
             }
             _ => CheckResult::inconclusive(
                 &self.name,
@@ -148,6 +156,9 @@ impl RecoveryChecker {
                     return inconclusive("the run ended before the servers had checked their data");
                 }
             },
+            (RecoveryGoal::WritesResume, _) if let Some(error) = &self.status.refusal => {
+                format!("a server that took writes beside others takes none: {error}")
+            }
             (_, None) => {
                 return inconclusive(
                     "the run ended before the workload; lengthen the `quiet` period",
@@ -162,6 +173,9 @@ impl RecoveryChecker {
             (_, Some(problem)) => problem.clone(),
         };
         let cause = match self.goal {
+            RecoveryGoal::WritesResume if self.status.writes_resumed => {
+                FailureCause::Stall("one server's writes fail".to_owned())
+            }
             RecoveryGoal::WritesResume => FailureCause::Sole(FindingKind::Liveness),
             RecoveryGoal::ServersConsistent => FailureCause::Anomaly("hashes differ".to_owned()),
             _ if self.status.disagreements > 0 => {
@@ -212,9 +226,10 @@ impl Checker for RecoveryChecker {
     }
 
     fn finish(&mut self, end: &RunEnd) -> Vec<CheckResult> {
+        let awaits_writes = self.goal == RecoveryGoal::WritesResume && self.status.awaits_writes;
         vec![match &self.reached {
-            Some(reached) => self.passed(reached),
-            None => self.not_reached(end),
+            Some(reached) if !awaits_writes => self.passed(reached),
+            _ => self.not_reached(end),
         }]
     }
 }

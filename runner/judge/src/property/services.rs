@@ -1,13 +1,15 @@
 //! The `services-recover` checker: every guest with a readiness probe is ready at the end of the run,
-//! unless a fault still keeps it down. It must also still pass its probe, and must not keep exiting.
+//! unless a fault still keeps it down. It must also still pass its probe, and must not keep exiting. A
+//! server without a probe must listen again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chaosrun_language::plan::Plan;
+use chaosrun_language::plan::{ModelRule, Plan};
 use chaosrun_protocol::setup::{HEALTH_EVENT, PROBE_EVENT};
 
 use super::check_result::CheckResult;
 use super::checker::{Checker, RunEnd};
+use super::listeners::NodeListeners;
 use super::observation::{
     InitObservation, NodeChange, Observation, ObservationKind, ProcessExitStatus, RunPhase,
 };
@@ -44,12 +46,15 @@ struct UptimeRecord {
     /// The number of its failures after it had become ready, and the longest time that it ran before one.
     exits: u64,
     longest_ns: u64,
+    /// The failures of a crash loop in which it was when the scenario started.
+    early_exits: u64,
 }
 
 impl UptimeRecord {
     /// Whether the service fails repeatedly, and has not outlived its earlier processes by a clear margin.
     fn is_looping(&self, now_ns: u64) -> bool {
-        self.exits >= LOOP_EXITS
+        self.exits > 0
+            && self.exits + self.early_exits >= LOOP_EXITS
             && now_ns.saturating_sub(self.started_ns) <= self.longest_ns + self.longest_ns / 4
     }
 }
@@ -73,6 +78,9 @@ pub struct ServicesChecker {
     init_errors: BTreeMap<String, String>,
     /// How a `ready` command of each node has last failed, since a service there was last ready.
     probe_failures: BTreeMap<String, String>,
+    listeners: BTreeMap<String, NodeListeners>,
+    /// Whether init reports listeners again after each boot, and faults wait until a job has succeeded.
+    watches_containers: bool,
 }
 
 impl ServicesChecker {
@@ -109,6 +117,8 @@ impl ServicesChecker {
             starts: 0,
             init_errors: BTreeMap::new(),
             probe_failures: BTreeMap::new(),
+            listeners: BTreeMap::new(),
+            watches_containers: plan.has(ModelRule::ServicesWithoutProbes),
         }
     }
 
@@ -130,15 +140,44 @@ impl ServicesChecker {
             .or(stopped)
     }
 
+    /// Describes a port that a node may still be about to open again.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn awaited_port(&self, now_ns: u64) -> Option<String> {
+        self.listeners.iter().find_map(|(node, listeners)| {
+            let port = listeners.awaited_port(now_ns)?;
+            Some(format!("{node} does not listen on port {port} again"))
+        })
+    }
+
+    /// The nodes whose services seem to have recovered, but no longer listen.
+    fn deaf_services(&self, now_ns: u64) -> impl Iterator<Item = (&String, FailureCause)> {
+        let deaf = self
+            .listeners
+            .iter()
+            .filter(|(_, it)| self.watches_containers && it.is_deaf());
+        deaf.filter_map(move |(node, _)| {
+            let services = self.services.get(node)?;
+            let seems_well = |health: &ServiceHealth| {
+                matches!(health, ServiceHealth::Ready | ServiceHealth::Completed)
+            };
+            let is_explained = !services.values().all(seems_well)
+                || self.crash_loops(now_ns).any(|(other, _)| other == node);
+            let service = services.keys().next().filter(|_| !is_explained)?;
+            Some((
+                node,
+                FailureCause::program(service, ProgramFate::NotListening),
+            ))
+        })
+    }
+
     fn crash_loops(&self, now_ns: u64) -> impl Iterator<Item = (&String, FailureCause)> {
         let looping = self
             .uptimes
             .iter()
             .filter(move |(_, record)| record.is_looping(now_ns));
         looping.map(|((node, service), record)| {
-            let UptimeRecord {
-                exits, longest_ns, ..
-            } = *record;
+            let (exits, longest_ns) = (record.exits + record.early_exits, record.longest_ns);
             (
                 node,
                 FailureCause::program(service, ProgramFate::Looping { exits, longest_ns }),
@@ -154,12 +193,33 @@ impl ServicesChecker {
         };
         let problems = self
             .crash_loops(now_ns)
-            .chain(self.unready_services(now_ns));
+            .chain(self.unready_services(now_ns))
+            .chain(self.deaf_services(now_ns));
         problems.map(move |(node, cause)| {
+            let is_deaf = matches!(
+                cause,
+                FailureCause::Program {
+                    fate: ProgramFate::NotListening,
+                    ..
+                }
+            );
+            let result = match is_deaf && self.listeners[node].may_be_starting(now_ns) {
+                true => CheckResult::inconclusive(
+                    &self.name,
+                    KIND,
+                    format!(
+                        "{}, but starts slowly; lengthen the `quiet` period",
+                        cause.reason(node)
+                    ),
+                ),
+                false => {
+                    unrecovered(&self.name, KIND, &cause.reason(node), healed_ns).because(cause)
+                }
+            };
             let result = CheckResult {
                 moment: Some(TimelinePoint::on(node, now_ns)),
                 origin: PropertyOrigin::BuiltIn,
-                ..unrecovered(&self.name, KIND, &cause.reason(node), healed_ns).because(cause)
+                ..result
             };
             match self.probe_failures.get(node) {
                 Some(failure) => result.evidence("its health check", failure),
@@ -264,6 +324,12 @@ impl Checker for ServicesChecker {
             }
             ObservationKind::Phase(RunPhase::Ready)
             | ObservationKind::Node(NodeChange::Restarted) => {
+                if observation.node.is_none() && self.watches_containers {
+                    for record in self.uptimes.values_mut() {
+                        record.early_exits =
+                            record.exits * u64::from(record.is_looping(observation.time_ns));
+                    }
+                }
                 self.mark_healed(observation.time_ns);
                 self.init_errors
                     .remove(observation.node.unwrap_or_default());
@@ -287,6 +353,16 @@ impl Checker for ServicesChecker {
                     .remove(observation.node.unwrap_or_default());
             }
             _ => {}
+        }
+        if let Some(node) = observation.node {
+            match self.listeners.get_mut(node) {
+                Some(listeners) => listeners.observe(observation),
+                None => self
+                    .listeners
+                    .entry(node.to_owned())
+                    .or_default()
+                    .observe(observation),
+            }
         }
         let services = observation
             .node

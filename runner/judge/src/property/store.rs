@@ -78,6 +78,7 @@ impl StoreChecker {
                 self.is_disturbed =
                     !self.lasting_faults.is_empty() || time_ns < self.aftermath_end_ns
             }
+            StoreStep::Opened => {}
             StoreStep::Write { id, changes } => {
                 if !self.contents.begin_write(id, changes) {
                     let reason = "too many writes have an unknown outcome";

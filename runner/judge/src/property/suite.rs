@@ -39,6 +39,9 @@ const KIND: PropertyKind = PropertyKind::Always;
 /// The limit on a check's output, and on all its reports.
 const MAX_TEXT_BYTES: usize = 4 << 20;
 const MAX_CASES: usize = 10_000;
+/// From this exit code on, a shell says that a command could not start or was killed. No failed test
+/// explains that.
+const FIRST_SHELL_CODE: i64 = 126;
 const MAX_NAME_BYTES: usize = 300;
 const SHOWN_OUTPUT_BYTES: usize = 8_000;
 
@@ -307,9 +310,12 @@ impl CommandRecord {
                 .count() as u64
         };
         let (skipped, is_explained) = (count(CaseOutcome::Skipped), count(CaseOutcome::Failed) > 0);
-        let problem = self
-            .problem(end)
-            .filter(|_| !is_explained || end["code"].is_null());
+        let problem = self.problem(end).filter(|_| {
+            !is_explained
+                || end["code"]
+                    .as_i64()
+                    .is_none_or(|code| code >= FIRST_SHELL_CODE)
+        });
         let inconclusive = |why: &str| CheckResult::inconclusive(name, KIND, why);
         Some(
             match (

@@ -84,6 +84,12 @@ pub struct FaultVariations {
     pub seed: u64,
     /// How many of the plan's variations failed before the fix.
     pub failures: u64,
+    /// Whether the faults came after a write or a load had succeeded.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub follows_writes: bool,
+    /// The canary that the test caught before the fix.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub canary: Option<String>,
 }
 
 impl FaultVariations {
@@ -98,6 +104,8 @@ impl FaultVariations {
             property: property.to_owned(),
             seed,
             failures: 0,
+            follows_writes: false,
+            canary: None,
         }
     }
 }

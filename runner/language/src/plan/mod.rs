@@ -19,6 +19,7 @@ mod network;
 mod package_name;
 pub mod placeholder;
 pub mod property;
+mod replicas;
 mod role;
 mod settings;
 pub mod suite;

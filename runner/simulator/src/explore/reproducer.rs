@@ -264,7 +264,9 @@ pub fn regression_text(
                 NodeBuilder::new("variations")
                     .arg(&*it.property)
                     .prop("seed", it.seed)
-                    .prop("failures", it.failures),
+                    .prop("failures", it.failures)
+                    .prop("after-writes", it.follows_writes.then_some(true))
+                    .prop("canary", it.canary.as_deref()),
             ),
         ),
         None => faults,

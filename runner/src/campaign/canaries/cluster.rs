@@ -6,7 +6,7 @@ use super::{CanaryResult, SideRunner};
 
 use crate::outcome::FindingKind;
 use crate::outcome::cause::FailureCause;
-use crate::outcome::model::{PropertyKind, PropertyOrigin, RunReport, Verdict};
+use crate::outcome::model::{PropertyKind, PropertyOrigin, Verdict};
 use crate::plan::fault::{
     Canary, CanaryHarm, ConnectionFilter, FaultEffect, FaultSpec, FaultTarget, FaultTrigger,
     NodePick, OperationAction, ScheduledFaults,
@@ -296,9 +296,13 @@ impl CanaryTrial {
 }
 
 /// Runs every canary that applies.
-pub(super) fn try_all(runner: &SideRunner<'_>, report: &mut RunReport) -> Vec<CanaryResult> {
+pub(super) fn try_all(
+    runner: &SideRunner<'_>,
+    clients: &BTreeSet<String>,
+    notes: &mut Vec<String>,
+) -> Vec<CanaryResult> {
     let (base, mut results) = (&runner.base, Vec::<CanaryResult>::new());
-    for trial in CanaryTrial::all(base, &report.exercised.clients) {
+    for trial in CanaryTrial::all(base, clients) {
         let (name, mut result) = (
             &trial.name,
             trial.run(runner, base, trial.canary.clone(), true),
@@ -306,7 +310,7 @@ pub(super) fn try_all(runner: &SideRunner<'_>, report: &mut RunReport) -> Vec<Ca
         if let Some(deeper) = trial.deepened().filter(|_| result.is_missed()) {
             result = trial.run(runner, base, deeper, true);
             if result.is_caught() {
-                report.notes.push(format!(
+                notes.push(format!(
                     "the canary \"{name}\" was caught only when it undid the whole run"
                 ));
             }
@@ -317,9 +321,7 @@ pub(super) fn try_all(runner: &SideRunner<'_>, report: &mut RunReport) -> Vec<Ca
             .unwrap_or_default();
         if result.is_missed() && trial.is_checked(base, data_checks) {
             let why = "the workload checks that server's answers, and it gave no wrong one";
-            report
-                .notes
-                .push(format!("the canary \"{name}\" does not apply: {why}"));
+            notes.push(format!("the canary \"{name}\" does not apply: {why}"));
         } else {
             results.push(result);
         }
@@ -329,7 +331,10 @@ pub(super) fn try_all(runner: &SideRunner<'_>, report: &mut RunReport) -> Vec<Ca
 
 /// Runs a short canary of lost data. As long as none is caught, a full-length one follows, and then one in
 /// which all services stay down.
-pub(super) fn try_cheapest(runner: &SideRunner<'_>, report: &RunReport) -> Vec<CanaryResult> {
+pub(super) fn try_cheapest(
+    runner: &SideRunner<'_>,
+    clients: &BTreeSet<String>,
+) -> Vec<CanaryResult> {
     let mut base = runner.base.clone();
     let has_workloads = base.workloads().next().is_some();
     // Checks extend a run by the time that they need.
@@ -346,7 +351,7 @@ pub(super) fn try_cheapest(runner: &SideRunner<'_>, report: &RunReport) -> Vec<C
         .iter()
         .all(|node| node.engine != EngineSetting::Kvm);
     let lose_data = |plan: &Plan| {
-        let trials = CanaryTrial::all(plan, &report.exercised.clients);
+        let trials = CanaryTrial::all(plan, clients);
         let trial = trials
             .iter()
             .find(|trial| trial.loses_all_data() && can_roll_back)?;
@@ -366,10 +371,7 @@ pub(super) fn try_cheapest(runner: &SideRunner<'_>, report: &RunReport) -> Vec<C
         base.run.duration_ns = runner.base.run.duration_ns;
         result = lose_data(&base);
     }
-    let (mut results, mut trials) = (
-        Vec::from_iter(result),
-        CanaryTrial::all(&base, &report.exercised.clients),
-    );
+    let (mut results, mut trials) = (Vec::from_iter(result), CanaryTrial::all(&base, clients));
     trials.retain(|trial| trial.canary.harm == CanaryHarm::Outage);
     let nodes = Vec::from_iter(trials.iter().flat_map(|trial| trial.canary.nodes.clone()));
     if let Some(first) = trials

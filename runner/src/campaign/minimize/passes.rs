@@ -4,6 +4,7 @@
 //! are accepted. Candidates with the same nodes run as trials from the ready cluster. Candidates with fewer
 //! nodes run from power-on.
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::path::Path;
 use std::sync::OnceLock;
@@ -254,6 +255,7 @@ impl FindingMinimizer<'_> {
     }
 
     /// Removes nodes that the scenario does not refer to by name and that the failure does not need.
+    /// Replicas go only together, because a rebuild can give any of them the part that the failure needs.
     fn remove_nodes(&self, minimized: &mut Minimized) {
         // The user's tests are written for the whole stack.
         let sweep = self.finding.sweep;
@@ -261,9 +263,13 @@ impl FindingMinimizer<'_> {
             return;
         }
         let is_cancelled = || self.must_stop();
-        for image in self.finding.sweep.images.iter().rev().take(MAX_NODES_TRIED) {
+        let (plan, mut groups) = (sweep.selected.plan(), BTreeMap::<usize, Vec<String>>::new());
+        for (node, group) in plan.nodes.iter().zip(plan.replica_groups()) {
+            groups.entry(group).or_default().push(node.name.clone());
+        }
+        for nodes in groups.values().rev().take(MAX_NODES_TRIED) {
             let mut fewer = minimized.difference.clone();
-            fewer.left_out.insert(0, image.node.clone());
+            fewer.left_out.splice(0..0, nodes.iter().cloned());
             // If it fails even without faults, the missing node is the cause, and that is another failure.
             let without_faults = Reproducer {
                 faults: Some(Vec::new()),
@@ -276,9 +282,9 @@ impl FindingMinimizer<'_> {
                 && self.fails(&without_faults) == Some(false)
             {
                 self.campaign.note(&format!(
-                    "the failure of `{}` does not need {}, so the finding leaves that node out",
+                    "the failure of `{}` does not need {}, which the finding leaves out",
                     short_line(&self.finding.property),
-                    image.node
+                    nodes.join(", ")
                 ));
                 minimized.difference = fewer;
             }

@@ -120,3 +120,45 @@ fn a_change_that_blinds_the_check_is_no_fix() {
     save("echo 1 > new; mv new counter; echo saved");
     chaosrun(&project, &check_fix).expect(PASSED, &[]);
 }
+
+#[test]
+#[ignore = "merge: boots images of the host's programs"]
+fn every_operation_of_an_adapter_is_tried_also_after_a_crash_and_after_a_fix() {
+    let project = with_template("c", "adapter.c");
+    let compile = |operation: &str, code: &str| {
+        let handler = format!(
+            r#"if (!strcmp(operation, "{operation}")) {{ {code}; printf("%s ok", id); continue; }}"#
+        );
+        let edit = format!(
+            "s/supports put get/& {operation} max-value=9/; s/ssize_t length = 0;/& {handler}/"
+        );
+        build(
+            &project,
+            &format!("sed '{edit}' adapter.c | cc -w -x c -o adapter -"),
+        );
+    };
+    let options = [
+        "--adapter",
+        "./adapter",
+        "--operations",
+        "2",
+        "--faults",
+        "process-kill",
+    ];
+    let wipes = r#"FILE *seen = fopen("seen", "r"); for (int n = 0; seen \&\& n < 12; n++) {
+        sprintf(value, "k%d", n); unlink(value); } fopen("seen", "w")"#;
+    for (operation, code, exit) in [
+        ("delete", "unlink(key)", PASSED),
+        ("maintain", &wipes.replace('\n', ""), PROPERTY_FAILED),
+        ("delete", "", PROPERTY_FAILED),
+    ] {
+        compile(operation, code);
+        crash_test(&project, &options).expect(exit, &[]);
+    }
+    compile("maintain", "");
+    chaosrun(
+        &project,
+        &["check-fix", "chaosrun-out/crash-test/findings/001"],
+    )
+    .expect(INCONCLUSIVE, &["supported `delete` before"]);
+}

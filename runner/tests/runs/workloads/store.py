@@ -19,6 +19,10 @@ class Refused(Exception):
     pass
 
 
+def written_ago():
+    return time.time() - os.path.getmtime(f"{path}.written") if os.path.exists(f"{path}.written") else 0
+
+
 def perform(objects, f, key, value):
     items = objects.setdefault("0" if bug == "mixes" and f != "setup" else str(key), [])
     if f == "txn":
@@ -74,6 +78,17 @@ for count, line in enumerate(sys.stdin, 1):
     if (bug == "read-only" or is_follower) and op["f"] == "add" or is_blind:
         print(json.dumps({"type": "fail", "error": "the disk is read-only"}))
         continue
+    if bug == "gives-up" and server == "n2" and op["f"] != "read" and time.time() - began > 5:
+        print(json.dumps({"type": "info", "error": "gave up"}))
+        continue
+    if bug == "absent" and server == "n2":
+        print(json.dumps({"type": "ok" if op["f"] == "dequeue" else "fail", "value": None}))
+        continue
+    if bug == "busy" and op["f"] == "read" and 0 < written_ago() < 2:
+        print(json.dumps({"type": "fail", "error": "busy"}))
+        continue
+    if op["f"] == "write" and bug == "busy":
+        open(f"{path}.written", "w").close()
     with open(path, "a+") as file:
         fcntl.flock(file, fcntl.LOCK_EX)
         file.seek(0)

@@ -24,14 +24,14 @@ fn balances(read: IndexedOperation<'_>) -> Result<BTreeMap<String, &ExactJson>, 
 }
 
 fn check(object: &mut ObjectCheck<'_>) -> Result<(), String> {
-    let reads = object.completed(&["read", FINAL_READ]);
-    let Some(&first) = reads.first() else {
+    let reads = object.reads();
+    let Some(&(first, _)) = reads.first() else {
         return Ok(());
     };
     let accounts = balances(first)?;
     object.is_tested |= !accounts.is_empty();
     let mut expected = object.options.total.map(i128::from);
-    for read in reads {
+    for (read, is_final) in reads {
         let balances = balances(read)?;
         let missing = accounts.keys().find(|name| !balances.contains_key(*name));
         let added = balances.keys().find(|name| !accounts.contains_key(*name));
@@ -64,7 +64,12 @@ fn check(object: &mut ObjectCheck<'_>) -> Result<(), String> {
             } else {
                 first
             };
-            object.report("wrong total", why, &[reference, read]);
+            object.report_read(
+                ["wrong total", "wrong total at the end"],
+                is_final,
+                why,
+                &[reference, read],
+            );
         }
     }
     match (

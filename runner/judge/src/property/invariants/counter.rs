@@ -53,13 +53,16 @@ fn check(object: &mut ObjectCheck<'_>) -> Result<(), String> {
         let [sure_down, sure_up] = acknowledged.before(as_of_ns);
         let [all_down, all_up] = attempted.before(read.end().saturating_add(1));
         let (lowest, highest) = (sure_up + all_down, all_up + sure_down);
-        if value < lowest {
-            let why = format!("a read returned {value}, but the counter was at least {lowest}");
-            object.report("too low", why, &[read]);
-        } else if value > highest {
-            let why = format!("a read returned {value}, but the counter was at most {highest}");
-            object.report("too high", why, &[read]);
-        }
+        let (names, bound) = match value {
+            _ if value < lowest => (["too low", "too low at the end"], format!("least {lowest}")),
+            _ if value > highest => (
+                ["too high", "too high at the end"],
+                format!("most {highest}"),
+            ),
+            _ => continue,
+        };
+        let why = format!("a read returned {value}, but the counter was at {bound}");
+        object.report_read(names, is_final, why, &[read]);
     }
     object.is_tested |= covered > 0;
     object.unverified += acknowledged.0.len() - covered;

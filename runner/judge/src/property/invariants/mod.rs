@@ -142,6 +142,20 @@ impl<'a> ObjectCheck<'a> {
         *self.findings.excuses.entry(what).or_default() += count as u64;
     }
 
+    /// Reports a wrong read. A final one has the second name too, so that suppressing an error that passes
+    /// does not hide one that stays.
+    fn report_read(
+        &mut self,
+        names: [&'static str; 2],
+        is_final: bool,
+        why: String,
+        involved: &[IndexedOperation<'_>],
+    ) {
+        for name in &names[..=usize::from(is_final)] {
+            self.report(name, why.clone(), involved);
+        }
+    }
+
     fn report(&mut self, name: &'static str, why: String, involved: &[IndexedOperation<'_>]) {
         let why = match involved[0].key.as_deref() {
             None | Some("") => why,

@@ -87,20 +87,21 @@ fn set_anomalies() {
 #[test]
 fn counter_anomalies() {
     let cases = "add 5; add -2 ?; add 9 !; read - 5; read - 3 =>
-        add 5; read - 4; read - 6 => too low, too high
+        add 5; read - 4; read - 6 => too low, too high, too high at the end
         add 5; read - 0; read - 5 => too low
         add 1.5; read - 1 => ?
         read - 0; add 1 => ?";
     expect(&counter::COUNTER, &[], cases);
     let cases = "add 5; read - 0; read - 5 =>
-        add 5; read - 5; read - 0 => too low";
+        add 5; read - 5; read - 0 => too low, too low at the end";
     expect(&counter::COUNTER, &[ToleratedAnomaly::StaleReads], cases);
 }
 
 #[test]
 fn bank_anomalies() {
     let cases = r#"read - [5,5]; transfer; read - {"0":1,"1":9} =>
-        read - [5,5]; read - [5,6] => wrong total
+        read - [5,5]; read - [5,6] => wrong total, wrong total at the end
+        read - [5,5]; read - [5,6]; read - [5,5] => wrong total
         read - [5,5]; read - [-1,11] => negative balance
         read - [5,0]; read - [5] => missing account
         read - [5]; read - [5,0] => missing account

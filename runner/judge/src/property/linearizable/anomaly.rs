@@ -19,6 +19,8 @@ pub(super) enum OrderAnomaly {
     UnwrittenValue,
     /// The last read of a whole run lacks a write, or a queue has lost an element.
     LostWrite,
+    /// A read saw no value at all, although several writes had completed.
+    MissingValue,
     /// A read saw a state that was not current.
     StaleRead,
     /// A queue has delivered an element twice.
@@ -33,6 +35,7 @@ impl OrderAnomaly {
         match self {
             Self::UnwrittenValue => "unwritten value",
             Self::LostWrite => "lost write",
+            Self::MissingValue => "missing value",
             Self::StaleRead => "stale read",
             Self::Duplicate => "duplicate",
             Self::ConflictingUpdates => "conflicting updates",
@@ -134,12 +137,18 @@ impl BrokenObject<'_> {
                 else {
                     return Some((index, OrderAnomaly::UnwrittenValue));
                 };
-                let (_, replaced_ns) = completed
+                let ((_, replaced_ns), earlier) = completed
                     [..completed.partition_point(|(end_ns, _)| *end_ns < time.start)]
-                    .last()?;
+                    .split_last()?;
                 let is_last = self.is_complete && self.indices.last() == Some(&index);
                 let kind = if is_last {
                     OrderAnomaly::LostWrite
+                } else if value == ABSENT
+                    && earlier
+                        .last()
+                        .is_some_and(|(_, start_ns)| start_ns > last_ns)
+                {
+                    OrderAnomaly::MissingValue
                 } else {
                     OrderAnomaly::StaleRead
                 };
@@ -188,7 +197,7 @@ mod tests {
     use super::*;
     use crate::property::history::{OperationOutcome, StepTime};
     use crate::property::json::ExactJson;
-    use OrderAnomaly::{ConflictingUpdates, LostWrite, StaleRead, UnwrittenValue};
+    use OrderAnomaly::{ConflictingUpdates, LostWrite, MissingValue, StaleRead, UnwrittenValue};
 
     /// The first and all kinds in a sequential history of names, arguments and results.
     fn kinds(steps: &[(&str, Value, Value)]) -> (OrderAnomaly, Vec<OrderAnomaly>) {
@@ -233,6 +242,15 @@ mod tests {
         );
         let stale = [write(1), write(2), read(1), read(2)];
         assert_eq!(kinds(&stale), (StaleRead, vec![StaleRead]));
+        let absent = [("read", json!(null), json!(null))];
+        assert_eq!(
+            kinds(&[&stale[..], &absent, &[write(3)]].concat()).1,
+            [MissingValue, StaleRead]
+        );
+        assert_eq!(
+            kinds(&[&[write(1)], &absent[..], &[write(3)]].concat()).1,
+            [StaleRead]
+        );
         for (later, kind) in [
             (read(9), UnwrittenValue),
             (read(1), LostWrite),

@@ -16,6 +16,8 @@ static RUST_LINE: LazyLock<Regex> =
     LazyLock::new(|| regex(r"^test (.+) \.\.\. (ok|FAILED|ignored)|^---- (.+) stdout ----$"));
 
 /// From the start of the first report to the end of the last, or of an output that is cut off.
+/// Machine model 3 takes a name such as `#todo-17` for a directive.
+static MODEL_3_DIRECTIVE: LazyLock<Regex> = LazyLock::new(|| regex(" # *(?i-u:skip|todo)"));
 static JUNIT_REPORT: LazyLock<Regex> =
     LazyLock::new(|| regex(r"(?ms)^(?:<\?xml[^>]*>)?<testsuites?[ >](?:.*</testsuites?>|.*)"));
 
@@ -51,8 +53,11 @@ impl PrintedResults {
         let (named, unfinished) = named_cases(&output);
         let is_tap = tap.has_plan || raw.starts_with("TAP version ");
         let known = if is_tap { &tap.cases } else { &named };
-        let fails_in_model_3 =
-            output == raw && known.iter().any(|case| case.outcome == CaseOutcome::Failed);
+        let fails_in_model_3 = output == raw
+            && known.iter().any(|case| {
+                case.outcome == CaseOutcome::Failed
+                    && !(is_tap && MODEL_3_DIRECTIVE.is_match(&case.name))
+            });
         let mut cases = [tap.cases, named].concat();
         let report = JUNIT_REPORT
             .find(&output)

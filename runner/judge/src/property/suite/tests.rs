@@ -360,3 +360,12 @@ fn a_failed_case_explains_no_failure_of_another_runner() {
     );
     assert_eq!(failed(&format!("{tap}  1 passing (3ms)\n  1 failing\n")), 2);
 }
+
+#[test]
+fn a_failed_case_does_not_explain_a_killed_command() {
+    let tap = "1..1\nnot ok 1 counts\n";
+    assert_eq!(
+        [1, 139].map(|code| checked("output", tap, code).len()),
+        [1, 2]
+    );
+}

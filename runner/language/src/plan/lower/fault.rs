@@ -552,5 +552,7 @@ fn variations(block: &ScenarioBlock) -> FaultVariations {
         property: block.text("property").unwrap_or_default().to_owned(),
         seed: block.unsigned("seed").unwrap_or(0),
         failures: block.unsigned("failures").unwrap_or(0),
+        follows_writes: block.bool("after-writes"),
+        canary: block.text("canary").map(str::to_owned),
     }
 }

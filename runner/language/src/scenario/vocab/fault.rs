@@ -374,6 +374,17 @@ static VARIATIONS: SectionDef = SectionDef {
             "How many of the other seeds failed before the fix. With fewer than 10, a pass is inconclusive.",
         )
         .required(),
+        key(
+            "after-writes",
+            ValueType::Bool,
+            "Whether a run counts only if a fault comes after a write or a load has succeeded, as before \
+             the fix.",
+        ),
+        key(
+            "canary",
+            ValueType::Text,
+            "The [canary](VERDICTS.md#canaries) that the test caught before the fix, and must still catch.",
+        ),
     ]],
 };
 

@@ -204,8 +204,12 @@ impl RunController<'_> {
                 }
                 // Any program can send init's messages, so accept them only from PID 1.
                 ObservationKind::Init(report) if pid == Some(INIT_PID) => {
-                    if let InitObservation::Ended { process, .. } = report {
-                        self.readiness.on_program_end(node, process);
+                    if let InitObservation::Ended {
+                        process, status, ..
+                    } = report
+                    {
+                        self.readiness
+                            .on_program_end(self.plan, (node, process), *status);
                     }
                     self.on_init_report(node, report);
                     self.startup.on_init_report(node, time, report);
@@ -237,6 +241,7 @@ impl RunController<'_> {
             self.await_early_end(time, details);
         }
         if name == STORE_EVENT {
+            self.operations.on_store_step(details);
             self.on_store_step(details);
         }
         if name == "chaosrun.stop-faults" {
@@ -377,6 +382,10 @@ impl RunController<'_> {
             && name == SUITE_EVENT
         {
             self.injector.on_suite_event(details);
+            self.operations.on_suite_event(details);
+        }
+        if let ObservationKind::FaultBegan { .. } = observation.kind {
+            self.operations.on_fault();
         }
         // The console has that output, and the properties have the results.
         let is_relayed = matches!(

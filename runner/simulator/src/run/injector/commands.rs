@@ -47,6 +47,13 @@ pub struct CommandResult {
     pub details: Value,
 }
 
+impl CommandResult {
+    /// Whether init or a shell could not execute the program.
+    pub(super) fn could_not_start(&self) -> bool {
+        !self.details["error"].is_null() || matches!(self.details["code"].as_i64(), Some(126 | 127))
+    }
+}
+
 impl FaultInjector<'_> {
     /// Starts tracking a command that a node is about to run.
     pub(super) fn track_command(

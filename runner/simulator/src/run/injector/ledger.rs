@@ -209,6 +209,12 @@ impl FaultLedger {
         counts.interrupted = counts.interrupted.saturating_add(1);
     }
 
+    /// Counts an action whose command could not start.
+    pub(super) fn count_failed_start(&mut self, source: &str, id: &str) {
+        let counts = counts(&mut self.account, source, &format!("action {id}"));
+        counts.unstarted = counts.unstarted.saturating_add(1);
+    }
+
     pub(super) fn count_excuse(&mut self, property: &str, what: &str) {
         let excuses = self.account.excuses.entry(property.to_owned()).or_default();
         let count = excuses.entry(what.to_owned()).or_default();

@@ -339,7 +339,7 @@ impl<'p> FaultInjector<'p> {
         if self.plan.guests.values().any(|guest| guest.tests.is_some()) {
             self.queue.add(0, ScheduledEvent::BeginTest);
         }
-        if !self.plan.suite.is_empty() {
+        if !self.plan.suite.is_empty() || self.watches_ports() {
             self.queue.add(0, ScheduledEvent::StartSuite);
         }
         if self.index.has_workloads() {

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use chaosrun_vmm::tape::Tape;
 
 use crate::plan::fault::FaultTrigger;
-use crate::plan::model::{NodeSpec, Plan};
+use crate::plan::model::Plan;
 
 /// A call trigger lets up to this many further calls pass.
 const MAX_EXTRA_CALLS: u64 = 3;
@@ -30,37 +30,15 @@ pub(crate) fn variation_number(plan: &Plan, seed: u64) -> Option<u64> {
     Some(seed.wrapping_sub(plan.faults.variations.as_ref()?.seed)).filter(|number| *number > 0)
 }
 
-/// What replicas have in common. Nodes that differ in it have different jobs, and a system need not survive
-/// the faults of one on the other.
-fn duties(node: &NodeSpec) -> impl PartialEq {
-    let general = |text: &String| text.replace(&node.name, "").replace(char::is_numeric, "");
-    let processes = node.workloads.iter().map(|process| {
-        let words = process.args.iter().chain(process.env.values());
-        (&process.guest, Vec::from_iter(words.map(general)))
-    });
-    let disks = Vec::from_iter(node.disks.iter().map(|disk| &disk.name));
-    let networks = Vec::from_iter(node.nics.iter().map(|nic| &nic.network));
-    (
-        Vec::from_iter(processes),
-        disks,
-        networks,
-        &node.roles,
-        &node.tags,
-    )
-}
-
 impl NearbyFaults {
     /// Returns `None` if the seed injects the plan's faults as they are.
     pub fn draw(plan: &Plan, seed: u64) -> Option<Self> {
         variation_number(plan, seed)?;
         let mut stream = Tape::new(seed).stream("variation");
-        let (mut nodes, duties) = (
-            Vec::from_iter(0..plan.nodes.len()),
-            Vec::from_iter(plan.nodes.iter().map(duties)),
-        );
+        let (mut nodes, groups) = (Vec::from_iter(0..plan.nodes.len()), plan.replica_groups());
         for node in 0..nodes.len() {
             let replicas =
-                Vec::from_iter((0..=node).filter(|other| duties[*other] == duties[node]));
+                Vec::from_iter((0..=node).filter(|other| groups[*other] == groups[node]));
             nodes.swap(node, replicas[stream.below(replicas.len() as u64) as usize]);
         }
         let times = plan
@@ -125,6 +103,28 @@ mod tests {
     use super::*;
     use crate::plan::{NameOnlyResolver, compile_all};
     use crate::scenario::{load_text, source::ScenarioSyntax};
+
+    #[test]
+    fn replicas_may_name_their_guests_disks_and_peers_differently() {
+        let text = r#"scenario s schema=1 {
+            guest a binary=db { args "--peers" "west,east" }; guest b binary=db { args "--peers" "west,east" }
+            guest c binary=db { args "--follow" }
+            node west { guest a; disk w size="16MiB" filesystem=ext4 mount="/data" }
+            node east { guest b; disk e size="16MiB" filesystem=ext4 mount="/data" }
+            node standby { guest c; disk w size="16MiB" filesystem=ext4 mount="/data" }
+            faults { at "1s" { kill west }; variations p seed=7 failures=10 }; run duration="5s" }"#;
+        let mut loaded = load_text(text, ScenarioSyntax::Kdl, "s.kdl", Path::new("."));
+        let plan = compile_all(&mut loaded, &NameOnlyResolver).remove(0).plan;
+        assert_eq!(plan.replica_groups(), [0, 0, 2]);
+        let mut all = (8..108).map(|seed| super::super::plan_index::PlanIndex::new(&plan, seed));
+        let swapped = all
+            .find(|index| index.nearby.as_ref().unwrap().nodes[0] == 1)
+            .unwrap();
+        assert_eq!(
+            [swapped.disk_on(1, "w"), swapped.guest_on(1, "a")],
+            ["e", "b"]
+        );
+    }
 
     #[test]
     fn seeds_move_faults_among_replicas_and_keep_their_order() {

@@ -48,6 +48,39 @@ impl<'p> PlanIndex<'p> {
             .map_or(ns, |nearby| nearby.duration(now, ns))
     }
 
+    /// The node whose faults `node` takes in this run.
+    fn planned_for(&self, node: usize) -> &'p NodeSpec {
+        let planned = self
+            .nearby
+            .as_ref()
+            .and_then(|it| it.nodes.iter().position(|other| *other == node));
+        &self.plan.nodes[planned.unwrap_or(node)]
+    }
+
+    /// The disk of `node` that stands for the one that a fault calls `name`.
+    pub(super) fn disk_on<'a>(&'a self, node: usize, name: &'a str) -> &'a str {
+        let mut pairs = self
+            .planned_for(node)
+            .disks
+            .iter()
+            .zip(&self.plan.nodes[node].disks);
+        pairs
+            .find(|(planned, _)| planned.name == name)
+            .map_or(name, |(_, own)| &own.name)
+    }
+
+    /// The guest of `node` that stands for the one that a fault calls `name`.
+    pub(super) fn guest_on<'a>(&'a self, node: usize, name: &'a str) -> &'a str {
+        let mut pairs = self
+            .planned_for(node)
+            .workloads
+            .iter()
+            .zip(&self.plan.nodes[node].workloads);
+        pairs
+            .find(|(planned, _)| planned.guest == name)
+            .map_or(name, |(_, own)| &own.guest)
+    }
+
     /// The guests that have test commands, with their nodes.
     pub(super) fn guests_with_tests(&self) -> impl Iterator<Item = (usize, &str)> {
         let nodes = self.plan.nodes.iter().enumerate();

@@ -54,7 +54,7 @@ impl FaultInjector<'_> {
     }
 
     pub(super) fn start_suite(&mut self) {
-        (self.suite.has_started, self.suite.is_booting) = (true, true);
+        (self.suite.has_started, self.suite.is_booting) = (true, !self.plan.suite.is_empty());
         for node in 0..self.plan.nodes.len() {
             match self.plan.nodes[node].runs_suite {
                 true => self.start_node(node),
@@ -63,8 +63,14 @@ impl FaultInjector<'_> {
         }
     }
 
+    /// Whether listeners stand in for the health checks that services lack.
+    pub(super) fn watches_ports(&self) -> bool {
+        self.plan.has_checks()
+            || self.plan.has(ModelRule::ServicesWithoutProbes) && self.index.checks_services()
+    }
+
     fn watch_ports(&mut self, node: usize) {
-        if self.plan.has_checks()
+        if self.watches_ports()
             && self.control.nodes.accepts_requests(node)
             && self.index.has_probe(&self.plan.nodes[node], |probe| {
                 *probe == ReadinessProbe::Started

@@ -6,6 +6,7 @@ use std::sync::LazyLock;
 use regex::Regex;
 
 use super::control::NodeControl;
+use crate::outcome::cause::FailureCause;
 use crate::outcome::{PropertyKind, Verdict};
 use crate::plan::ModelRule;
 
@@ -58,7 +59,11 @@ impl NodeControl<'_> {
                 Some(PropertyCheck::Recovery {
                     workload,
                     goal: RecoveryGoal::WritesResume,
-                }) => !self.is_minority(&wrecked, workload),
+                }) => {
+                    // Only one server's writes may be missing.
+                    let stalls_all = matches!(result.cause, Some(FailureCause::Sole(_)) | None);
+                    !(stalls_all && self.is_minority(&wrecked, workload))
+                }
                 Some(PropertyCheck::Recovery { .. } | PropertyCheck::ServicesRecover) => true,
                 // It lacks its final reads.
                 _ => {

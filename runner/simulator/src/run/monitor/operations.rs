@@ -24,6 +24,9 @@ pub(crate) struct OperationMonitor {
     account: ExerciseAccount,
     /// For each workload whose load has ended, the processes that have since begun their final reads.
     final_readers: BTreeMap<String, BTreeSet<u64>>,
+    /// The histories in which something other than a read has succeeded.
+    written: BTreeSet<String>,
+    has_command_succeeded: bool,
 }
 
 impl OperationMonitor {
@@ -49,7 +52,14 @@ impl OperationMonitor {
         {
             match step.step {
                 HistoryStepKind::Invoke => counts.invoked += 1,
-                HistoryStepKind::Ok => counts.ok += 1,
+                HistoryStepKind::Ok => {
+                    counts.ok += 1;
+                    if !self.written.contains(&step.history) {
+                        counts.before_writes += u64::from(name == "read");
+                        self.written
+                            .extend((name != "read").then(|| step.history.clone()));
+                    }
+                }
                 HistoryStepKind::Fail => counts.failed += 1,
                 HistoryStepKind::Info => {}
             }
@@ -75,9 +85,30 @@ impl OperationMonitor {
         }
     }
 
+    /// Handles a step of the driver of a store, which may list what its adapter supports.
+    pub fn on_store_step(&mut self, details: &Value) {
+        if let Some(words) = details["supports"].as_array() {
+            self.account.adapter_supports = words
+                .iter()
+                .filter_map(|word| Some(word.as_str()?.to_owned()))
+                .collect();
+        }
+    }
+
+    /// Handles a report of a `load` or `check`.
+    pub fn on_suite_event(&mut self, details: &Value) {
+        self.has_command_succeeded |= details["code"] == 0;
+    }
+
+    pub fn on_fault(&mut self) {
+        self.account.faults_after_writes +=
+            u64::from(self.has_command_succeeded || !self.written.is_empty());
+    }
+
     /// Starts the count of a branch.
     pub fn restart(&mut self) {
         self.account.operations.clear();
+        self.account.faults_after_writes = 0;
     }
 
     /// Completes the account of one timeline. `results` are those of a run that reached its end.

@@ -5,10 +5,13 @@ use std::collections::BTreeSet;
 
 use chaosrun_protocol::setup::PORTS_EVENT;
 
+use crate::plan::ModelRule;
 use crate::plan::Plan;
+use crate::plan::guest::RestartPolicy;
 use crate::plan::model::ReadySignal;
 use crate::plan::workload::SYSTEM_NODES;
 use crate::property::checker::ConsoleLine;
+use crate::property::observation::ProcessExitStatus;
 use crate::property::pattern::ConsoleMatcher;
 
 /// Tracks which nodes have become ready.
@@ -152,8 +155,20 @@ impl ReadinessMonitor {
         self.first_setup = self.first_setup.map(|_| true);
     }
 
-    pub fn on_program_end(&mut self, node: usize, process: &str) {
-        self.jobs.retain(|job| (job.0, &*job.1) != (node, process));
+    pub fn on_program_end(
+        &mut self,
+        plan: &Plan,
+        program: (usize, &str),
+        status: ProcessExitStatus,
+    ) {
+        let is_retried = plan.has(ModelRule::ServicesWithoutProbes)
+            && status != ProcessExitStatus::Code(0)
+            && plan
+                .guests
+                .get(program.1)
+                .is_some_and(|guest| guest.restart != RestartPolicy::Never);
+        self.jobs
+            .retain(|job| is_retried || (job.0, &*job.1) != program);
     }
 
     /// Stops waiting for the programs of a node to end, because they have turned out to be servers or tests.

@@ -177,6 +177,8 @@ impl NodeControl<'_> {
         };
         if result.is_none() || is_disturbed {
             self.ledger.count_interruption(&action.source, &action.id);
+        } else if result.is_some_and(CommandResult::could_not_start) {
+            self.ledger.count_failed_start(&action.source, &action.id);
         }
         self.record_ineffective(action.fault, action.target, why, false);
     }

@@ -153,7 +153,11 @@ impl FaultResolver<'_> {
     fn disks_of(&self, node: usize, ops: &DiskOpFilter) -> Vec<usize> {
         let all = self.plan.nodes[node].disks.iter().enumerate();
         let wanted = |name: &str| {
-            name != DRIVER_DISK && ops.disk.as_deref().is_none_or(|wanted| wanted == name)
+            name != DRIVER_DISK
+                && ops
+                    .disk
+                    .as_deref()
+                    .is_none_or(|wanted| self.index.disk_on(node, wanted) == name)
         };
         all.filter(|(_, disk)| wanted(&disk.name))
             .map(|(i, _)| i)

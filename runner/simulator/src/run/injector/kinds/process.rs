@@ -53,7 +53,10 @@ impl FaultResolver<'_> {
         let mut prepared = self.prepare_on_nodes(name, action.target(), traits, |this, node| {
             let after = action.restart_after();
             let after = after.map(|range| this.draw_duration(name, range));
-            let action = guest_action(action, after, &this.plan.nodes, node);
+            let process = action
+                .process()
+                .map(|name| this.index.guest_on(node, name).to_owned());
+            let action = guest_action(action, process, after, &this.plan.nodes, node);
             ResolvedEffect::Guest { node, action }
         })?;
         let process = action.process().cloned();
@@ -117,11 +120,11 @@ impl FaultInjector<'_> {
 /// The request that makes a node's init apply the fault.
 fn guest_action(
     action: &ProcessAction,
+    process: Option<String>,
     restart_after_ns: Option<u64>,
     nodes: &[NodeSpec],
     node: usize,
 ) -> GuestAction {
-    let process = action.process().cloned();
     match action {
         ProcessAction::ProcessKill { .. } => GuestAction::ProcessKill {
             process,
