@@ -180,7 +180,9 @@ def check() -> None:
             today("check", "scenarios")
             hello = today.folder / "scenarios/02-hello-sdk.kdl"
             # Building the small kernel would take longer than all the rest.
-            hello.write_text(hello.read_text().replace('"tiny"', '"debian"').replace("64MiB", "128MiB"))
+            text = hello.read_text().replace('"tiny"', '"debian"').replace("64MiB", "128MiB")
+            # A history that nothing checks is inconclusive.
+            hello.write_text(text.replace("properties {", 'properties { history "bank" model="register"'))
             today(str(hello), "--seed", "1")
         # The first release stored none of these.
         for commit in RELEASES[1:]:
