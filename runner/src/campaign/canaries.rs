@@ -173,6 +173,22 @@ pub(super) fn first_caught(sweep: &Sweep<'_>, build: TestedBuild<'_>) -> Option<
     Some(results.into_iter().find(CanaryResult::is_caught)?.name)
 }
 
+/// The gaps for the canaries that were caught `before` a change, or when a regression test was written.
+fn lost_catches(plan: &Plan, before: &[CanaryResult], now: &[CanaryResult]) -> Vec<PropertyResult> {
+    let kept = plan.faults.variations.iter().flat_map(|it| &it.canary);
+    let caught = before.iter().filter(|it| it.is_caught()).map(|it| &it.name);
+    let caught = Vec::from_iter(caught.chain(kept));
+    let gaps = now
+        .iter()
+        .filter(|it| caught.contains(&&it.name))
+        .filter_map(CanaryResult::gap);
+    gaps.map(|gap| PropertyResult {
+        reason: format!("unlike before the change, {}", gap.reason),
+        ..gap
+    })
+    .collect()
+}
+
 /// Adds the results of the canaries to the first report, unless the scenario has already failed. After a fix,
 /// the test must still catch those that it caught with the `recorded` build.
 pub(super) fn run(
@@ -230,30 +246,13 @@ pub(super) fn run(
                 .push(format!("no canary shows that this test can fail: {why}")),
         }
     }
-    let kept = current
-        .plan
-        .faults
-        .variations
-        .as_ref()
-        .and_then(|it| it.canary.as_ref());
-    let caught = before
-        .iter()
-        .flatten()
-        .filter(|it| it.is_caught())
-        .map(|it| &it.name);
-    let caught = Vec::from_iter(caught.chain(kept));
-    let was_caught = |result: &&CanaryResult| caught.contains(&&result.name);
-    let lost = Vec::from_iter(
-        results
-            .iter()
-            .filter(was_caught)
-            .filter_map(CanaryResult::gap),
+    let lost = lost_catches(
+        current.plan,
+        before.as_deref().unwrap_or_default(),
+        &results,
     );
     if before.is_some() || !lost.is_empty() {
-        for mut gap in lost {
-            gap.reason = format!("unlike before the change, {}", gap.reason);
-            report.properties.push(gap);
-        }
+        report.properties.extend(lost);
     } else if wants_all || !results.iter().any(CanaryResult::is_caught) {
         report
             .properties

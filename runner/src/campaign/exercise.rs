@@ -493,32 +493,37 @@ fn has_tested(plan: &Plan, account: &ExerciseAccount, verdict: Option<Verdict>) 
         .schedule
         .iter()
         .filter(|trigger| !plan.optional.contains(&trigger.name));
-    let needs_write = plan
-        .faults
-        .variations
-        .as_ref()
-        .is_some_and(|it| it.follows_writes);
     verdict == Some(Verdict::Pass)
-        && (account.faults_after_writes > 0 || !needs_write)
         && 4 * due.clone().filter(|it| has_struck(it, account)).count() >= 3 * due.count()
 }
 
 /// Why the passing runs of a regression test do not show that its bug is gone.
 fn unproven_regression(plan: &Plan, reports: &[RunReport]) -> Option<PropertyResult> {
     let FaultVariations {
-        property, failures, ..
+        property,
+        failures,
+        follows_writes,
+        ..
     } = plan.faults.variations.as_ref()?;
     let tested = reports.iter().filter(|report| {
         let own = report.properties.iter().find(|it| it.name == *property);
         has_tested(plan, &report.exercised, own.map(|it| it.verdict))
     });
     let (tested, all) = (tested.count(), reports.len());
+    let after_writes = reports
+        .iter()
+        .filter(|it| it.exercised.faults_after_writes > 0)
+        .count();
     let reason = if *failures < FaultVariations::NEEDED_FAILURES {
         "its variations rarely showed the bug, so a change that fixes nothing could pass too; remove \
          `variations` to accept that".to_owned()
+    } else if *follows_writes && 2 * after_writes < all.min(*failures as usize) {
+        format!(
+            "the faults came after a write in only {after_writes} of {all} runs, and the bug needs one"
+        )
     } else if 2 * tested < all {
         format!(
-            "only {tested} of {all} runs injected the faults as before, and checked `{}`",
+            "only {tested} of {all} runs injected the faults and checked `{}`",
             short_line(property)
         )
     } else {

@@ -281,7 +281,8 @@ impl FindingCandidate<'_> {
             .campaign
             .waiting_for("trying variations of the faults", calibrate);
         test.variations.failures = rates.failed_before;
-        test.variations.follows_writes = 4 * rates.after_writes > 3 * rates.tried;
+        test.variations.follows_writes =
+            rates.is_calibrated() && rates.after_writes == rates.failed_before;
         test.variations.canary = super::canaries::first_caught(sweep, build);
         let mut note = format!("`{}` {}", short_line(&self.property), rates.before());
         if !rates.is_calibrated() {

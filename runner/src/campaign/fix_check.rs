@@ -11,6 +11,8 @@ use super::sweep::{Sweep, mark_interrupted};
 use super::variations::{RegressionTest, TestedBuild, VariationRates, account_in, with_faults_of};
 use crate::explore::reproducer::Reproducer;
 use crate::outcome::RunEvent;
+use crate::plan::property::PropertyCheck;
+use crate::plan::workload::RecoveryGoal;
 
 use crate::outcome::model::{PropertyKind, PropertyResult, RunReport, Verdict};
 use crate::outcome::text::short_line;
@@ -121,6 +123,25 @@ impl FixCheck<'_> {
             &before.adapter_supports,
             &report.exercised.adapter_supports,
         ));
+        let stalled = self
+            .recording
+            .plan
+            .properties
+            .iter()
+            .filter_map(|it| match &it.check {
+                PropertyCheck::Recovery {
+                    workload,
+                    goal: RecoveryGoal::WritesResume,
+                } if self.recording.failed().any(|name| name == it.name) => Some(workload),
+                _ => None,
+            });
+        for name in stalled.filter(|name| {
+            before.shared_writes.contains(*name) && !report.exercised.shared_writes.contains(*name)
+        }) {
+            let reason =
+                "several servers took writes before the change, and only one does now".to_owned();
+            gaps.push(undecided(&format!("exercised: workload {name}"), reason));
+        }
         for (history, operations) in &before.operations {
             let now = report.exercised.operations.get(history);
             let succeeds = |name: &String| {

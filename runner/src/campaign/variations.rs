@@ -126,9 +126,9 @@ pub(super) struct VariationRates {
     pub tried: u64,
     /// Those that showed the bug in the old programs.
     pub failed_before: u64,
-    /// Those in which, with the old programs, a fault followed a write.
+    /// Those of them in which a fault followed a write.
     pub after_writes: u64,
-    /// Those of them that passed with the new programs, although their faults still struck.
+    /// Those that showed the bug, and passed with the new programs although their faults still struck.
     pub passed_now: u64,
     /// The seed of the one that fails with the new programs. None is tried after it.
     pub failing_seed: Option<u64>,
@@ -216,7 +216,7 @@ impl Sweep<'_> {
             for (index, before) in before.into_iter().enumerate() {
                 let is_repeated = now.as_ref().is_some_and(|all| all[index].repeats(&before));
                 rates.tried += 1;
-                rates.after_writes += u64::from(before.follows_write);
+                rates.after_writes += u64::from(before.shows_bug && before.follows_write);
                 rates.failed_before += u64::from(before.shows_bug);
                 rates.passed_now += u64::from(before.shows_bug && is_repeated);
             }

@@ -234,7 +234,6 @@ fn without_probe(script: &str, restart: &str, fault: &str) -> RunResult {
 fn a_server_without_a_probe_must_listen_again() {
     for (restarted, fault, code) in [
         ("sleep 99", "kill", PROPERTY_FAILED),
-        ("exit 0", "process-kill", PROPERTY_FAILED),
         ("true", "kill", PASSED),
         (
             "{ busybox httpd -f & sleep 3; kill $!; exit 0; }",
@@ -264,4 +263,17 @@ fn faults_wait_until_a_retried_job_has_succeeded() {
     without_probe("sleep 5; exit 1", "on-failure", "process-kill")
         .exits(PROPERTY_FAILED)
         .prints("keeps exiting");
+    without_probe("sleep 17; exit 1", "on-failure", "process-kill")
+        .exits(INCONCLUSIVE)
+        .prints("has neither succeeded");
+}
+
+#[test]
+#[ignore = "merge: needs the tiny kernel"]
+fn only_an_exit_without_a_fault_shows_that_a_program_is_meant_to_end() {
+    let worker = "mkdir /data/pid || exit 0; sleep 99";
+    without_probe(worker, "never", "process-kill")
+        .exits(INCONCLUSIVE)
+        .prints("exited at once");
+    without_probe("exit 0", "always", "process-kill").exits(PASSED);
 }

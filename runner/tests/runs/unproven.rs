@@ -62,6 +62,21 @@ fn a_load_must_finish_and_succeed_after_the_faults_and_a_check_must_catch_a_cana
     run("busybox sleep 0.3", connect)
         .exits(PASSED)
         .prints("this test would notice an outage, but not lost data");
+    let project = server(&format!(
+        r#"check "{connect}" in=db; run duration="3s"
+        faults {{ at "1s" {{ pause db for="10ms" }}; quiet "1s" }}"#
+    ));
+    // Without a probe, the server could be a job.
+    let text = std::fs::read_to_string(project.path("test.kdl")).unwrap();
+    std::fs::write(
+        project.path("test.kdl"),
+        text.replace("port=80", "state=started"),
+    )
+    .unwrap();
+    project
+        .run(&[])
+        .exits(PASSED)
+        .prints("would notice an outage");
     run("busybox sleep 0.3", "busybox true")
         .exits(INCONCLUSIVE)
         .prints("would not notice lost data or an outage");

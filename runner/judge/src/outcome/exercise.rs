@@ -24,13 +24,17 @@ pub struct ExerciseAccount {
     pub fired: BTreeMap<String, u64>,
     /// The faults, by their name in the plan and then by kind.
     pub faults: BTreeMap<String, BTreeMap<String, FaultCounts>>,
-    /// The faults that began after a write or a load had succeeded.
+    /// The faults that began after a write or a load had succeeded, or without clients, after a server had
+    /// begun to listen.
     #[serde(skip_serializing_if = "is_zero")]
     pub faults_after_writes: u64,
     /// The operations, by history and then by name.
     pub operations: BTreeMap<String, BTreeMap<String, OperationCounts>>,
     /// Whether anything ever succeeded at each server, by workload and then by node.
     pub servers: BTreeMap<String, BTreeMap<String, bool>>,
+    /// The workloads whose writes several servers have taken side by side.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub shared_writes: BTreeSet<String>,
     /// The histories that were checked although the scenario has no property for them.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub checked_histories: BTreeSet<String>,
@@ -179,6 +183,8 @@ impl ExerciseAccount {
             }
         }
         self.servers.add(&other.servers);
+        self.shared_writes
+            .extend(other.shared_writes.iter().cloned());
         self.checked_histories
             .extend(other.checked_histories.iter().cloned());
         self.clients.extend(other.clients.iter().cloned());

@@ -22,6 +22,8 @@ pub(super) struct NodeListeners {
     /// Whether a fault has stopped a program while a port was open, and the node has not listened since.
     is_interrupted: bool,
     is_stopped: bool,
+    /// The ports that were open when a fault last stopped a program, and have not been since.
+    owed: BTreeSet<u16>,
 }
 
 impl NodeListeners {
@@ -38,6 +40,7 @@ impl NodeListeners {
                 }
                 if !self.is_stopped && (had_survivor || !self.open.is_empty()) {
                     self.is_interrupted = false;
+                    self.owed.retain(|port| !self.open.contains(port));
                 }
             }
             ObservationKind::Node(NodeChange::Crashed | NodeChange::Restarted) => {
@@ -57,12 +60,24 @@ impl NodeListeners {
     fn interrupt(&mut self) {
         self.is_interrupted |= !self.open.is_empty();
         self.is_stopped = true;
+        self.owed.extend(&self.open);
     }
 
     /// A port that it may still be about to open again.
     pub fn awaited_port(&self, now_ns: u64) -> Option<u16> {
         let port = *self.ever.difference(&self.open).next()?;
         (now_ns.saturating_sub(self.started_ns) < PORT_GRACE_NS).then_some(port)
+    }
+
+    pub fn has_listened(&self) -> bool {
+        !self.ever.is_empty()
+    }
+
+    /// The ports that a fault has closed for good, while the node listens on others.
+    pub fn lost_ports(&self) -> impl Iterator<Item = &u16> {
+        self.owed
+            .difference(&self.open)
+            .filter(|_| !self.open.is_empty())
     }
 
     /// Whether a fault has stopped a server, and nothing has listened since.

@@ -25,6 +25,7 @@ pub mod exit;
 pub mod history;
 pub mod history_file;
 mod invariants;
+mod jobs;
 pub mod json;
 mod later;
 pub mod linearizable;

@@ -4,11 +4,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use chaosrun_language::plan::guest::ReadinessProbe;
 use chaosrun_language::plan::{ModelRule, Plan};
 use chaosrun_protocol::setup::{HEALTH_EVENT, PROBE_EVENT};
 
 use super::check_result::CheckResult;
 use super::checker::{Checker, RunEnd};
+use super::jobs::{ProgramRuns, outlasts};
 use super::listeners::NodeListeners;
 use super::observation::{
     InitObservation, NodeChange, Observation, ObservationKind, ProcessExitStatus, RunPhase,
@@ -55,7 +57,7 @@ impl UptimeRecord {
     fn is_looping(&self, now_ns: u64) -> bool {
         self.exits > 0
             && self.exits + self.early_exits >= LOOP_EXITS
-            && now_ns.saturating_sub(self.started_ns) <= self.longest_ns + self.longest_ns / 4
+            && !outlasts(now_ns.saturating_sub(self.started_ns), self.longest_ns)
     }
 }
 
@@ -79,6 +81,9 @@ pub struct ServicesChecker {
     /// How a `ready` command of each node has last failed, since a service there was last ready.
     probe_failures: BTreeMap<String, String>,
     listeners: BTreeMap<String, NodeListeners>,
+    /// The services without a probe, by node and name, each with whether faults wait for it as for a job.
+    unprobed: BTreeMap<String, BTreeMap<String, (ProgramRuns, bool)>>,
+    had_fault: bool,
     /// Whether init reports listeners again after each boot, and faults wait until a job has succeeded.
     watches_containers: bool,
 }
@@ -101,9 +106,29 @@ impl ServicesChecker {
             let states = guests.map(|guest| (guest.clone(), ServiceHealth::NotStarted));
             (node.name.clone(), states.collect())
         });
+        let is_unprobed = |name: &&String| {
+            plan.has(ModelRule::ServicesWithoutProbes)
+                && plan
+                    .guests
+                    .get(*name)
+                    .is_some_and(|it| it.ready == Some(ReadinessProbe::Started))
+        };
+        let unprobed = plan.nodes.iter().map(|node| {
+            let guests = node
+                .workloads
+                .iter()
+                .map(|process| &process.guest)
+                .filter(is_unprobed);
+            let is_awaited = |name: &str| plan.possible_jobs(node).any(|job| job == name);
+            let runs =
+                guests.map(|name| (name.clone(), (ProgramRuns::default(), is_awaited(name))));
+            (node.name.clone(), runs.collect())
+        });
         Self {
             name: name.to_owned(),
             services: services.collect(),
+            unprobed: unprobed.collect(),
+            had_fault: false,
             jobs: plan
                 .guests
                 .keys()
@@ -150,6 +175,75 @@ impl ServicesChecker {
         })
     }
 
+    /// Why a service without a probe may not have recovered, although nothing proves that.
+    fn doubt(&self, now_ns: u64) -> Option<String> {
+        self.unprobed.iter().find_map(|(node, services)| {
+            let listeners = self.listeners.get(node)?;
+            let own = services.iter().find_map(|(service, (runs, is_awaited))| {
+                let doubt = runs
+                    .doubt(now_ns, listeners.has_listened())
+                    .filter(|_| *is_awaited)?;
+                Some(format!("{service} on {node} {doubt}"))
+            });
+            // It is unknown which of several programs had the port.
+            let all = self.services.get(node)?;
+            let is_shared = all.len() > 1 && all.values().all(|it| *it == ServiceHealth::Ready);
+            let port = listeners
+                .lost_ports()
+                .next()
+                .filter(|_| is_shared && !services.is_empty());
+            own.or(port.map(|port| {
+                format!(
+                    "{node} does not listen on port {port} again; give its services health checks"
+                )
+            }))
+        })
+    }
+
+    fn passed(&self) -> CheckResult {
+        let states = self.services.values().flat_map(BTreeMap::values);
+        let stopped = states
+            .filter(|health| **health == ServiceHealth::StoppedByFault)
+            .count();
+        let watched = self.listeners.values().filter(|_| self.watches_containers);
+        CheckResult::pass(
+            &self.name,
+            KIND,
+            "every service is ready, unless a fault keeps it down",
+        )
+        .excusing(
+            "services that a fault without `restart-after` keeps down",
+            stopped as u64,
+        )
+        .excusing(
+            "ports that were not opened again",
+            watched.flat_map(NodeListeners::lost_ports).count() as u64,
+        )
+    }
+
+    /// Whether a service without a probe has exited with 0 before any fault.
+    fn ends_by_itself(&self, node: &str, service: &str) -> bool {
+        let runs = self.unprobed.get(node).and_then(|all| all.get(service));
+        runs.is_some_and(|(runs, _)| runs.ends_by_itself)
+    }
+
+    /// Follows the listeners of an observation's node, and its programs without a probe.
+    fn observe_unprobed(&mut self, observation: &Observation<'_>) {
+        self.had_fault |= matches!(observation.kind, ObservationKind::FaultBegan { .. });
+        let Some(node) = observation.node else { return };
+        match self.listeners.get_mut(node) {
+            Some(listeners) => listeners.observe(observation),
+            None => self
+                .listeners
+                .entry(node.to_owned())
+                .or_default()
+                .observe(observation),
+        }
+        for (service, (runs, _)) in self.unprobed.get_mut(node).into_iter().flatten() {
+            runs.observe(service, observation, self.had_fault);
+        }
+    }
+
     /// The nodes whose services seem to have recovered, but no longer listen.
     fn deaf_services(&self, now_ns: u64) -> impl Iterator<Item = (&String, FailureCause)> {
         let deaf = self
@@ -163,7 +257,13 @@ impl ServicesChecker {
             };
             let is_explained = !services.values().all(seems_well)
                 || self.crash_loops(now_ns).any(|(other, _)| other == node);
-            let service = services.keys().next().filter(|_| !is_explained)?;
+            // A job may have had the port.
+            let has_ended = services.values().all(|it| *it == ServiceHealth::Completed);
+            let is_doubtful = has_ended && self.doubt(now_ns).is_some();
+            let service = services
+                .keys()
+                .next()
+                .filter(|_| !is_explained && !is_doubtful)?;
             Some((
                 node,
                 FailureCause::program(service, ProgramFate::NotListening),
@@ -256,6 +356,12 @@ impl ServicesChecker {
                     }
                     ServiceHealth::Starting { .. } => ProgramFate::NotReady,
                     ServiceHealth::Unhealthy => ProgramFate::Unhealthy,
+                    // It is a task between two of its runs.
+                    ServiceHealth::Exited(ProcessExitStatus::Code(0))
+                        if self.ends_by_itself(node, service) =>
+                    {
+                        return None;
+                    }
                     ServiceHealth::Exited(status) => ProgramFate::Down((*status).into()),
                 };
                 Some((node, FailureCause::program(service, fate)))
@@ -354,16 +460,7 @@ impl Checker for ServicesChecker {
             }
             _ => {}
         }
-        if let Some(node) = observation.node {
-            match self.listeners.get_mut(node) {
-                Some(listeners) => listeners.observe(observation),
-                None => self
-                    .listeners
-                    .entry(node.to_owned())
-                    .or_default()
-                    .observe(observation),
-            }
-        }
+        self.observe_unprobed(observation);
         let services = observation
             .node
             .and_then(|node| self.services.get_mut(node));
@@ -414,11 +511,10 @@ impl Checker for ServicesChecker {
         let problem = self.problems(end.time_ns).next();
         let mut result = match (end.cut_short(), problem) {
             (Some(why), _) => CheckResult::inconclusive(&self.name, KIND, why),
-            (None, None) => CheckResult::pass(
-                &self.name,
-                KIND,
-                "every service is ready, unless a fault keeps it down",
-            ),
+            (None, None) => match self.doubt(end.time_ns) {
+                Some(doubt) => CheckResult::inconclusive(&self.name, KIND, doubt),
+                None => self.passed(),
+            },
             (None, Some(problem)) => problem,
         };
         result.origin = PropertyOrigin::BuiltIn;

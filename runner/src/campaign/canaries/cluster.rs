@@ -371,12 +371,13 @@ pub(super) fn try_cheapest(
         base.run.duration_ns = runner.base.run.duration_ns;
         result = lose_data(&base);
     }
-    let (mut results, mut trials) = (Vec::from_iter(result), CanaryTrial::all(&base, clients));
-    trials.retain(|trial| trial.canary.harm == CanaryHarm::Outage);
-    let nodes = Vec::from_iter(trials.iter().flat_map(|trial| trial.canary.nodes.clone()));
-    if let Some(first) = trials
-        .pop()
-        .filter(|_| !results.iter().any(CanaryResult::is_caught))
+    let mut results = Vec::from_iter(result);
+    // A service without a health check looks like a job, so these go down too.
+    let mut nodes = servers(&base, clients);
+    nodes.retain(|index| *index < base.selectable_nodes().len());
+    let first = CanaryTrial::all(&base, clients).into_iter().next();
+    if let Some(first) =
+        first.filter(|_| !nodes.is_empty() && !results.iter().any(CanaryResult::is_caught))
     {
         let trial = CanaryTrial {
             name: "all services stay down".to_owned(),
@@ -388,6 +389,7 @@ pub(super) fn try_cheapest(
             },
             canary: Canary {
                 nodes,
+                harm: CanaryHarm::Outage,
                 ..first.canary
             },
         };

@@ -377,8 +377,7 @@ static VARIATIONS: SectionDef = SectionDef {
         key(
             "after-writes",
             ValueType::Bool,
-            "Whether a run counts only if a fault comes after a write or a load has succeeded, as before \
-             the fix.",
+            "Whether the bug needs a fault after a write. The test is inconclusive if few runs have one.",
         ),
         key(
             "canary",

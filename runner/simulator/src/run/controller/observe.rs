@@ -240,6 +240,9 @@ impl RunController<'_> {
             self.operations.on_workload_status(self.plan, details);
             self.await_early_end(time, details);
         }
+        if name == PORTS_EVENT {
+            self.operations.on_listener();
+        }
         if name == STORE_EVENT {
             self.operations.on_store_step(details);
             self.on_store_step(details);
@@ -385,7 +388,7 @@ impl RunController<'_> {
             self.operations.on_suite_event(details);
         }
         if let ObservationKind::FaultBegan { .. } = observation.kind {
-            self.operations.on_fault();
+            self.operations.on_fault(self.plan);
         }
         // The console has that output, and the properties have the results.
         let is_relayed = matches!(

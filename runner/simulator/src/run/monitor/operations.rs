@@ -27,6 +27,7 @@ pub(crate) struct OperationMonitor {
     /// The histories in which something other than a read has succeeded.
     written: BTreeSet<String>,
     has_command_succeeded: bool,
+    has_listener: bool,
 }
 
 impl OperationMonitor {
@@ -73,6 +74,9 @@ impl OperationMonitor {
             .and_then(|name| plan.workload(name))
             && let Some(silent) = details["unreached"].as_array()
         {
+            if details["awaits_writes"] == true {
+                self.account.shared_writes.insert(spec.name.clone());
+            }
             if details["writes_resumed"] == true {
                 self.final_readers.entry(spec.name.clone()).or_default();
             }
@@ -100,9 +104,19 @@ impl OperationMonitor {
         self.has_command_succeeded |= details["code"] == 0;
     }
 
-    pub fn on_fault(&mut self) {
-        self.account.faults_after_writes +=
-            u64::from(self.has_command_succeeded || !self.written.is_empty());
+    pub const fn on_listener(&mut self) {
+        self.has_listener = true;
+    }
+
+    pub fn on_fault(&mut self, plan: &Plan) {
+        let has_clients = !plan.suite.is_empty()
+            || !self.account.clients.is_empty()
+            || plan.workloads().next().is_some();
+        let has_served = match has_clients {
+            true => self.has_command_succeeded || !self.written.is_empty(),
+            false => self.has_listener,
+        };
+        self.account.faults_after_writes += u64::from(has_served);
     }
 
     /// Starts the count of a branch.
