@@ -70,11 +70,16 @@ impl FaultInjector<'_> {
     }
 
     fn watch_ports(&mut self, node: usize) {
+        let (plan, spec) = (self.plan, &self.plan.nodes[node]);
+        // Such a node has reported its ports during start-up, and would seem to have lost them in a reboot.
+        let was_watched =
+            plan.has(ModelRule::ServicesWithoutProbes) && plan.possible_jobs(spec).next().is_some();
+        let lacks_probe = self
+            .index
+            .has_probe(spec, |probe| *probe == ReadinessProbe::Started);
         if self.watches_ports()
             && self.control.nodes.accepts_requests(node)
-            && self.index.has_probe(&self.plan.nodes[node], |probe| {
-                *probe == ReadinessProbe::Started
-            })
+            && (lacks_probe || was_watched)
         {
             self.control.run_built_in(node, WATCH_PORTS, Vec::new());
         }
