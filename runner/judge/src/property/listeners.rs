@@ -17,6 +17,8 @@ pub(super) struct NodeListeners {
     open: BTreeSet<u16>,
     ever: BTreeSet<u16>,
     started_ns: u64,
+    /// The last start since the node first listened. Recordings of machine model 3 depend on this.
+    restarted_ns: u64,
     /// The time from the start until the first listener was reported.
     first_delay_ns: Option<u64>,
     /// Whether a fault has stopped a program while a port was open, and the node has not listened since.
@@ -52,6 +54,9 @@ impl NodeListeners {
             }
             ObservationKind::Init(InitObservation::Started { .. }) => {
                 (self.started_ns, self.is_stopped) = (observation.time_ns, false);
+                if self.has_listened() {
+                    self.restarted_ns = observation.time_ns;
+                }
             }
             _ => {}
         }
@@ -66,7 +71,7 @@ impl NodeListeners {
     /// A port that it may still be about to open again.
     pub fn awaited_port(&self, now_ns: u64) -> Option<u16> {
         let port = *self.ever.difference(&self.open).next()?;
-        (now_ns.saturating_sub(self.started_ns) < PORT_GRACE_NS).then_some(port)
+        (now_ns.saturating_sub(self.restarted_ns) < PORT_GRACE_NS).then_some(port)
     }
 
     pub fn has_listened(&self) -> bool {
