@@ -257,6 +257,32 @@ fn a_server_without_a_probe_must_listen_again() {
 
 #[test]
 #[ignore = "merge: needs the tiny kernel"]
+fn a_port_that_is_lost_beside_a_sidecar_is_in_doubt() {
+    let result = |restarted: &str| {
+        let scenario = format!(
+            r##"scenario test schema=1 {{
+    kernel tiny
+    guest app {{
+        packages busybox; ready state=started
+        command sh -c "mkdir /data/once && sync || {restarted}; exec busybox httpd -f"
+    }}
+    guest sidecar {{ packages busybox; command busybox httpd -f -p "81"; ready state=started }}
+    node n1 {{
+        guest app; guest sidecar; memory "64MiB"; disk data size="16MiB" filesystem=ext4 mount="/data"
+    }}
+    faults {{ at "2s" {{ kill n1 restart-after="10ms" }}; quiet "12s" }}
+    properties {{ service-checks }}
+    run duration="15s"
+}}"##
+        );
+        run(&scenario, &[]).1
+    };
+    result("true").exits(PASSED);
+    result("sleep 99").exits(INCONCLUSIVE).prints("port 80");
+}
+
+#[test]
+#[ignore = "merge: needs the tiny kernel"]
 fn faults_wait_until_a_retried_job_has_succeeded() {
     let retried = "mkdir /data/tried && exit 1; mkdir /data/table || exit 1; sleep 5";
     without_probe(retried, "on-failure", "process-kill").exits(PASSED);
