@@ -1,16 +1,14 @@
-//! Rule: a scenario that is evidence for a bug or a benchmark pins its machine model and has a small lock, so
-//! that it still gives the same runs after updates of chaosrun and Debian.
+//! Rule: a scenario that is evidence for a bug pins its machine model and has a small lock, so that it still
+//! gives the same runs after updates of chaosrun and Debian. A benchmark has only the lock, because it
+//! measures each build with its newest model.
 //!
 //! `chaosrun check` verifies that a lock has everything that its scenario needs.
 
 use crate::Finding;
 use crate::sources::{File, Sources};
 
-const DIRECTORIES: &[&str] = &[
-    "scenarios/found/",
-    "scenarios/published/",
-    "scenarios/benchmark/",
-];
+const BENCHMARKS: &str = "scenarios/benchmark/";
+const DIRECTORIES: &[&str] = &["scenarios/found/", "scenarios/published/", BENCHMARKS];
 
 /// The size limit of a lock, in bytes.
 const LOCK_LIMIT: usize = 16 << 10;
@@ -53,7 +51,9 @@ pub fn findings(sources: &Sources) -> Vec<Finding> {
                 .text
                 .lines()
                 .filter_map(|line| line.strip_prefix("    model "));
-            if !values.any(|value| value.starts_with(|first: char| first.is_ascii_digit())) {
+            let is_pinned =
+                values.any(|value| value.starts_with(|first: char| first.is_ascii_digit()));
+            if !is_pinned && !file.path.starts_with(BENCHMARKS) {
                 report(file, "no machine model", "add `model N`".to_owned());
             }
         }
@@ -79,8 +79,8 @@ mod tests {
         found.into_iter().map(|finding| finding.what).collect()
     }
 
-    const FILE: &str = "scenarios/benchmark/current/a.kdl";
-    const LOCK: &str = "scenarios/benchmark/current/a.kdl.lock";
+    const FILE: &str = "scenarios/published/a.kdl";
+    const LOCK: &str = "scenarios/published/a.kdl.lock";
     const PINNED: &str = "scenario \"a\" schema=1 {\n    model 3\n}";
 
     #[test]
@@ -95,6 +95,12 @@ mod tests {
             problems(&[(FILE, unpinned), (LOCK, "")]),
             ["no machine model"]
         );
+    }
+
+    #[test]
+    fn a_benchmark_needs_only_a_lock() {
+        let file = ("scenarios/benchmark/a.kdl", "scenario a schema=1 {}");
+        assert_eq!(problems(&[file]), ["no lock"]);
     }
 
     #[test]
