@@ -7,10 +7,24 @@ use chaosrun_protocol::InitReport;
 
 use crate::{report, sys};
 
+/// What the kernel needs to go on, and init to restart a service.
+const RESERVE_BYTES: u64 = 4 << 20;
+
+/// The memory that the kernel can provide if it kills every program. Files in RAM stay.
+fn obtainable_bytes(meminfo: &str) -> u64 {
+    let kibibytes = meminfo.lines().filter_map(|line| {
+        let (name, value) = line.split_once(':')?;
+        let number = value.split_whitespace().next()?.parse::<u64>().ok();
+        number.filter(|_| ["MemAvailable", "AnonPages"].contains(&name))
+    });
+    (kibibytes.sum::<u64>() << 10).saturating_sub(RESERVE_BYTES)
+}
+
 /// A child process that holds memory.
 #[derive(Debug)]
 pub struct MemoryHolder {
     pid: libc::pid_t,
+    bytes: u64,
     /// The ID of the command that took the memory.
     pub command_id: u64,
     /// Yields one byte once all the memory is locked, or EOF if the process exits.
@@ -23,20 +37,23 @@ impl MemoryHolder {
     /// Forks a process that takes `bytes` of memory for the command with this ID.
     ///
     /// # Errors
-    /// The node has less memory than that, or the fork fails.
-    pub fn start(bytes: u64, command: u64) -> io::Result<Self> {
-        let total = sys::total_memory()?;
+    /// The node cannot provide that much beside the `others`, or the fork fails.
+    pub fn start(bytes: u64, command: u64, others: &[Self]) -> io::Result<Self> {
+        let held = others.iter().map(|holder| holder.bytes).sum();
+        let limit =
+            obtainable_bytes(&std::fs::read_to_string("/proc/meminfo")?).saturating_sub(held);
         // The OOM killer would kill every other process in vain, and the kernel would then panic.
-        if bytes >= total {
-            let text = format!("cannot take {bytes} bytes of memory: the node has only {total}");
+        if bytes > limit {
+            let text =
+                format!("cannot take {bytes} bytes of memory: the node can free only {limit}");
             return Err(io::Error::other(text));
         }
-        let bytes = usize::try_from(bytes).map_err(|_| io::ErrorKind::InvalidInput)?;
+        let length = usize::try_from(bytes).map_err(|_| io::ErrorKind::InvalidInput)?;
         let (answers, mut answer) = io::pipe()?;
         let pid = sys::fork(|| {
             // The OOM killer must choose other processes.
             let _ = sys::disable_oom_kill();
-            if let Err(error) = sys::hold_memory(bytes) {
+            if let Err(error) = sys::hold_memory(length) {
                 return error.raw_os_error().unwrap_or(1);
             }
             let _ = io::Write::write_all(&mut answer, b"!");
@@ -46,6 +63,7 @@ impl MemoryHolder {
         })?;
         Ok(Self {
             pid,
+            bytes,
             command_id: command,
             answers,
             unanswered: Some(command),

@@ -423,7 +423,8 @@ impl Supervisor {
             }),
             Action::ClockFollow {} => self.clock.follow().map(|()| true),
             Action::MemoryTake { bytes } => {
-                let holder = MemoryHolder::start(*bytes, id).map_err(|error| error.to_string())?;
+                let holder = MemoryHolder::start(*bytes, id, &self.holders)
+                    .map_err(|error| error.to_string())?;
                 self.holders.push(holder);
                 Ok(false)
             }

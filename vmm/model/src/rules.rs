@@ -216,4 +216,8 @@ pub const GUEST_PROGRAM_CHANGES: &[(u32, &str)] = &[
         "A workload ends with a write at each server that shared them. A short load of `key-value` ends \
          with each kind of write that its adapter supports.",
     ),
+    (
+        4,
+        "`memory-pressure` has no effect if it would take more than the kernel can free.",
+    ),
 ];
