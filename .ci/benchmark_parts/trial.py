@@ -12,7 +12,9 @@ from pathlib import Path
 
 from .subject import Subject
 
-TECHNIQUES = "corpus environment sequences call-sites crash-states transitions edges first-start calm".split()
+TECHNIQUES = (
+    "corpus environment sequences call-sites crash-states transitions edges first-start calm dense"
+).split()
 METHODS = ["seeds", "baseline", "explore", *TECHNIQUES]
 # Trials use disjoint ranges of seeds, so that they are independent.
 SEEDS_PER_TRIAL = 10_000

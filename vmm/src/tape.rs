@@ -94,6 +94,10 @@ pub struct TapeHints {
     pub sequences: bool,
     /// The flag that is serialized as `calm`.
     pub calm: bool,
+    /// The flag that is serialized as `dense`.
+    pub dense: bool,
+    /// The flag that is serialized as `bursts`.
+    pub bursts: bool,
     /// The numbers that are serialized as `probe`.
     pub probe: Option<[u32; 4]>,
     /// The number that is serialized as `quiet_after_ns`.
@@ -111,7 +115,7 @@ pub struct Tape {
     /// The boot seed, which replaces all other seeds until it is removed.
     #[serde(rename = "first", default, skip_serializing_if = "Option::is_none")]
     boot_seed: Option<u64>,
-    // The next eight fields are the `TapeHints`. They are inline to keep the serialized form flat.
+    // The next ten fields are the `TapeHints`. They are inline to keep the serialized form flat.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     storms: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -124,6 +128,10 @@ pub struct Tape {
     sequences: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     calm: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    dense: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    bursts: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     probe: Option<[u32; 4]>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -216,6 +224,8 @@ impl Tape {
             vary: self.vary,
             sequences: self.sequences,
             calm: self.calm,
+            dense: self.dense,
+            bursts: self.bursts,
             probe: self.probe,
             quiet_after_ns: self.quiet_after_ns,
         }
@@ -226,6 +236,7 @@ impl Tape {
         (self.storms, self.ambushes, self.steps) = (hints.storms, hints.ambushes, hints.steps);
         (self.vary, self.sequences, self.probe) = (hints.vary, hints.sequences, hints.probe);
         (self.calm, self.quiet_after_ns) = (hints.calm, hints.quiet_after_ns);
+        (self.dense, self.bursts) = (hints.dense, hints.bursts);
     }
 
     /// Draws a range of decisions from another seed. Overrides take precedence.
@@ -459,6 +470,8 @@ mod tests {
             vary: true,
             sequences: true,
             calm: true,
+            dense: true,
+            bursts: false,
             quiet_after_ns: None,
             probe: Some([1, 2, 3, 4]),
             storms: true,

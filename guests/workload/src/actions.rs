@@ -10,6 +10,7 @@ use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::{sleep, timeout};
 
+use crate::bursts::BurstCause;
 use crate::client::{ClientError, ClientResult, ConnectPurpose, ConnectTarget, DatabaseClient};
 use crate::config::WorkloadConfig;
 use crate::signals::{ActionRequest, HostSignal, SignalSocket};
@@ -40,8 +41,14 @@ impl<C: DatabaseClient> ActionRunner<C> {
         }
     }
 
-    /// Serves actions until the quiet period, then calls `on_quiet`, and lets the running ones end.
-    pub async fn serve(&self, signals: &SignalSocket, on_quiet: impl FnOnce()) -> io::Result<()> {
+    /// Serves actions and passes on bursts until the quiet period. Then it calls `on_quiet`, and lets the
+    /// running actions end.
+    pub async fn serve(
+        &self,
+        signals: &SignalSocket,
+        on_burst: impl Fn(BurstCause),
+        on_quiet: impl FnOnce(),
+    ) -> io::Result<()> {
         let mut running = FuturesUnordered::new();
         loop {
             // An unbiased choice would not come from the tape.
@@ -50,6 +57,7 @@ impl<C: DatabaseClient> ActionRunner<C> {
                 Some(()) = running.next() => {}
                 signal = signals.receive() => match signal? {
                     HostSignal::Action(request) => running.push(self.answer(request)),
+                    HostSignal::Burst(cause) => on_burst(cause),
                     HostSignal::Start | HostSignal::Quiet => break,
                 },
             }

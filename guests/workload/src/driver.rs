@@ -13,12 +13,13 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::actions::ActionRunner;
+use crate::bursts::BurstPacer;
 use crate::client::{ClientError, ClientResult, ConnectPurpose, ConnectTarget, DatabaseClient};
 use crate::config::{GeneratorKind, WorkloadConfig};
 use crate::final_reads;
 use crate::generator::{OpGenerator, WorkerMemory};
 use crate::mix::OperationMix;
-use crate::operation::Call;
+use crate::operation::{Call, WorkloadOp};
 use crate::server_check::{self, ServerCheck};
 use crate::session::{ClientSession, STARTUP_ALLOWANCE};
 use crate::shared_writes::{self, SharedWrites};
@@ -170,7 +171,7 @@ pub async fn run<C: DatabaseClient>(
     let aged = age::<C>(target).await;
     setup_complete(&());
     // The mix is drawn after the start, so that seeds which share a boot seed still differ.
-    while let HostSignal::Action(_) = signals.receive().await? {}
+    while let HostSignal::Action(_) | HostSignal::Burst(_) = signals.receive().await? {}
     let mix = OperationMix::draw(config, aged.as_ref().map_or(0, |aged| aged.last_value));
     println!("mix of {}: {}", config.name, mix.describe());
     let generator = RefCell::new(OpGenerator::new(
@@ -179,12 +180,20 @@ pub async fn run<C: DatabaseClient>(
         C::deletes(config.generator),
         aged.as_ref(),
     ));
-    let workers = (0..config.concurrency).map(|worker| work::<C>(worker, &generator, &progress));
+    let pacer = BurstPacer::new(config);
+    let workers =
+        (0..config.concurrency).map(|worker| work::<C>(worker, &generator, &progress, &pacer));
     let (actions, served) = (ActionRunner::<C>::new(config), tokio::sync::Notify::new());
     let maintain = async {
-        actions
-            .serve(signals, || progress.is_quiet.set(true))
-            .await?;
+        let on_burst = |cause| {
+            generator.borrow_mut().retire_last_key();
+            pacer.begin(cause);
+        };
+        let on_quiet = || {
+            progress.is_quiet.set(true);
+            pacer.end();
+        };
+        actions.serve(signals, on_burst, on_quiet).await?;
         served.notify_one();
         actions.keep_restoring().await;
         Ok(())
@@ -262,42 +271,60 @@ async fn set_up<C: DatabaseClient>(progress: &WorkloadProgress) -> (ConnectTarge
     }
 }
 
+/// Chooses a worker's next operation. A new connection starts with a read of the worker's last write.
+fn next_op(
+    generator: &mut OpGenerator,
+    memory: &mut WorkerMemory,
+    is_new: bool,
+    is_quiet: bool,
+    follows_fault: impl FnOnce() -> bool,
+) -> WorkloadOp {
+    // A server that fails all reads, or those of missing keys, must still be offered writes.
+    let read_back = generator
+        .read_back(memory)
+        .filter(|_| is_new && !std::mem::take(&mut memory.skips_read_back));
+    memory.skips_read_back = read_back.is_some();
+    match read_back {
+        Some(read) => read,
+        None if follows_fault() && !is_quiet => generator.next_after_fault(memory),
+        None => generator.next(memory, is_quiet),
+    }
+}
+
 async fn work<C: DatabaseClient>(
     worker: usize,
     generator: &RefCell<OpGenerator>,
     progress: &WorkloadProgress,
+    pacer: &BurstPacer,
 ) {
     let config = progress.config;
-    let mut session = ClientSession::<C>::new(ConnectTarget::new(
-        config,
-        worker,
-        worker,
-        ConnectPurpose::Load,
-    ));
+    let target = ConnectTarget::new(config, worker, worker, ConnectPurpose::Load);
+    let mut session = ClientSession::<C>::new(target);
     // One worker stays with each server, to see it when it is stale, restarted or promoted. The others move
     // on after an error, to keep up the load.
     let stays = worker < config.servers.len() && config.servers.len() <= config.concurrency;
     let (mut memory, mut refusals, mut visit) = (WorkerMemory::default(), 0, 0);
     while !progress.writes_resumed.get() {
-        let is_quiet = progress.is_quiet.get();
-        let pause = generator.borrow_mut().pause();
-        let pause = sleep(if is_quiet {
-            pause.min(RETRY_DELAY)
-        } else {
-            pause
-        });
+        let (is_quiet, started) = (progress.is_quiet.get(), Instant::now());
+        let longest = if is_quiet { RETRY_DELAY } else { Duration::MAX };
+        let pause = sleep(generator.borrow_mut().pause().min(longest));
         let attempt = async {
             let is_new = session.connect().await?;
-            let read_back = generator.borrow().read_back(&memory);
-            // A server that fails all reads, or those of missing keys, must still be offered writes.
-            let read_back =
-                read_back.filter(|_| is_new && !std::mem::take(&mut memory.skips_read_back));
-            memory.skips_read_back = read_back.is_some();
-            let op =
-                read_back.unwrap_or_else(|| generator.borrow_mut().next(&mut memory, is_quiet));
+            let follows_fault = || pacer.take_read_back(worker);
+            let op = next_op(
+                &mut generator.borrow_mut(),
+                &mut memory,
+                is_new,
+                is_quiet,
+                follows_fault,
+            );
             let result = session.perform(&op).await?;
             memory.skips_read_back = false;
             memory.on_success(&op, &result);
+            if op.proves_write(&result) {
+                generator.borrow_mut().last_acknowledged_key = op.key;
+                pacer.on_write(started);
+            }
             // A server that is no queue at all may also say that it has nothing.
             let is_empty = matches!(op.call, Call::Dequeue) && result.is_null();
             Ok((!is_empty).then(|| op.proves_write(&result)))
@@ -333,6 +360,11 @@ async fn work<C: DatabaseClient>(
             session.move_on();
             (refusals, visit) = (0, 0);
         }
-        pause.await;
+        if pacer.is_active() && !pacer.count_operation(worker) {
+            let (rest, delay) = generator.borrow_mut().rest(config.concurrency);
+            pacer.rest(worker, started + rest, delay).await;
+        } else {
+            pause.await;
+        }
     }
 }

@@ -7,12 +7,15 @@ use chaosrun_sdk::random::ChaosRng;
 use serde_json::Value;
 use tokio::time::Instant;
 
+use crate::bursts::RESTING_INTERVAL;
 use crate::config::{GeneratorKind, WorkloadConfig};
 use crate::mix::OperationMix;
 use crate::operation::{Call, MicroOp, OpVariation, WorkloadOp};
 
 /// The most messages that wait in a queue, so that the final drain is short.
 const MAX_BACKLOG: u64 = 16;
+/// Workers that a burst wakes start within this time, so that their order varies.
+const BURST_SPREAD_NS: u64 = 20_000_000;
 /// The number of keys in each final read of a transactional workload.
 const FINAL_BATCH: usize = 8;
 /// For each [`OpVariation`], one in how many operations has it.
@@ -88,6 +91,10 @@ pub struct OpGenerator {
     /// The number of keys so far. They are numbered from 0.
     pub keys: u64,
     pub last_value: u64,
+    /// The key of the last acknowledged write of any worker.
+    pub last_acknowledged_key: u64,
+    /// The last key that was retired at a fault.
+    last_retired_key: u64,
 }
 
 impl OpGenerator {
@@ -116,6 +123,8 @@ impl OpGenerator {
                 .collect(),
             keys: first + mix.keys,
             last_value,
+            last_acknowledged_key: 0,
+            last_retired_key: 0,
             mix,
         }
     }
@@ -127,6 +136,46 @@ impl OpGenerator {
             .map(|end| end.duration_since(Instant::now()));
         Duration::from_nanos(self.rng.below(self.interval_ns.saturating_mul(2)))
             + rest.unwrap_or_default()
+    }
+
+    /// Draws the time between two operations of a resting worker, and its delay if a burst wakes it.
+    pub fn rest(&mut self, concurrency: usize) -> (Duration, Duration) {
+        let mean_ns =
+            (RESTING_INTERVAL.as_nanos() as u64 * concurrency as u64).max(self.interval_ns);
+        let rest = Duration::from_nanos(self.rng.below(mean_ns.saturating_mul(2)));
+        (rest, Duration::from_nanos(self.rng.below(BURST_SPREAD_NS)))
+    }
+
+    /// In half of the calls, stops writing to the key that was written last. A later write would hide a loss.
+    pub fn retire_last_key(&mut self) {
+        let is_last = |active: &ActiveKey| active.last_value == Some(self.last_value);
+        if let Some(slot) = self.active.iter().position(is_last)
+            && self.kind != GeneratorKind::Queue
+            && self.rng.below(2) == 0
+        {
+            self.last_retired_key = self.active[slot].key;
+            self.retire(slot);
+        }
+    }
+
+    fn retire(&mut self, slot: usize) {
+        self.active[slot] = ActiveKey {
+            key: self.keys,
+            ..ActiveKey::default()
+        };
+        self.keys += 1;
+    }
+
+    /// Like [`Self::next`], but a read of a key that a fault may have damaged, if the generator has reads.
+    pub fn next_after_fault(&mut self, worker: &mut WorkerMemory) -> WorkloadOp {
+        let key = match self.rng.below(4) {
+            0 => self.last_retired_key,
+            1 => self.rng.below(self.keys),
+            _ => self.last_acknowledged_key,
+        };
+        self.choice = 0;
+        self.read(key, worker)
+            .unwrap_or_else(|| self.next(worker, false))
     }
 
     fn op(&self, key: u64, call: Call) -> WorkloadOp {
@@ -200,11 +249,7 @@ impl OpGenerator {
         active.writes += 1;
         active.previous_value = active.last_value.replace(self.last_value);
         if active.writes >= self.mix.key_lifetime && self.kind != GeneratorKind::Queue {
-            *active = ActiveKey {
-                key: self.keys,
-                ..ActiveKey::default()
-            };
-            self.keys += 1;
+            self.retire(slot);
         }
         self.last_value
     }

@@ -1,5 +1,5 @@
 //! The host's signals to a running workload. Init starts a process for each, which sends its arguments as a
-//! datagram: `start`, `quiet`, or an action with its server's node and its choice.
+//! datagram: `start`, `fault`, `healed`, `quiet`, or an action with its server's node and its choice.
 
 use std::io;
 use std::os::linux::net::SocketAddrExt;
@@ -7,8 +7,11 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use crate::bursts::BurstCause;
+
 pub enum HostSignal {
     Start,
+    Burst(BurstCause),
     Quiet,
     Action(ActionRequest),
 }
@@ -74,6 +77,8 @@ impl SignalSocket {
                 sender,
             }),
             [phase] if phase == "start" => HostSignal::Start,
+            [phase] if phase == "fault" => HostSignal::Burst(BurstCause::Fault),
+            [phase] if phase == "healed" => HostSignal::Burst(BurstCause::Healed),
             _ => HostSignal::Quiet,
         })
     }

@@ -180,10 +180,14 @@ impl<'a> ExerciseAudit<'a> {
     }
 
     fn trigger(&mut self, trigger: &ScheduledFaults) {
-        let repeats = matches!(
-            trigger.trigger,
-            FaultTrigger::Every { .. } | FaultTrigger::Between { .. }
-        );
+        let repeats = match trigger.trigger {
+            FaultTrigger::Every { .. } | FaultTrigger::Between { .. } => true,
+            FaultTrigger::At { .. } => {
+                let mut forks = self.plan.run.forks.iter();
+                self.plan.faults.dense || forks.any(|fork| fork.dense == Some(true))
+            }
+            _ => false,
+        };
         let counts = |name: &str| self.account.faults_of([name].into_iter());
         let all = trigger
             .faults

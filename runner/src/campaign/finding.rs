@@ -444,6 +444,7 @@ impl Sweep<'_> {
             out_dir,
             seeds: vec![seed],
             other_runs: ReachabilityTally::default(),
+            earlier_hash: None,
             record: purpose != DerivedRun::Control,
             replays: ReplayMode::None,
             quiet: purpose == DerivedRun::Finding { quiet: true },

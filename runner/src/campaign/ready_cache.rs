@@ -29,7 +29,30 @@ pub(super) struct DiskReadyCache {
     campaign: Campaign,
     files: Arc<DiskCache>,
     /// Threads that write snapshots while their runs continue.
-    writers: Mutex<Vec<JoinHandle<()>>>,
+    writers: Mutex<Vec<SnapshotWriter>>,
+}
+
+struct SnapshotWriter {
+    name: String,
+    /// `None` once it has finished.
+    thread: Option<JoinHandle<()>>,
+}
+
+impl SnapshotWriter {
+    fn wait(&mut self) {
+        // The panic hook has already reported any panic.
+        _ = self.thread.take().map(JoinHandle::join);
+    }
+}
+
+impl DiskReadyCache {
+    fn await_writers(&self, name: &str) {
+        let mut writers = self.writers.lock().unwrap_or_else(PoisonError::into_inner);
+        writers
+            .iter_mut()
+            .filter(|writer| writer.name == name)
+            .for_each(SnapshotWriter::wait);
+    }
 }
 
 impl Campaign {
@@ -49,6 +72,7 @@ impl Campaign {
 
 impl ReadyCache for DiskReadyCache {
     fn find(&self, name: &str) -> Option<Vec<u8>> {
+        self.await_writers(name);
         let file = self.files.load(name)?;
         let content = HEADER.decode(&file).map_err(|error| error.to_string());
         let run = content.and_then(|content| {
@@ -65,6 +89,7 @@ impl ReadyCache for DiskReadyCache {
     }
 
     fn keep(&self, name: &str, run: StoredRun) {
+        let key = name.to_owned();
         let (files, name) = (Arc::clone(&self.files), name.to_owned());
         let campaign = self.campaign.clone();
         let write = move || {
@@ -82,7 +107,10 @@ impl ReadyCache for DiskReadyCache {
         // If the thread cannot be spawned, the snapshot is not cached.
         if let Ok(writer) = writer {
             let mut writers = self.writers.lock().unwrap_or_else(PoisonError::into_inner);
-            writers.push(writer);
+            writers.push(SnapshotWriter {
+                name: key,
+                thread: Some(writer),
+            });
         }
     }
 
@@ -101,9 +129,6 @@ impl Drop for DiskReadyCache {
             .writers
             .get_mut()
             .unwrap_or_else(PoisonError::into_inner);
-        for writer in writers.drain(..) {
-            // The panic hook has already reported any panic.
-            let _ = writer.join();
-        }
+        writers.iter_mut().for_each(SnapshotWriter::wait);
     }
 }

@@ -314,7 +314,8 @@ fn add_replay_property(report: &mut RunReport, outcome: &RunOutcome, context: &R
     let mut property = match replay {
         ReplayResult::Identical { hashes } => PropertyResult {
             reason: format!(
-                "a second run gave the same {hashes} state hashes up to {}",
+                "a second run gave the same {} up to {}",
+                counted(*hashes as u64, "state hash", "state hashes"),
                 human_duration(outcome.end_ns)
             ),
             counts: EvaluationCounts {

@@ -395,6 +395,7 @@ impl Campaign {
             bundler,
             out_dir,
             seeds: self.seeds(bundler.selected, &options.seeds)?,
+            earlier_hash: None,
             other_runs: ReachabilityTally::default(),
             from: None,
             ready: None,

@@ -17,6 +17,7 @@ use thiserror::Error;
 use self::budget::SearchBudget;
 use self::reporter::FindingReporter;
 use self::session::SearchSession;
+use super::ReplayMode;
 use super::context::Campaign;
 use super::error::{CampaignError, Classify, ErrorClass};
 use super::load::SeedChoice;
@@ -318,6 +319,9 @@ fn own_reports(
         other_runs: search
             .map(|search| search.tally.clone())
             .unwrap_or_default(),
+        earlier_hash: search
+            .and_then(|search| search.own_run_hash)
+            .filter(|_| sweep.replays == ReplayMode::First),
         seeds: vec![sweep.seeds[0]],
         site: JobSite::Local,
         ..*sweep

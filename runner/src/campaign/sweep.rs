@@ -66,6 +66,8 @@ pub(super) struct Sweep<'a> {
     /// Whether passing runs are recorded too.
     pub record: bool,
     pub replays: ReplayMode,
+    /// The final state hash of an earlier run of the only seed, which then needs no repeat.
+    pub earlier_hash: Option<u64>,
     /// Whether to suppress progress events and the dashboard's live log.
     pub quiet: bool,
     /// Whether the cancellation flag stops these runs.
@@ -108,6 +110,14 @@ struct FinishedRun {
     written: WrittenFiles,
     /// The run's behavior digest, if the sweep has several seeds.
     digest: Option<blake3::Hash>,
+    /// The hash of its last state, in the form that a search's branches have.
+    final_hash: Option<u64>,
+}
+
+impl FinishedRun {
+    fn has_ended(&self) -> bool {
+        matches!(&self.outcome, Ok(outcome) if !matches!(outcome.end, RunEndReason::Stopped(_)))
+    }
 }
 
 impl Sweep<'_> {
@@ -176,7 +186,14 @@ impl Sweep<'_> {
                     .map(|replay_task| finished[replay_task].take());
                 let wall = wall_times.get(run.task).copied().unwrap_or_default();
                 let plan = &self.selected.compiled.plan;
-                let replay = replay_result(plan, &first.outcome, second, pairs.take(run.task));
+                let replay = match self.earlier_hash {
+                    Some(hash) if first.final_hash == Some(hash) => {
+                        Ok(ReplayResult::Identical { hashes: 1 })
+                    }
+                    Some(_) if first.has_ended() => return self.with_repeats().reports(),
+                    Some(_) => Err("the run did not end".to_owned()),
+                    None => replay_result(plan, &first.outcome, second, pairs.take(run.task)),
+                };
                 reports.push(self.report(run, first, replay, wall));
             }
         }
@@ -184,6 +201,16 @@ impl Sweep<'_> {
         let was_interrupted = self.campaign.is_cancelled() || !self.fail_fast;
         note_skipped_seeds(&mut reports, runs.len(), was_interrupted);
         Ok(reports)
+    }
+
+    /// The same sweep without an earlier hash. Only two whole runs can show where they differ.
+    fn with_repeats(&self) -> Self {
+        Self {
+            earlier_hash: None,
+            seeds: self.seeds.clone(),
+            other_runs: self.other_runs.clone(),
+            ..*self
+        }
     }
 
     /// Merges the verdicts of `sometimes` properties across all runs, and writes the merged verdict back to
@@ -308,7 +335,8 @@ impl Sweep<'_> {
     /// is a repeat.
     fn runs(&self) -> Result<(Vec<SeedRun>, Vec<Option<usize>>), CampaignError> {
         let (mut runs, mut tasks) = (Vec::new(), Vec::new());
-        let can_repeat = host_counter_reader(&self.selected.compiled.plan).is_none();
+        let can_repeat = self.earlier_hash.is_none()
+            && host_counter_reader(&self.selected.compiled.plan).is_none();
         for (index, &seed) in self.seeds.iter().enumerate() {
             let mut dir = self.out_dir.path().to_owned();
             dir.extend(self.subdirectory(seed));
@@ -341,6 +369,11 @@ impl Sweep<'_> {
         mut outcome: Result<RunOutcome, TaskError>,
     ) -> FinishedRun {
         let (mut written, mut digest) = (WrittenFiles::default(), None);
+        let last = outcome
+            .as_ref()
+            .ok()
+            .and_then(|outcome| outcome.chain.last());
+        let final_hash = last.map(|link| link.unchained() as u64);
         if let Ok(outcome) = &mut outcome {
             if let Some(run) = run {
                 let done = self.in_run_dir(run, |out_dir| {
@@ -359,6 +392,7 @@ impl Sweep<'_> {
             outcome,
             written,
             digest,
+            final_hash,
         }
     }
 

@@ -82,9 +82,14 @@ pub(super) fn with_faults_of(
     events: &[RunEvent],
 ) -> Reproducer {
     let ready_ns = phase_start(events, "ready").unwrap_or(0);
-    let quiet_ns = phase_start(events, "quiet").map_or(u64::MAX, |ns| ns.saturating_sub(ready_ns));
-    let early_ns = plan.faults.quiet_from_ns.saturating_sub(quiet_ns);
-    reproducer.with_explicit_faults(ScheduledFault::from_events(events, ready_ns), early_ns)
+    let quiet_ns = phase_start(events, "quiet").map_or(reproducer.latest_quiet_ns(plan), |ns| {
+        ns.saturating_sub(ready_ns)
+    });
+    reproducer.with_explicit_faults(
+        plan,
+        ScheduledFault::from_events(events, ready_ns),
+        quiet_ns,
+    )
 }
 
 /// A regression test's plan with one build of the programs.

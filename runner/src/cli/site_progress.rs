@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use crate::explore::search::Search;
-use crate::outcome::time::thousands;
+use crate::outcome::time::{counted, thousands};
+use crate::plan::model::SearchTechnique;
 
 /// How many of some things have been tried.
 #[derive(Debug, Clone, Copy, Default)]
@@ -18,6 +19,9 @@ pub(super) struct SiteProgress {
     transitions: TriedCount,
     /// The faults that are possible at the sites.
     faults: TriedCount,
+    /// The judged faults of a search with dense timelines, which draws faults instead of working through
+    /// them.
+    judged: Option<u64>,
 }
 
 impl SiteProgress {
@@ -28,6 +32,12 @@ impl SiteProgress {
                 tried: tried as u64,
                 all: all as u64,
             },
+            judged: search.has_run(SearchTechnique::Dense).then(|| {
+                let account = &search.tally.exercised;
+                account
+                    .faults_of(account.faults.keys().map(String::as_str))
+                    .judged
+            }),
             ..Self::default()
         };
         for site in search.call_sites() {
@@ -45,9 +55,20 @@ impl SiteProgress {
             sites,
             transitions,
             faults,
+            judged,
         } = self;
         let part =
             |count: TriedCount| format!("{} of {}", thousands(count.tried), thousands(count.all));
+        if let Some(judged) = judged {
+            let sites = match sites.all {
+                0 => String::new(),
+                _ => format!("; {} call sites tried", part(sites)),
+            };
+            return Some(format!(
+                "{} after new writes{sites}",
+                counted(judged, "fault", "faults")
+            ));
+        }
         let left = |count: TriedCount| count.all - count.tried;
         let done = (faults.tried + transitions.tried)
             .saturating_sub(start.faults.tried + start.transitions.tried);

@@ -16,6 +16,7 @@ mod connection;
 mod console_prompts;
 mod crash;
 mod date;
+mod dense;
 mod disk;
 mod disk_full;
 mod guest_faults;

@@ -13,6 +13,7 @@ mod coverage;
 mod cpu_models;
 mod crash_test;
 mod debugging;
+mod dense;
 mod evidence;
 mod exercise;
 mod exploring;

@@ -168,6 +168,12 @@ rules! {
         /// With service checks, a server without a health check must listen again after a fault. Faults wait
         /// until a job that is restarted on failure has succeeded.
         ServicesWithoutProbes,
+        /// `faults` may have `dense`, and forks `dense` and `bursts`.
+        DenseTimelines,
+        /// The faults of `random` spare a node that has not yet mounted its disks after a restart.
+        SparedBoots,
+        /// A probe does not crash a node where that leaves the same state as a crash before its next call.
+        MergedCrashPoints,
     }
 }
 
@@ -215,6 +221,10 @@ pub const GUEST_PROGRAM_CHANGES: &[(u32, &str)] = &[
         4,
         "A workload ends with a write at each server that shared them. A short load of `key-value` ends \
          with each kind of write that its adapter supports.",
+    ),
+    (
+        4,
+        "A workload sends its load in bursts if the host signals faults.",
     ),
     (
         4,

@@ -83,6 +83,15 @@ pub(super) struct TaskTable {
 }
 
 impl TaskTable {
+    /// The number of threads of all programs but init.
+    pub fn thread_count(&self) -> u64 {
+        let programs = self
+            .processes
+            .values()
+            .filter(|process| !process.program.is_empty());
+        programs.map(|process| u64::from(process.threads)).sum()
+    }
+
     fn thread_id(&mut self, thread: ThreadView<'_>) -> Option<u64> {
         if self.stack_variable.is_none() {
             // Linux's entry code loads RSP from GS, at an absolute or a RIP-relative address.

@@ -130,6 +130,10 @@ impl SyscallTracer {
         self.tasks.model = model;
     }
 
+    pub fn thread_count(&self) -> u64 {
+        self.tasks.thread_count()
+    }
+
     /// Forgets everything about the current boot.
     pub fn power_off(&mut self) {
         self.edges.power_off();

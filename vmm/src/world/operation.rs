@@ -137,6 +137,16 @@ impl World {
             .map(String::as_str)
     }
 
+    /// The number of threads of a node's programs, or zero if that is unknown.
+    #[doc(hidden)]
+    pub fn thread_count(&self, node: usize) -> u64 {
+        let tracer = self
+            .nodes
+            .get(node)
+            .and_then(|node| node.state.tracer.as_ref());
+        tracer.map_or(0, |tracer| tracer.thread_count())
+    }
+
     /// Takes the calls at which traps have stopped nodes. Each needs an [`OperationCommand::Release`].
     pub fn take_trapped_calls(&mut self) -> Vec<CallEvent> {
         std::mem::take(&mut self.trapped)

@@ -10,6 +10,7 @@ use super::time::{counted, thousands};
 
 /// The most entries of a map whose keys guests choose.
 const MAX_NAMES: usize = 64;
+const MAX_SITES: usize = 4_096;
 
 /// What one or more timelines exercised.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -28,6 +29,9 @@ pub struct ExerciseAccount {
     /// begun to listen.
     #[serde(skip_serializing_if = "is_zero")]
     pub faults_after_writes: u64,
+    /// The faults of dense timelines at each call site, by its ID.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub faults_at_sites: BTreeMap<String, u64>,
     /// The operations, by history and then by name.
     pub operations: BTreeMap<String, BTreeMap<String, OperationCounts>>,
     /// Whether anything ever succeeded at each server, by workload and then by node.
@@ -67,6 +71,10 @@ pub struct FaultCounts {
     pub injected: u64,
     /// Those of them that had an effect.
     pub effective: u64,
+    /// Those with an effect before which a write or a load had succeeded since the previous fault. Holds of
+    /// single calls do not count.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub judged: u64,
     /// Those that had no eligible target, or that the budget or a guest forbade.
     pub skipped: u64,
     /// The actions that failed while another fault was in effect.
@@ -128,6 +136,7 @@ impl Additive for FaultCounts {
     fn add(&mut self, other: &Self) {
         self.injected.add(&other.injected);
         self.effective.add(&other.effective);
+        self.judged.add(&other.judged);
         self.skipped.add(&other.skipped);
         self.interrupted.add(&other.interrupted);
         self.unstarted.add(&other.unstarted);
@@ -174,6 +183,9 @@ impl ExerciseAccount {
         self.complete.add(&other.complete);
         self.fired.add(&other.fired);
         self.faults.add(&other.faults);
+        for (site, count) in &other.faults_at_sites {
+            self.count_site(site, *count);
+        }
         self.faults_after_writes.add(&other.faults_after_writes);
         for (history, operations) in &other.operations {
             for (name, theirs) in operations {
@@ -206,6 +218,16 @@ impl ExerciseAccount {
         let room = MAX_NAMES.saturating_sub(self.untraced_io.len());
         self.untraced_io
             .extend(other.untraced_io.iter().take(room).cloned());
+    }
+
+    /// Counts faults at a call site, unless there are too many sites.
+    pub fn count_site(&mut self, site: &str, count: u64) {
+        if self.faults_at_sites.len() < MAX_SITES || self.faults_at_sites.contains_key(site) {
+            self.faults_at_sites
+                .entry(site.to_owned())
+                .or_default()
+                .add(&count);
+        }
     }
 
     /// The counts of an operation, unless guests have used too many names.
@@ -242,8 +264,12 @@ impl ExerciseAccount {
         let mut parts = Vec::new();
         if faults.injected > 0 || faults.skipped > 0 {
             let [injected, effective] = [faults.injected, faults.effective].map(thousands);
+            let judged = match faults.judged {
+                0 => String::new(),
+                count => format!(", {} of them after a new write", thousands(count)),
+            };
             parts.push(format!(
-                "faults: {injected} injected, {effective} had an effect"
+                "faults: {injected} injected, {effective} had an effect{judged}"
             ));
         }
         if actions.injected > 0 {

@@ -50,11 +50,13 @@ pub enum SearchTechnique {
     FirstStart,
     /// Runs seeds with some of the actions, and without the faults that would interrupt the load.
     Calm,
+    /// Runs seeds with many aimed faults, each as soon as the system has recovered from the last.
+    Dense,
 }
 
 impl SearchTechnique {
     /// All techniques.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::Corpus,
         Self::Environment,
         Self::Sequences,
@@ -64,6 +66,7 @@ impl SearchTechnique {
         Self::Edges,
         Self::FirstStart,
         Self::Calm,
+        Self::Dense,
     ];
 
     /// The name in scenarios and reports.
@@ -79,6 +82,7 @@ impl SearchTechnique {
             Self::Edges => "edges",
             Self::FirstStart => "first-start",
             Self::Calm => "calm",
+            Self::Dense => "dense",
         }
     }
 }

@@ -55,6 +55,9 @@ pub struct FaultPlan {
     /// Whether each seed draws its own latencies, CPU speeds and subset of fault kinds.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub vary: bool,
+    /// Whether each seed is a dense timeline, with load in bursts.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub dense: bool,
     /// The time that was added to the run's `duration` to complete the default quiet period.
     #[serde(default, skip_serializing_if = "super::compat::is_default")]
     pub overtime_ns: u64,

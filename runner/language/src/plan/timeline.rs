@@ -42,6 +42,12 @@ pub struct ForkSpec {
     /// Whether `random` and `every` blocks start nothing but actions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub calm: Option<bool>,
+    /// Whether aimed faults replace the scenario's, each as soon as the system has recovered from the last.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dense: Option<bool>,
+    /// Whether workloads send their load in bursts around each fault.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bursts: Option<bool>,
     /// A fault at a call site: the numbers of the node, site, phase and attempt.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub probe: Option<[u32; 4]>,

@@ -19,6 +19,7 @@ use super::snapshot_cache::SnapshotCache;
 use super::task::TaskError;
 use crate::host_memory::{concurrent_runs, resident_bytes};
 use crate::outcome::time::human_duration;
+use crate::run::UncachedStart;
 use crate::run::observed::ObservedState;
 use crate::run::{BranchRunner, BranchSnapshot, RunEndReason, RunObserver};
 
@@ -63,12 +64,31 @@ impl<'a> BranchExecutor<'a> {
         memory_limit: u64,
         stop: StopCheck<'_>,
     ) -> Result<Result<Self, RunEndReason>, ExecutorError> {
+        Self::from_start(spec, None, jobs, memory_limit, stop)
+    }
+
+    /// Like [`Self::new`], for a cluster that may have been started already.
+    ///
+    /// # Errors
+    /// A world cannot be built or fails, or `stop` returned a reason.
+    #[doc(hidden)]
+    pub fn from_start(
+        spec: ClusterSpec<'a>,
+        start: Option<&UncachedStart>,
+        jobs: usize,
+        memory_limit: u64,
+        stop: StopCheck<'_>,
+    ) -> Result<Result<Self, RunEndReason>, ExecutorError> {
         // Loading a cached cluster never polls `stop`, and the cache must not change the outcome.
         if let Some(reason) = stop() {
             return Err(ExecutorError::Stopped(reason));
         }
+        let ready = match start.map(UncachedStart::snapshot) {
+            Some(ready) => Some((spec.fork(ready.checkpoint())?, ready)),
+            None => spec.cached_ready_snapshot(),
+        };
         // A new property may end the run before the cluster is ready. Only a run from power-on reports that.
-        let cached = spec.cached_ready_snapshot().and_then(|(world, ready)| {
+        let cached = ready.and_then(|(world, ready)| {
             let mut runner = spec.runner(world);
             let snapshot = runner.start_at(&ready).ok()?;
             Some((runner, snapshot))

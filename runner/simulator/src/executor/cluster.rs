@@ -1,13 +1,17 @@
 //! The inputs from which a local executor builds the simulated cluster of each of its workers.
 
+use std::path::Path;
+
 use chaosrun_vmm::engine::EngineOptions;
 use chaosrun_vmm::tape::Tape;
 use chaosrun_vmm::world::{BootCache, ThreadPool, World, WorldSnapshot};
 
-use super::interface::ExecutorError;
+use super::interface::{ExecutorError, StopCheck};
+use super::pool::CancelObserver;
 use super::task::{RunRange, RunTask, TaskError};
 use crate::artifact::node_image::NodeImage;
 use crate::plan::Plan;
+use crate::run::UncachedStart;
 use crate::run::cluster::{self, HostResources};
 use crate::run::{
     BranchRunner, ReadyCache, ReadySnapshot, RunEndReason, RunSetup, load_ready_snapshot,
@@ -26,7 +30,7 @@ pub struct ClusterSpec<'a> {
     pub engine_options: EngineOptions,
     /// The cache of boot snapshots.
     pub boots: &'a BootCache,
-    /// The cache of ready clusters, if any. Executors read it but never add to it.
+    /// The cache of ready clusters, if any. Executors only read it.
     pub ready: Option<&'a dyn ReadyCache>,
 }
 
@@ -44,6 +48,34 @@ impl<'a> ClusterSpec<'a> {
             jumps: None,
             leg: self.ready.map_or(RunRange::Whole, RunRange::Ready),
         }
+    }
+
+    /// Starts the cluster in a way that an executor and later runs can share, unless there is no cache or it
+    /// has that start. Packets are captured in `scratch`. The inner error says how the run ended if the
+    /// cluster never became ready.
+    #[doc(hidden)]
+    pub fn start_for_cache(
+        &self,
+        scratch: &Path,
+        stop: StopCheck<'_>,
+    ) -> Result<Result<Option<UncachedStart>, RunEndReason>, ExecutorError> {
+        let Some(cache) = self.ready else {
+            return Ok(Ok(None));
+        };
+        let resources = HostResources {
+            captures: Some(scratch),
+            ..self.host_resources()
+        };
+        let observer = &mut CancelObserver(|_| stop());
+        UncachedStart::run(
+            cache,
+            self.plan,
+            self.images,
+            self.tape,
+            &resources,
+            observer,
+        )?
+        .map_or_else(never_ready, |start| Ok(Ok(start)))
     }
 
     /// Builds the cluster at power-on.

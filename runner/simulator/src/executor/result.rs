@@ -66,6 +66,9 @@ pub struct BranchResult {
     /// Whether the cluster was ready before the crash that the request put into its start.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) missed_start_crash: bool,
+    /// The most threads that a server had at once, if the request asked for call sites. Zero if unknown.
+    #[serde(default)]
+    pub(crate) most_threads: u64,
 }
 
 /// The feedback that a search receives from one branch.
@@ -183,6 +186,7 @@ impl BranchResult {
             faultless_edges: std::mem::take(&mut runner.faultless_edges),
             outside_routes: runner.take_outside_routes(),
             missed_start_crash: false,
+            most_threads: std::mem::take(&mut runner.most_threads),
             causes: violated
                 .map(|one| (one.name.clone(), runner.describe_failure(one)))
                 .collect(),

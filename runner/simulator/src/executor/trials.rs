@@ -6,17 +6,20 @@
 
 use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 
 use chaosrun_vmm::tape::Tape;
 use chaosrun_vmm::world::{ThreadPool, World};
 use serde::{Deserialize, Serialize};
 
+use super::batch::lock;
 use super::batch::{BatchClient, or_no_worker};
 use super::cluster::{ClusterSpec, never_ready};
 use super::interface::{Executor, ExecutorError, Request, RequestQueue, Response, StopCheck};
 use super::pool::{CancelObserver, Disposition, Worker, run_workers};
 use super::result::BranchResult;
 use crate::plan::Plan;
+use crate::run::RunTrail;
 use crate::run::{BranchRunner, ReadySnapshot, RunEndReason, RunObserver, RunSetup};
 
 /// A request to run a variant of the executor's plan from the ready cluster.
@@ -114,7 +117,13 @@ pub struct TrialExecutor {
     /// Each worker's world, or `None` after it has failed.
     worlds: Vec<Option<World>>,
     ready: ReadySnapshot,
+    /// Whether trials take snapshots on their way.
+    leaves_trails: bool,
+    /// The trail of the latest trial that failed, on which a minimizer bases the next ones.
+    trail: SharedTrail,
 }
+
+type SharedTrail = Mutex<Option<Arc<RunTrail>>>;
 
 impl TrialExecutor {
     /// Runs the cluster until it is ready, and creates `jobs` workers. The inner error says how the run ended
@@ -141,7 +150,19 @@ impl TrialExecutor {
         for _ in 1..jobs {
             worlds.push(Some(spec.fork(ready.checkpoint())?));
         }
-        Ok(Ok(Self { worlds, ready }))
+        Ok(Ok(Self {
+            worlds,
+            ready,
+            leaves_trails: false,
+            trail: Mutex::default(),
+        }))
+    }
+
+    /// Lets each trial skip the beginning that it shares with the last failed one. That costs memory, pays
+    /// for long runs, and does not change any result.
+    #[doc(hidden)]
+    pub const fn share_beginnings(&mut self) {
+        self.leaves_trails = true;
     }
 
     /// Finds the first of `trials` that violates `property`, running several at once. `None` stands for a
@@ -161,12 +182,12 @@ impl TrialExecutor {
 
 impl Executor<TrialRequest> for TrialExecutor {
     fn execute(&mut self, queue: &dyn RequestQueue<TrialRequest, Response<TrialRequest>>) {
-        let ready = &self.ready;
-        let mut workers = Vec::from_iter(
-            self.worlds
-                .iter_mut()
-                .map(|world| TrialWorker { world, ready }),
-        );
+        let (ready, trail) = (&self.ready, self.leaves_trails.then_some(&self.trail));
+        let mut workers = Vec::from_iter(self.worlds.iter_mut().map(|world| TrialWorker {
+            world,
+            ready,
+            trail,
+        }));
         let threads = workers.len().min(queue.remaining());
         run_workers(&mut workers, threads, queue);
     }
@@ -175,6 +196,7 @@ impl Executor<TrialRequest> for TrialExecutor {
 struct TrialWorker<'w> {
     world: &'w mut Option<World>,
     ready: &'w ReadySnapshot,
+    trail: Option<&'w SharedTrail>,
 }
 
 impl Worker<TrialRequest> for TrialWorker<'_> {
@@ -198,10 +220,17 @@ impl Worker<TrialRequest> for TrialWorker<'_> {
             .expect("an executor is not reused after a failure");
         let mut runner = BranchRunner::new(RunSetup { plan, tape, world });
         runner.survives_failures = !plan.run.stop_on_failure;
+        runner.leaves_trail = self.trail.is_some();
+        runner.earlier_trail = self.trail.and_then(|trail| lock(trail).clone());
         let start = runner.start_at(self.ready)?;
         let until_ns = start.at_ns().saturating_add(*most_ns).min(runner.end_ns());
         let outcome = runner.run_branch_with_forks(&start, tape, until_ns, observer)?;
         let result = BranchResult::new(&mut runner, &start, outcome);
+        if let (Some(shared), Ok((result, _))) = (self.trail, &result)
+            && !result.summary.failures.is_empty()
+        {
+            *lock(shared) = runner.take_trail().map(Arc::new);
+        }
         *self.world = Some(runner.into_world());
         Ok(result?.0)
     }

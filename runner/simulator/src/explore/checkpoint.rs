@@ -152,6 +152,7 @@ impl SearchCheckpoint {
     pub fn forget_state_hashes(&mut self) {
         if let Some(search) = &mut self.search {
             search.tree.clear_state_hashes();
+            search.own_run_hash = None;
         }
     }
 }

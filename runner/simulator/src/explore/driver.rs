@@ -88,6 +88,11 @@ pub(super) fn drive_until(
 fn admit(search: &mut Search, result: &BranchResult, snapshots: &mut SnapshotTracker<'_, '_>) {
     let branch = &search.planned()[0];
     let (from, end) = (branch.from, snapshots.end_of(branch));
+    let is_own_run =
+        from == ROOT && branch.own_start.is_none() && branch.tape == search.tree.get(ROOT).tape;
+    if is_own_run && result.summary.complete && result.summary.failures.is_empty() {
+        search.own_run_hash = Some(result.state_hash);
+    }
     // The root has no hash before its first branch, nor has a node that another build added.
     search.tree.set_state_hash(from, result.start_hash);
     snapshots.cached.extend(search.tree.path(from));
@@ -98,6 +103,7 @@ fn admit(search: &mut Search, result: &BranchResult, snapshots: &mut SnapshotTra
         faultless_edges: &result.faultless_edges,
         outside_routes: &result.outside_routes,
         missed_start_crash: result.missed_start_crash,
+        most_threads: result.most_threads,
     };
     let node = search.admit_with(&result.summary, details);
     snapshots.add_new_nodes(&search.tree);
@@ -121,7 +127,8 @@ fn request(search: &Search, branch: &PlannedBranch) -> BranchRequest {
         path: tree.path(branch.from).into_iter().map(step).collect(),
         segment: segment_of(branch),
         cache_end: true,
-        list_sites: search.observes_calls(),
+        // A dense timeline chooses its own sites, and would be long to replay for a probe.
+        list_sites: search.observes_calls() && !branch.tape.hints().dense,
         start_ns: Some(tree.get(branch.from).at_ns),
         survives_failures: branch.survives_failures,
         observed_edges: branch.observed_edges.clone(),

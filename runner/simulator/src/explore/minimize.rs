@@ -8,6 +8,7 @@
 //! inferred: a step is accepted only if a run violates the same property.
 
 mod frugal;
+mod spans;
 
 use std::collections::BTreeSet;
 
@@ -22,6 +23,8 @@ use crate::run::injector::{ENVIRONMENT, FaultCall};
 
 #[doc(hidden)]
 pub use self::frugal::minimize_frugally;
+#[doc(hidden)]
+pub use self::spans::DenseLayout;
 #[doc(hidden)]
 pub use crate::compat::explore_minimize::*;
 
@@ -192,6 +195,20 @@ pub fn minimize<E>(
     may_move: bool,
     reproduces: CandidateTester<'_, E>,
 ) -> Result<Option<Minimized>, E> {
+    minimize_timeline(from, may_move, None, reproduces)
+}
+
+/// Like [`minimize`], but a timeline that has a `dense` layout first loses whole spans of its time.
+///
+/// # Errors
+/// Returns the tester's error.
+#[doc(hidden)]
+pub fn minimize_timeline<E>(
+    from: Reproducer,
+    may_move: bool,
+    dense: Option<&DenseLayout>,
+    reproduces: CandidateTester<'_, E>,
+) -> Result<Option<Minimized>, E> {
     let faults_before = from.faults.as_ref().map_or(0, Vec::len);
     let mut minimizer = Minimizer::new(&from, may_move, reproduces);
     if minimizer
@@ -200,6 +217,10 @@ pub fn minimize<E>(
     {
         return Ok(None);
     }
+    let from = match dense {
+        Some(layout) => minimizer.remove_spans(from, layout)?,
+        None => from,
+    };
     let from = minimizer.remove_whole_actions(from)?;
     let actions = from
         .faults
@@ -381,16 +402,16 @@ impl<'a, E> Minimizer<'a, E> {
         }
         let duration_ns = (last_ns(&faults) + self.tail_ns).next_multiple_of(SECOND_NS);
         let seed = (may_fork && self.draws.below(2) == 0).then(|| self.draws.below(SEED_LIMIT));
-        let fork = seed.map(|_| ForkSpec {
-            at_ns: 0,
+        let fork = ForkSpec {
             faults: seed,
             inputs: seed,
             schedule: seed,
+            bursts: base.bursts().filter(|_| may_fork),
             ..ForkSpec::default()
-        });
+        };
         Reproducer {
             faults: Some(faults),
-            forks: fork.into_iter().collect(),
+            forks: Vec::from_iter((fork != ForkSpec::default()).then_some(fork)),
             duration_ns: duration_ns.min(base.duration_ns),
             ..base.clone()
         }
@@ -500,9 +521,11 @@ fn without_each(base: &Reproducer) -> Vec<Reproducer> {
 
 /// Lets `seed` take over at `at_ns`.
 fn reseeded(mut run: Reproducer, at_ns: u64, seed: u64) -> Reproducer {
+    let bursts = run.bursts().filter(|_| at_ns == 0);
     run.forks.retain(|fork| fork.at_ns < at_ns);
     run.forks.push(ForkSpec {
         at_ns,
+        bursts,
         faults: Some(seed),
         inputs: Some(seed),
         schedule: Some(seed),

@@ -93,12 +93,12 @@ impl ScheduledFault {
             }
             let (fault, at_ns) = (&record.fault, event.vtime_ns.saturating_sub(ready_ns));
             let may_end_early = |fault: &InjectedFault| match fault.name.as_str() {
-                "partition" => has_source(fault, SEQUENCE),
-                "throttle" => has_source(fault, ENVIRONMENT),
-                _ => false,
+                "throttle" if has_source(fault, ENVIRONMENT) => true,
+                _ => has_source(fault, SEQUENCE),
             };
             let is_same = |begun: &InjectedFault| {
                 may_end_early(begun)
+                    && (begun.max_duration_ns.is_some() || has_source(begun, ENVIRONMENT))
                     && (&begun.name, &begun.affected_nodes) == (&fault.name, &fault.affected_nodes)
             };
             if fault.is_start() {
@@ -112,7 +112,7 @@ impl ScheduledFault {
                     .and_then(|ns| ns.as_u64())
                 && let Some(step) = faults.iter_mut().rfind(|begun| is_same(&begun.fault))
             {
-                // The next step of the sequence, or a crash of the slow node, may have ended it early.
+                // The next step, a successful write, or a crash of the slow node may have ended it early.
                 step.fault = step.fault.clone().lasting(ns);
             }
         }
@@ -193,15 +193,47 @@ impl Reproducer {
         }
     }
 
-    /// Replaces the settings of a search with the faults that they produced, and a quiet period that began
-    /// `early_ns` early with a shorter run.
+    /// Whether its load comes in bursts from the start, if a fork says so.
+    pub(super) fn bursts(&self) -> Option<bool> {
+        self.forks.first().filter(|fork| fork.at_ns == 0)?.bursts
+    }
+
     #[doc(hidden)]
-    pub fn with_explicit_faults(mut self, faults: Vec<ScheduledFault>, early_ns: u64) -> Self {
+    pub fn is_dense(&self, plan: &Plan) -> bool {
+        plan.faults.dense || self.forks.iter().any(|fork| fork.dense == Some(true))
+    }
+
+    /// When its forks begin the quiet period of a run of `plan`, at the latest.
+    #[doc(hidden)]
+    pub fn latest_quiet_ns(&self, plan: &Plan) -> u64 {
+        let dense = self.forks.iter().filter(|fork| fork.dense == Some(true));
+        let moved = dense.filter_map(|fork| Some(fork.at_ns.saturating_add(fork.quiet_after_ns?)));
+        moved.fold(plan.faults.quiet_from_ns, u64::max)
+    }
+
+    /// Replaces the settings of a search with the faults that they produced. The length of the run changes so
+    /// that its quiet period begins at `quiet_ns`.
+    #[doc(hidden)]
+    pub fn with_explicit_faults(
+        mut self,
+        plan: &Plan,
+        faults: Vec<ScheduledFault>,
+        quiet_ns: u64,
+    ) -> Self {
         self.faults = Some(faults);
-        self.duration_ns -= early_ns;
+        if plan.faults.dense {
+            if self.forks.first().is_none_or(|fork| fork.at_ns > 0) {
+                self.forks.insert(0, ForkSpec::default());
+            }
+            self.forks[0].bursts = Some(true);
+        }
+        self.duration_ns = self
+            .duration_ns
+            .saturating_add(quiet_ns)
+            .saturating_sub(plan.faults.quiet_from_ns);
         for fork in &mut self.forks {
             (fork.storms, fork.ambushes, fork.vary, fork.sequences) = Default::default();
-            (fork.calm, fork.probe, fork.quiet_after_ns) = Default::default();
+            (fork.calm, fork.dense, fork.probe, fork.quiet_after_ns) = Default::default();
         }
         self
     }
@@ -368,6 +400,8 @@ fn run_node(
             .prop("vary", fork.vary)
             .prop("sequences", fork.sequences)
             .prop("calm", fork.calm)
+            .prop("dense", fork.dense)
+            .prop("bursts", fork.bursts)
             .prop("quiet-after", fork.quiet_after_ns.map(duration))
             .children(
                 fork.probe

@@ -172,6 +172,10 @@ pub struct Search {
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     #[doc(hidden)]
     pub suspects: BTreeSet<String>,
+    /// The final state hash of the scenario's own run, if that has passed as a branch.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[doc(hidden)]
+    pub own_run_hash: Option<u64>,
 }
 
 fn branch_yield(
@@ -245,10 +249,12 @@ impl Search {
             failures: FailureLog::default(),
             islands,
             suspects: BTreeSet::new(),
+            own_run_hash: None,
         };
         if islands.is_none() {
             // Probes need the calls of a branch, so the first ones leave most of the window to them.
             let first = match search.observes_calls() {
+                true if search.portfolio.starts_dense() => u64::MAX,
                 true => FIRST_WINDOW.max(search.portfolio.own_seeds.len() as u64),
                 false => u64::MAX,
             };
@@ -316,6 +322,7 @@ impl Search {
         self.record_outside_routes(&branch, summary.at_ns, details.outside_routes);
         self.portfolio.react_to(news, &branch);
         self.follow_published_goals(&summary.sights);
+        self.portfolio.most_threads = self.portfolio.most_threads.max(details.most_threads);
         if details.missed_start_crash {
             self.portfolio.end_start_crashes(&branch);
         }

@@ -203,6 +203,8 @@ impl SearchTree {
             vary: Some(hints.vary).filter(|now| *now != before.vary),
             sequences: Some(hints.sequences).filter(|now| *now != before.sequences),
             calm: Some(hints.calm).filter(|now| *now != before.calm),
+            dense: Some(hints.dense).filter(|now| *now != before.dense),
+            bursts: Some(hints.bursts).filter(|now| *now != before.bursts),
             probe: new_seed(StreamTopic::Faults).and(hints.probe),
             quiet_after_ns: new_seed(StreamTopic::Faults).and(hints.quiet_after_ns),
             ..ForkSpec::default()

@@ -3,14 +3,17 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::Arc;
 
 use chaosrun_vmm::engine::EdgeHit;
 use chaosrun_vmm::tape::{StreamTopic, Tape};
 use chaosrun_vmm::world::{World, WorldCounters};
 
+use super::RunTrail;
 use super::call_sites::{SiteSampler, SiteVisit};
 use super::controller::RunController;
 use super::decisions::{DecisionTracker, RandomDecision};
+use super::early_checks::EarlyChecks;
 use super::exhaustive_probe::ExhaustiveProbe;
 use super::failure::ObservedFailure;
 use super::monitor::evidence::{self, flood_errors};
@@ -43,6 +46,11 @@ pub struct BranchRunner<'a> {
     pub(crate) observed_edges: Option<Vec<u32>>,
     /// The edges that the last branch hit before its timeline's first fault, if it observed edges.
     pub(crate) faultless_edges: Vec<u32>,
+    /// The most threads that a server had at once in the last branch, if it listed its call sites.
+    pub(crate) most_threads: u64,
+    /// Whether the next branch leaves a trail, and the trail that it may follow.
+    pub(crate) leaves_trail: bool,
+    pub(crate) earlier_trail: Option<Arc<RunTrail>>,
     /// One for each node, in an exhaustive search.
     exhaustive_probes: Vec<SharedProbe<ExhaustiveProbe>>,
 }
@@ -119,6 +127,9 @@ impl<'a> BranchRunner<'a> {
             survives_failures: false,
             observed_edges: None,
             faultless_edges: Vec::new(),
+            most_threads: 0,
+            leaves_trail: false,
+            earlier_trail: None,
             exhaustive_probes: Vec::new(),
         }
     }
@@ -296,6 +307,12 @@ impl<'a> BranchRunner<'a> {
         simulation
             .world
             .observe_edges(self.observed_edges.as_deref().unwrap_or_default());
+        if self.leaves_trail {
+            simulation.begin_trail(self.earlier_trail.as_deref())?;
+        }
+        let mut early_checks = EarlyChecks::new(simulation);
+        let servers = self.plan.single_vcpu_servers();
+        self.most_threads = 0;
         let mut faultless = Vec::new();
         let mut note_faultless = |simulation: &Simulation<'_>| {
             if self.observed_edges.is_some() && simulation.controller.fault_count() == 0 {
@@ -307,14 +324,7 @@ impl<'a> BranchRunner<'a> {
         while end.is_none()
             && (simulation.now() < until_ns || simulation.now() >= simulation.controller.end_ns())
         {
-            let allows_faults = simulation.controller.since_ready()
-                < simulation.controller.injector().quiet_from_ns();
-            let observes = self.sites.is_some() && allows_faults;
-            simulation.world.observe_calls(observes);
-            simulation
-                .world
-                .observe_optional_calls(simulation.controller.injector().index.is_exhaustive());
-            simulation.controller.rare_activity = observes.then(Vec::new);
+            observe_next_window(simulation, self.sites.is_some());
             if simulation
                 .controller
                 .next_fault_ns()
@@ -322,6 +332,7 @@ impl<'a> BranchRunner<'a> {
             {
                 note_faultless(simulation);
             }
+            simulation.mark_trail()?;
             end = simulation.step(observer)?;
             if let Some(sites) = &mut self.sites {
                 let activity = simulation.controller.rare_activity.take();
@@ -331,6 +342,10 @@ impl<'a> BranchRunner<'a> {
                     .for_each(|rare| sites.add_activity(rare));
                 let calls = simulation.world.take_observed_calls();
                 calls.for_each(|call| sites.add(&call, &simulation.controller));
+                let threads = servers
+                    .iter()
+                    .map(|node| simulation.world.thread_count(*node));
+                self.most_threads = threads.fold(self.most_threads, u64::max);
             }
             for (node, probe) in self.exhaustive_probes.iter().enumerate() {
                 for (read, is_at_end) in probe.get().finished_reads.drain(..) {
@@ -339,7 +354,9 @@ impl<'a> BranchRunner<'a> {
                     }
                 }
             }
-            if end.is_none() && simulation.controller.has_failed() {
+            if end.is_none()
+                && (simulation.controller.has_failed() || early_checks.find_violation(simulation))
+            {
                 end = Some(RunEndReason::Failed);
             }
         }
@@ -387,6 +404,10 @@ impl<'a> BranchRunner<'a> {
     /// Describes a violation in the last branch.
     pub(crate) fn describe_failure(&self, violation: &CheckResult) -> ObservedFailure {
         self.simulation.controller.describe_failure(violation)
+    }
+
+    pub(crate) fn take_trail(&mut self) -> Option<RunTrail> {
+        self.simulation.trail.take()
     }
 
     pub(crate) fn take_account(&mut self) -> ExerciseAccount {
@@ -502,6 +523,17 @@ impl<'a> BranchRunner<'a> {
     pub fn observed_state(&self) -> ObservedState {
         self.simulation.controller.observed_state().clone()
     }
+}
+
+/// Collects calls and rare activity in the next window if the branch `lists_sites`, and faults may follow.
+fn observe_next_window(simulation: &mut Simulation<'_>, lists_sites: bool) {
+    let Simulation {
+        world, controller, ..
+    } = simulation;
+    let observes = lists_sites && controller.since_ready() < controller.injector().quiet_from_ns();
+    world.observe_calls(observes);
+    world.observe_optional_calls(controller.injector().index.is_exhaustive());
+    controller.rare_activity = observes.then(Vec::new);
 }
 
 /// The number of the next decision of each stream, by stream name.

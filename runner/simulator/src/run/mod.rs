@@ -19,6 +19,7 @@ pub mod cluster;
 mod collect;
 mod controller;
 mod decisions;
+mod early_checks;
 mod exhaustive_probe;
 pub(crate) mod failure;
 #[doc(hidden)]
@@ -45,6 +46,9 @@ pub use logs::recorder::BUILT_IN_EVENTS;
 pub use outcome::{FailedToStart, RunEndReason, RunOutcome};
 pub use peaks::PeakState;
 pub use simulation::{NoopObserver, RunError, RunObserver, RunProgress, RunSetup, run};
+pub(crate) use snapshot::RunTrail;
+#[doc(hidden)]
+pub use snapshot::UncachedStart;
 pub use snapshot::{
     BranchSnapshot, CachedStart, ReadyCache, ReadySnapshot, SnapshotRequest, StoredRun,
     load_ready_snapshot,

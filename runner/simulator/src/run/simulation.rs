@@ -6,6 +6,7 @@ use chaosrun_vmm::tape::{StreamTopic, Tape};
 use chaosrun_vmm::time::VirtTime;
 use chaosrun_vmm::world::{World, WorldError};
 
+use super::RunTrail;
 use super::canary::CanaryStage;
 use super::collect::collect;
 use super::controller::{RunController, WorldSummary};
@@ -120,6 +121,8 @@ pub(super) fn apply_fork(tape: &mut Tape, fork: &ForkSpec) {
         vary,
         sequences,
         calm,
+        dense,
+        bursts,
         probe,
         quiet_after_ns,
         start: _,
@@ -147,6 +150,8 @@ pub(super) fn apply_fork(tape: &mut Tape, fork: &ForkSpec) {
     hints.vary = vary.unwrap_or(hints.vary);
     hints.sequences = sequences.unwrap_or(hints.sequences);
     hints.calm = calm.unwrap_or(hints.calm);
+    hints.dense = dense.unwrap_or(hints.dense);
+    hints.bursts = bursts.unwrap_or(hints.bursts);
     hints.probe = probe.or(hints.probe);
     hints.quiet_after_ns = quiet_after_ns.or(hints.quiet_after_ns);
     tape.set_hints(hints);
@@ -176,6 +181,8 @@ pub(crate) struct Simulation<'a> {
     /// The events delivered to the controller, if the run may be stored.
     pub(super) event_batches: Option<Vec<EventBatch>>,
     pub(super) canary: CanaryStage,
+    /// The windows and snapshots so far, if later runs may start from them.
+    pub(super) trail: Option<RunTrail>,
 }
 
 impl<'a> Simulation<'a> {
@@ -195,6 +202,7 @@ impl<'a> Simulation<'a> {
             pause_ns: 0,
             event_batches: None,
             canary: CanaryStage::default(),
+            trail: None,
         }
     }
 
@@ -221,7 +229,14 @@ impl<'a> Simulation<'a> {
         if let Some(end) = self.decide(observer)? {
             return Ok(Some(end));
         }
-        let next = self.next_deadline();
+        let (next, injector) = (self.next_deadline(self.now()), self.controller.injector());
+        if let Some(trail) = &mut self.trail {
+            trail.orders.deadline_ns = next;
+        }
+        if injector.watches_calls() {
+            self.world.observe_calls(true);
+            self.world.observe_optional_calls(injector.watches_reads());
+        }
         self.world.step(VirtTime(next))?;
         // Overshooting the deadline would make the work that is due there late.
         assert!(
@@ -258,7 +273,12 @@ impl<'a> Simulation<'a> {
         }
         let commands = self.controller.due_commands();
         self.controller.ledger().measure(&mut self.world);
-        for operation in self.controller.take_operations() {
+        let operations = self.controller.take_operations();
+        if let Some(trail) = &mut self.trail {
+            trail.orders.operations.clone_from(&operations);
+            trail.orders.commands.clone_from(&commands);
+        }
+        for operation in operations {
             self.world.operate(operation)?;
         }
         for command in commands {
@@ -285,6 +305,9 @@ impl<'a> Simulation<'a> {
         if self.reseed_controller(self.now()) {
             self.reseed_world()?;
             self.update_pct_pass(schedule);
+            if let Some(trail) = &mut self.trail {
+                trail.orders.tape = Some(Box::new(self.tape.clone()));
+            }
         }
         Ok(())
     }
@@ -348,9 +371,16 @@ impl<'a> Simulation<'a> {
         if self.controller.injector().awaits_writes() {
             self.world.report_unflushed();
         }
-        let (events, traps) = (self.world.take_events(), self.world.take_trapped_calls());
+        let (events, mut traps) = (self.world.take_events(), self.world.take_trapped_calls());
+        if self.controller.injector().watches_calls() {
+            traps.extend(self.world.take_observed_calls());
+            self.world.observe_calls(false);
+        }
         if let Some(batches) = &mut self.event_batches {
             batches.push(EventBatch::new(self.world.now(), &events, &traps));
+        }
+        if let Some(trail) = &mut self.trail {
+            trail.end_window(EventBatch::new(self.world.now(), &events, &traps));
         }
         self.controller.on_traps(traps);
         self.controller.advance(self.now(), events);
@@ -365,9 +395,8 @@ impl<'a> Simulation<'a> {
         }
     }
 
-    /// The next time after now at which the run loop or the controller must act.
-    fn next_deadline(&self) -> u64 {
-        let now = self.now();
+    /// The next time after `now` at which the run loop or the controller must act.
+    pub(super) fn next_deadline(&self, now: u64) -> u64 {
         let poll = self
             .controller
             .injector()
@@ -390,17 +419,24 @@ impl<'a> Simulation<'a> {
         next.unwrap_or_else(|| now.saturating_add(1))
     }
 
+    pub(super) fn schedule_hash(&mut self, now: u64) {
+        self.next_hash = (now / self.hash_every + 1).saturating_mul(self.hash_every);
+    }
+
     /// Takes a state hash. Returns `false` if the observer rejects it.
     fn take_hash(&mut self, observer: &mut dyn RunObserver) -> Result<bool, RunError> {
-        let every = self.hash_every;
-        self.next_hash = (self.now() / every + 1).saturating_mul(every);
+        self.schedule_hash(self.now());
         if !self.takes_hashes {
             return Ok(true);
         }
         let hash = self.world.state_hash()?;
         debug_assert!(self.chain.last().is_none_or(|last| last.time < hash.time));
         let expected = observer.hash(&hash);
-        push_link(&mut self.chain, hash);
+        match self.now() >= self.controller.end_ns() {
+            // A search compares the components of the last link with its own run.
+            true => self.chain.push(hash),
+            false => push_link(&mut self.chain, hash),
+        }
         Ok(expected)
     }
 

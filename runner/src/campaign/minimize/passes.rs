@@ -23,7 +23,9 @@ use crate::executor::{
     TrialRequest,
 };
 use crate::explore::burst::CrashBurst;
-use crate::explore::minimize::{BatchOutcome, Minimized, minimize, minimize_frugally};
+use crate::explore::minimize::{
+    BatchOutcome, DenseLayout, Minimized, minimize_frugally, minimize_timeline,
+};
 use crate::explore::reproducer::{Reproducer, ScheduledFault};
 use crate::outcome::Verdict;
 use crate::outcome::text::short_line;
@@ -128,15 +130,16 @@ impl FindingMinimizer<'_> {
         let mut faults = ScheduledFault::from_outcome(&outcome);
         faults.retain(|fault| fault.at_ns <= at_ns);
         let quiet_ns = phase_start(&outcome.events, "quiet")
-            .map_or(plan.faults.quiet_from_ns, |ns| ns - ready_ns);
+            .map_or(original.latest_quiet_ns(plan), |ns| ns - ready_ns);
         // A failure in the quiet period may need the whole run, so its trials are not shortened.
         let tail_ns = (faults.last().map(|fault| at_ns - fault.at_ns))
             .filter(|_| at_ns < quiet_ns)
             .map(|delay_ns| delay_ns + delay_ns / 4 + EXTRA_TIME_NS);
         let mut from = original.clone();
         if !faults.is_empty() {
-            from = from
-                .with_explicit_faults(faults, plan.faults.quiet_from_ns.saturating_sub(quiet_ns));
+            // A dense timeline may have gone on long after its failure.
+            let latest_ns = (plan.faults.quiet_from_ns).max(at_ns.saturating_add(EXTRA_TIME_NS));
+            from = from.with_explicit_faults(plan, faults, quiet_ns.min(latest_ns));
         } else if from.decisions.is_empty() && from.redraws.is_empty() {
             return None;
         }
@@ -200,18 +203,26 @@ impl FindingMinimizer<'_> {
             self.note_skipped("with `stop-on-failure`, the run ends before the cluster is ready");
             return Ok(None);
         };
+        let plan = sweep.selected.plan();
+        let dense = self
+            .finding
+            .unminimized()
+            .is_dense(plan)
+            .then(|| DenseLayout::of(plan));
+        if dense.is_some() {
+            local.share_beginnings();
+        }
         let mut tester =
             BudgetedTester::new(self, Dispatcher::new(sweep.site.fleet(), spec, &mut local));
         let mut test =
             |batch: &[Reproducer]| tester.test(batch, tail_ns, 1).map(|(outcome, _)| outcome);
-        let plan = sweep.selected.plan();
         let mut minimized = match tail_ns {
             None if plan.has_checks() && from.faults.is_some() => minimize_frugally(
                 from,
                 plan.run.duration_ns - plan.faults.quiet_from_ns,
                 &mut test,
             )?,
-            _ => minimize(from, tail_ns.is_some(), &mut test)?,
+            _ => minimize_timeline(from, tail_ns.is_some(), dense.as_ref(), &mut test)?,
         };
         if let (Some(minimized), Some(burst)) = (&mut minimized, burst) {
             let tail_ns = Some((at_ns - burst.last_ns()) * 3 / 2 + EXTRA_TIME_NS / 10);
@@ -422,7 +433,10 @@ impl<'a> BudgetedTester<'a> {
         };
         if self.runs == 0 {
             // The first batch is one run.
-            self.budget = INSTRUCTION_BUDGET.max(BUDGET_RUNS * result.instructions);
+            // A dense timeline may be several times as long as the scenario.
+            let lengths = batch[0].duration_ns / finding.plan().run.duration_ns.max(1);
+            self.budget =
+                INSTRUCTION_BUDGET.max(BUDGET_RUNS * result.instructions / lengths.max(1));
         }
         self.spent += result.instructions;
         self.runs += batch.len();

@@ -1,6 +1,7 @@
 //! One invocation of a search: starts the executor, runs rounds until a stop rule applies, and keeps
 //! `checkpoint.json` up to date so that the search survives any interruption.
 
+use std::cell::Cell;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -29,6 +30,7 @@ use crate::outcome::time::counted;
 use crate::plan::Plan;
 use crate::plan::model::{CoverageSource, ExploreSpec};
 use crate::run::RunEndReason;
+use crate::run::UncachedStart;
 
 /// The minimum host time between two writes of the checkpoint.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(2);
@@ -40,6 +42,8 @@ pub(super) struct SearchSession<'a> {
     dirs: &'a FindingDirs<'a>,
     checkpoint: SearchCheckpoint,
     budget: &'a SearchBudget,
+    /// The ready cluster, until a report needs it from the cache.
+    start: Cell<Option<UncachedStart>>,
 }
 
 impl<'a> SearchSession<'a> {
@@ -60,6 +64,7 @@ impl<'a> SearchSession<'a> {
             dirs,
             checkpoint,
             budget,
+            start: Cell::default(),
         }
     }
 
@@ -184,8 +189,17 @@ impl<'a> SearchSession<'a> {
             ready: spec.ready.filter(|_| scope != CoverageScope::Told),
             ..*spec
         };
-        let executor =
-            BranchExecutor::new(covered, self.sweep.local_jobs(), snapshot_budget(), stop)?;
+        let start = match tempfile::tempdir_in(self.sweep.out_dir.path()) {
+            Ok(scratch) => covered.start_for_cache(scratch.path(), stop)?,
+            Err(_) => Ok(None),
+        };
+        let start = match start {
+            Ok(start) => start,
+            Err(end) => return Ok(Err(end)),
+        };
+        let (jobs, memory) = (self.sweep.local_jobs(), snapshot_budget());
+        let executor = BranchExecutor::from_start(covered, start.as_ref(), jobs, memory, stop)?;
+        self.start.set(start);
         let lacks = |kind| {
             executor.as_ref().is_ok_and(|executor| {
                 let mut ids = executor
@@ -243,7 +257,8 @@ impl<'a> SearchSession<'a> {
             self.budget
                 .set_must_minimize(explore.minimize && new_failures(search, sweep) > 0);
             let reason = stop_reason(search, explore, sweep);
-            if reason.is_none() {
+            if reason.is_none() && !search.found.is_empty() {
+                self.cache_start();
                 reporter.report_new(search);
             }
             reason
@@ -254,6 +269,7 @@ impl<'a> SearchSession<'a> {
         if let Some(islands) = islands.filter(|_| stop_reason(search, explore, sweep).is_none()) {
             stopped = islands.admit_remaining(search).and(stopped);
         }
+        self.cache_start();
         // Write new findings now if the final report is far off (minimizing) or will never come (an error).
         if stopped.is_err() || explore.minimize && !campaign.is_cancelled() {
             reporter.report_new(search);
@@ -264,6 +280,12 @@ impl<'a> SearchSession<'a> {
             reason: &reason,
         });
         Ok(reason)
+    }
+
+    fn cache_start(&self) {
+        if let Some((start, cache)) = self.start.take().zip(self.sweep.ready) {
+            start.offer_to(cache);
+        }
     }
 
     fn save(&mut self, search: &Search, islands: Option<&IslandCoordinator<'_>>) {
@@ -309,10 +331,22 @@ fn settings(
             true => root.end_ns,
             false => root.ready_ns.saturating_add(plan.faults.quiet_from_ns),
         },
-        seed: explore.seed,
+        seed: search_seed(plan, explore),
         arms: strategies,
         goals: explore.goals.clone(),
     }
+}
+
+/// Each combination of settings gets a seed of its own. Otherwise they would repeat each other's branches.
+fn search_seed(plan: &Plan, explore: &ExploreSpec) -> u64 {
+    let values = plan
+        .settings
+        .drawn
+        .values()
+        .flat_map(|value| value.bytes().chain([0]));
+    values.fold(explore.seed, |seed, byte| {
+        seed.wrapping_mul(257).wrapping_add(byte.into())
+    })
 }
 
 /// The number of distinct failures that the findings store does not have.

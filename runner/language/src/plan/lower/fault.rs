@@ -140,7 +140,8 @@ impl Lowerer<'_> {
             schedule,
             random,
             budget,
-            vary: self.varies(block),
+            vary: self.has_flag(block, "vary", ModelRule::AimedFaults),
+            dense: self.has_flag(block, "dense", ModelRule::DenseTimelines),
             quiet_from_ns: window.quiet_from_ns,
             overtime_ns: self.overtime(body, block, duration_ns - window.quiet_from_ns),
             exhaustive: self.exhaustive_kinds(block),
@@ -150,11 +151,8 @@ impl Lowerer<'_> {
         }
     }
 
-    fn varies(&mut self, faults: &ScenarioBlock) -> bool {
-        faults.bool("vary")
-            && self
-                .require(ModelRule::AimedFaults, "vary", faults.span_of("vary"))
-                .is_some()
+    fn has_flag(&mut self, faults: &ScenarioBlock, key: &str, rule: ModelRule) -> bool {
+        faults.bool(key) && self.require(rule, key, faults.span_of(key)).is_some()
     }
 
     fn exhaustive_kinds(&mut self, faults: &ScenarioBlock) -> Vec<FaultKind> {

@@ -274,6 +274,7 @@ impl Lowerer<'_> {
             );
         }
         self.require_for_keys(ModelRule::ShortAndCalmForks, fork, &["quiet-after", "calm"]);
+        self.require_for_keys(ModelRule::DenseTimelines, fork, &["dense", "bursts"]);
         if !fork.has("faults") {
             self.reject_keys(fork, &["quiet-after", "calm"], "needs a seed in `faults`");
         }
@@ -288,6 +289,8 @@ impl Lowerer<'_> {
             vary: fork.field("vary").map(|_| fork.bool("vary")),
             sequences: fork.field("sequences").map(|_| fork.bool("sequences")),
             calm: fork.field("calm").map(|_| fork.bool("calm")),
+            dense: fork.field("dense").map(|_| fork.bool("dense")),
+            bursts: fork.field("bursts").map(|_| fork.bool("bursts")),
             probe: probe.map(|numbers| numbers.map(|number| number as u32)),
             quiet_after_ns: fork.amount("quiet-after"),
             start: StartSpec::default(),

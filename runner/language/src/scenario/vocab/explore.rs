@@ -58,6 +58,7 @@ pub static EXPLORE: SectionDef = SectionDef {
                 "edges",
                 "first-start",
                 "calm",
+"dense",
             ]),
             "The [techniques](EXPLORING.md#techniques) to use. The default depends on the scenario.",
         ),

@@ -377,7 +377,8 @@ static VARIATIONS: SectionDef = SectionDef {
         key(
             "after-writes",
             ValueType::Bool,
-            "Whether the bug needs a fault after a write. The test is inconclusive if few runs have one.",
+            "Whether the bug needs a fault after a write or, without clients, after a server has begun to \
+             listen. The test is inconclusive if few runs have one.",
         ),
         key(
             "canary",
@@ -418,6 +419,13 @@ pub static FAULTS: SectionDef = SectionDef {
             "vary",
             ValueType::Bool,
             "Whether each seed draws its own [environment](design/search.md#environment).",
+        )
+        .default("false"),
+        key(
+            "dense",
+            ValueType::Bool,
+            "Whether each seed is a [dense timeline](design/search.md#dense-timelines), with load in \
+             bursts.",
         )
         .default("false"),
         key(

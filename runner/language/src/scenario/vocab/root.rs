@@ -490,6 +490,17 @@ pub static FORK: SectionDef = SectionDef {
             "Whether the run is [calm](design/search.md#calm-runs). Requires this fork's `faults` key.",
         ),
         key(
+            "dense",
+            ValueType::Bool,
+            "Whether this is a [dense timeline](design/search.md#dense-timelines).",
+        ),
+        key(
+            "bursts",
+            ValueType::Bool,
+            "Whether workloads send their load in [bursts](design/search.md#load-in-bursts) around each \
+             fault.",
+        ),
+        key(
             "probe",
             ValueType::Ints(0, u32::MAX as i64),
             "A fault at a call site, as a search chose it: the numbers of the node, site, phase and \
@@ -499,7 +510,8 @@ pub static FORK: SectionDef = SectionDef {
             "quiet-after",
             ValueType::Duration,
             "Makes this a [short timeline](design/search.md#short-timelines), whose quiet period begins this \
-             long after the fork. Requires this fork's `faults` key.",
+             long after the fork. With `dense`, that may make the run longer. Requires this fork's \
+             `faults` key.",
         ),
     ]],
 };

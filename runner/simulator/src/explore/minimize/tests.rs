@@ -5,6 +5,8 @@ use std::convert::Infallible;
 use super::*;
 use crate::outcome::event::InjectedFault;
 use crate::plan::model::RedrawSpec;
+use crate::plan::{NameOnlyResolver, compile_all};
+use crate::scenario::{load_text, source::ScenarioSyntax};
 
 fn faults(count: u64) -> Vec<ScheduledFault> {
     let scheduled = |number: u64| {
@@ -277,4 +279,39 @@ fn the_frugal_minimizer_finds_the_required_faults_in_few_runs() {
             last_ns(found.faults.as_ref().unwrap()) + 7 * SECOND_NS
         );
     }
+}
+
+#[test]
+fn a_dense_timeline_loses_spans_and_follows_its_leader_to_another_replica() {
+    let text = r#"scenario s schema=1 {
+        guest db binary=db; node n replicas=3 { guest db }
+        faults { random rate="1/s" from="kill,pause"; quiet "5s" }
+    }"#;
+    let mut loaded = load_text(text, ScenarioSyntax::Kdl, "s.kdl", "".as_ref());
+    let layout = DenseLayout::of(&compile_all(&mut loaded, &NameOnlyResolver).remove(0).plan);
+    let fault = |number: u64| {
+        let kind = if number == 37 { "kill" } else { "pause" };
+        let fault = InjectedFault::new(kind, "node", &[&format!("n{}", number % 3 + 1)]);
+        ScheduledFault::at(1_000_000_000 * (number + 1), fault)
+    };
+    // Each pause moves the leader on, and the bug needs a kill of the leader.
+    let reproduces = |run: &Reproducer| {
+        let faults = run.faults.as_deref().unwrap();
+        let kill = faults.iter().position(|it| it.fault.name == "kill");
+        kill.is_some_and(|at| faults[at].fault.affected_nodes == [format!("n{}", at % 3 + 1)])
+    };
+    let mut faults_run = 0;
+    let mut first = |batch: &[Reproducer]| -> Result<BatchOutcome, Infallible> {
+        let found = batch.iter().position(reproduces);
+        let ran = &batch[..found.map_or(batch.len(), |index| index + 1)];
+        let counts = ran.iter().map(|run| run.faults.as_ref().unwrap().len());
+        faults_run += counts.sum::<usize>();
+        Ok(found.map_or(BatchOutcome::None, BatchOutcome::Shows))
+    };
+    let from = reproducer((0..50).map(fault).collect());
+    let Ok(found) = minimize_timeline(from, false, Some(&layout), &mut first);
+    let smallest = found.unwrap().difference;
+    assert_eq!(nodes(&smallest), ["n1"]);
+    assert!(smallest.duration_ns < 8_000_000_000, "{smallest:?}");
+    assert!(faults_run < 6 * 50, "{faults_run}");
 }

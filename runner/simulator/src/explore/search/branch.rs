@@ -58,6 +58,7 @@ pub(in crate::explore) struct BranchDetails<'a> {
     pub faultless_edges: &'a [u32],
     pub outside_routes: &'a [u64],
     pub missed_start_crash: bool,
+    pub most_threads: u64,
 }
 
 impl BranchDetails<'_> {
@@ -68,6 +69,7 @@ impl BranchDetails<'_> {
         faultless_edges: &[],
         outside_routes: &[],
         missed_start_crash: false,
+        most_threads: 0,
     };
 }
 
@@ -91,6 +93,18 @@ pub struct Witness {
 }
 
 impl Witness {
+    /// Ends the faults of a dense timeline once the `length_ns` that its branch ran are over.
+    pub(super) fn end_dense_faults(&mut self, length_ns: u64) {
+        for fork in self
+            .forks
+            .iter_mut()
+            .filter(|fork| fork.dense == Some(true))
+        {
+            let own_ns = length_ns.saturating_sub(fork.at_ns).saturating_add(1);
+            fork.quiet_after_ns = fork.quiet_after_ns.map(|ns| ns.min(own_ns));
+        }
+    }
+
     /// The timeline that leads through `tree` to the end of `branch`.
     pub(super) fn from_branch(
         branch: &PlannedBranch,

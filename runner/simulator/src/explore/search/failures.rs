@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{PlannedBranch, PropertyViolations, Search, Witness};
 use crate::executor::BranchSummary;
+use crate::explore::tree::ROOT;
 use crate::outcome::signature::FailureSignature;
 use crate::run::failure::ObservedFailure;
 use crate::validation::{require, require_plausible};
@@ -274,7 +275,11 @@ impl Search {
         causes: &BTreeMap<String, ObservedFailure>,
     ) -> FailureNews {
         let (tree, round, log) = (&self.tree, self.rounds.len() as u64 + 1, &mut self.failures);
-        let witness = |at_ns| Witness::from_branch(branch, tree, at_ns, round);
+        let witness = |at_ns| {
+            let mut witness = Witness::from_branch(branch, tree, at_ns, round);
+            witness.end_dense_faults(summary.at_ns.saturating_sub(tree.get(ROOT).at_ns));
+            witness
+        };
         self.gaps.record(summary, || witness(summary.at_ns));
         log.unprobed += u64::from(branch.probes == 0 && summary.over);
         let was_cut = summary.over && !summary.complete && !summary.failures.is_empty();

@@ -23,7 +23,7 @@ use crate::plan::model::{
 };
 use crate::plan::workload::SYSTEM_NODES;
 use crate::run::SiteVisit;
-use crate::run::injector::{least_downtime_ns, restarts_at_once};
+use crate::run::injector::{allows_dense_faults, least_downtime_ns, restarts_at_once};
 use crate::run::observed::ObservedState;
 use crate::validation::require;
 
@@ -50,6 +50,9 @@ pub struct Portfolio {
     shares: Vec<TechniqueShare>,
     /// Whether lost data shows only in the final reads of a workload.
     pub(super) needs_final_reads: bool,
+    /// Whether the load can come in bursts.
+    #[serde(default)]
+    pub(super) has_workloads: bool,
     /// The length of a short branch if guests are so busy that `checkpoint-every` costs too much.
     pub(super) busy_stretch_ns: Option<u64>,
     pub(super) sites: SiteTable,
@@ -73,6 +76,9 @@ pub struct Portfolio {
     /// Whether a part of the environments gives servers a second vCPU.
     #[serde(default)]
     adds_vcpus: bool,
+    /// The most threads that one of them has had at once, or zero if that is unknown.
+    #[serde(default)]
+    pub(super) most_threads: u64,
     /// The least time that a probe's crash may keep a node down.
     #[serde(default)]
     pub(super) downtime_ns: u64,
@@ -117,8 +123,30 @@ fn can_run(technique: SearchTechnique, plan: &Plan) -> bool {
         SearchTechnique::Edges => plan.has(ModelRule::EdgeTriggers),
         SearchTechnique::FirstStart => plan.has(ModelRule::StartChanges),
         SearchTechnique::Calm => plan.has(ModelRule::ShortAndCalmForks),
+        SearchTechnique::Dense => plan.has(ModelRule::DenseTimelines) && allows_dense_faults(plan),
         _ => true,
     }
+}
+
+/// Whether dense timelines run by default. They choose their own sites, and a lone node's probes are short
+/// anyway.
+fn is_dense_default(plan: &Plan, explore: &ExploreSpec) -> bool {
+    adds_faults(plan, explore)
+        && can_run(SearchTechnique::Dense, plan)
+        && explore.techniques.is_empty()
+        && explore.sites.is_empty()
+        && (plan.nodes.len() > 2 || plan.nodes.len() == 2 && plan.workloads().next().is_some())
+}
+
+/// Whether they also replace the techniques that aim faults. Without a history, nothing shows when the
+/// system has recovered.
+fn is_dense_main_stage(plan: &Plan, explore: &ExploreSpec) -> bool {
+    is_dense_default(plan, explore)
+        && plan.nodes.len() > 2
+        && plan
+            .properties
+            .iter()
+            .any(|it| it.check.history().is_some())
 }
 
 /// A technique's weight, which is zero if it is not used.
@@ -148,6 +176,13 @@ fn weight_of(
         SearchTechnique::Corpus if has_faults(plan) => 4,
         SearchTechnique::Corpus => 8,
         _ if !adds_faults(plan, explore) || !can_run(technique, plan) => 0,
+        SearchTechnique::Dense if is_dense_main_stage(plan, explore) => 96,
+        SearchTechnique::Dense => 24 * u64::from(is_selected || is_dense_default(plan, explore)),
+        SearchTechnique::Sequences | SearchTechnique::CallSites | SearchTechnique::CrashStates
+            if is_dense_main_stage(plan, explore) =>
+        {
+            0
+        }
         SearchTechnique::Environment if needs_final_reads(plan) => 4,
         SearchTechnique::Environment => 2 * u64::from(has_faults(plan)),
         SearchTechnique::Sequences if plan.nodes.len() > 2 => 10 * u64::from(repeats),
@@ -155,6 +190,11 @@ fn weight_of(
         SearchTechnique::Sequences => 3 * u64::from(repeats),
         SearchTechnique::CallSites if plan.nodes.len() <= 2 => 6,
         SearchTechnique::CallSites => 3,
+        SearchTechnique::Calm
+            if is_dense_main_stage(plan, explore) && !plan.faults.actions.is_empty() =>
+        {
+            24
+        }
         // The benchmark shows no gain over plain seeds.
         SearchTechnique::Transitions => 2 * u64::from(is_selected),
         SearchTechnique::Calm => 12 * u64::from(is_selected || !plan.faults.actions.is_empty()),
@@ -214,6 +254,7 @@ impl Portfolio {
             shares: shares
                 .map(|(technique, weight)| TechniqueShare { technique, weight })
                 .collect(),
+            has_workloads: plan.workloads().next().is_some(),
             needs_final_reads,
             short: ShortTimelines::for_plan(plan),
             filters: explore.sites.clone(),
@@ -259,6 +300,7 @@ impl Portfolio {
             own_seeds: own_seeds.copied().collect(),
             shares: self.shares.clone(),
             needs_final_reads: self.needs_final_reads,
+            has_workloads: self.has_workloads,
             sites: SiteTable::for_island(island, count),
             avoids_repeats: self.avoids_repeats,
             survives_failures: self.survives_failures,
@@ -277,6 +319,14 @@ impl Portfolio {
             is_exhaustive: self.is_exhaustive,
             ..Self::default()
         }
+    }
+
+    /// Whether a dense timeline comes before the scenario's own seed. It is likelier to fail, and the report
+    /// runs that seed in any case. Without a workload, the probes of the first round are worth more.
+    pub(super) fn starts_dense(&self) -> bool {
+        self.own_seeds.len() == 1
+            && self.uses(SearchTechnique::Dense)
+            && (self.has_workloads || !self.uses(SearchTechnique::CallSites))
     }
 
     pub(super) fn uses(&self, technique: SearchTechnique) -> bool {
@@ -410,7 +460,9 @@ impl Search {
 
     #[doc(hidden)]
     pub fn call_sites(&self) -> Vec<CallSiteSummary> {
-        self.portfolio.sites.summary()
+        self.portfolio
+            .sites
+            .summary(&self.tally.exercised.faults_at_sites)
     }
 
     /// The numbers of transitions that were tried and seen.
@@ -475,13 +527,27 @@ mod tests {
         let is_new = |share: &TechniqueShare| {
             matches!(
                 share.technique,
-                Some(SearchTechnique::Edges | SearchTechnique::FirstStart)
+                Some(SearchTechnique::Edges | SearchTechnique::FirstStart | SearchTechnique::Dense)
             )
         };
         assert!(expected.iter().any(is_new));
         expected.retain(|share| !is_new(share));
         let older = portfolio("", &format!("model 2; {workload}"));
         assert_eq!((older.shares, older.avoids_repeats), (expected, true));
+    }
+
+    #[test]
+    fn dense_timelines_replace_the_probes_of_a_cluster_unless_the_scenario_has_sites() {
+        let uses = |node, explore: &str| {
+            let portfolio = portfolio(node, &format!("workload set client=redis; {explore}"));
+            [SearchTechnique::Dense, SearchTechnique::CallSites].map(|it| portfolio.uses(it))
+        };
+        assert_eq!(uses("replicas 3", "explore"), [true, false]);
+        assert_eq!(
+            uses("replicas 3", "explore { sites port=1 }"),
+            [false, true]
+        );
+        assert_eq!(uses("", "explore"), [true, true]);
     }
 
     #[test]

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::stages::{SeedStage, StageId, StagePlan};
 use super::{PlannedBranch, Search};
+
 use crate::validation::{require, require_plausible};
 
 /// Restoring, hashing and judging a branch take about as long as this many instructions.
@@ -200,7 +201,10 @@ impl Search {
                 .open(self.portfolio.stages(&self.settings.arms));
         }
         let mut draws = Tape::new(self.settings.seed).resume(&self.draws);
-        let mut plan = match self.portfolio.own_seeds.pop_front() {
+        let starts_dense =
+            self.branches == 0 && self.planned.is_empty() && self.portfolio.starts_dense();
+        let mut plan = match self.portfolio.own_seeds.pop_front_if(|_| !starts_dense) {
+            None if starts_dense => StageId::Dense.stage().plan(self, &mut draws),
             Some(seed) => SeedStage::own_run(self, seed).into(),
             None => {
                 let due = self
@@ -213,7 +217,10 @@ impl Search {
         };
         self.scheduler.charge_plan(&plan);
         plan.branch.survives_failures = self.portfolio.survives_failures;
-        if plan.branch.own_start.is_none() {
+        if plan.branch.tape.hints().dense {
+            // Its edges show that the search still finds something new.
+            plan.branch.observed_edges = Some(Vec::new());
+        } else if plan.branch.own_start.is_none() {
             plan.branch.observed_edges = self.portfolio.edges_to_observe(&mut draws);
         }
         self.planned.push_back(plan.branch);

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use chaosrun_vmm::tape::{Stream, StreamTopic, Tape};
+use chaosrun_vmm::trace::CallKind;
 use chaosrun_vmm::trace::CallPhase;
 use serde::{Deserialize, Serialize};
 
@@ -31,8 +32,13 @@ const MAX_UNTRIED_EDGES: usize = 16;
 const MAX_DEPTH: u32 = 3;
 const PERIPHERAL_HANDICAP: u64 = 8;
 const REPEAT_HANDICAP: u64 = 3;
+/// One `send` in a program's source can have dozens of sites. Beyond this many, they share their attempts.
+const SITES_PER_SOCKET: u64 = 4;
 /// The interval between the snapshots along a timeline, which its probes share.
 const SNAPSHOT_EVERY_NS: u64 = 1_000_000_000;
+
+/// A port, and what a call does there.
+type SocketUse = (u16, CallKind, CallPhase);
 
 /// A branch whose calls can be probed. Only its start was saved; the executor derives the rest on demand.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -122,6 +128,14 @@ impl SiteEntry {
             _ => 1,
         };
         place * size * (1 + REPEAT_HANDICAP * u64::from(self.repeats))
+    }
+
+    fn socket(&self) -> Option<SocketUse> {
+        let SiteVisit {
+            event, transition, ..
+        } = &self.visit;
+        let port = event.call.port.filter(|_| transition.is_none())?;
+        Some((port, event.call.kind, event.phase))
     }
 
     /// Sites with a lower rank are probed first.
@@ -337,6 +351,14 @@ impl SiteTable {
         }
     }
 
+    fn socket_sites(&self) -> BTreeMap<SocketUse, u64> {
+        let mut counts = BTreeMap::new();
+        for socket in self.sites.values().filter_map(SiteEntry::socket) {
+            *counts.entry(socket).or_default() += 1;
+        }
+        counts
+    }
+
     /// Chooses the least-tried site. Ties favor rare sites, which include all that only recovery reaches.
     pub fn next_probe(
         &mut self,
@@ -346,6 +368,7 @@ impl SiteTable {
         draws: &mut Stream,
     ) -> Option<ProbeStart> {
         let salt = draws.any() | 1;
+        let peers = self.socket_sites();
         let candidates = self
             .sites
             .iter_mut()
@@ -354,7 +377,10 @@ impl SiteTable {
             let luck = key.wrapping_mul(salt) >> 48;
             (
                 !site.is_due(self.share, **key),
-                site.rank(self.share, **key),
+                site.rank(self.share, **key).saturating_mul(
+                    site.socket()
+                        .map_or(1, |it| peers[&it].div_ceil(SITES_PER_SOCKET)),
+                ),
                 luck * u64::from(site.calls.max(1).ilog2() + 4),
             )
         })?;
@@ -409,8 +435,8 @@ impl SiteTable {
         )
     }
 
-    /// One row for each site, over all of its phases.
-    pub fn summary(&self) -> Vec<CallSiteSummary> {
+    /// One row for each site, over all of its phases. `aimed` has the faults of dense timelines by site.
+    pub fn summary(&self, aimed: &BTreeMap<String, u64>) -> Vec<CallSiteSummary> {
         let mut rows: BTreeMap<u32, CallSiteSummary> = BTreeMap::new();
         for SiteEntry {
             visit, attempts, ..
@@ -433,6 +459,10 @@ impl SiteTable {
             row.tried += visit.probes.min((*attempts).into());
         }
         let mut rows: Vec<_> = rows.into_values().collect();
+        for row in &mut rows {
+            let aimed = aimed.get(&row.site.to_string()).copied().unwrap_or(0);
+            row.tried = row.tried.saturating_add(aimed).min(row.faults);
+        }
         rows.sort();
         rows
     }

@@ -1,5 +1,6 @@
 //! Stages: the ways in which a search plans a branch. The [scheduler](super::scheduler) chooses among them.
 
+mod dense;
 mod forks;
 mod probes;
 mod seeds;
@@ -10,6 +11,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{PlannedBranch, Search};
 use crate::plan::model::SearchTechnique;
+use dense::DenseStage;
+pub(super) use dense::MAX_EXTENSION_NS;
 pub(super) use forks::{ForkStage, LongRun};
 use probes::ProbeStage;
 pub(super) use seeds::SeedStage;
@@ -54,6 +57,7 @@ pub(super) enum StageId {
     Probes(ProbeStage),
     Forks(ForkStage),
     Starts(StartStage),
+    Dense,
 }
 
 impl StageId {
@@ -69,6 +73,7 @@ impl StageId {
             Some(SearchTechnique::Transitions) => Self::Probes(ProbeStage::Transitions),
             Some(SearchTechnique::Edges) => Self::Probes(ProbeStage::Edges),
             Some(SearchTechnique::FirstStart) => Self::Starts(StartStage::Crash),
+            Some(SearchTechnique::Dense) => Self::Dense,
             Some(SearchTechnique::Corpus) => return None,
         })
     }
@@ -79,6 +84,7 @@ impl StageId {
             Self::Probes(stage) => stage,
             Self::Forks(stage) => stage,
             Self::Starts(stage) => stage,
+            Self::Dense => &DenseStage,
         }
     }
 }

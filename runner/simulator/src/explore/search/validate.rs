@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::ops::RangeInclusive;
 
+use super::stages::MAX_EXTENSION_NS;
 use super::{InconclusiveBranches, PropertyViolations, RoundStats, Search};
 use crate::explore::strategy::StrategyStats;
 use crate::explore::tree::ROOT;
@@ -28,7 +29,9 @@ impl Search {
             "the search refers to an unknown snapshot",
         )?;
         for branch in self.planned.iter().chain(self.recent.branches()) {
-            let times = self.tree.get(branch.from).at_ns..=settings.end_ns;
+            let extension_ns = u64::from(branch.tape.hints().dense) * MAX_EXTENSION_NS;
+            let times =
+                self.tree.get(branch.from).at_ns..=settings.end_ns.saturating_add(extension_ns);
             require(
                 times.contains(&branch.until_ns),
                 "a branch ends before its start or after the run",

@@ -388,9 +388,13 @@ impl<'a> RunController<'a> {
         operations
     }
 
-    /// Passes on the calls at which traps have stopped nodes.
+    /// Passes on the calls at which traps have stopped nodes, and those that the injector watches.
     pub fn on_traps(&mut self, traps: Vec<CallEvent>) {
         for event in traps {
+            if event.traps.is_empty() {
+                self.injector.on_call(&event);
+                continue;
+            }
             if self.start_crash.on_trap(&event) {
                 continue;
             }

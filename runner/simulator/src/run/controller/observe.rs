@@ -19,6 +19,7 @@ use crate::property::observation::{
     HistoryStep, HistoryStepKind, InitObservation, NodeChange, Observation, ObservationKind,
     StuckKind,
 };
+use crate::run::injector::BURST_PROCESS;
 use crate::run::injector::GuestActivity;
 use crate::run::logs::console::{ConsoleReader, recorded_text};
 use crate::run::logs::excerpt::LogExcerpt;
@@ -189,6 +190,8 @@ impl RunController<'_> {
             }
             let became_ready = match &kind {
                 ObservationKind::Setup { details } => {
+                    let at = self.ready_ns.map(|ready| time.saturating_sub(ready));
+                    self.injector.on_program_ready(at, node);
                     if details.get(BY_PROBE).is_none() {
                         self.readiness.on_program_setup();
                     }
@@ -260,6 +263,10 @@ impl RunController<'_> {
         self.lost.history_step(self.plan, &step.history);
         self.operations
             .on_history_step(&self.plan.nodes[node].name, step);
+        let at = self.ready_ns.map_or(0, |ready| time.saturating_sub(ready));
+        self.injector
+            .acknowledgements
+            .on_history_step(at, node, step);
         match step.step {
             HistoryStepKind::Invoke => {}
             HistoryStepKind::Ok => self.on_activity(time, None, "succeeded"),
@@ -386,6 +393,13 @@ impl RunController<'_> {
         {
             self.injector.on_suite_event(details);
             self.operations.on_suite_event(details);
+            if let Some(ready) = self.ready_ns
+                && details["code"] == 0
+            {
+                self.injector
+                    .acknowledgements
+                    .on_success(time.saturating_sub(ready));
+            }
         }
         if let ObservationKind::FaultBegan { .. } = observation.kind {
             self.operations.on_fault(self.plan);
@@ -395,7 +409,14 @@ impl RunController<'_> {
             &observation.kind,
             ObservationKind::Event { name, .. } if [SUITE_EVENT, OUTPUT_EVENT, PORTS_EVENT].contains(&&**name)
         );
-        if self.keeps_logs && !is_relayed {
+        // The log has the faults that cause these.
+        let is_burst = match &observation.kind {
+            ObservationKind::Init(
+                InitObservation::Started { process, .. } | InitObservation::Ended { process, .. },
+            ) => process == BURST_PROCESS,
+            _ => false,
+        };
+        if self.keeps_logs && !is_relayed && !is_burst {
             self.recorder.observe(&observation);
         }
         let failed = self.checkers.observe(&observation);

@@ -7,6 +7,7 @@ use chaosrun_vmm::world::OperationCommand;
 use serde::{Deserialize, Serialize};
 
 use super::FaultInjector;
+use super::dense::DenseStep;
 use super::queue::ScheduledEvent;
 use crate::kdl_writer::NodeBuilder;
 use crate::outcome::event::InjectedFault;
@@ -49,6 +50,8 @@ pub(super) enum TrapPurpose {
     Probe { attempt: u32, repeats: u32 },
     /// The next step of a sequence.
     Sequence,
+    /// One of the sites at which the next fault of a dense timeline waits.
+    Dense(DenseStep),
 }
 
 #[derive(Debug, Clone, Default)]
@@ -346,6 +349,7 @@ impl FaultInjector<'_> {
                 }
             }
             TrapPurpose::Sequence => self.inject_sequence_step(at, event),
+            TrapPurpose::Dense(step) => self.on_dense_trap(at, step, event),
         }
         self.control.operations.push(next);
     }

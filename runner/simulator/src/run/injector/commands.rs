@@ -125,6 +125,15 @@ impl FaultInjector<'_> {
     /// Handles init's report that a process started, ended or could not start.
     pub fn on_process_report(&mut self, now: u64, node: usize, report: &InitObservation) {
         self.track_service(node, report);
+        if let InitObservation::Ended {
+            by_fault: true,
+            process,
+            ..
+        } = report
+            && self.plan.guests.contains_key(process)
+        {
+            self.control.nodes.get_mut(node).expect_restart();
+        }
         // Commands with the same name start in the order in which they were requested.
         let (process, pid) = match report {
             InitObservation::Started { process, pid } => {

@@ -110,7 +110,9 @@ impl FaultInjector<'_> {
     }
 
     fn draw_added_latency_ns(&mut self) -> Option<u64> {
-        let has_slow_links = self.random.tape.hints().sequences
+        let has_sequences = self.random.tape.hints().sequences
+            || self.is_dense() && self.dense_style().sequences > 0;
+        let has_slow_links = has_sequences
             && self.plan.has(ModelRule::SlowSequenceLinks)
             && self.index.node_set(self.index.system_nodes()).len() > 2;
         let (stream, (least_us, most_us)) = (self.random.stream(ENVIRONMENT), ADDED_LATENCY_US);

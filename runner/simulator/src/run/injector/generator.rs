@@ -28,7 +28,7 @@ impl FaultInjector<'_> {
             .stream(&generator.name)
             .range(least, mean.saturating_mul(2).max(least));
         let at = since.saturating_add(wait);
-        if at < generator.until_ns {
+        if at < self.window_end(generator.until_ns) {
             self.queue.add(at, ScheduledEvent::Generator(index));
         }
     }
@@ -51,14 +51,14 @@ impl FaultInjector<'_> {
     /// Draws a fault, tries to start it, and schedules the next one.
     pub(super) fn generate(&mut self, at: u64, index: usize) {
         let generator = &self.plan.faults.random[index];
-        let is_calm = self.random.tape.hints().calm;
+        let only_acts = self.random.tape.hints().calm || self.is_dense();
         let kinds = generator.kinds.iter().copied();
         let kinds =
-            kinds.filter(|kind| !is_calm || !self.enabled_actions(generator, *kind).is_empty());
+            kinds.filter(|kind| !only_acts || !self.enabled_actions(generator, *kind).is_empty());
         let possible: Vec<FaultKind> = kinds.filter(|kind| self.is_possible(*kind)).collect();
         let possible = self.enabled_kinds(possible);
         let is_replaced =
-            is_calm && possible.is_empty() || self.gives_way_to_search(&generator.kinds);
+            only_acts && possible.is_empty() || self.gives_way_to_search(&generator.kinds);
         if !is_replaced {
             self.control.ledger.count_firing(&generator.name);
         }

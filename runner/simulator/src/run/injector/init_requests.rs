@@ -324,7 +324,7 @@ impl NodeControl<'_> {
             return;
         };
         if entirely {
-            self.ledger.discount(&sent.source, &sent.event.name);
+            self.ledger.discount(fault, &sent.source, &sent.event.name);
         }
         let mut event = sent.event.clone().with("why", why);
         event.affected_nodes = vec![self.plan.nodes[node].name.clone()];

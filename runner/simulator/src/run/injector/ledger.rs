@@ -4,6 +4,7 @@
 //! is active. Any other fault has one unless its node reports otherwise. Nothing here affects the run.
 
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use chaosrun_vmm::disk::{DiskCounters, DiskFaultKind};
 use chaosrun_vmm::world::fabric::LinkCounters;
@@ -50,6 +51,9 @@ pub(crate) struct FaultLedger {
     measured: BTreeMap<u64, MeasuredFault>,
     /// The IDs of the faults that have begun or ended since the last measurement.
     changed: Vec<u64>,
+    /// The IDs of the faults that followed a new write. A stored run derives them from its events.
+    #[serde(skip)]
+    after_writes: BTreeSet<u64>,
 }
 
 /// An account omits empty fields, which the binary format of a snapshot does not allow.
@@ -156,15 +160,13 @@ impl MeasuredFault {
     }
 
     /// Adds the fault to `account`, given the present sum of its gauges.
-    fn settle(&self, reading: u64, account: &mut ExerciseAccount) {
+    fn settle(&self, reading: u64, follows_write: bool, account: &mut ExerciseAccount) {
         let amount = self
             .baseline
             .map_or(0, |baseline| reading.saturating_sub(baseline));
         let counts = counts(account, &self.source, &self.kind);
         counts.injected = counts.injected.saturating_add(1);
-        counts.effective = counts
-            .effective
-            .saturating_add(u64::from(amount > 0 || self.is_outage()));
+        count_effect(counts, amount > 0 || self.is_outage(), follows_write);
         if let Some(gauge) = self.gauges.first() {
             let total = counts.effects.entry(gauge.unit().to_owned()).or_default();
             *total = total.saturating_add(amount);
@@ -181,10 +183,35 @@ fn counts<'a>(account: &'a mut ExerciseAccount, source: &str, kind: &str) -> &'a
         .or_default()
 }
 
+fn count_effect(counts: &mut FaultCounts, has_effect: bool, follows_write: bool) {
+    counts.effective = counts.effective.saturating_add(has_effect.into());
+    counts.judged = counts
+        .judged
+        .saturating_add((has_effect && follows_write).into());
+}
+
 impl FaultLedger {
+    /// Takes over the counts of a stored run, whose events have been replayed.
+    pub fn adopt(&mut self, stored: Self) {
+        let after_writes = std::mem::take(&mut self.after_writes);
+        *self = Self {
+            after_writes,
+            ..stored
+        };
+    }
+
+    /// Records that a write has succeeded between the previous fault and the one that is about to begin.
+    pub(super) fn note_new_write(&mut self, id: u64) {
+        self.after_writes.insert(id);
+    }
+
     pub(super) fn count_firing(&mut self, block: &str) {
         let fired = self.account.fired.entry(block.to_owned()).or_default();
         *fired = fired.saturating_add(1);
+    }
+
+    pub(super) fn count_site(&mut self, site: u32) {
+        self.account.count_site(&site.to_string(), 1);
     }
 
     pub(super) fn count_skipped(&mut self, source: &str, kind: &str) {
@@ -222,9 +249,12 @@ impl FaultLedger {
     }
 
     /// Records that none of a fault's targets applied it.
-    pub(super) fn discount(&mut self, source: &str, kind: &str) {
+    pub(super) fn discount(&mut self, id: u64, source: &str, kind: &str) {
         let counts = counts(&mut self.account, source, kind);
         counts.effective = counts.effective.saturating_sub(1);
+        counts.judged = counts
+            .judged
+            .saturating_sub(self.after_writes.remove(&id).into());
     }
 
     pub(super) fn begin(&mut self, id: u64, source: &str, kind: &str, effects: &[ResolvedEffect]) {
@@ -235,8 +265,7 @@ impl FaultLedger {
         let Some(gauges) = gauges.filter(|gauges| !gauges.is_empty()) else {
             let counts = counts(&mut self.account, source, kind);
             counts.injected = counts.injected.saturating_add(1);
-            counts.effective = counts.effective.saturating_add(1);
-            return;
+            return count_effect(counts, true, self.after_writes.contains(&id));
         };
         let (source, kind) = (source.to_owned(), kind.to_owned());
         self.measured.insert(
@@ -281,7 +310,7 @@ impl FaultLedger {
                     self.changed.push(id);
                 }
                 _ => {
-                    fault.settle(reading, &mut self.account);
+                    fault.settle(reading, self.after_writes.remove(&id), &mut self.account);
                     self.measured.remove(&id);
                 }
             }
@@ -292,7 +321,11 @@ impl FaultLedger {
     pub fn account(&self, world: &mut World) -> ExerciseAccount {
         let (mut account, counters) = (self.account.clone(), world.node_counters());
         for (id, fault) in &self.measured {
-            fault.settle(fault.read(*id, world, &counters), &mut account);
+            fault.settle(
+                fault.read(*id, world, &counters),
+                self.after_writes.contains(id),
+                &mut account,
+            );
         }
         account
     }
@@ -300,6 +333,7 @@ impl FaultLedger {
     /// Starts the count of a branch, with the faults that are still active.
     pub fn restart(&mut self) {
         self.account = ExerciseAccount::default();
+        self.after_writes.clear();
         self.measured.retain(|_, fault| !fault.has_ended);
         self.measured
             .values_mut()

@@ -6,10 +6,12 @@ use super::control::NodeControl;
 use super::prepare::FaultResolver;
 use super::prepare::PreparedFault;
 use super::queue::ScheduledEvent;
+use super::workloads::needs_burst;
 use super::{ActiveFault, FaultAction, FaultInjector, FaultTransition};
 use crate::outcome::event::InjectedFault as FaultEvent;
 use crate::plan::ModelRule;
 use crate::plan::Plan;
+use crate::plan::fault::OperationAction;
 use crate::plan::fault::{ActionUse, FaultEffect, FaultSpec};
 
 fn uses_budget(source: &str) -> bool {
@@ -103,6 +105,11 @@ impl FaultInjector<'_> {
         self.note_trapped_call(&mut event);
         let (record, fault) = (self.control.actions.len(), event.clone());
         self.track_init_fault(id, source, &prepared, &event);
+        self.note_new_write(id, source, action);
+        let has_burst = needs_burst(at, &event);
+        if has_burst {
+            self.schedule_burst(at);
+        }
         self.control
             .ledger
             .begin(id, source, &event.name, &prepared.effects);
@@ -118,6 +125,7 @@ impl FaultInjector<'_> {
                 source: source.to_owned(),
                 event: event.clone(),
                 undo: Vec::new(),
+                has_burst,
             },
         );
         self.track_exec_fault(action, &prepared.targets);
@@ -162,6 +170,17 @@ impl FaultInjector<'_> {
         }
     }
 
+    /// Tells the ledger if a write has succeeded since the last fault, unless this one is too mild to count.
+    fn note_new_write(&mut self, id: u64, source: &str, action: &FaultEffect) {
+        let is_mild = matches!(
+            action,
+            FaultEffect::Action(_) | FaultEffect::Operation(OperationAction::CallHold { .. })
+        );
+        if uses_budget(source) && !is_mild && self.acknowledgements.take_new() {
+            self.control.ledger.note_new_write(id);
+        }
+    }
+
     /// Ends a fault and undoes its effects.
     pub(super) fn end_fault(&mut self, at: u64, id: u64) {
         let Some(active) = self.active.get_mut(&id) else {
@@ -177,10 +196,19 @@ impl FaultInjector<'_> {
 
     /// Removes a fault that has nothing left to undo from the active set, and records its end.
     pub(super) fn retire_fault(&mut self, id: u64) {
-        if let Some(ActiveFault { source, event, .. }) = self.active.remove(&id) {
+        if let Some(ActiveFault {
+            source,
+            event,
+            has_burst,
+            ..
+        }) = self.active.remove(&id)
+        {
             self.budget.end(id);
             self.control.ledger.end(id);
             self.fault_ended(&event);
+            if has_burst {
+                self.schedule_burst(self.control.now);
+            }
             self.control.actions.push(FaultAction::Record {
                 id,
                 source,

@@ -17,6 +17,7 @@
 //! - `budget gap=` is measured from the start of one fault to the start of the next.
 //! - For the budget, a partition impairs the nodes outside its largest side.
 
+mod acknowledgements;
 mod ambush;
 mod budget;
 mod calls;
@@ -26,6 +27,7 @@ mod containers;
 mod control;
 mod crash_states;
 mod date;
+mod dense;
 mod details;
 mod discovery;
 mod disk_full;
@@ -66,12 +68,14 @@ use chaosrun_vmm::world::WorldCommand;
 
 use crate::outcome::event::InjectedFault as FaultEvent;
 use crate::plan::Plan;
+use acknowledgements::Acknowledgements;
 use ambush::AmbushState;
 use budget::BudgetUsage;
 use calls::CallTraps;
 use commands::OneShotCommand;
 use composer::TestComposer;
 use control::NodeControl;
+use dense::DenseState;
 use effect::UndoStep;
 use plan_index::PlanIndex;
 use queue::{FaultQueue, ScheduledEvent};
@@ -91,12 +95,13 @@ pub(crate) use exhaustive::TimelineStage;
 pub(crate) use ledger::FaultLedger;
 pub(crate) use nearby::variation_number;
 pub(crate) use permits::restarts_at_once;
-pub(crate) use permits::{allows_early_crash, least_downtime_ns};
+pub(crate) use permits::{allows_dense_faults, allows_early_crash, least_downtime_ns};
 pub(crate) use probe::PROBE;
 pub(super) use repair::class_for_checkers;
 pub(crate) use sequence::SEQUENCE;
 pub use streams::occurrence_stream;
 pub use triggers::GuestActivity;
+pub(crate) use workloads::BURST_PROCESS;
 
 /// An action that the fault injector asks the run to perform. Actions must be performed in order.
 #[derive(Debug, Clone, PartialEq)]
@@ -154,6 +159,8 @@ struct ActiveFault {
     source: String,
     event: FaultEvent,
     undo: Vec<UndoStep>,
+    /// Whether its start and end call for a burst of load.
+    has_burst: bool,
 }
 
 /// The state machine that decides which fault hits which node and when.
@@ -179,6 +186,8 @@ pub struct FaultInjector<'p> {
     sequence: SequenceState,
     /// When sequences stop replacing other faults, unless they have injected another step.
     sequence_due: u64,
+    dense: DenseState,
+    pub(crate) acknowledgements: Acknowledgements,
     /// Since when each generator has waited for its next fault.
     generator_waits: Vec<u64>,
     calls: CallTraps,
@@ -191,7 +200,7 @@ pub struct FaultInjector<'p> {
     last_disturbance: Option<u64>,
     /// The end of the time without faults that a guest has asked for.
     stopped_until: u64,
-    /// The start of the quiet period, which a fork can bring forward.
+    /// The start of the quiet period, which a fork can move.
     quiet_from_ns: u64,
 }
 
@@ -218,6 +227,8 @@ impl<'p> FaultInjector<'p> {
             ambush: AmbushState::default(),
             sequence: SequenceState::default(),
             sequence_due: 0,
+            dense: DenseState::default(),
+            acknowledgements: Acknowledgements::default(),
             generator_waits: vec![0; plan.faults.random.len()],
             calls: CallTraps::default(),
             stage: TimelineStage::default(),
@@ -230,6 +241,8 @@ impl<'p> FaultInjector<'p> {
         injector.schedule_all();
         injector.arm_ambush(0);
         injector.schedule_sequence(0);
+        injector.schedule_dense(0);
+        injector.schedule_burst(dense::WARM_UP_NS);
         injector
     }
 
@@ -305,6 +318,8 @@ impl<'p> FaultInjector<'p> {
             _ if at >= quiet => {}
             ScheduledEvent::ArmTrigger(trigger) => self.arm_call_trigger(trigger),
             ScheduledEvent::SequenceTimer => self.on_sequence_timer(at),
+            ScheduledEvent::DenseTick => self.on_dense_tick(at),
+            ScheduledEvent::Burst => self.signal_burst(),
             ScheduledEvent::DrawEnvironment => self.draw_environment(at),
             ScheduledEvent::Trigger(trigger) => self.fire_trigger(at, trigger),
             ScheduledEvent::Every {
@@ -366,6 +381,7 @@ impl<'p> FaultInjector<'p> {
         self.heal_all(at);
         self.ambush = AmbushState::default();
         self.sequence = SequenceState::default();
+        self.stop_dense();
         self.disarm_traps(|_| true);
         self.assert_healed();
         self.control.actions.push(FaultAction::Quiet);

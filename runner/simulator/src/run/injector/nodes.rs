@@ -40,6 +40,8 @@ pub(super) struct NodeFaultState {
     pub unconfirmed_jumps: BTreeSet<u64>,
     /// Whether the node's init accepts requests.
     pub accepts_requests: bool,
+    /// Whether a program has become ready since the last crash; `None` if none ever has.
+    pub is_ready: Option<bool>,
     /// Whether a fault changed the date during this boot, before init accepted requests.
     pub date_is_stale: bool,
     /// Whether the guest kernel must be reseeded once init accepts requests.
@@ -90,9 +92,14 @@ impl NodeFaultState {
         skews.fold(self.jumped_ns, i64::saturating_add)
     }
 
+    pub fn expect_restart(&mut self) {
+        self.is_ready = self.is_ready.map(|_| false);
+    }
+
     /// Resets the state that belongs to one boot.
     pub fn end_incarnation(&mut self) {
         self.accepts_requests = false;
+        self.expect_restart();
         self.date_is_stale = false;
         self.needs_reseed = false;
         self.disk_check = None;
@@ -153,6 +160,18 @@ impl NodeFaultStates {
     /// Whether the node's init can handle a request now.
     pub fn accepts_requests(&self, node: usize) -> bool {
         self.is_up(node) && self.all[node].accepts_requests && !self.is_paused(node)
+    }
+
+    /// Whether the node's programs are running and, if they report that, ready.
+    pub fn is_serving(&self, node: usize) -> bool {
+        self.accepts_requests(node) && self.all[node].is_ready != Some(false)
+    }
+
+    /// Whether the node has restarted, and has yet to mount its disks. A crash would test nothing, and a
+    /// pause would make it execute a boot that is otherwise replayed from the cache.
+    pub fn is_booting(&self, node: usize) -> bool {
+        let state = &self.all[node];
+        state.mounted.is_some_and(|boot| boot != state.boot)
     }
 
     pub fn mark_exited(&mut self, node: usize) {

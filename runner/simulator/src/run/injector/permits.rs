@@ -11,11 +11,11 @@ use super::{FaultInjector, is_crash};
 use crate::plan::ModelRule;
 use crate::plan::Plan;
 use crate::plan::fault::{
-    FaultEffect, FaultGenerator, FaultSpec, FaultTrigger, NetworkAction, NodeAction,
-    PartitionLayout, ProcessAction,
+    FaultEffect, FaultGenerator, FaultSpec, FaultTarget, FaultTrigger, NetworkAction, NodeAction,
+    NodePick, PartitionLayout, ProcessAction, ScheduledFaults,
 };
 use crate::plan::model::DurationRange;
-use crate::scenario::vocab::{FaultKind, NodeKind};
+use crate::scenario::vocab::{DiskKind, Family, FaultKind, NodeKind, OperationFaultKind};
 
 /// A kind of fault that the plan allows now.
 #[derive(Debug, Clone, Copy)]
@@ -40,25 +40,76 @@ pub fn is_search_source(source: &str) -> bool {
 
 /// The node set of a fault that can be aimed at one of its members.
 fn target_set(action: &FaultEffect) -> Option<&str> {
-    let target = match action {
-        FaultEffect::Node(action) => action.target(),
-        FaultEffect::Process(action) => action.target(),
-        FaultEffect::Operation(action) => action.target(),
-        FaultEffect::Network(NetworkAction::Partition { split, .. }) => match split {
-            PartitionLayout::Isolate { target, .. } => target,
-            PartitionLayout::Groups { among, .. } => return Some(among),
-            PartitionLayout::Sides { .. } => return None,
-        },
-        _ => return None,
-    };
-    Some(&target.from)
+    match action {
+        FaultEffect::Network(NetworkAction::Partition {
+            split: PartitionLayout::Groups { among, .. },
+            ..
+        }) => Some(among),
+        _ => Some(&fault_target(action)?.from),
+    }
+}
+
+pub(super) fn fault_target(action: &FaultEffect) -> Option<&FaultTarget> {
+    match action {
+        FaultEffect::Node(action) => Some(action.target()),
+        FaultEffect::Process(action) => Some(action.target()),
+        FaultEffect::Operation(action) => Some(action.target()),
+        FaultEffect::Network(NetworkAction::Partition {
+            split: PartitionLayout::Isolate { target, .. },
+            ..
+        }) => Some(target),
+        _ => None,
+    }
+}
+
+/// A block's only fault and its duration, if it ends by itself.
+fn self_ending(faults: &[FaultSpec]) -> Option<(&FaultSpec, DurationRange)> {
+    let [fault] = faults else { return None };
+    Some((
+        fault,
+        fault.duration.or(fault.action.restart_after().copied())?,
+    ))
+}
+
+/// Whether a dense timeline repeats the scheduled faults at times of its own. Any other schedule is a script
+/// whose steps may depend on each other, and runs as it is written.
+fn has_repeatable_schedule(plan: &Plan) -> bool {
+    plan.faults.schedule.iter().all(|block| {
+        matches!(
+            block.trigger,
+            FaultTrigger::At { .. } | FaultTrigger::Between { .. } | FaultTrigger::Every { .. }
+        ) && self_ending(&block.faults)
+            .is_some_and(|(fault, _)| suits_dense_timelines(plan, fault.action.kind()))
+    })
+}
+
+/// Whether a dense timeline may use a kind of fault. No write shows that a system has repaired a damaged
+/// disk, so the damage of many faults would add up, unless the budget limits it.
+pub(super) fn suits_dense_timelines(plan: &Plan, kind: FaultKind) -> bool {
+    use DiskKind::{BitFlip, LostFlush, MisdirectedWrite, TornWrite};
+    use OperationFaultKind::{FileCorrupt, FileTruncate};
+    match kind {
+        FaultKind::Disk(BitFlip | LostFlush | MisdirectedWrite | TornWrite)
+        | FaultKind::Operation(FileCorrupt | FileTruncate) => plan.faults.budget.disks.is_some(),
+        _ => kind.family() != Family::Action,
+    }
+}
+
+/// Whether a dense timeline has any fault to draw from.
+pub(crate) fn allows_dense_faults(plan: &Plan) -> bool {
+    let mut drawn = plan
+        .faults
+        .random
+        .iter()
+        .flat_map(|generator| &generator.kinds);
+    drawn.any(|kind| suits_dense_timelines(plan, *kind))
+        || !plan.faults.schedule.is_empty() && has_repeatable_schedule(plan)
 }
 
 /// A block's fault with its duration and target set, if it can be injected at other times. Faults in one
 /// block may depend on each other, and one without an end on a later `heal`.
 pub(super) fn standalone(faults: &[FaultSpec]) -> Option<(&FaultSpec, DurationRange, &str)> {
-    let [fault] = faults else { return None };
-    let duration = fault.duration.or(fault.action.restart_after().copied())?;
+    let (fault, duration) = self_ending(faults)?;
     Some((fault, duration, target_set(&fault.action)?))
 }
 
@@ -119,7 +170,7 @@ impl<'p> FaultInjector<'p> {
         let mut permits = Vec::new();
         for generator in &self.plan.faults.random {
             if has_node(&generator.target.from)
-                && (generator.start_ns..generator.until_ns).contains(&at)
+                && (generator.start_ns..self.window_end(generator.until_ns)).contains(&at)
             {
                 let (duration, source) = (generator.duration, PermitSource::Generator(generator));
                 let kinds = generator
@@ -133,6 +184,11 @@ impl<'p> FaultInjector<'p> {
                 }));
             }
         }
+        if self.repeats_schedule() {
+            let blocks = self.plan.faults.schedule.iter();
+            permits.extend(blocks.filter_map(|block| self.repeated_permit(at, node, block)));
+            return permits;
+        }
         for (index, scheduled) in self.plan.faults.schedule.iter().enumerate() {
             let event = ScheduledEvent::Trigger(index);
             let uses_up = match scheduled.trigger {
@@ -142,7 +198,11 @@ impl<'p> FaultInjector<'p> {
                     until_ns,
                     times: None,
                     ..
-                } if at < until_ns && (start_ns <= at || start_ns == period_ns) => None,
+                } if at < self.window_end(until_ns)
+                    && (start_ns <= at || start_ns == period_ns) =>
+                {
+                    None
+                }
                 FaultTrigger::Between { start_ns, .. }
                     if start_ns <= at && self.queue.iter().any(|queued| queued == event) =>
                 {
@@ -165,6 +225,81 @@ impl<'p> FaultInjector<'p> {
             }
         }
         permits
+    }
+
+    /// Whether the scheduled faults only serve as permits.
+    pub(super) fn repeats_schedule(&self) -> bool {
+        self.is_dense() && has_repeatable_schedule(self.plan)
+    }
+
+    /// The permit of a block that a dense timeline repeats. Its fault keeps its targets and its earliest
+    /// time. It overlaps another only as a crash during a restart, and only if the block itself could.
+    fn repeated_permit(
+        &self,
+        at: u64,
+        node: usize,
+        block: &'p ScheduledFaults,
+    ) -> Option<FaultPermit<'p>> {
+        let (fault, duration) = self_ending(&block.faults)?;
+        let (window, times) = match block.trigger {
+            FaultTrigger::At { at_ns } => (at_ns..u64::MAX, 1),
+            FaultTrigger::Between {
+                start_ns, times, ..
+            } => (start_ns..u64::MAX, times),
+            FaultTrigger::Every {
+                period_ns,
+                start_ns,
+                until_ns,
+                times,
+                ..
+            } => {
+                let start_ns = if start_ns == period_ns { 0 } else { start_ns };
+                (
+                    start_ns..self.window_end(until_ns),
+                    times.unwrap_or(u64::MAX),
+                )
+            }
+            _ => return None,
+        };
+        let (kind, set) = (
+            fault.action.kind(),
+            target_set(&fault.action).unwrap_or(self.index.system_nodes()),
+        );
+        let is_allowed = window.contains(&at)
+            && self
+                .index
+                .sets
+                .get(set)
+                .is_some_and(|set| set.contains(&node))
+            && self.own_faults().is_empty()
+            && (times > 1 && is_crash(kind) || self.are_servers_back())
+            && (!is_crash(kind) || self.may_crash_again(&fault.action, times, node));
+        is_allowed.then_some(FaultPermit {
+            kind,
+            duration,
+            source: PermitSource::Scheduled(fault, None),
+        })
+    }
+
+    /// Whether a crash leaves as many nodes untouched as a block that fires so many `times` would. A system
+    /// may keep its data in memory, and no write shows that a restarted node has got it back.
+    fn may_crash_again(&self, crash: &FaultEffect, times: u64, node: usize) -> bool {
+        let crashed = &self.dense.crashed;
+        match fault_target(crash).map(|target| target.pick) {
+            Some(NodePick::All) => true,
+            Some(NodePick::Any { count: 1 }) => {
+                crashed.contains(&node) || (crashed.len() as u64) < times
+            }
+            _ => self.dense.crashes < times,
+        }
+    }
+
+    /// The end of a block's window. One that reaches the quiet period grows if a dense timeline delays that.
+    pub(super) fn window_end(&self, until_ns: u64) -> u64 {
+        match until_ns >= self.plan.faults.quiet_from_ns {
+            true => until_ns.max(self.quiet_from_ns),
+            false => until_ns,
+        }
     }
 
     /// Whether the budget allows making these nodes unavailable.
@@ -222,6 +357,10 @@ impl<'p> FaultInjector<'p> {
                 false => log_uniform_over(self.random.stream(name), least_ns, max_ns),
             };
             *restart_after = Some((ns, ns).into());
+        }
+        if is_crash(permit.kind) {
+            self.dense.crashes += 1;
+            self.dense.crashed.extend(self.victim);
         }
         name.clone_into(&mut fault.name);
         Some(fault)

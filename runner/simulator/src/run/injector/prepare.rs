@@ -11,6 +11,7 @@ use super::nodes::NodeFaultStates;
 use super::plan_index::PlanIndex;
 use super::storm::StormState;
 use super::streams::FaultStreams;
+use crate::plan::ModelRule;
 use crate::plan::Plan;
 use crate::plan::fault::{FaultTarget, NodePick};
 use crate::plan::model::DurationRange;
@@ -72,8 +73,18 @@ impl FaultResolver<'_> {
         traits: FaultTraits,
         mut effect: impl FnMut(&mut Self, usize) -> ResolvedEffect,
     ) -> Option<PreparedFault> {
+        let spares_boots = matches!(
+            traits.needs,
+            TargetRequirement::Up | TargetRequirement::Running
+        ) && self.plan.has(ModelRule::SparedBoots)
+            && self
+                .plan
+                .faults
+                .random
+                .iter()
+                .any(|generator| generator.name == name);
         let nodes = self.pick_targets(name, target, |this, node| {
-            this.is_eligible(node, traits.needs)
+            this.is_eligible(node, traits.needs) && !(spares_boots && this.nodes.is_booting(node))
         })?;
         let mut prepared = PreparedFault::default();
         if traits.needs == TargetRequirement::Init && target.pick == NodePick::All {

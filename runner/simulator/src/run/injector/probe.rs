@@ -47,6 +47,16 @@ pub(super) enum SiteFault<'p> {
     Reset(DurationRange),
 }
 
+/// Whether a crash here needs a try of its own. Without a send or a change to a file in between, two crashes
+/// leave the same state. One after a send is kept, because the next call may be long in coming.
+pub(super) fn is_crash_point(kind: CallKind, phase: CallPhase) -> bool {
+    match kind {
+        CallKind::Send | CallKind::Edge => true,
+        CallKind::Receive | CallKind::Accept | CallKind::Connect => false,
+        _ => phase != CallPhase::After && !kind.is_lock(),
+    }
+}
+
 /// The index of the fault that a site tries first. A short search tries most sites only once.
 fn first_fault(faults: &[SiteFault<'_>], event: &CallEvent) -> Option<usize> {
     let crash = |wanted: fn(FaultKind) -> bool| {
@@ -98,7 +108,7 @@ impl<'p> FaultInjector<'p> {
             && !self.control.nodes.accepts_requests(0);
         let is_disruption = kinds.iter().all(|kind| kind.family() != Family::Action);
         is_probe_booting
-            || self.random.tape.hints().calm && is_disruption
+            || (self.random.tape.hints().calm || self.is_dense()) && is_disruption
             || self.is_replaced_by_sequences(kinds)
     }
 
@@ -114,7 +124,17 @@ impl<'p> FaultInjector<'p> {
             CallPhase::Flush(_) => self.crash_state_count(event),
             _ => 1,
         };
-        each * self.site_faults(at, event).len() as u64
+        each * self.probe_faults(at, event).len() as u64
+    }
+
+    fn probe_faults(&self, at: u64, event: &CallEvent) -> Vec<SiteFault<'p>> {
+        let mut faults = self.site_faults(at, event);
+        if self.plan.has(ModelRule::MergedCrashPoints)
+            && !is_crash_point(event.call.kind, event.phase)
+        {
+            faults.retain(|fault| !matches!(fault, SiteFault::Crash { .. }));
+        }
+        faults
     }
 
     /// The faults that the plan allows at a call.
@@ -230,7 +250,7 @@ impl<'p> FaultInjector<'p> {
             self.inject_exhaustive_fault(at, event, attempt);
             return false;
         }
-        let faults = self.site_faults(at, event);
+        let faults = self.probe_faults(at, event);
         let first =
             first_fault(&faults, event).filter(|_| self.plan.has(ModelRule::LikeliestProbeFirst));
         let index = attempt as usize + first.unwrap_or(event.call.site as usize);

@@ -37,6 +37,10 @@ pub(super) enum ScheduledEvent {
     Trapped(usize),
     /// A sequence starts, or stops waiting for activity.
     SequenceTimer,
+    /// A dense timeline decides what to do next.
+    DenseTick,
+    /// Has the workloads send a burst of load.
+    Burst,
     /// Draws the varied environment.
     DrawEnvironment,
     /// Ends the active fault with this ID.
@@ -89,6 +93,12 @@ impl FaultQueue {
     ) -> Vec<ScheduledEvent> {
         let taken = self.items.extract_if(.., |_, item| predicate(item));
         taken.map(|(_, item)| item).collect()
+    }
+
+    pub fn has(&self, at: u64, wanted: ScheduledEvent) -> bool {
+        self.items
+            .range((at, 0)..=(at, u64::MAX))
+            .any(|(_, item)| *item == wanted)
     }
 
     /// All events, in order.

@@ -7,6 +7,7 @@ use chaosrun_vmm::world::WorldCommand;
 
 use super::FaultInjector;
 use super::control::NodeControl;
+use super::dense::WARM_UP_NS;
 use super::queue::ScheduledEvent;
 use crate::plan::ModelRule;
 use crate::plan::fault::FaultTrigger;
@@ -26,11 +27,16 @@ impl FaultInjector<'_> {
             != self.random.tape.seed_of(StreamTopic::Faults)
             || tape.storms_enabled() != self.random.tape.storms_enabled()
             || tape.ambushes_enabled() != self.random.tape.ambushes_enabled()
-            || tape.hints().sequences != self.random.tape.hints().sequences;
+            || tape.hints().sequences != self.random.tape.hints().sequences
+            || tape.hints().dense != self.random.tape.hints().dense;
         if tape.hints().vary && !self.varies() {
             self.queue.add(now, ScheduledEvent::DrawEnvironment);
         }
+        let had_bursts = self.has_bursts();
         self.random.switch_to(tape);
+        if !had_bursts {
+            self.schedule_burst(now + WARM_UP_NS);
+        }
         if faults_changed {
             let plan = self.plan;
             let drawn = self.queue.remove_where(|item| match item {
@@ -53,6 +59,7 @@ impl FaultInjector<'_> {
             }
             self.reschedule_storm(now);
             self.arm_ambush(now);
+            self.schedule_dense(now);
             self.schedule_sequence(now);
             self.arm_probe();
             self.reschedule_quiet(now);
@@ -68,7 +75,15 @@ impl FaultInjector<'_> {
             .hints()
             .quiet_after_ns
             .map(|after| now.saturating_add(after));
-        let start = early.map_or(latest, |early| early.max(self.calls.held_until).min(latest));
+        let start = match early {
+            Some(early) if self.random.tape.hints().dense => early.max(self.calls.held_until),
+            Some(early) => early.max(self.calls.held_until).min(latest),
+            None => latest,
+        };
+        self.move_quiet_period(now, start.max(now));
+    }
+
+    pub(super) fn move_quiet_period(&mut self, now: u64, start: u64) {
         if now < self.quiet_from_ns && start != self.quiet_from_ns {
             self.queue.remove_first(ScheduledEvent::Quiet);
             self.queue.add(start, ScheduledEvent::Quiet);
@@ -81,10 +96,10 @@ impl FaultInjector<'_> {
         self.quiet_from_ns
     }
 
-    /// The longest duration of the run. A quiet period that begins early keeps its length.
+    /// The longest duration of the run. A quiet period that has moved keeps its length.
     pub(crate) fn duration_ns(&self) -> u64 {
-        let skipped = self.plan.faults.quiet_from_ns - self.quiet_from_ns;
-        self.with_time_for_checks(self.plan.run.duration_ns.saturating_sub(skipped))
+        let quiet_ns = (self.plan.run.duration_ns).saturating_sub(self.plan.faults.quiet_from_ns);
+        self.with_time_for_checks(self.quiet_from_ns.saturating_add(quiet_ns))
     }
 
     /// Whether the run may end as soon as everything is decided.

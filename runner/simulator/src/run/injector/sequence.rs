@@ -11,7 +11,7 @@ use chaosrun_vmm::tape::fault_stream;
 use chaosrun_vmm::trace::{CallEvent, CallPhase, CallTrap};
 
 use super::calls::TrapPurpose;
-use super::permits::FaultPermit;
+use super::permits::{FaultPermit, PermitSource};
 use super::probe::SiteFault;
 use super::queue::ScheduledEvent;
 use super::storm::log_uniform_over;
@@ -65,6 +65,7 @@ pub(super) struct SequenceState {
     crashed: Option<usize>,
     next: SequenceStep,
     is_listening: bool,
+    last_step_ns: u64,
 }
 
 /// What all sequences of a seed have in common.
@@ -109,10 +110,38 @@ impl FaultInjector<'_> {
 
     fn set_sequence_timer(&mut self, now: u64, (min_ns, max_ns): (u64, u64)) {
         self.queue.remove_first(ScheduledEvent::SequenceTimer);
-        if self.random.tape.hints().sequences {
+        if self.random.tape.hints().sequences || self.dense.is_in_sequence() {
             let wait = log_uniform_over(self.random.stream(SEQUENCE), min_ns, max_ns);
             self.queue.add(now + wait, ScheduledEvent::SequenceTimer);
         }
+    }
+
+    fn rest_after_sequence(&mut self, at: u64) {
+        if self.dense.is_in_sequence() {
+            self.await_recovery(at);
+        }
+        self.set_sequence_timer(at, REST_NS);
+    }
+
+    /// Stops waiting for a cue once a write has succeeded, because the system's reaction is then over.
+    pub(super) fn hurry_sequence(&mut self, at: u64) {
+        if self.sequence.is_listening
+            && self
+                .acknowledgements
+                .has_one_since(self.sequence.last_step_ns)
+        {
+            self.on_sequence_timer(at);
+        }
+    }
+
+    /// Whether a dense timeline may start a sequence, whose faults overlap.
+    pub(super) fn allows_sequences(&self, at: u64) -> bool {
+        let is_drawn = |permit: &FaultPermit<'_>| {
+            matches!(permit.source, PermitSource::Generator(_))
+                && (permit.kind == PARTITION || is_crash(permit.kind))
+        };
+        self.plan.nodes.len() > 2
+            && (0..self.plan.nodes.len()).any(|node| self.permits(at, node).iter().any(is_drawn))
     }
 
     /// Ends a sequence, starts one, or continues one whose cue has not come.
@@ -121,7 +150,7 @@ impl FaultInjector<'_> {
             self.sequence.is_listening = false;
             self.heal_sequence_partitions(at);
             self.retry_waiting(at);
-            return self.set_sequence_timer(at, REST_NS);
+            return self.rest_after_sequence(at);
         }
         // The trap fires on the busiest node most often, which tends to be a leader.
         let nodes =
@@ -146,6 +175,9 @@ impl FaultInjector<'_> {
 
     /// Reports rare activity of `node`.
     pub(crate) fn follow_activity(&mut self, now: u64, node: usize, class: u64) {
+        if self.watches_calls() && self.plan.is_server(node) {
+            self.dense.on_reaction();
+        }
         if !self.sequence.is_listening
             || self.sequence.steps_left == 0
             || !self.can_follow(now, node)
@@ -265,6 +297,7 @@ impl FaultInjector<'_> {
         self.sequence.crashed = (step == SequenceStep::Crash).then_some(event.node);
         self.sequence.steps_left = self.sequence.steps_left.saturating_sub(1);
         self.sequence.is_listening = true;
+        self.sequence.last_step_ns = at;
         self.sequence_due = at + NEXT_STEP_NS;
         self.set_sequence_timer(at, PATIENCE_NS);
     }

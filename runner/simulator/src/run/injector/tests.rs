@@ -2,6 +2,7 @@
 
 mod ambushes;
 mod composer;
+mod dense;
 mod disk_full;
 mod forks;
 mod init_faults;

@@ -159,6 +159,9 @@ impl FaultInjector<'_> {
 
     /// Injects the faults of a one-time trigger. Those that cannot start now wait.
     pub(super) fn fire_trigger(&mut self, at: u64, trigger: usize) {
+        if self.repeats_schedule() {
+            return;
+        }
         self.control
             .ledger
             .count_firing(&self.plan.faults.schedule[trigger].name);
@@ -182,12 +185,13 @@ impl FaultInjector<'_> {
         else {
             return;
         };
-        if at >= until_ns || times.is_some_and(|times| occurrence >= times) {
+        if at >= self.window_end(until_ns) || times.is_some_and(|times| occurrence >= times) {
             return;
         }
-        let is_replaced = times.is_none()
-            && permits::standalone(&scheduled.faults)
-                .is_some_and(|(fault, ..)| self.gives_way_to_search(&[fault.action.kind()]));
+        let is_replaced = self.repeats_schedule()
+            || times.is_none()
+                && permits::standalone(&scheduled.faults)
+                    .is_some_and(|(fault, ..)| self.gives_way_to_search(&[fault.action.kind()]));
         if !is_replaced {
             self.control.ledger.count_firing(&scheduled.name);
             scheduled

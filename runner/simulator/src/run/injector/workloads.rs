@@ -1,20 +1,75 @@
-//! Tells workloads when the scenario starts and when its faults end. Their images hold no times, so a
-//! shortened run is a prefix of the full one.
+//! Tells workloads when the scenario starts, when to send a burst of load, and when the faults end. Their
+//! images hold no times, so a shortened run is a prefix of the full one.
+//!
+//! Bursts follow from the faults alone, so they stay the same if a finding spells its faults out.
 
 use chaosrun_protocol::control::Action;
 use chaosrun_protocol::node::BIN;
 
+use super::FaultInjector;
 use super::control::NodeControl;
+use super::dense::WARM_UP_NS;
+use super::queue::ScheduledEvent;
+use crate::outcome::event::InjectedFault;
 use crate::plan::model::GuestSource;
+use crate::scenario::vocab::Family;
+
+/// The name of the processes that signal bursts.
+pub(crate) const BURST_PROCESS: &str = "chaosrun-burst";
+/// The delay of a burst after a guest's report, besides the latency of networks. It must exceed the length
+/// of a window, whose end would otherwise decide the time.
+const REPORT_DELAY_NS: u64 = 10_000_000;
+
+/// The time tells the faults of the environment from others, because a finding does not keep their source.
+pub(super) fn needs_burst(began_ns: u64, fault: &InjectedFault) -> bool {
+    began_ns >= WARM_UP_NS && fault.class != Family::Action.name()
+}
+
+impl FaultInjector<'_> {
+    /// Schedules a burst after all other events at the time `at`, if the tape has bursts.
+    pub(super) fn schedule_burst(&mut self, at: u64) {
+        if self.has_bursts() && !self.queue.has(at + 1, ScheduledEvent::Burst) {
+            self.queue.add(at + 1, ScheduledEvent::Burst);
+        }
+    }
+
+    pub(super) fn signal_burst(&mut self) {
+        let is_disturbed = !self.control.nodes.down().is_empty()
+            || self.active.values().any(|fault| fault.has_burst);
+        self.control
+            .signal_workloads(if is_disturbed { "fault" } else { "healed" });
+    }
+
+    /// Reports that a program has become ready. `at` is `None` before the scenario starts.
+    pub(crate) fn on_program_ready(&mut self, at: Option<u64>, node: usize) {
+        let was_restarted = self.control.nodes.get_mut(node).is_ready.replace(true) == Some(false);
+        if let Some(at) = at.filter(|_| was_restarted) {
+            let latencies = self
+                .plan
+                .networks
+                .iter()
+                .map(|network| network.shape.latency_ns);
+            let delay_ns = latencies.max().unwrap_or(0).saturating_add(REPORT_DELAY_NS);
+            self.schedule_burst(
+                at.saturating_add(delay_ns)
+                    .min(self.quiet_from_ns)
+                    .max(self.control.now),
+            );
+        }
+    }
+}
 
 impl NodeControl<'_> {
-    /// Sends `start` or `quiet` to each workload.
+    /// Sends `start`, `fault`, `healed` or `quiet` to each workload.
     pub(super) fn signal_workloads(&mut self, phase: &str) {
         let plan = self.plan;
         for (name, guest) in &plan.guests {
             if matches!(guest.program, GuestSource::Workload { .. }) {
                 let action = Action::Run {
-                    process: format!("{name}-{phase}"),
+                    process: match phase {
+                        "start" | "quiet" => format!("{name}-{phase}"),
+                        _ => BURST_PROCESS.to_owned(),
+                    },
                     program: format!("{BIN}/{name}"),
                     args: vec![phase.to_owned()],
                     like: None,

@@ -63,6 +63,8 @@ impl<'a> Simulation<'a> {
             event_batches: _,
             // Nor does a run with a canary.
             canary: _,
+            // Only a cache.
+            trail: _,
         } = self;
         Ok(RunSnapshot {
             world: world.snapshot()?,

@@ -31,10 +31,14 @@ mod event_log;
 mod in_memory;
 mod ready_cache;
 mod stored;
+mod trail;
 
 pub use branch::{BranchSnapshot, ReadySnapshot};
+#[doc(hidden)]
+pub use ready_cache::UncachedStart;
 pub use ready_cache::{CachedStart, ReadyCache, load_ready_snapshot};
 pub use stored::{SnapshotRequest, StoredRun};
+pub(crate) use trail::RunTrail;
 
 pub(crate) use event_log::{EventBatch, EventLog, MAX_BATCH_BYTES};
 pub(crate) use in_memory::RunSnapshot;

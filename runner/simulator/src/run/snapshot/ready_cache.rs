@@ -5,8 +5,6 @@
 //! without invalidating the cached snapshot. The stored events are replayed into the new
 //! controller, so the outcome is byte for byte that of a run from power-on.
 
-use std::path::Path;
-
 use chaosrun_vmm::tape::Tape;
 use chaosrun_vmm::world::World;
 use serde::Serialize;
@@ -18,7 +16,7 @@ use crate::artifact::node_image::{DiskImage, NodeImage};
 use crate::plan::Plan;
 use crate::plan::model::{EngineSetting, NodeSpec, RunSpec};
 use crate::run::cluster::{self, ClusterError, HostResources};
-use crate::run::outcome::RunOutcome;
+use crate::run::outcome::{RunEndReason, RunOutcome};
 use crate::run::simulation::{RunError, RunObserver, RunSetup, Simulation};
 
 /// The limit on the events held in memory during start-up. A run that exceeds it is not cached.
@@ -68,7 +66,24 @@ pub(crate) fn run_cached(
         }
     }
     tracing::debug!(key = %name, "no usable ready snapshot; starting from power-on");
-    run_and_store(power_on()?, cache, &name, resources.captures, observer)
+    let mut simulation = Simulation::new(power_on()?);
+    let keep = |simulation: &mut Simulation<'_>| {
+        if cache.wants(simulation.world.executed())
+// If storing fails, the next run repeats the start-up.
+&& let Ok(stored) = simulation.store(resources.captures)
+        {
+            cache.keep(&name, stored);
+        }
+    };
+    // Only some runs of a sweep capture packets. A snapshot of any other run would be incomplete.
+    simulation.event_batches = resources.captures.map(|_| Vec::new());
+    let mut end = start(&mut simulation, keep, observer)?;
+    loop {
+        match end {
+            Some(end) => return simulation.finish(end),
+            None => end = simulation.step(observer)?,
+        }
+    }
 }
 
 /// A cluster at the time at which all nodes became ready, with the events that led there.
@@ -113,42 +128,87 @@ pub fn load_ready_snapshot(
     Some((world, start))
 }
 
-/// Runs from power-on, and offers the run to the cache when all nodes become ready.
-fn run_and_store(
-    setup: RunSetup<'_>,
-    cache: &dyn ReadyCache,
-    name: &str,
-    captures: Option<&Path>,
-    observer: &mut dyn RunObserver,
-) -> Result<RunOutcome, RunError> {
-    let mut simulation = Simulation::new(setup);
-    // Only some runs of a sweep capture packets. A snapshot of any other run would be incomplete.
-    simulation.event_batches = captures.map(|_| Vec::new());
-    simulation.deliver_events();
-    let mut logged_bytes = 0;
-    loop {
-        if let Some(last) = simulation
-            .event_batches
-            .as_ref()
-            .and_then(|batches| batches.last())
-        {
-            logged_bytes += last.approximate_bytes();
-            let ready = simulation.controller.becomes_ready();
-            if ready
-                && cache.wants(simulation.world.executed())
-                // If storing fails, the next run repeats the start-up.
-                && let Ok(stored) = simulation.store(captures)
-            {
-                cache.keep(name, stored);
-            }
-            if ready || logged_bytes > MAX_STARTUP_BATCH_BYTES {
-                simulation.event_batches = None;
-            }
-        }
-        if let Some(end) = simulation.step(observer)? {
-            return simulation.finish(end);
+/// A ready cluster that is not in the cache yet. Writing it can wait until a run needs it.
+#[doc(hidden)]
+pub struct UncachedStart {
+    name: String,
+    run: StoredRun,
+    executed: u64,
+}
+
+impl UncachedStart {
+    /// Starts a cluster, unless the cache has it. A run of the same cluster needs the packets of its start,
+    /// so `resources` must have a directory for captures. The inner error says how the run ended if the
+    /// cluster never became ready.
+    pub(crate) fn run(
+        cache: &dyn ReadyCache,
+        plan: &Plan,
+        images: &[NodeImage],
+        tape: &Tape,
+        resources: &HostResources<'_>,
+        observer: &mut dyn RunObserver,
+    ) -> Result<Result<Option<Self>, RunEndReason>, RunError> {
+        let Some(name) = cache_key(plan, images, tape).filter(|name| cache.find(name).is_none())
+        else {
+            return Ok(Ok(None));
+        };
+        let world = cluster::world(plan, images, tape, resources.clone())?;
+        let (mut simulation, mut started) = (Simulation::new(RunSetup { plan, tape, world }), None);
+        simulation.event_batches = Some(Vec::new());
+        let keep = |simulation: &mut Simulation<'_>| {
+            let (executed, stored) = (
+                simulation.world.executed(),
+                simulation.store(resources.captures),
+            );
+            started = stored.ok().map(|run| Self {
+                name,
+                run,
+                executed,
+            });
+        };
+        let end = start(&mut simulation, keep, observer)?;
+        Ok(end.map_or(Ok(started), Err))
+    }
+
+    pub(crate) fn snapshot(&self) -> ReadySnapshot {
+        self.run.as_ready()
+    }
+
+    pub fn offer_to(self, cache: &dyn ReadyCache) {
+        if cache.wants(self.executed) {
+            cache.keep(&self.name, self.run);
         }
     }
+}
+
+/// Runs from power-on for as long as the simulation logs its events, and calls `keep` if all nodes become
+/// ready by then. Returns how the run ended if it did so before.
+fn start(
+    simulation: &mut Simulation<'_>,
+    keep: impl FnOnce(&mut Simulation<'_>),
+    observer: &mut dyn RunObserver,
+) -> Result<Option<RunEndReason>, RunError> {
+    simulation.deliver_events();
+    let mut logged_bytes = 0;
+    while let Some(last) = simulation
+        .event_batches
+        .as_ref()
+        .and_then(|batches| batches.last())
+    {
+        logged_bytes += last.approximate_bytes();
+        if simulation.controller.becomes_ready() {
+            keep(simulation);
+            break;
+        }
+        if logged_bytes > MAX_STARTUP_BATCH_BYTES {
+            break;
+        }
+        if let Some(end) = simulation.step(observer)? {
+            return Ok(Some(end));
+        }
+    }
+    simulation.event_batches = None;
+    Ok(None)
 }
 
 /// The cache key: a hash of every input that affects the run until all nodes are ready. Returns

@@ -10,6 +10,7 @@ use std::sync::Mutex;
 
 use chaosrun_vmm::world::WorldSnapshot;
 
+use super::branch::ReadySnapshot;
 use super::event_log::{EventBatch, EventLog, MAX_BATCH_BYTES};
 use crate::outcome::time::human_duration;
 use crate::run::logs::captures;
@@ -30,6 +31,15 @@ impl StoredRun {
     #[must_use]
     pub fn at_ns(&self) -> u64 {
         self.world.time().as_nanos()
+    }
+
+    /// The run as a start for branches, if it was stored when its cluster became ready.
+    pub(super) fn as_ready(&self) -> ReadySnapshot {
+        ReadySnapshot {
+            batches: self.log.batches.clone(),
+            next_hash: self.log.next_hash,
+            world: self.world.clone(),
+        }
     }
 
     /// Serializes and compresses the run. The result has no file header or checksum; the caller
@@ -78,6 +88,8 @@ impl Simulation<'_> {
             pause_ns: _,
             // A run with a canary is stored only before it is ready.
             canary: _,
+            // Only a cache.
+            trail: _,
         } = self;
         let traffic = captures.map(|dir| captures::read_partial(world, dir));
         let traffic = traffic.transpose().map_err(RunError::Traffic)?;
@@ -107,7 +119,7 @@ impl Simulation<'_> {
             self.reseed_world()?;
         }
         (self.chain, self.next_hash) = (chain, next_hash);
-        *self.controller.ledger() = ledger;
+        self.controller.ledger().adopt(ledger);
         Ok(())
     }
 

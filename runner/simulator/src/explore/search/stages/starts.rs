@@ -68,6 +68,8 @@ impl SearchStage for StartStage {
     fn is_ready(&self, search: &Search) -> bool {
         match self {
             Self::Crash => !search.portfolio.start_crashes.is_empty(),
+            // A single thread has nothing to race with.
+            Self::TwoVcpus if search.portfolio.most_threads == 1 => false,
             Self::TwoVcpus => search.branches >= WARM_UP.0 || search.scheduler.cost() >= WARM_UP.1,
         }
     }

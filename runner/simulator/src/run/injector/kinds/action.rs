@@ -18,6 +18,8 @@ use crate::run::injector::prepare::PreparedFault;
 /// Choices stay short enough to read in a finding.
 const CHOICES: u64 = 1000;
 const RARE_ODDS: u64 = 4;
+/// A load in bursts has about a quarter of the operations, and so gets a quarter of the random actions.
+const BURST_ODDS: u64 = 4;
 
 /// An action with its resolved command.
 #[derive(Debug, Clone, PartialEq)]
@@ -72,7 +74,9 @@ impl FaultInjector<'_> {
             .actions
             .get(id)
             .is_some_and(|action| action.is_rare);
-        is_rare && self.random.stream(&fault.name).below(RARE_ODDS) != 0
+        let has_bursts = self.has_bursts();
+        let stream = self.random.stream(&fault.name);
+        is_rare && stream.below(RARE_ODDS) != 0 || has_bursts && stream.below(BURST_ODDS) != 0
     }
 
     pub(in crate::run::injector) fn perform_action(&mut self, fault: u64, effect: ActionEffect) {

@@ -1,0 +1,71 @@
+//! The writes that clients have seen succeed. A fault tests more if there is a new one to lose, and a system
+//! has recovered from a fault once it takes another.
+
+use std::collections::BTreeMap;
+
+use crate::property::json::ExactJson;
+use crate::property::observation::{HistoryStep, HistoryStepKind};
+
+/// Guests can invent any number of clients.
+const MAX_PENDING: usize = 4_096;
+
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Acknowledgements {
+    /// When each pending write was invoked, by node and client.
+    pending: BTreeMap<(usize, u64), u64>,
+    /// The latest invocation of a write that has succeeded.
+    latest_ns: Option<u64>,
+    is_new: bool,
+}
+
+fn is_write(step: &HistoryStep) -> bool {
+    let is_read = |micro_op: &ExactJson| match micro_op {
+        ExactJson::Array(parts) => {
+            matches!(parts.first(), Some(ExactJson::String(name)) if name == "r")
+        }
+        _ => false,
+    };
+    match (step.f.as_str(), &step.value) {
+        ("read" | "final-read" | "poll" | "drain", _) => false,
+        ("txn", ExactJson::Array(micro_ops)) => !micro_ops.iter().all(is_read),
+        _ => true,
+    }
+}
+
+impl Acknowledgements {
+    pub fn on_history_step(&mut self, at: u64, node: usize, step: &HistoryStep) {
+        let client = (node, step.process);
+        let invoked_ns = self.pending.remove(&client);
+        match (step.step, invoked_ns) {
+            (HistoryStepKind::Invoke, _) if is_write(step) && self.pending.len() < MAX_PENDING => {
+                self.pending.insert(client, at);
+            }
+            (HistoryStepKind::Ok, Some(invoked_ns)) => self.on_success(invoked_ns),
+            _ => {}
+        }
+    }
+
+    /// Reports the success of a write or a load that began at `invoked_ns`.
+    pub fn on_success(&mut self, invoked_ns: u64) {
+        self.latest_ns = self.latest_ns.max(Some(invoked_ns));
+        self.is_new = true;
+    }
+
+    pub(super) const fn has_any(&self) -> bool {
+        self.latest_ns.is_some()
+    }
+
+    /// Whether a write that began at or after `since` has succeeded.
+    pub(super) fn has_one_since(&self, since: u64) -> bool {
+        self.latest_ns >= Some(since)
+    }
+
+    pub(super) fn is_write_in_flight(&self) -> bool {
+        !self.pending.is_empty()
+    }
+
+    /// Whether a write has succeeded since the last call.
+    pub(super) fn take_new(&mut self) -> bool {
+        std::mem::take(&mut self.is_new)
+    }
+}

@@ -1,0 +1,385 @@
+//! Dense timelines: many aimed faults in one run, each as soon as the system has recovered from the last.
+//!
+//! A fault waits for a call at the least-tried of the [sites] that the run itself has seen. It ends once a
+//! new write has succeeded. The next one waits until all servers are back, and another write has succeeded.
+//! Some faults get a second one at whatever they cause, and some start a [sequence](super::sequence).
+//!
+//! Decisions fall on fixed ticks or at traps, so they do not depend on where windows end.
+
+mod sites;
+mod steps;
+
+use std::collections::BTreeSet;
+
+use chaosrun_vmm::trace::{CallEvent, CallTrap};
+
+use super::calls::{TrapPurpose, mounted_disk};
+use super::queue::ScheduledEvent;
+use super::storm::log_uniform_over;
+use super::{FaultInjector, SEQUENCE};
+use sites::{KnownSites, SiteCandidate};
+pub(super) use steps::DenseStep;
+
+const MS: u64 = 1_000_000;
+const TICK_NS: u64 = 10 * MS;
+/// The time before the first fault, in which the run learns its routine sites.
+pub(super) const WARM_UP_NS: u64 = 250 * MS;
+/// While no trap has fired, the next class of sites joins after each such interval.
+const WIDEN_EVERY_NS: u64 = 40 * MS;
+/// After this long, any call will do, and after twice as long the fault needs none.
+const AIM_PATIENCE_NS: u64 = 500 * MS;
+/// The longest wait for a server that restarts, and then for a write, is half the quiet period or this.
+const RECOVERY_PATIENCE_NS: u64 = 5_000 * MS;
+/// A fault that lasts this long gives the other servers time to take over.
+const LONG_FAULT_NS: u64 = 2_000 * MS;
+/// The range of the time between two faults if no client reports its writes.
+const BLIND_REST_NS: (u64, u64) = (400 * MS, 1_600 * MS);
+/// The most sites at which a second fault waits.
+const MAX_FOLLOW_UP_SITES: usize = 8;
+/// A second fault follows one in this many first calls at a site.
+const NEW_SITE_ODDS: u64 = 8;
+
+/// A fault that is in effect.
+#[derive(Debug, Clone, Copy)]
+struct Strike {
+    began_ns: u64,
+    earliest_end_ns: u64,
+    /// How long it goes on after a write has succeeded; `None` once one has.
+    linger_ns: Option<u64>,
+    /// The rare activities after which it ends in any case.
+    reactions_left: Option<u64>,
+}
+
+#[derive(Debug, Clone, Default)]
+enum DensePhase {
+    #[default]
+    Off,
+    /// Waits until the servers are back, and then for a write.
+    Recovering {
+        since_ns: u64,
+        are_back: bool,
+    },
+    Resting {
+        until_ns: u64,
+    },
+    Aiming {
+        step: DenseStep,
+        since_ns: u64,
+        /// The sites that have no trap yet, best last.
+        sites: Vec<SiteCandidate>,
+    },
+    Striking(Strike),
+    InSequence,
+}
+
+/// A second fault, which waits for a site that is not routine.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+enum FollowUp {
+    #[default]
+    None,
+    /// It waits until the scenario allows it.
+    Wanted(DenseStep),
+    Armed(DenseStep),
+}
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct DenseState {
+    phase: DensePhase,
+    follow_up: FollowUp,
+    sites: KnownSites,
+    /// The last node that has reached a new site since the last tick.
+    newcomer: Option<usize>,
+    /// True once a write has succeeded during a fault, and false if a long one has ended before that.
+    serves_in_faults: Option<bool>,
+    /// The kinds of faults that it has injected.
+    tried: BTreeSet<DenseStep>,
+    /// The number of its crashes, and the nodes at which they were aimed.
+    pub crashes: u64,
+    pub crashed: BTreeSet<usize>,
+}
+
+impl DenseState {
+    /// Reports [rare activity](crate::run::activity) of a server.
+    pub const fn on_reaction(&mut self) {
+        if let DensePhase::Striking(Strike {
+            reactions_left: Some(left),
+            ..
+        }) = &mut self.phase
+        {
+            *left = left.saturating_sub(1);
+        }
+    }
+
+    pub const fn is_in_sequence(&self) -> bool {
+        matches!(self.phase, DensePhase::InSequence)
+    }
+}
+
+impl FaultInjector<'_> {
+    pub(super) fn is_dense(&self) -> bool {
+        self.plan.faults.dense || self.random.tape.hints().dense
+    }
+
+    pub(super) fn has_bursts(&self) -> bool {
+        self.index.has_workloads() && (self.plan.faults.dense || self.random.tape.hints().bursts)
+    }
+
+    /// Whether the run must report all calls to [`Self::on_call`].
+    pub(crate) const fn watches_calls(&self) -> bool {
+        !matches!(self.dense.phase, DensePhase::Off)
+    }
+
+    /// Whether that includes reads, which show the files that a restart relies on.
+    pub(crate) fn watches_reads(&self) -> bool {
+        self.watches_calls() && !self.are_servers_back()
+    }
+
+    pub(crate) fn on_call(&mut self, event: &CallEvent) {
+        let is_on_disk = mounted_disk(self.plan, event).is_some();
+        if self.plan.is_server(event.node)
+            && (self.dense.sites).add(
+                event,
+                is_on_disk,
+                self.acknowledgements.is_write_in_flight(),
+            )
+        {
+            self.dense.newcomer = self.dense.newcomer.max(Some(event.node));
+        }
+    }
+
+    /// Abandons the fault that is being aimed, and starts again if the tape is dense.
+    pub(super) fn schedule_dense(&mut self, now: u64) {
+        self.stop_dense();
+        if self.is_dense() && now < self.quiet_from_ns {
+            self.await_recovery(now);
+            self.queue.add(now + WARM_UP_NS, ScheduledEvent::DenseTick);
+        }
+    }
+
+    pub(super) fn stop_dense(&mut self) {
+        self.disarm_dense_traps();
+        self.queue.remove_first(ScheduledEvent::DenseTick);
+        self.dense.phase = DensePhase::Off;
+    }
+
+    fn disarm_dense_traps(&mut self) {
+        self.disarm_traps(|purpose| matches!(purpose, TrapPurpose::Dense(_)));
+        self.dense.follow_up = FollowUp::None;
+    }
+
+    pub(super) fn await_recovery(&mut self, at: u64) {
+        self.dense.phase = DensePhase::Recovering {
+            since_ns: at,
+            are_back: false,
+        };
+    }
+
+    pub(super) fn on_dense_tick(&mut self, at: u64) {
+        self.queue.add(at + TICK_NS, ScheduledEvent::DenseTick);
+        match self.dense.phase {
+            DensePhase::Off => {}
+            DensePhase::InSequence => self.hurry_sequence(at),
+            DensePhase::Recovering { since_ns, are_back } => {
+                self.check_recovery(at, since_ns, are_back)
+            }
+            DensePhase::Resting { until_ns } if at < until_ns => {}
+            DensePhase::Resting { .. } => self.aim_next_fault(at),
+            DensePhase::Aiming { step, since_ns, .. } => self.widen_aim(at, step, at - since_ns),
+            DensePhase::Striking(strike) => self.check_strike(at, strike),
+        }
+        self.aim_follow_up(at);
+    }
+
+    /// Whether every server that has ever reported being ready has done so since its last crash.
+    pub(super) fn are_servers_back(&self) -> bool {
+        (0..self.plan.nodes.len())
+            .all(|node| !self.plan.is_server(node) || self.control.nodes.is_serving(node))
+    }
+
+    /// The IDs of the active faults that the timeline itself has injected.
+    pub(super) fn own_faults(&self) -> Vec<u64> {
+        let own = self
+            .active
+            .iter()
+            .filter(|(_, fault)| fault.source == SEQUENCE);
+        own.map(|(id, _)| *id).collect()
+    }
+
+    fn check_recovery(&mut self, at: u64, since_ns: u64, are_back: bool) {
+        let quiet_ns = (self.plan.run.duration_ns).saturating_sub(self.plan.faults.quiet_from_ns);
+        let is_overdue = at - since_ns >= RECOVERY_PATIENCE_NS.max(quiet_ns / 2);
+        let has_workloads = self.index.has_workloads();
+        if !self.own_faults().is_empty() || at < self.calls.held_until || self.holds_faults() {
+            self.await_recovery(at);
+        } else if !are_back {
+            if is_overdue || self.are_servers_back() {
+                let (since_ns, are_back) = (at, true);
+                self.dense.phase = DensePhase::Recovering { since_ns, are_back };
+            }
+        } else if self.acknowledgements.has_one_since(since_ns) {
+            self.aim_next_fault(at);
+        } else if !has_workloads && !self.acknowledgements.has_any() {
+            let (min_ns, max_ns) = BLIND_REST_NS;
+            let until_ns = at + log_uniform_over(self.random.stream(SEQUENCE), min_ns, max_ns);
+            self.dense.phase = DensePhase::Resting { until_ns };
+        } else if is_overdue && has_workloads && self.is_short() {
+            // Another crash could revive a system that is stuck, and so hide that from the final checks.
+            self.move_quiet_period(at, at + 1);
+        } else if is_overdue {
+            self.aim_next_fault(at);
+        }
+    }
+
+    fn aim_next_fault(&mut self, at: u64) {
+        self.disarm_dense_traps();
+        let Some(step) = self.draw_dense_step(at) else {
+            self.dense.phase = DensePhase::Resting {
+                until_ns: at + WIDEN_EVERY_NS,
+            };
+            return;
+        };
+        let sequences = self.dense_style().sequences;
+        let stream = self.random.stream(SEQUENCE);
+        let mut sites = self.dense.sites.ranked(step, stream);
+        sites.reverse();
+        if stream.below(8) < sequences && !sites.is_empty() && self.allows_sequences(at) {
+            self.dense.phase = DensePhase::InSequence;
+            return self.on_sequence_timer(at);
+        }
+        self.dense.phase = DensePhase::Aiming {
+            step,
+            since_ns: at,
+            sites,
+        };
+        self.widen_aim(at, step, 0);
+    }
+
+    /// Arms the next sites up to a routine one. Rare sites get their turn whenever they occur first.
+    fn widen_aim(&mut self, at: u64, step: DenseStep, waited_ns: u64) {
+        if !waited_ns.is_multiple_of(WIDEN_EVERY_NS) && waited_ns != AIM_PATIENCE_NS {
+            return;
+        }
+        let targets = self.step_targets(at, step);
+        if waited_ns >= 2 * AIM_PATIENCE_NS || targets.is_empty() {
+            return self.strike_without_call(at, step, &targets);
+        }
+        if waited_ns == AIM_PATIENCE_NS {
+            return self.arm_trap(&targets, CallTrap::default(), TrapPurpose::Dense(step));
+        }
+        while let DensePhase::Aiming { sites, .. } = &mut self.dense.phase
+            && let Some(site) = sites.pop()
+        {
+            if self.arm_site(step, &site, &targets) && site.is_routine {
+                break;
+            }
+        }
+    }
+
+    /// Returns `false` if none of the `targets` has reached the site.
+    fn arm_site(&mut self, step: DenseStep, site: &SiteCandidate, targets: &[usize]) -> bool {
+        let callers = Vec::from_iter(site.nodes.iter().filter(|node| targets.contains(node)));
+        if callers.is_empty() {
+            return false;
+        }
+        // Among all nodes, the first to make the call tends to be the leader.
+        let drawn = self.random.stream(SEQUENCE).below(2 * callers.len() as u64);
+        let nodes = callers
+            .get(drawn as usize)
+            .map_or(targets, |node| std::slice::from_ref(*node));
+        let mut trap = CallTrap::default();
+        (trap.site, trap.phase) = (Some(site.key.0), site.key.1);
+        self.arm_trap(nodes, trap, TrapPurpose::Dense(step));
+        true
+    }
+
+    fn strike_without_call(&mut self, at: u64, step: DenseStep, targets: &[usize]) {
+        self.disarm_dense_traps();
+        let drawn = self.random.stream(SEQUENCE).below(targets.len() as u64);
+        self.victim = targets.get(drawn as usize).copied();
+        let strike = self
+            .victim
+            .and_then(|node| self.inject_dense_fault(at, step, node, None));
+        self.victim = None;
+        match strike {
+            Some(strike) => self.dense.phase = DensePhase::Striking(strike),
+            None => self.await_recovery(at),
+        }
+    }
+
+    pub(super) fn on_dense_trap(&mut self, at: u64, step: DenseStep, event: &CallEvent) {
+        let is_first = self.dense.follow_up == FollowUp::None;
+        self.disarm_dense_traps();
+        // The first fault may rule out most kinds, which must not raise the share of the rest.
+        let second = self.draw_dense_step(at);
+        let Some(strike) = self.inject_dense_fault(at, step, event.node, Some(event)) else {
+            if is_first {
+                self.await_recovery(at);
+            }
+            return;
+        };
+        self.dense
+            .sites
+            .count_try(step, (event.call.site, event.phase));
+        self.control.ledger.count_site(event.call.site);
+        self.dense.phase = DensePhase::Striking(strike);
+        let follow_ups = self.dense_style().follow_ups;
+        if is_first && self.random.stream(SEQUENCE).below(8) < follow_ups {
+            self.dense.follow_up = second.map_or(FollowUp::None, FollowUp::Wanted);
+        }
+    }
+
+    fn check_strike(&mut self, at: u64, mut strike: Strike) {
+        if self.acknowledgements.has_one_since(strike.began_ns)
+            && let Some(linger_ns) = strike.linger_ns.take()
+        {
+            strike.earliest_end_ns = strike.earliest_end_ns.max(at + linger_ns);
+        }
+        // A crash keeps its time until the restart, which the scenario may rely on.
+        let mut own = self.own_faults();
+        own.retain(|id| self.active[id].event.max_duration_ns.is_some());
+        let is_due = strike.linger_ns.is_none() && at >= strike.earliest_end_ns
+            || strike.reactions_left == Some(0);
+        if strike.linger_ns.is_none() && !own.is_empty() {
+            self.dense.serves_in_faults = Some(true);
+        } else if own.is_empty() && at - strike.began_ns >= LONG_FAULT_NS {
+            self.dense.serves_in_faults.get_or_insert(false);
+        }
+        if is_due || own.is_empty() {
+            own.into_iter().for_each(|id| self.end_fault(at, id));
+            self.await_recovery(at);
+        } else {
+            self.dense.phase = DensePhase::Striking(strike);
+        }
+    }
+
+    /// Aims a second fault at the sites that only reactions reach, or just after one that is new.
+    fn aim_follow_up(&mut self, at: u64) {
+        let newcomer = self.dense.newcomer.take();
+        match self.dense.follow_up {
+            FollowUp::None => {}
+            FollowUp::Wanted(step) => {
+                if self.step_targets(at, step).is_empty() {
+                    return;
+                }
+                let targets = self.step_targets(at, step);
+                let sites = self.dense.sites.ranked(step, self.random.stream(SEQUENCE));
+                for site in sites
+                    .iter()
+                    .filter(|it| !it.is_routine)
+                    .take(MAX_FOLLOW_UP_SITES)
+                {
+                    self.arm_site(step, site, &targets);
+                }
+                self.dense.follow_up = FollowUp::Armed(step);
+            }
+            FollowUp::Armed(step) => {
+                if let Some(node) = newcomer
+                    && self.random.stream(SEQUENCE).below(NEW_SITE_ODDS) == 0
+                    && self.step_targets(at, step).contains(&node)
+                {
+                    self.arm_trap(&[node], CallTrap::default(), TrapPurpose::Dense(step));
+                }
+            }
+        }
+    }
+}

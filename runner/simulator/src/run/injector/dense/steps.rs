@@ -1,0 +1,263 @@
+//! The kinds of faults of a dense timeline, their shares, and their durations.
+
+use chaosrun_chance::Chance;
+use chaosrun_vmm::tape::fault_stream;
+use chaosrun_vmm::trace::CallEvent;
+
+use super::super::permits::{FaultPermit, PermitSource, fault_target, suits_dense_timelines};
+use super::super::probe::SiteFault;
+use super::super::storm::log_uniform_over;
+use super::super::{FaultInjector, SEQUENCE, is_crash};
+use super::{MS, Strike};
+use crate::plan::fault::{CrashState, FaultEffect, NodeAction, NodePick};
+use crate::scenario::vocab::{Family, FaultKind, NetworkKind, NodeKind, ProcessKind};
+
+/// One in this many power losses hits all nodes, if the scenario allows that.
+const ALL_NODES_ODDS: u64 = 4;
+/// Crashes have a small share because of their cost, but each kind comes early once.
+const FIRST_CRASH_FACTOR: u64 = 8;
+/// One in this many partitions and pauses ends at one of the first rare activities, such as an election.
+const REACTION_ODDS: u64 = 3;
+const MAX_REACTIONS: u64 = 3;
+const SHORTEST_OUTAGE_NS: u64 = 20 * MS;
+/// The range from which a fault that need not end at once draws its least duration.
+const LEAST_DURATION_NS: (u64, u64) = (50 * MS, 2_000 * MS);
+/// The range of the time for which half of the faults go on after a write has succeeded. A deposed leader
+/// can only mislead clients during that time.
+const LINGER_NS: (u64, u64) = (20 * MS, 1_000 * MS);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::run::injector) enum DenseStep {
+    Partition,
+    Pause,
+    PowerLoss,
+    /// Any other crash of a node or process.
+    Crash,
+    /// A hold or an error of the call, or a fault of its connection.
+    Operation,
+    Other,
+}
+
+impl DenseStep {
+    const ALL: [Self; 6] = [
+        Self::Partition,
+        Self::Pause,
+        Self::PowerLoss,
+        Self::Crash,
+        Self::Operation,
+        Self::Other,
+    ];
+
+    fn of(kind: FaultKind) -> Self {
+        match kind {
+            FaultKind::Network(NetworkKind::Partition) => Self::Partition,
+            FaultKind::Node(NodeKind::Pause) | FaultKind::Process(ProcessKind::ProcessPause) => {
+                Self::Pause
+            }
+            FaultKind::Node(NodeKind::PowerLoss) => Self::PowerLoss,
+            _ if is_crash(kind) => Self::Crash,
+
+            _ if kind.family() == Family::Operation => Self::Operation,
+            _ => Self::Other,
+        }
+    }
+}
+
+/// What all faults of a seed have in common. Seeds differ, so that one kind cannot crowd out another.
+pub(in crate::run::injector) struct DenseStyle {
+    crashes: u64,
+    pauses: u64,
+    others: u64,
+    /// Of eight faults, how many start a sequence, and how many get a second one during their recovery.
+    pub sequences: u64,
+    pub follow_ups: u64,
+}
+
+impl<'p> FaultInjector<'p> {
+    pub(in crate::run::injector) fn dense_style(&self) -> DenseStyle {
+        let mut stream = self.random.tape.stream(&fault_stream("dense/style"));
+        let mut draw = |choices: [u64; 4]| choices[stream.below(4) as usize];
+        DenseStyle {
+            crashes: draw([3, 4, 6, 12]),
+            pauses: draw([0, 3, 3, 6]),
+            others: draw([0, 3, 3, 6]),
+            sequences: draw([0, 1, 2, 6]),
+            follow_ups: draw([0, 1, 2, 4]),
+        }
+    }
+
+    pub(super) fn step_permits(
+        &self,
+        at: u64,
+        step: DenseStep,
+        node: usize,
+    ) -> Vec<FaultPermit<'p>> {
+        let mut permits = self.permits(at, node);
+        permits.retain(|permit| {
+            // Any permit allows a short hold.
+            suits_dense_timelines(self.plan, permit.kind)
+                && (step == DenseStep::Operation || step == DenseStep::of(permit.kind))
+        });
+        permits
+    }
+
+    /// The nodes that this kind of fault may hit now.
+    pub(super) fn step_targets(&self, at: u64, step: DenseStep) -> Vec<usize> {
+        let is_target = |node: &usize| {
+            !self.step_permits(at, step, *node).is_empty() && self.may_impair(at, &[*node])
+        };
+        (0..self.plan.nodes.len()).filter(is_target).collect()
+    }
+
+    /// Draws one of the kinds of faults that are allowed now.
+    pub(super) fn draw_dense_step(&mut self, at: u64) -> Option<DenseStep> {
+        let (style, is_cluster) = (self.dense_style(), self.has_several_servers());
+        let weights = DenseStep::ALL.map(|step| {
+            let Some(&node) = self.step_targets(at, step).first() else {
+                return 0;
+            };
+            // Restarts cost far more than anything else.
+            let restarts = self.restarts_of(&self.step_permits(at, step, node)[0]);
+            let weight = match step {
+                DenseStep::Partition if is_cluster => 12,
+                DenseStep::Partition => 1,
+                DenseStep::Pause => style.pauses,
+                DenseStep::PowerLoss | DenseStep::Crash if is_cluster => {
+                    style.crashes.div_ceil(restarts)
+                }
+                DenseStep::PowerLoss => 24,
+                DenseStep::Crash => 8,
+                DenseStep::Operation => 2,
+                DenseStep::Other => style.others,
+            };
+            let is_first_crash = matches!(step, DenseStep::PowerLoss | DenseStep::Crash)
+                && !self.dense.tried.contains(&step);
+            weight
+                * if is_first_crash {
+                    FIRST_CRASH_FACTOR
+                } else {
+                    1
+                }
+        });
+        let total: u64 = weights.iter().sum();
+        let mut drawn = (total > 0).then(|| self.random.stream(SEQUENCE).below(total))?;
+        for (step, weight) in DenseStep::ALL.into_iter().zip(weights) {
+            match drawn.checked_sub(weight) {
+                Some(rest) => drawn = rest,
+                None => return Some(step),
+            }
+        }
+        None
+    }
+
+    /// The number of nodes that a permit's crash takes down.
+    fn restarts_of(&self, permit: &FaultPermit<'_>) -> u64 {
+        let PermitSource::Scheduled(fault, _) = permit.source else {
+            return 1;
+        };
+        match fault_target(&fault.action) {
+            Some(target) if target.pick == NodePick::All => {
+                self.index.node_set(&target.from).len().max(1) as u64
+            }
+            _ => 1,
+        }
+    }
+
+    fn has_several_servers(&self) -> bool {
+        self.index.node_set(self.index.system_nodes()).len() > 1
+    }
+
+    fn step_faults(
+        &mut self,
+        at: u64,
+        step: DenseStep,
+        node: usize,
+        call: Option<&CallEvent>,
+    ) -> Vec<SiteFault<'p>> {
+        let at_call = call.map(|event| self.site_faults(at, event));
+        let mut at_call = at_call.unwrap_or_default();
+        if step == DenseStep::Operation {
+            at_call.retain(|it| !matches!(it, SiteFault::Crash { .. } | SiteFault::Permitted(_)));
+            return at_call;
+        }
+        at_call.retain(|it| {
+            matches!(
+                it,
+                SiteFault::Crash {
+                    all_nodes: true,
+                    ..
+                }
+            )
+        });
+        if step == DenseStep::PowerLoss
+            && !at_call.is_empty()
+            && self.random.stream(SEQUENCE).below(ALL_NODES_ODDS) == 0
+        {
+            return at_call;
+        }
+        let permits = self.step_permits(at, step, node).into_iter();
+        permits.map(SiteFault::Permitted).collect()
+    }
+
+    /// Draws when a partition or pause ends if no write succeeds. Most wait for a failover, unless the system
+    /// has shown that it serves nothing without that node. The rest end before or around its timeouts.
+    fn draw_longest_outage(&mut self, max_ns: u64) -> u64 {
+        let may_fail_over =
+            self.has_several_servers() && self.dense.serves_in_faults != Some(false);
+        let stream = self.random.stream(SEQUENCE);
+        match stream.below(8) < if may_fail_over { 5 } else { 1 } {
+            true => max_ns,
+            false => log_uniform_over(stream, SHORTEST_OUTAGE_NS.min(max_ns), (max_ns / 2).max(1)),
+        }
+    }
+
+    /// Injects a fault at `node`, which is stopped at `call` if there is one. Returns how to end it.
+    pub(super) fn inject_dense_fault(
+        &mut self,
+        at: u64,
+        step: DenseStep,
+        node: usize,
+        call: Option<&CallEvent>,
+    ) -> Option<Strike> {
+        let faults = self.step_faults(at, step, node, call);
+        let chosen =
+            *faults.get(self.random.stream(SEQUENCE).below(faults.len() as u64) as usize)?;
+        let mut fault = self.draw_site_fault(SEQUENCE, chosen)?;
+        if let (SiteFault::Permitted(permit), Some(duration)) = (chosen, &mut fault.duration)
+            && matches!(step, DenseStep::Partition | DenseStep::Pause)
+        {
+            let ns = self.draw_longest_outage(permit.duration.max_ns);
+            *duration = (ns, ns).into();
+        }
+        // At a flush, half of the power losses get a drawn state of the disk, and the rest lose all its
+        // writes.
+        if let Some(event) = call.filter(|_| self.random.stream(SEQUENCE).below(2) == 0) {
+            let state = self.random.stream(SEQUENCE).any();
+            self.set_crash_state(&mut fault, event, state);
+        } else if let FaultEffect::Node(NodeAction::PowerLoss { torn, keep, .. }) =
+            &mut fault.action
+            && call.is_some_and(|event| event.unflushed_pages > 0)
+        {
+            (*torn, *keep) = (Chance::NEVER, Some(CrashState::First(0)));
+        }
+        let is_outage = matches!(step, DenseStep::Partition | DenseStep::Pause);
+        let stream = self.random.stream(SEQUENCE);
+        let reactions =
+            (is_outage && stream.below(REACTION_ODDS) == 0).then(|| stream.range(1, MAX_REACTIONS));
+        let mut draw_or_zero =
+            |is_zero: bool, (min_ns, max_ns)| match is_zero && stream.below(2) == 0 {
+                true => 0,
+                false => log_uniform_over(stream, min_ns, max_ns),
+            };
+        let strike = Strike {
+            began_ns: at,
+            // Other faults, such as a slow disk, do not stop writes, and need time to matter.
+            earliest_end_ns: at + draw_or_zero(step != DenseStep::Other, LEAST_DURATION_NS),
+            linger_ns: Some(draw_or_zero(true, LINGER_NS)),
+            reactions_left: reactions,
+        };
+        self.dense.tried.insert(step);
+
+        self.try_start(at, &fault).then_some(strike)
+    }
+}

@@ -1,0 +1,89 @@
+//! Tests of the faults of dense timelines. No node makes a call here, so each fault comes without one.
+
+use super::*;
+
+/// The times and kinds of the faults of a dense run, whose clients' writes succeed only at `serves`.
+fn dense_faults(faults: &str, seed: u64, serves: impl Fn(u64) -> bool) -> Vec<(u64, FaultEvent)> {
+    let plan = plan(&format!("{faults}; dense"));
+    let mut injector = FaultInjector::new(&plan, &crate::run::tape(&plan, seed));
+    (0..5).for_each(|node| injector.on_init_listening(0, node));
+    let mut begun = Vec::new();
+    while let Some(at) = injector.next_deadline().filter(|at| *at <= 30 * S) {
+        if serves(at) {
+            injector.acknowledgements.on_success(at);
+        }
+        for action in injector.advance(at) {
+            if let FaultAction::World(WorldCommand::Start { node }) = action {
+                injector.on_init_listening(at, node);
+            }
+            if let FaultAction::Record { stage, fault, .. } = action
+                && matches!(stage, FaultTransition::Begin | FaultTransition::Moment)
+            {
+                begun.push((at, fault));
+            }
+        }
+    }
+    begun
+}
+
+#[test]
+fn the_next_fault_waits_for_a_write() {
+    let faults = r#"random rate="1/1000h" from="partition""#;
+    let in_outage = |serves: fn(u64) -> bool| {
+        let begun = dense_faults(faults, 1, serves).into_iter();
+        begun.filter(|(at, _)| (7 * S..10 * S).contains(at)).count()
+    };
+    assert!(in_outage(|_| true) > 0);
+    assert_eq!(in_outage(|at| !(5 * S..10 * S).contains(&at)), 0);
+}
+
+#[test]
+fn disks_are_damaged_only_within_a_budget() {
+    let damages = |budget: &str| {
+        let faults = format!(r#"random rate="1/1000h" from="bit-flip,partition"; {budget}"#);
+        let mut begun = (1..20).flat_map(|seed| dense_faults(&faults, seed, |_| true));
+        begun.any(|(_, fault)| fault.name == "bit-flip")
+    };
+    assert!(damages("budget disks=1"));
+    assert!(!damages("budget nodes=2"));
+}
+
+#[test]
+fn a_repeated_block_crashes_no_more_nodes_than_it_could_by_itself() {
+    for times in [1, 2] {
+        let faults =
+            format!(r#"between "1s" "2s" times={times} {{ kill "n" any=1 restart-after="10ms" }}"#);
+        let begun = dense_faults(&faults, 1, |_| true);
+        let nodes = BTreeSet::from_iter(begun.iter().flat_map(|(_, fault)| &fault.affected_nodes));
+        assert!(begun.len() > 10, "{begun:?}");
+        assert_eq!(nodes.len(), times);
+    }
+}
+
+#[test]
+fn a_window_of_random_faults_still_applies() {
+    let faults = r#"random rate="1/1000h" from="pause,partition" start="4s" until="12s""#;
+    let begun = dense_faults(faults, 1, |_| true);
+    assert!(begun.len() >= 3, "{begun:?}");
+    assert!(begun.iter().all(|(at, _)| (4 * S..12 * S).contains(at)));
+}
+
+#[test]
+fn random_faults_spare_a_node_until_it_has_mounted_its_disks() {
+    let pauses_booting_node = |model: u32| {
+        let mut plan = plan(
+            r#"at "1ms" { restart "n1" }
+               random rate="20/s" from="pause" target="n1" start="10ms" for="1ms""#,
+        );
+        plan.model = model;
+        let mut injector = FaultInjector::new(&plan, &crate::run::tape(&plan, 1));
+        injector.on_disks_mounted(0);
+        let is_pause =
+            |it: &FaultAction| matches!(it, FaultAction::World(WorldCommand::Pause { .. }));
+        let while_booting = injector.advance(S).iter().any(is_pause);
+        injector.on_disks_mounted(0);
+        assert!(injector.advance(2 * S).iter().any(is_pause));
+        while_booting
+    };
+    assert!(pauses_booting_node(3) && !pauses_booting_node(4));
+}
