@@ -137,7 +137,7 @@ impl FindingMinimizer<'_> {
             .map(|delay_ns| delay_ns + delay_ns / 4 + EXTRA_TIME_NS);
         let mut from = original.clone();
         if !faults.is_empty() {
-            // A dense timeline may have gone on long after its failure.
+            // The faults of a dense timeline can continue long after its failure.
             let latest_ns = (plan.faults.quiet_from_ns).max(at_ns.saturating_add(EXTRA_TIME_NS));
             from = from.with_explicit_faults(plan, faults, quiet_ns.min(latest_ns));
         } else if from.decisions.is_empty() && from.redraws.is_empty() {
