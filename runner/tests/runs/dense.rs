@@ -132,3 +132,18 @@ fn a_sound_store_passes_with_any_workers_and_across_a_resume() {
     }
     assert!(search_state(&project.path("out")) == search_state(&project.path("other")));
 }
+
+#[test]
+#[ignore = "merge: boots Debian's kernel"]
+fn a_dense_seed_is_the_same_from_the_cached_start_of_a_plain_one() {
+    // Only a slow start is cached.
+    let slow = r#"guest "store" {
+        command "/bin/sh" "-c" "head -c 8000000 /dev/urandom >/data/noise; sync; exec /store"
+    }"#;
+    store("", slow).run(&[]).exits(PASSED);
+    let project = store("", &format!("{slow}; faults {{ dense }}"));
+    project.run(&["--record"]).exits(PASSED);
+    // A replay starts from power-on.
+    let replayed = project.execute(&mut chaosrun(&project, &["replay", "out"]));
+    replayed.exits(PASSED).prints("matches the recorded run");
+}

@@ -229,13 +229,14 @@ impl<'a> Simulation<'a> {
         if let Some(end) = self.decide(observer)? {
             return Ok(Some(end));
         }
-        let (next, injector) = (self.next_deadline(self.now()), self.controller.injector());
+        let next = self.next_deadline(self.now());
         if let Some(trail) = &mut self.trail {
             trail.orders.deadline_ns = next;
         }
-        if injector.watches_calls() {
+        if self.controller.watches_calls() {
             self.world.observe_calls(true);
-            self.world.observe_optional_calls(injector.watches_reads());
+            self.world
+                .observe_optional_calls(self.controller.injector().watches_reads());
         }
         self.world.step(VirtTime(next))?;
         // Overshooting the deadline would make the work that is due there late.
@@ -372,7 +373,7 @@ impl<'a> Simulation<'a> {
             self.world.report_unflushed();
         }
         let (events, mut traps) = (self.world.take_events(), self.world.take_trapped_calls());
-        if self.controller.injector().watches_calls() {
+        if self.controller.watches_calls() {
             traps.extend(self.world.take_observed_calls());
             self.world.observe_calls(false);
         }

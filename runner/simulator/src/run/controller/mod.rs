@@ -388,6 +388,12 @@ impl<'a> RunController<'a> {
         operations
     }
 
+    /// Whether [`Self::on_traps`] needs all calls. Those of start-up are left out, because a cached start
+    /// may come from a run that did not watch them.
+    pub fn watches_calls(&self) -> bool {
+        self.ready_ns.is_some() && self.injector.watches_calls()
+    }
+
     /// Passes on the calls at which traps have stopped nodes, and those that the injector watches.
     pub fn on_traps(&mut self, traps: Vec<CallEvent>) {
         for event in traps {
