@@ -15,9 +15,11 @@ use super::tap::TapResults;
 static RUST_LINE: LazyLock<Regex> =
     LazyLock::new(|| regex(r"^test (.+) \.\.\. (ok|FAILED|ignored)|^---- (.+) stdout ----$"));
 
-/// From the start of the first report to the end of the last, or of an output that is cut off.
 /// Machine model 3 takes a name such as `#todo-17` for a directive.
 static MODEL_3_DIRECTIVE: LazyLock<Regex> = LazyLock::new(|| regex(" # *(?i-u:skip|todo)"));
+/// A terminal shows what follows such a carriage return as a line, as after a progress bar.
+static LONE_RETURN: LazyLock<Regex> = LazyLock::new(|| regex(r"\r+([^\r\n])"));
+/// From the start of the first report to the end of the last, or of an output that is cut off.
 static JUNIT_REPORT: LazyLock<Regex> =
     LazyLock::new(|| regex(r"(?ms)^(?:<\?xml[^>]*>)?<testsuites?[ >](?:.*</testsuites?>|.*)"));
 
@@ -48,6 +50,17 @@ pub fn cases_in_output(output: &str, cases: &mut Vec<ReportedCase>) -> Result<()
 
 impl PrintedResults {
     pub fn read(raw: &str) -> Self {
+        let as_written = Self::read_lines(raw);
+        match LONE_RETURN.replace_all(raw, "\n$1") {
+            Cow::Borrowed(_) => as_written,
+            Cow::Owned(split) => Self {
+                fails_in_model_3: as_written.fails_in_model_3,
+                ..Self::read_lines(&split)
+            },
+        }
+    }
+
+    fn read_lines(raw: &str) -> Self {
         let output = unwrap_go_json(raw);
         let (tap, totals) = (TapResults::read(&output), PrintedTotals::read(&output));
         let (named, unfinished) = named_cases(&output);

@@ -288,6 +288,7 @@ fn every_result_counts_and_ordinary_lines_do_not() {
             Verdict::Fail,
         ),
         ("ok 1 - health\n", None, Verdict::Inconclusive),
+        ("50%\rnot ok 1\r1..1\r", None, Verdict::Fail),
         ("1..1\nok 1\nok 2\n", None, Verdict::Inconclusive),
         ("1..0 # skip\n", None, Verdict::Inconclusive),
         ("1..1\nnot ok 1\n", passing, Verdict::Fail),
