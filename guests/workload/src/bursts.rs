@@ -37,6 +37,8 @@ pub struct BurstPacer {
     workers: RefCell<Vec<WorkerBurst>>,
     /// When the fault began, until a later write has succeeded.
     outage: Cell<Option<Instant>>,
+    /// When the faults ended, until a later write has succeeded.
+    recovery: Cell<Option<Instant>>,
     changed: Notify,
 }
 
@@ -47,6 +49,7 @@ impl BurstPacer {
             is_active: Cell::new(false),
             workers: RefCell::new(vec![WorkerBurst::default(); config.concurrency]),
             outage: Cell::new(None),
+            recovery: Cell::new(None),
             changed: Notify::new(),
         }
     }
@@ -59,6 +62,8 @@ impl BurstPacer {
         self.is_active.set(true);
         self.outage
             .set((cause == BurstCause::Fault).then(Instant::now));
+        self.recovery
+            .set((cause == BurstCause::Healed).then(Instant::now));
         for (worker, burst) in self.workers.borrow_mut().iter_mut().enumerate() {
             let is_first_at_server = worker < self.config.servers.len();
             // The others stay in reserve, because a request during a fault often waits for its timeout.
@@ -72,6 +77,7 @@ impl BurstPacer {
 
     pub fn end(&self) {
         self.is_active.set(false);
+        self.recovery.set(None);
         self.changed.notify_waiters();
     }
 
@@ -80,6 +86,14 @@ impl BurstPacer {
         if self.outage.get().is_some_and(|began| began <= sent) {
             self.begin(BurstCause::Failover);
         }
+        if self.recovery.get().is_some_and(|began| began <= sent) {
+            self.recovery.set(None);
+        }
+    }
+
+    /// Whether the next fault waits for a write, so that other operations would only delay it.
+    pub fn awaits_write(&self) -> bool {
+        self.recovery.get().is_some()
     }
 
     /// Whether the worker's next operation reads back an earlier write.
@@ -140,5 +154,9 @@ mod tests {
         assert_eq!(reading(), [false; 3]);
         pacer.begin(BurstCause::Healed);
         assert_eq!(busy(), [true; 3]);
+        pacer.on_write(earlier);
+        assert!(pacer.awaits_write());
+        pacer.on_write(Instant::now());
+        assert!(!pacer.awaits_write());
     }
 }

@@ -277,7 +277,8 @@ fn next_op(
     memory: &mut WorkerMemory,
     is_new: bool,
     is_quiet: bool,
-    follows_fault: impl FnOnce() -> bool,
+    pacer: &BurstPacer,
+    worker: usize,
 ) -> WorkloadOp {
     // A server that fails all reads, or those of missing keys, must still be offered writes.
     let read_back = generator
@@ -286,8 +287,8 @@ fn next_op(
     memory.skips_read_back = read_back.is_some();
     match read_back {
         Some(read) => read,
-        None if follows_fault() && !is_quiet => generator.next_after_fault(memory),
-        None => generator.next(memory, is_quiet),
+        None if pacer.take_read_back(worker) && !is_quiet => generator.next_after_fault(memory),
+        None => generator.next(memory, is_quiet || pacer.awaits_write()),
     }
 }
 
@@ -310,13 +311,14 @@ async fn work<C: DatabaseClient>(
         let pause = sleep(generator.borrow_mut().pause().min(longest));
         let attempt = async {
             let is_new = session.connect().await?;
-            let follows_fault = || pacer.take_read_back(worker);
+
             let op = next_op(
                 &mut generator.borrow_mut(),
                 &mut memory,
                 is_new,
                 is_quiet,
-                follows_fault,
+                pacer,
+                worker,
             );
             let result = session.perform(&op).await?;
             memory.skips_read_back = false;
