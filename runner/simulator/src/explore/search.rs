@@ -254,7 +254,7 @@ impl Search {
         if islands.is_none() {
             // Probes need the calls of a branch, so the first ones leave most of the window to them.
             let first = match search.observes_calls() {
-                true if search.portfolio.starts_dense() => u64::MAX,
+                true if search.portfolio.starts_dense(0) => u64::MAX,
                 true => FIRST_WINDOW.max(search.portfolio.own_seeds.len() as u64),
                 false => u64::MAX,
             };

@@ -29,6 +29,8 @@ use crate::validation::require;
 
 /// The limit on the scenario's own seeds, so that a long range leaves rounds for the search.
 const MAX_OWN_SEEDS: usize = 32;
+/// The dense timelines with which a search begins.
+const FIRST_DENSE_BRANCHES: u64 = 4;
 /// A technique's weight is multiplied by this, so that its stages can divide it.
 const WEIGHT_SCALE: u64 = 1_000;
 /// Fresh runs, the control group, get one part in this many of the corpus's weight.
@@ -321,10 +323,12 @@ impl Portfolio {
         }
     }
 
-    /// Whether a dense timeline comes before the scenario's own seed. It is likelier to fail, and the report
-    /// runs that seed in any case. Without a workload, the probes of the first round are worth more.
-    pub(super) fn starts_dense(&self) -> bool {
-        self.own_seeds.len() == 1
+    /// Whether the branch with this `number` is a dense timeline that precedes the scenario's own seed. Those
+    /// are likelier to fail, and the report runs that seed in any case. Without a workload, the probes of the
+    /// first round are worth more.
+    pub(super) fn starts_dense(&self, number: u64) -> bool {
+        number < FIRST_DENSE_BRANCHES
+            && self.own_seeds.len() == 1
             && self.uses(SearchTechnique::Dense)
             && (self.has_workloads || !self.uses(SearchTechnique::CallSites))
     }

@@ -201,8 +201,9 @@ impl Search {
                 .open(self.portfolio.stages(&self.settings.arms));
         }
         let mut draws = Tape::new(self.settings.seed).resume(&self.draws);
-        let starts_dense =
-            self.branches == 0 && self.planned.is_empty() && self.portfolio.starts_dense();
+        let starts_dense = self
+            .portfolio
+            .starts_dense(self.branches + self.planned.len() as u64);
         let mut plan = match self.portfolio.own_seeds.pop_front_if(|_| !starts_dense) {
             None if starts_dense => StageId::Dense.stage().plan(self, &mut draws),
             Some(seed) => SeedStage::own_run(self, seed).into(),

@@ -2,7 +2,8 @@
 //!
 //! A fault waits for a call at the least-tried of the [sites] that the run itself has seen. It ends once a
 //! new write has succeeded. The next one waits until all servers are back, and another write has succeeded.
-//! Some faults get a second one at whatever they cause, and some start a [sequence](super::sequence).
+//! Some faults get a second one at whatever they cause, some overlap with the next, and some start a
+//! [sequence](super::sequence).
 //!
 //! Decisions fall on fixed ticks or at traps, so they do not depend on where windows end.
 
@@ -30,6 +31,8 @@ const WIDEN_EVERY_NS: u64 = 40 * MS;
 const AIM_PATIENCE_NS: u64 = 500 * MS;
 /// The longest wait for a server that restarts, and then for a write, is half the quiet period or this.
 const RECOVERY_PATIENCE_NS: u64 = 5_000 * MS;
+/// A server that has stopped by itself for this long is not going to reboot.
+const EXIT_PATIENCE_NS: u64 = 1_000 * MS;
 /// A fault that lasts this long gives the other servers time to take over.
 const LONG_FAULT_NS: u64 = 2_000 * MS;
 /// The range of the time between two faults if no client reports its writes.
@@ -48,6 +51,21 @@ struct Strike {
     linger_ns: Option<u64>,
     /// The rare activities after which it ends in any case.
     reactions_left: Option<u64>,
+    /// Whether the next fault may begin before this one ends, once a write has succeeded.
+    may_overlap: bool,
+}
+
+impl Strike {
+    /// A fault that ends at the first write after `began_ns`.
+    const fn until_write(began_ns: u64) -> Self {
+        Self {
+            began_ns,
+            earliest_end_ns: began_ns,
+            linger_ns: Some(0),
+            reactions_left: None,
+            may_overlap: false,
+        }
+    }
 }
 
 #[derive(Debug, Clone, Default)]
@@ -91,6 +109,10 @@ pub(super) struct DenseState {
     newcomer: Option<usize>,
     /// True once a write has succeeded during a fault, and false if a long one has ended before that.
     serves_in_faults: Option<bool>,
+    /// The faults that go on while later ones begin.
+    overlapped: BTreeSet<u64>,
+    /// The time of the last crash, if another fault is to follow while its node restarts.
+    overlapped_crash_ns: Option<u64>,
     /// The kinds of faults that it has injected.
     tried: BTreeSet<DenseStep>,
     /// The number of its crashes, and the nodes at which they were aimed.
@@ -205,17 +227,60 @@ impl FaultInjector<'_> {
         own.map(|(id, _)| *id).collect()
     }
 
-    fn check_recovery(&mut self, at: u64, since_ns: u64, are_back: bool) {
+    /// Those of [`Self::own_faults`] for which the next fault waits.
+    fn awaited_faults(&self) -> Vec<u64> {
+        let mut own = self.own_faults();
+        own.retain(|id| !self.dense.overlapped.contains(id));
+        own
+    }
+
+    /// Ends what is left of a sequence at the first write after its last step.
+    pub(super) fn end_dense_sequence(&mut self, last_step_ns: u64) {
+        self.dense.phase = DensePhase::Striking(Strike::until_write(last_step_ns));
+    }
+
+    fn patience_ns(&self) -> u64 {
         let quiet_ns = (self.plan.run.duration_ns).saturating_sub(self.plan.faults.quiet_from_ns);
-        let is_overdue = at - since_ns >= RECOVERY_PATIENCE_NS.max(quiet_ns / 2);
+        RECOVERY_PATIENCE_NS.max(quiet_ns / 2)
+    }
+
+    /// Waits for the servers that restart, and meanwhile may inject a fault at the others.
+    fn await_servers(&mut self, at: u64, since_ns: u64) {
+        let nodes = &self.control.nodes;
+        let mut absent = (0..self.plan.nodes.len())
+            .filter(|node| self.plan.is_server(*node) && !nodes.is_serving(*node))
+            .peekable();
+        let are_back = absent.peek().is_none();
+        let are_gone = !are_back
+            && at - since_ns >= EXIT_PATIENCE_NS
+            && absent.all(|node| nodes.has_exited(node));
+        if are_gone && self.index.has_workloads() && self.is_short() {
+            // Only the quiet period starts them again, so another timeline is the better use of the time.
+            self.move_quiet_period(at, at + 1);
+        } else if are_back || are_gone || at - since_ns >= self.patience_ns() {
+            self.dense.overlapped_crash_ns = None;
+            self.dense.phase = DensePhase::Recovering {
+                since_ns: at,
+                are_back: true,
+            };
+        } else if let Some(crash_ns) = self.dense.overlapped_crash_ns
+            && self.acknowledgements.has_one_since(crash_ns)
+        {
+            // The system has just shown that it can do without the node, and is now made to rely on it.
+            self.dense.overlapped_crash_ns = None;
+            if let Some(step) = self.draw_dense_step(at, &DenseStep::DURING_RESTART) {
+                self.aim(at, step);
+            }
+        }
+    }
+
+    fn check_recovery(&mut self, at: u64, since_ns: u64, are_back: bool) {
+        let is_overdue = at - since_ns >= self.patience_ns();
         let has_workloads = self.index.has_workloads();
-        if !self.own_faults().is_empty() || at < self.calls.held_until || self.holds_faults() {
+        if !self.awaited_faults().is_empty() || at < self.calls.held_until || self.holds_faults() {
             self.await_recovery(at);
         } else if !are_back {
-            if is_overdue || self.are_servers_back() {
-                let (since_ns, are_back) = (at, true);
-                self.dense.phase = DensePhase::Recovering { since_ns, are_back };
-            }
+            self.await_servers(at, since_ns);
         } else if self.acknowledgements.has_one_since(since_ns) {
             self.aim_next_fault(at);
         } else if !has_workloads && !self.acknowledgements.has_any() {
@@ -232,20 +297,26 @@ impl FaultInjector<'_> {
 
     fn aim_next_fault(&mut self, at: u64) {
         self.disarm_dense_traps();
-        let Some(step) = self.draw_dense_step(at) else {
+        let Some(step) = self.draw_dense_step(at, &DenseStep::ALL) else {
             self.dense.phase = DensePhase::Resting {
                 until_ns: at + WIDEN_EVERY_NS,
             };
             return;
         };
         let sequences = self.dense_style().sequences;
-        let stream = self.random.stream(SEQUENCE);
-        let mut sites = self.dense.sites.ranked(step, stream);
-        sites.reverse();
-        if stream.below(8) < sequences && !sites.is_empty() && self.allows_sequences(at) {
+        if self.random.stream(SEQUENCE).below(8) < sequences
+            && !self.dense.sites.is_empty()
+            && self.allows_sequences(at)
+        {
             self.dense.phase = DensePhase::InSequence;
             return self.on_sequence_timer(at);
         }
+        self.aim(at, step);
+    }
+
+    fn aim(&mut self, at: u64, step: DenseStep) {
+        let mut sites = self.dense.sites.ranked(step, self.random.stream(SEQUENCE));
+        sites.reverse();
         self.dense.phase = DensePhase::Aiming {
             step,
             since_ns: at,
@@ -294,6 +365,12 @@ impl FaultInjector<'_> {
 
     fn strike_without_call(&mut self, at: u64, step: DenseStep, targets: &[usize]) {
         self.disarm_dense_traps();
+        let targets = Vec::from_iter(
+            targets
+                .iter()
+                .copied()
+                .filter(|node| !self.control.nodes.is_booting(*node)),
+        );
         let drawn = self.random.stream(SEQUENCE).below(targets.len() as u64);
         self.victim = targets.get(drawn as usize).copied();
         let strike = self
@@ -310,7 +387,7 @@ impl FaultInjector<'_> {
         let is_first = self.dense.follow_up == FollowUp::None;
         self.disarm_dense_traps();
         // The first fault may rule out most kinds, which must not raise the share of the rest.
-        let second = self.draw_dense_step(at);
+        let second = self.draw_dense_step(at, &DenseStep::ALL);
         let Some(strike) = self.inject_dense_fault(at, step, event.node, Some(event)) else {
             if is_first {
                 self.await_recovery(at);
@@ -325,6 +402,7 @@ impl FaultInjector<'_> {
         let follow_ups = self.dense_style().follow_ups;
         if is_first && self.random.stream(SEQUENCE).below(8) < follow_ups {
             self.dense.follow_up = second.map_or(FollowUp::None, FollowUp::Wanted);
+            self.dense.overlapped_crash_ns = None;
         }
     }
 
@@ -335,11 +413,14 @@ impl FaultInjector<'_> {
             strike.earliest_end_ns = strike.earliest_end_ns.max(at + linger_ns);
         }
         // A crash keeps its time until the restart, which the scenario may rely on.
-        let mut own = self.own_faults();
+        let mut own = self.awaited_faults();
         own.retain(|id| self.active[id].event.max_duration_ns.is_some());
-        let is_due = strike.linger_ns.is_none() && at >= strike.earliest_end_ns
-            || strike.reactions_left == Some(0);
-        if strike.linger_ns.is_none() && !own.is_empty() {
+        let has_write = strike.linger_ns.is_none();
+        if has_write && strike.may_overlap && self.dense.follow_up == FollowUp::None {
+            return self.overlap_with_next(at, strike, &own);
+        }
+        let is_due = has_write && at >= strike.earliest_end_ns || strike.reactions_left == Some(0);
+        if has_write && !own.is_empty() && !strike.may_overlap {
             self.dense.serves_in_faults = Some(true);
         } else if own.is_empty() && at - strike.began_ns >= LONG_FAULT_NS {
             self.dense.serves_in_faults.get_or_insert(false);
@@ -350,6 +431,22 @@ impl FaultInjector<'_> {
         } else {
             self.dense.phase = DensePhase::Striking(strike);
         }
+    }
+
+    /// Lets the `faults` of a strike run out while the timeline goes on.
+    fn overlap_with_next(&mut self, at: u64, strike: Strike, faults: &[u64]) {
+        self.dense
+            .overlapped
+            .retain(|id| self.active.contains_key(id));
+        for &id in faults {
+            self.dense.overlapped.insert(id);
+            self.queue
+                .add(strike.earliest_end_ns.max(at), ScheduledEvent::EndFault(id));
+        }
+        self.dense.phase = DensePhase::Recovering {
+            since_ns: strike.began_ns,
+            are_back: self.are_servers_back(),
+        };
     }
 
     /// Aims a second fault at the sites that only reactions reach, or just after one that is new.

@@ -153,6 +153,11 @@ impl NodeFaultStates {
         !self.all[node].down && !self.all[node].ended
     }
 
+    /// Whether the node has stopped by itself.
+    pub fn has_exited(&self, node: usize) -> bool {
+        self.all[node].ended && !self.all[node].down
+    }
+
     pub fn is_paused(&self, node: usize) -> bool {
         !self.all[node].pauses.is_empty()
     }

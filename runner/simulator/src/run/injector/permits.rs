@@ -17,6 +17,9 @@ use crate::plan::fault::{
 use crate::plan::model::DurationRange;
 use crate::scenario::vocab::{DiskKind, Family, FaultKind, NodeKind, OperationFaultKind};
 
+/// One in this many crashes of a dense timeline lasts longer than it must. A boot outlasts most timeouts.
+const LONGER_DOWNTIME_ODDS: u64 = 4;
+
 /// A kind of fault that the plan allows now.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct FaultPermit<'p> {
@@ -71,16 +74,39 @@ fn self_ending(faults: &[FaultSpec]) -> Option<(&FaultSpec, DurationRange)> {
     ))
 }
 
+/// Whether clients expect faults until the quiet period. Otherwise they may count on the calm that follows
+/// the scenario's last fault.
+fn expects_late_faults(plan: &Plan) -> bool {
+    let faults = &plan.faults;
+    let scheduled = faults
+        .schedule
+        .iter()
+        .filter_map(|block| match block.trigger {
+            FaultTrigger::Between { end_ns, .. } => Some(end_ns),
+            FaultTrigger::Every {
+                until_ns,
+                times: None,
+                ..
+            } => Some(until_ns),
+            _ => None,
+        });
+    let mut ends = scheduled.chain(faults.random.iter().map(|generator| generator.until_ns));
+    faults.dense
+        || plan.workloads().next().is_some()
+        || ends.any(|end_ns| end_ns >= faults.quiet_from_ns)
+}
+
 /// Whether a dense timeline repeats the scheduled faults at times of its own. Any other schedule is a script
 /// whose steps may depend on each other, and runs as it is written.
 fn has_repeatable_schedule(plan: &Plan) -> bool {
-    plan.faults.schedule.iter().all(|block| {
-        matches!(
-            block.trigger,
-            FaultTrigger::At { .. } | FaultTrigger::Between { .. } | FaultTrigger::Every { .. }
-        ) && self_ending(&block.faults)
-            .is_some_and(|(fault, _)| suits_dense_timelines(plan, fault.action.kind()))
-    })
+    expects_late_faults(plan)
+        && plan.faults.schedule.iter().all(|block| {
+            matches!(
+                block.trigger,
+                FaultTrigger::At { .. } | FaultTrigger::Between { .. } | FaultTrigger::Every { .. }
+            ) && self_ending(&block.faults)
+                .is_some_and(|(fault, _)| suits_dense_timelines(plan, fault.action.kind()))
+        })
 }
 
 /// Whether a dense timeline may use a kind of fault. No write shows that a system has repaired a damaged
@@ -352,7 +378,9 @@ impl<'p> FaultInjector<'p> {
             // Mostly restart while the peers still rely on the node's earlier state.
             let DurationRange { min_ns, max_ns } = permit.duration;
             let least_ns = min_ns.max(1_000_000).min(max_ns);
-            let ns = match restarts_at_once(self.plan) {
+            let is_brief = restarts_at_once(self.plan)
+                || self.is_dense() && self.random.stream(name).below(LONGER_DOWNTIME_ODDS) != 0;
+            let ns = match is_brief {
                 true => least_ns,
                 false => log_uniform_over(self.random.stream(name), least_ns, max_ns),
             };

@@ -30,6 +30,11 @@ const REST_NS: (u64, u64) = (100_000_000, 800_000_000);
 const FIRST_STEP_NS: u64 = REST_NS.1 + PATIENCE_NS.0;
 const NEXT_STEP_NS: u64 = REST_NS.1 + 2 * PATIENCE_NS.1;
 const MAX_STEPS: u64 = 8;
+/// One in this many sequences of a dense timeline has a cue. In the others, each step waits for a write, and
+/// so hits a system that has just changed its leader while the old one is still cut off.
+const CUED_ODDS: u64 = 3;
+/// The range of the least time between two steps that wait for a write.
+const LEAST_STEP_NS: (u64, u64) = (20_000_000, 640_000_000);
 /// The cue is among this many rare activities after the first step.
 const MAX_CUE_POSITION: u64 = 16;
 /// The choices for a sequence's limit on the calls between a cue and its fault.
@@ -66,6 +71,9 @@ pub(super) struct SequenceState {
     next: SequenceStep,
     is_listening: bool,
     last_step_ns: u64,
+    /// Whether the steps wait for a write instead of a cue, and the time before which none counts.
+    awaits_writes: bool,
+    earliest_step_ns: u64,
 }
 
 /// What all sequences of a seed have in common.
@@ -118,7 +126,7 @@ impl FaultInjector<'_> {
 
     fn rest_after_sequence(&mut self, at: u64) {
         if self.dense.is_in_sequence() {
-            self.await_recovery(at);
+            self.end_dense_sequence(self.sequence.last_step_ns);
         }
         self.set_sequence_timer(at, REST_NS);
     }
@@ -126,6 +134,7 @@ impl FaultInjector<'_> {
     /// Stops waiting for a cue once a write has succeeded, because the system's reaction is then over.
     pub(super) fn hurry_sequence(&mut self, at: u64) {
         if self.sequence.is_listening
+            && at >= self.sequence.earliest_step_ns
             && self
                 .acknowledgements
                 .has_one_since(self.sequence.last_step_ns)
@@ -166,6 +175,10 @@ impl FaultInjector<'_> {
                 is_hasty: stream.below(4) == 0,
                 ..SequenceState::default()
             };
+            if self.dense.is_in_sequence() && stream.below(CUED_ODDS) != 0 {
+                self.sequence.awaits_writes = true;
+                self.sequence.max_calls_later = MAX_CALLS_LATER[0];
+            }
         }
         self.sequence.cue = None;
         self.sequence.cue_position =
@@ -180,6 +193,7 @@ impl FaultInjector<'_> {
         }
         if !self.sequence.is_listening
             || self.sequence.steps_left == 0
+            || self.sequence.awaits_writes
             || !self.can_follow(now, node)
         {
             return;
@@ -298,6 +312,11 @@ impl FaultInjector<'_> {
         self.sequence.steps_left = self.sequence.steps_left.saturating_sub(1);
         self.sequence.is_listening = true;
         self.sequence.last_step_ns = at;
+        if self.sequence.awaits_writes {
+            let (min_ns, max_ns) = LEAST_STEP_NS;
+            self.sequence.earliest_step_ns =
+                at + log_uniform_over(self.random.stream(SEQUENCE), min_ns, max_ns);
+        }
         self.sequence_due = at + NEXT_STEP_NS;
         self.set_sequence_timer(at, PATIENCE_NS);
     }

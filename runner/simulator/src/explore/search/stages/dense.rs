@@ -17,7 +17,7 @@ pub(in crate::explore::search) const MAX_EXTENSION_NS: u64 = 32 * SECOND_NS;
 /// timeline shows a common bug sooner.
 const EXTENSION_STEP_NS: u64 = 8 * SECOND_NS;
 /// One in this many timelines has the workload's full load.
-const FULL_LOAD_EVERY: u64 = 8;
+const FULL_LOAD_EVERY: u64 = 12;
 /// One in this many keeps the scenario's own environment.
 const FIXED_ENVIRONMENT_ODDS: u64 = 3;
 

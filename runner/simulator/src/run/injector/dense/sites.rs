@@ -121,6 +121,10 @@ impl KnownSites {
         self.sites.len() > known
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.sites.is_empty()
+    }
+
     pub fn count_try(&mut self, step: DenseStep, key: SiteKey) {
         self.faults += 1;
         if let Some(site) = self.sites.get_mut(&key) {

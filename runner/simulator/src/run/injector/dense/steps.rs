@@ -39,7 +39,7 @@ pub(in crate::run::injector) enum DenseStep {
 }
 
 impl DenseStep {
-    const ALL: [Self; 6] = [
+    pub const ALL: [Self; 6] = [
         Self::Partition,
         Self::Pause,
         Self::PowerLoss,
@@ -47,6 +47,8 @@ impl DenseStep {
         Self::Operation,
         Self::Other,
     ];
+
+    pub const DURING_RESTART: [Self; 3] = [Self::Partition, Self::Pause, Self::Other];
 
     fn of(kind: FaultKind) -> Self {
         match kind {
@@ -56,7 +58,6 @@ impl DenseStep {
             }
             FaultKind::Node(NodeKind::PowerLoss) => Self::PowerLoss,
             _ if is_crash(kind) => Self::Crash,
-
             _ if kind.family() == Family::Operation => Self::Operation,
             _ => Self::Other,
         }
@@ -71,6 +72,8 @@ pub(in crate::run::injector) struct DenseStyle {
     /// Of eight faults, how many start a sequence, and how many get a second one during their recovery.
     pub sequences: u64,
     pub follow_ups: u64,
+    /// Of eight crashes, how many are followed by a fault at another node before the restart is over.
+    overlaps: u64,
 }
 
 impl<'p> FaultInjector<'p> {
@@ -81,8 +84,9 @@ impl<'p> FaultInjector<'p> {
             crashes: draw([3, 4, 6, 12]),
             pauses: draw([0, 3, 3, 6]),
             others: draw([0, 3, 3, 6]),
-            sequences: draw([0, 1, 2, 6]),
+            sequences: draw([1, 2, 3, 6]),
             follow_ups: draw([0, 1, 2, 4]),
+            overlaps: draw([2, 4, 6, 8]),
         }
     }
 
@@ -109,10 +113,10 @@ impl<'p> FaultInjector<'p> {
         (0..self.plan.nodes.len()).filter(is_target).collect()
     }
 
-    /// Draws one of the kinds of faults that are allowed now.
-    pub(super) fn draw_dense_step(&mut self, at: u64) -> Option<DenseStep> {
+    /// Draws one of the kinds of faults among `steps` that are allowed now.
+    pub(super) fn draw_dense_step(&mut self, at: u64, steps: &[DenseStep]) -> Option<DenseStep> {
         let (style, is_cluster) = (self.dense_style(), self.has_several_servers());
-        let weights = DenseStep::ALL.map(|step| {
+        let weights = Vec::from_iter(steps.iter().map(|&step| {
             let Some(&node) = self.step_targets(at, step).first() else {
                 return 0;
             };
@@ -132,16 +136,16 @@ impl<'p> FaultInjector<'p> {
             };
             let is_first_crash = matches!(step, DenseStep::PowerLoss | DenseStep::Crash)
                 && !self.dense.tried.contains(&step);
-            weight
-                * if is_first_crash {
-                    FIRST_CRASH_FACTOR
-                } else {
-                    1
-                }
-        });
+            let factor = if is_first_crash {
+                FIRST_CRASH_FACTOR
+            } else {
+                1
+            };
+            weight * factor
+        }));
         let total: u64 = weights.iter().sum();
         let mut drawn = (total > 0).then(|| self.random.stream(SEQUENCE).below(total))?;
-        for (step, weight) in DenseStep::ALL.into_iter().zip(weights) {
+        for (&step, weight) in steps.iter().zip(weights) {
             match drawn.checked_sub(weight) {
                 Some(rest) => drawn = rest,
                 None => return Some(step),
@@ -199,13 +203,17 @@ impl<'p> FaultInjector<'p> {
         permits.map(SiteFault::Permitted).collect()
     }
 
-    /// Draws when a partition or pause ends if no write succeeds. Most wait for a failover, unless the system
-    /// has shown that it serves nothing without that node. The rest end before or around its timeouts.
+    /// Draws when a partition or pause ends if no write succeeds. Most wait for a failover once the system
+    /// has shown that it can do without a node. The rest end before or around its timeouts.
     fn draw_longest_outage(&mut self, max_ns: u64) -> u64 {
-        let may_fail_over =
-            self.has_several_servers() && self.dense.serves_in_faults != Some(false);
+        let sixteenths = match self.dense.serves_in_faults {
+            _ if !self.has_several_servers() => 2,
+            Some(true) => 10,
+            None => 4,
+            Some(false) => 1,
+        };
         let stream = self.random.stream(SEQUENCE);
-        match stream.below(8) < if may_fail_over { 5 } else { 1 } {
+        match stream.below(16) < sixteenths {
             true => max_ns,
             false => log_uniform_over(stream, SHORTEST_OUTAGE_NS.min(max_ns), (max_ns / 2).max(1)),
         }
@@ -255,8 +263,16 @@ impl<'p> FaultInjector<'p> {
             earliest_end_ns: at + draw_or_zero(step != DenseStep::Other, LEAST_DURATION_NS),
             linger_ns: Some(draw_or_zero(true, LINGER_NS)),
             reactions_left: reactions,
+            may_overlap: step == DenseStep::Other,
         };
         self.dense.tried.insert(step);
+        let overlaps = self.dense_style().overlaps;
+        if matches!(step, DenseStep::PowerLoss | DenseStep::Crash)
+            && self.has_several_servers()
+            && self.random.stream(SEQUENCE).below(8) < overlaps
+        {
+            self.dense.overlapped_crash_ns = Some(at);
+        }
 
         self.try_start(at, &fault).then_some(strike)
     }

@@ -87,3 +87,25 @@ fn random_faults_spare_a_node_until_it_has_mounted_its_disks() {
     };
     assert!(pauses_booting_node(3) && !pauses_booting_node(4));
 }
+
+#[test]
+fn one_time_faults_are_repeated_only_if_clients_expect_faults_until_the_end() {
+    let allows = |rest: &str| {
+        let faults = format!(r#"between "1s" "2s" {{ kill "n1" restart-after="10ms" }}; {rest}"#);
+        crate::run::injector::allows_dense_faults(&plan(&faults))
+    };
+    assert!(!allows(""));
+    assert!(allows("dense"));
+    assert!(allows(r#"every "5s" { pause "n2" for="10ms" }"#));
+}
+
+#[test]
+fn other_nodes_get_faults_while_one_restarts() {
+    let faults = r#"random rate="1/1000h" from="kill,pause" for="3s""#;
+    let overlaps = |seed| {
+        let begun = dense_faults(faults, seed, |_| true);
+        let mut pairs = begun.windows(2);
+        pairs.any(|pair| pair[0].1.name == "kill" && pair[1].0 - pair[0].0 < 3 * S)
+    };
+    assert!((1..10).any(overlaps));
+}
