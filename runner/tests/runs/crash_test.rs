@@ -339,7 +339,7 @@ fn symptoms_of_one_mistake_are_linked_and_a_booting_node_shows_its_files() {
         PROPERTY_FAILED,
         &[
             "finding 1 has the same fault at the same kind of call",
-            "scenario out/input/scenario.kdl:",
+            "scenario out/input-",
         ],
     );
     let at = format!(
