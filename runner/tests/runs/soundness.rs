@@ -100,6 +100,12 @@ fn assert_service_sound(name: &str, generator: &str) {
             r#"workload log { options replicas="1"; actions backup change-members }
                faults { quiet "40s" }"#,
         ),
+        // A follower that crashes while it catches up may not restart (docs/BUGS.md).
+        "zookeeper" => (
+            "without=faults",
+            "without-crashes",
+            r#"faults { quiet "12s" }"#,
+        ),
         // A crash while it creates a quorum queue can leave that unusable.
         "rabbitmq" => ("", "all-after-setup", ""),
         // Without a binary log, InnoDB lets clients read a commit before it is durable.
