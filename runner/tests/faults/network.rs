@@ -101,7 +101,7 @@ faults! { default_tier BASE;
     r#"at "200ms" { jitter "lan" by="20ms" }"#,
     |with, without| {
         let (least, most) = round_trips(&with);
-        assert!(least < 15_000 && most > 25_000, "{least}..{most}");
+        assert!(least < 20_000 && most - least > 15_000, "{least}..{most}");
         assert_eq!(overtaken(&with), 0);
         let (least, most) = round_trips(&without);
         assert!(most - least < 5_000, "{least}..{most}");
